@@ -1,4 +1,4 @@
-//! What the gossip reports about members' fitness to vote (`L12`).
+//! Tracks which members are eligible to vote, from what the gossip layer reports about them (`L12`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,28 +7,30 @@ use hearsay_base::MemberId;
 use crate::placement::{Domains, Seat};
 use crate::types::{SECOND, Time};
 
-/// How long a member's report that it lacks the state counts. In a large cluster, this member may never hear from it again.
+/// How long a member counts as unsynced after it reports so. The mark must expire, because in a large cluster
+/// no later message from that member may ever arrive.
 const UNSYNCED_TTL: Time = 5 * SECOND;
 
-/// Where a member runs, and whether it can give up its vote.
+/// Where a member runs, and whether it can be retired as a voter.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Placement {
     pub domains: Domains,
-    /// False for a member of an older release. It would take the loss of its vote for a partition, and hold back its locks for seconds.
+    /// False for a member of an older release, which would mistake the loss of its vote for a partition and
+    /// delay its locks for seconds.
     pub can_retire: bool,
 }
 
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Eligibility {
-    /// Members whose exit could not be witnessed yet.
+    /// Members without an open liveness connection, whose exit would go undetected.
     pub unwatched: BTreeSet<MemberId>,
-    /// This member does not have the whole state yet.
+    /// This member has not received the full cluster state yet.
     pub lacks_state: bool,
-    /// Other members that lack the state, and until when that counts.
+    /// Peers that reported being unsynced, each with the expiry of its report.
     unsynced: BTreeMap<MemberId, Time>,
-    /// Of this member and of its peers.
+    /// The placement of this member and of each peer.
     pub placements: BTreeMap<MemberId, Placement>,
 }
 
@@ -37,7 +39,7 @@ impl Eligibility {
         self.unsynced.get(&id).is_some_and(|until| now < *until)
     }
 
-    /// Records whether another member has the state. Returns whether that is a change.
+    /// Records whether a peer has the full cluster state. Returns true if its status changed.
     pub fn record_synced(&mut self, now: Time, id: MemberId, is_synced: bool) -> bool {
         if is_synced {
             return self.unsynced.remove(&id).is_some();

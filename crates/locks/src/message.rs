@@ -1,19 +1,22 @@
-//! The wire format of LOCKS messages (`docs/protocol/locks.md`). A time is in microseconds of the clock of the member to which it is
-//! echoed, and only that member interprets it.
+//! The wire format of LOCKS messages (`docs/protocol/locks.md`).
+//!
+//! Timestamps are microseconds on the clock of the member that created them. Peers only echo them back, so
+//! clocks need not be synchronized.
 
 use hearsay_base::codec::*;
 use hearsay_base::{MemberId, layout, messages};
 
 use crate::types::*;
 
-/// Times and the numbers of terms and requests are below 2^62, so that sums of them cannot overflow.
+/// Timestamps, term numbers and request numbers stay below 2^62, so adding them cannot overflow.
 const NUMBER_MAX: u64 = (1 << 62) - 1;
 type Number = Max<NUMBER_MAX>;
-/// The largest fencing token. JavaScript numbers are exact up to here.
+/// The largest fencing token: JavaScript's `Number.MAX_SAFE_INTEGER`.
 pub(crate) const TOKEN_MAX: u64 = (1 << 53) - 1;
 type Token = Max<TOKEN_MAX>;
 
-/// A message between two members, with the term that the sender knows; group and number are 0 if it knows none.
+/// A message between two members. `group` and `term` identify the sender's current term, and are 0 if it has
+/// none.
 #[derive(Clone, PartialEq, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct LockMessage {
@@ -23,20 +26,21 @@ pub struct LockMessage {
 }
 
 messages! {
-    /// The content of a message. The first sentence of each comment goes into the manual, which calls the keeper the coordinator.
+    /// The content of a message. The first sentence of each variant's comment is copied into the manual.
     #[derive(Clone, PartialEq, Debug)]
     #[cfg_attr(feature = "explore", derive(Hash))]
 pub enum Body {
         /// Any member to any: requests the current term.
         1 Ask {
-            /// The sender misses the keeper or, with `founds`, acts on an operator's request.
+            /// The coordinator is not responding to the sender. In a bootstrap request, it means that an
+            /// operator started the bootstrap.
             urgent: bool,
-            /// The sender wants to found a group: its time of sending, which comes back in `Nothing`.
+            /// Set if the sender wants to bootstrap a group: the send time, which `Nothing` echoes.
             founds: Option<Time> as Maybe<Number>,
         },
         /// Answers ASK: the sender knows no group that has a quorum.
         2 Nothing {
-            /// `founds` of the `Ask`, if the receiver may found one.
+            /// The timestamp from the `Ask`, if the sender agrees to the bootstrap.
             agrees: Option<Time> as Maybe<Number>,
         },
         /// Any member to any: reports the current term.
@@ -50,31 +54,33 @@ pub enum Body {
         /// Coordinator to voter: requests a renewal of the coordinator lease.
         7 Renew {
             sent: Time as Number,
-            /// Time of the voter's last answer, by the voter's clock.
+            /// Timestamp of the voter's last ack, on the voter's clock.
             heard: Time as Number,
-            /// Voters that the keeper would like to have instead; empty if they stay (`L13`).
+            /// The proposed new voters; empty if no change is planned (`L13`).
             next: Vec<MemberId> as U8<VOTERS_MAX>,
-            /// Somebody holds or wants a lock.
+            /// Some member holds or is waiting for a lock.
             busy: bool,
-            /// Version of the list of holders.
+            /// Version of the holder list.
             list: u64 as Number,
             holders: Option<Holders> as Maybe,
         },
         /// Voter to coordinator: grants the lease.
         8 Renewed { sent: Time as Number, at: Time as Number, steady: bool, list: u64 as Number },
-        /// Candidate to voter: requests a vote. Ballot 0 is a pre-vote: it only checks whether the voter would promise.
+        /// Candidate to voter: requests a vote. Ballot 0 is a pre-vote: it only checks whether the voter
+        /// would promise.
         9 Prepare {
             ballot: Ballot,
-            /// Voters that have ended for certain, if a group is revived without them; else empty.
+            /// The exited voters that a revival excludes (`L15`); empty in a normal election.
             gone: Vec<MemberId> as U8<VOTERS_MAX>,
         },
         /// Voter to candidate: promises its vote.
         10 Promise {
-            /// Ballot 0 of another voter, with `accepted`: that voter has exited, and the sender reports from its directory (`L22`).
+            /// If the number is 0 and `accepted` is set, the ballot names an exited voter, and `accepted`
+            /// comes from that voter's storage directory (`L22`).
             ballot: Ballot,
             accepted: Option<(Ballot, Term)> as Maybe,
             holders: Option<(u64, Holders)> as Maybe<(Number, Plain)>,
-            /// The voter may have had a newer list of holders.
+            /// The voter may have lost a newer holder list.
             forgot: bool,
         },
         /// Candidate to voter: proposes a term.
@@ -86,7 +92,7 @@ pub enum Body {
         /// Member to coordinator: renews the session lease.
         14 Beat {
             at: Time as Number,
-            /// Checksum over the requests of the member. If the keeper's differs, it asks for a `Sync`.
+            /// Checksum of the member's requests. On a mismatch, the coordinator requests a `Sync`.
             sum: u64,
         },
         /// Member to coordinator: requests a lock.
@@ -97,10 +103,10 @@ pub enum Body {
         17 Got { at: Time as Number, request: u64 as Number },
         /// Coordinator to member: acknowledges a message.
         18 Answer {
-            /// Timestamp of the answered message.
+            /// Timestamp of the acknowledged message.
             at: Time as Number,
             (
-                /// The member's locks last for a whole session from `at`.
+                /// The member's session lease is renewed, counting from `at`.
                 holds,
                 /// The member must send a `Sync`.
                 sync
@@ -111,27 +117,34 @@ pub enum Body {
             at: Time as Number,
             request: u64 as Number,
             token: u64 as Token,
-            /// The member must answer with `Got`, because it no longer repeats its request.
+            /// The member must confirm with `Got`. It has stopped retrying its request, so the coordinator
+            /// resends the grant instead.
             confirm: bool,
         },
-        /// Coordinator to member: the request is queued behind `holder`, or without one, until the coordinator can grant locks.
+        /// Coordinator to member: the request is queued behind `holder`, or without one, until the
+        /// coordinator can grant locks.
         20 Queued { request: u64 as Number, holder: Option<MemberId> as OrZero },
         /// Coordinator to member: the request was dropped.
         21 Ended { request: u64 as Number },
         /// Coordinator to member: rejects the request, because it already has the maximum of 1,048,576.
         22 Full { request: u64 as Number },
-        /// Coordinator to member: this request is next in the queue. The member must answer, to show that it is still running.
+        /// Coordinator to member: this request is next in the queue. The member must answer, to show that it
+        /// is still running.
         23 Call { request: u64 as Number },
-        /// Between the coordinators of two merging groups: the receiver must now grant only tokens greater than `above`.
+        /// Between the coordinators of two merging groups: the receiver must now grant only tokens greater
+        /// than `above`.
         24 Absorb { above: u64 as Token },
         /// Answers ABSORB with the sender's term.
         25 Absorbed(term: Term),
-        /// Member to coordinator: lists all requests of the member. Unlisted requests with a number below `next` are finished. Number 0
-        /// marks a key that the member held in a group that it has left (`L18`).
+        /// Member to coordinator: lists all requests of the member. Unlisted requests with a number below
+        /// `next` are finished. Number 0 marks a key that the member held in a group that it has left
+        /// (`L18`).
         26 Sync { at: Time as Number, next: u64 as Number, live: Vec<Live> as Rest<REQUESTS_MAX> },
-        /// To members whose term includes this voter: the sender now has the voter's storage directory, so the voter has exited.
+        /// To members whose term includes this voter: the sender now has the voter's storage directory, so
+        /// the voter has exited.
         27 Former(vote: LastVote),
-        /// The sender stops bootstrapping a group in favor of another member, which voids all agreements to its requests up to `asked`.
+        /// The sender stops bootstrapping a group in favor of another member, which voids all agreements to
+        /// its requests up to `asked`.
         28 Withdraw { asked: Time as Number },
     }
 }
@@ -142,7 +155,7 @@ messages! {
     #[cfg_attr(feature = "explore", derive(Hash))]
 pub enum Holders {
         0 These(ids: Vec<MemberId> as U8<HOLDERS_MAX>),
-        /// More than [`HOLDERS_MAX`]: nobody remembers who they are.
+        /// More than [`HOLDERS_MAX`] members, which are not listed.
         1 TooMany,
     }
 }
@@ -199,8 +212,9 @@ impl Term {
     }
 }
 
-/// `group: u64, number: u64 as Number, keeper: MemberId, base: u64 as Token, voters: Vec<MemberId> as U8<5>`, with nonzero IDs and the voters
-/// in ascending order. A final byte is 1 if the surviving group's term follows, in the same encoding without that byte.
+/// `group: u64, number: u64 as Number, keeper: MemberId, base: u64 as Token, voters: Vec<MemberId> as U8<5>`,
+/// with nonzero IDs and the voters in ascending order. A final byte is 1 if the surviving group's term
+/// follows, in the same encoding without that byte.
 impl Field<'_> for Term {
     fn put(&self, out: &mut impl Sink) {
         self.put_alone(out);

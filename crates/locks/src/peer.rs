@@ -1,23 +1,24 @@
-//! What the locks know of another member.
+//! The lock protocol's record of another member.
 
 use crate::types::{LastVote, Presence, Time};
 
-/// Another member, as the gossip reports it.
+/// The status of another member, as reported by the gossip layer.
 #[derive(Clone, Copy, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Peer {
     pub presence: Presence,
     /// When `presence` last changed.
     pub since: Time,
-    /// The member has said that it is about to leave.
+    /// The member has announced that it is leaving.
     pub is_leaving: bool,
-    /// The member has exited, and when this was learned, the known voters were certainly the current ones (`L15`).
+    /// A revival may exclude this member: it has exited, and this voter has ruled out that the voters had
+    /// changed before (`L15`).
     pub fresh: bool,
-    /// An operator has asserted the exit, by `forceLeave` or `locks.presumeDeadAfterMs` (`L14`).
+    /// An operator declared the exit, with `forceLeave` or `locks.presumeDeadAfterMs` (`L14`).
     pub given_up: bool,
-    /// There is no evidence of the exit, so it shortens no lease (`L14`).
+    /// The exit is presumed without evidence, so the member's leases must not expire early (`L14`).
     pub presumed: bool,
-    /// The last vote in the directory of the exited member (`L22`).
+    /// The last vote found in the exited member's storage directory (`L22`).
     pub last_vote: Option<LastVote>,
 }
 

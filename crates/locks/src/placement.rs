@@ -6,7 +6,7 @@ use hearsay_base::MemberId;
 
 use crate::types::{Time, VOTERS_MAX};
 
-/// Number of voters where [`VOTERS_MAX`] would put half of them into one failure domain.
+/// Number of voters to use if [`VOTERS_MAX`] would put half of them in one failure domain.
 const VOTERS_FEW: usize = 3;
 
 /// The failure domains of a member. The numbers are hashes, which are only compared for equality.
@@ -15,12 +15,12 @@ const VOTERS_FEW: usize = 3;
 pub struct Domains {
     pub zone: u64,
     pub host: u64,
-    /// The IP address. It separates machines that were cloned from one running image, and so report the same host.
+    /// The IP address. It distinguishes machines cloned from one running image, which report the same host.
     pub address: u64,
 }
 
 impl Domains {
-    /// From the largest domain to the smallest.
+    /// The domains, from largest to smallest.
     fn levels(self) -> [u64; 3] {
         [self.zone, self.host, self.address]
     }
@@ -32,18 +32,18 @@ pub(crate) struct Seat {
     pub id: MemberId,
     pub domains: Domains,
     pub is_voter: bool,
-    /// Since when it is known to be alive.
+    /// When the member was first seen alive.
     pub since: Time,
 }
 
-/// For each level, how many of `voters` share the domain of `seat`.
+/// Counts the `voters` in the same zone, on the same host and at the same address as `seat`.
 fn crowding(voters: &[Seat], seat: &Seat) -> [usize; 3] {
     let levels = seat.domains.levels();
     [0, 1, 2].map(|level| voters.iter().filter(|v| v.domains.levels()[level] == levels[level]).count())
 }
 
-/// For each level, how many domains can be lost while more than half of the voters remain. Exactly half does not count, because the keeper
-/// that breaks the tie may be in a lost domain.
+/// Counts how many zones, hosts and addresses can fail while more than half of the voters survive. Exactly
+/// half is not enough, because the coordinator that breaks the tie may be among the failed.
 fn tolerance(voters: &[Seat]) -> [usize; 3] {
     [0, 1, 2].map(|level| {
         let mut domains: Vec<u64> = voters.iter().map(|v| v.domains.levels()[level]).collect();
@@ -59,7 +59,7 @@ fn tolerance(voters: &[Seat]) -> [usize; 3] {
     })
 }
 
-/// Of two sets of voters, the one with the higher rank is better.
+/// Scores a set of voters by fault tolerance, then by size. Higher is better.
 fn rank(voters: &[Seat]) -> ([usize; 3], usize) {
     (tolerance(voters), voters.len())
 }
@@ -82,9 +82,11 @@ fn grow(voters: Vec<Seat>, pool: &[Seat]) -> Vec<Seat> {
     if rank(&few) > rank(&many) { few } else { many }
 }
 
-/// The voters of the next term, in ascending order. `pool` has the live voters, including `keeper`, and the members that may become voters.
+/// Chooses the voters of the next term, sorted by ID. `pool` contains the live voters, including `keeper`,
+/// and the members eligible to become voters.
 ///
-/// With `may_retire`, one live voter other than the keeper may lose its vote, as a step towards a set that tolerates more failures.
+/// With `may_retire`, one live voter other than the coordinator may lose its vote, as a step towards a set
+/// that tolerates more failures.
 pub(crate) fn next_voters(keeper: MemberId, pool: &[Seat], may_retire: bool) -> Vec<MemberId> {
     let mut current: Vec<Seat> = pool.iter().copied().filter(|seat| seat.is_voter).collect();
     let mut next = grow(current.clone(), pool);
@@ -112,7 +114,7 @@ mod tests {
 
     const KEEPER: MemberId = MemberId(1);
 
-    /// Members in the order of their age, each given as zone and host. The first `voters` of them vote.
+    /// Builds a pool from `(zone, host)` pairs, oldest member first. The first `voters` members are voters.
     fn pool(members: &[(u64, u64)], voters: usize) -> Vec<Seat> {
         let seat = |(n, &(zone, host)): (usize, &(u64, u64))| Seat {
             id: MemberId(n as u64 + 1),
@@ -123,7 +125,8 @@ mod tests {
         members.iter().enumerate().map(seat).collect()
     }
 
-    /// Changes the voters until they stay, and checks each step. Returns the voters and the number of terms.
+    /// Applies `next_voters` until the set is stable, checking each step. Returns the final voters and the
+    /// number of terms needed.
     fn settle(mut pool: Vec<Seat>) -> (Vec<Seat>, usize) {
         for terms in 0..=VOTERS_MAX {
             let before: Vec<Seat> = pool.iter().copied().filter(|seat| seat.is_voter).collect();
@@ -138,7 +141,8 @@ mod tests {
         panic!("the voters keep changing: {pool:?}");
     }
 
-    /// The voters on each host, and the number of terms, if the hosts run so many members and the oldest five vote at first.
+    /// Runs `members[i]` members on host `i`, with the oldest five as initial voters. Returns the final
+    /// number of voters per host and the number of terms needed.
     fn by_host(members: &[usize]) -> (Vec<usize>, usize) {
         let on = |(host, count): (usize, &usize)| vec![(0, host as u64); *count];
         let all: Vec<(u64, u64)> = members.iter().enumerate().flat_map(on).collect();
@@ -148,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn no_host_of_three_or_more_has_half_of_the_voters() {
+    fn with_three_or_more_hosts_no_host_gets_half_of_the_voters() {
         assert_eq!(by_host(&[4, 4, 4]), (vec![2, 2, 1], 2));
         assert_eq!(by_host(&[4, 2, 1]), (vec![2, 2, 1], 2));
         assert_eq!(by_host(&[5, 1, 1, 1]), (vec![2, 1, 1, 1], 3));
@@ -162,21 +166,21 @@ mod tests {
     }
 
     #[test]
-    fn no_voter_is_replaced_if_that_tolerates_no_further_failure() {
+    fn voters_are_not_replaced_unless_fault_tolerance_improves() {
         assert_eq!(by_host(&[9]), (vec![5], 0));
         assert_eq!(by_host(&[5, 4]), (vec![5, 0], 0));
         assert_eq!(by_host(&[2, 2, 1, 1]), (vec![2, 2, 1, 0], 0));
     }
 
     #[test]
-    fn zones_count_before_hosts() {
+    fn zone_tolerance_outranks_host_tolerance() {
         let members = [(1, 1), (1, 2), (1, 3), (1, 4), (1, 5), (2, 6), (3, 7)];
         let zones: Vec<u64> = settle(pool(&members, 5)).0.iter().map(|seat| seat.domains.zone).collect();
         assert_eq!(zones, [1, 2, 3]);
     }
 
     #[test]
-    fn the_voters_settle_on_a_set_that_no_other_one_with_the_keeper_beats() {
+    fn voters_converge_on_the_best_set_that_includes_the_coordinator() {
         let mut rng = Rng::from_number(7);
         for _ in 0..500 {
             let (zones, hosts) = (1 + rng.below(5) as u64, 1 + rng.below(7));

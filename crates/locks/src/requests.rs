@@ -9,14 +9,14 @@ use crate::types::*;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub enum State {
-    /// `queued`: the keeper has acknowledged the request.
+    /// `queued`: the coordinator has acknowledged the request.
     Waiting {
         queued: bool,
     },
     Held {
         token: u64,
     },
-    /// Released or cancelled; the keeper has not acknowledged that yet.
+    /// Released or cancelled; the coordinator has not acknowledged that yet.
     Finished,
 }
 
@@ -26,9 +26,9 @@ pub struct Request {
     pub state: State,
     /// When the request times out if it is still waiting.
     pub until: Time,
-    /// A try-lock: it fails as soon as the keeper reports another holder.
+    /// The request is a try-lock, which fails as soon as the coordinator reports another holder.
     pub only_free: bool,
-    /// The member that the keeper last named as holder of the lock.
+    /// The lock's current holder, as last reported by the coordinator.
     pub holder: Option<MemberId>,
     /// When the next LOCK or DONE for the request is due.
     pub resend_at: Time,
@@ -44,7 +44,7 @@ impl Request {
         matches!(self.state, State::Waiting { .. })
     }
 
-    /// What this request adds to the checksum in a BEAT.
+    /// This request's contribution to the checksum in a BEAT.
     pub fn checksum_part(&self, id: u64) -> u64 {
         match self.state {
             State::Finished => 0,
@@ -53,13 +53,13 @@ impl Request {
     }
 }
 
-/// The requests of a member, with indexes for the lookups that every input needs.
+/// A member's requests by number, with indexes so that no input has to scan them all.
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Requests {
     pub all: BTreeMap<u64, Request>,
     pub held: BTreeSet<u64>,
-    /// Requests whose current state the keeper has not acknowledged, by resend time.
+    /// Requests whose current state the coordinator has not acknowledged, by resend time.
     pub unacked: BTreeSet<(Time, u64)>,
     /// Waiting requests, by timeout.
     pub waiting: BTreeSet<(Time, u64)>,
@@ -101,7 +101,6 @@ impl Requests {
         self.all.get(&id).map(|request| request.state)
     }
 
-    /// Removes the finished requests.
     pub fn drop_finished(&mut self) {
         let over = |(_, id): &(Time, u64)| (self.state(*id) == Some(State::Finished)).then_some(*id);
         for id in self.unacked.iter().filter_map(over).collect::<Vec<_>>() {

@@ -1,13 +1,15 @@
-//! The keys that a member has held recently, with their tokens. It reports them when it joins another group, because a holder there may
-//! have a smaller token, which a database would now reject (`L18`).
+//! Keeps fencing tokens increasing when two groups merge (`L18`).
+//!
+//! A member that switches groups reports the locks it held recently, with their tokens. A holder in the new
+//! group may have a smaller token for the same lock, which a database would reject.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::types::*;
 
-/// Keys that a member remembers; beyond this number the one with the smallest token is forgotten.
+/// Maximum keys in a member's history. When it is full, the key with the smallest token is evicted.
 const HISTORY_MAX: usize = 1_024;
-/// Most keys that a keeper records for members from other groups.
+/// Maximum keys that a coordinator records from the histories of other groups' members.
 const FOREIGN_MAX: usize = 65_536;
 
 /// The keys that this member has held, each with its largest token.
@@ -15,7 +17,7 @@ const FOREIGN_MAX: usize = 65_536;
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct TokenHistory {
     tokens: BTreeMap<LockKey, u64>,
-    /// The same in the order of the tokens. Groups that were founded apart may have granted two keys with the same token.
+    /// Index by token. It includes the key, because separate groups may have issued the same token.
     order: BTreeSet<(u64, LockKey)>,
 }
 
@@ -37,13 +39,15 @@ impl TokenHistory {
         }
     }
 
-    /// The tokens from `least` up with their keys, as entries of a SYNC. They have the request number 0, which no request uses.
+    /// Returns the tokens of at least `least` as SYNC entries. Request number 0, which no real request uses,
+    /// marks them as history.
     pub fn above(&self, least: u64) -> impl Iterator<Item = Live> {
         self.order.range((least, 0)..).map(|(token, key)| Live { request: 0, key: *key, token: *token })
     }
 }
 
-/// Largest tokens that members of other groups had for each key, until the keeper knows the holders of its own group.
+/// The largest token that other groups issued for each key. Buffered until the coordinator knows its own
+/// group's holders.
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct ForeignTokens(BTreeMap<LockKey, u64>);
@@ -70,9 +74,9 @@ mod tests {
     }
 
     #[test]
-    fn each_key_is_told_with_its_largest_token() {
+    fn history_reports_the_largest_token_of_each_key() {
         let mut history = TokenHistory::default();
-        // Keys 1 and 2 were held in groups that were founded apart, with the same token.
+        // Keys 1 and 2 got the same token from separate groups.
         for (key, token) in [(1, 50), (2, 50), (3, 70), (3, 20), (1, 60)] {
             history.record(key, token);
         }
@@ -81,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn of_too_many_keys_those_with_the_smallest_tokens_are_forgotten() {
+    fn full_history_evicts_the_smallest_tokens() {
         let mut history = TokenHistory::default();
         (0..HISTORY_MAX as u64 + 5).for_each(|n| history.record(n.into(), 100 + n / 2));
         assert_eq!((history.tokens.len(), history.order.len()), (HISTORY_MAX, HISTORY_MAX));

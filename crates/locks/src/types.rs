@@ -1,15 +1,15 @@
-//! Terms and votes, and the times of the protocol.
+//! Terms, votes, events and configuration of the lock protocol.
 
 use std::collections::BTreeSet;
 
 use hearsay_base::MemberId;
 
-/// Hash of a user's key.
+/// Hash of a lock's name.
 pub type LockKey = u128;
-/// Microseconds of a member's own clock, which also counts while the machine sleeps (`L20`).
+/// Microseconds on a member's monotonic clock, which keeps counting while the machine sleeps (`L20`).
 pub type Time = u64;
 
-/// Hashes the name that a user gives a lock. Only this hash is sent.
+/// Hashes a lock's name. Only the hash is sent over the network.
 pub fn key_of(name: &[u8]) -> LockKey {
     let hash = blake3::derive_key("hearsay 2026 lock v1", name);
     hash.first_chunk().map_or(0, |bytes| u128::from_le_bytes(*bytes))
@@ -18,20 +18,21 @@ pub fn key_of(name: &[u8]) -> LockKey {
 pub const MS: Time = 1_000;
 pub(crate) const SECOND: Time = 1_000 * MS;
 
-/// Number of tokens of one term (`L11`).
+/// Number of fencing tokens available in each term (`L11`).
 pub(crate) const TOKENS: u64 = 1 << 17;
-/// A revived group may have forgotten terms, so its next term skips this many numbers (`L15`).
+/// Term numbers that a revival skips, because the exited voters may have decided terms that no survivor knows
+/// (`L15`).
 pub(crate) const TERMS_SKIPPED: u64 = 1 << 20;
-/// Fewest tokens that a revived group skips, so that none of a forgotten term is used again.
+/// Minimum number of tokens that a revival skips, to avoid reusing tokens of such unknown terms.
 pub(crate) const TOKENS_SKIPPED: u64 = TOKENS << 6;
 
-/// Most voters of a term.
+/// Maximum voters in a term.
 pub const VOTERS_MAX: usize = 5;
-/// Most requests of one member: locks that it holds and waits for.
+/// Maximum held and waiting requests per member.
 pub const REQUESTS_MAX: usize = 65_536;
-/// Most requests that a keeper knows.
+/// Maximum requests that a coordinator tracks for all members together.
 pub const KEEPER_REQUESTS_MAX: usize = 1 << 20;
-/// Most members on the holder list. With more, a failover takes one session longer (`L9`).
+/// Maximum members on the holder list. With more holders, a failover waits for a full session lease (`L9`).
 pub const HOLDERS_MAX: usize = 128;
 
 /// Adds 5 % to a wait for another member's lease or session to expire, to allow for clock drift (`L20`).
@@ -39,45 +40,48 @@ pub fn stretch(time: Time) -> Time {
     time + time / 20
 }
 
-/// Times of the lock protocol, in microseconds. See `docs/protocol/locks.md`.
+/// Timeouts and options of the lock protocol. Times are in microseconds. See `docs/protocol/locks.md`.
 #[derive(Clone, PartialEq, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct LocksConfig {
-    /// Time after a member's last message until the keeper frees its locks; default 5 s (`L6`).
+    /// Session lease: the coordinator frees a member's locks this long after its last message; default 5 s
+    /// (`L6`).
     pub session: Time,
-    /// How much earlier than the keeper a holder expires its own locks; default 0.5 s.
+    /// How much earlier than the coordinator a holder expires its own locks; default 0.5 s.
     pub margin: Time,
-    /// Time between two messages of a holder to the keeper; default 2 s.
+    /// Heartbeat interval of a member that holds locks; default 2 s.
     pub beat: Time,
-    /// Time between two messages to the keeper of a member that waits and holds nothing; default 5 s.
+    /// Heartbeat interval of a member that only waits for locks; default 5 s.
     pub poll: Time,
-    /// The keeper's lease, counted from the send time of the last RENEW that a quorum acknowledged; default 2.5 s (`L3`).
+    /// The coordinator's lease, counted from the send time of the last RENEW that a quorum acknowledged;
+    /// default 2.5 s (`L3`).
     pub lease: Time,
     /// Interval between RENEWs while locks are in use; default 0.75 s.
     pub renew: Time,
-    /// Time after a voter's last answer in which it cannot be replaced without its consent; default 15 s (`L13`).
+    /// How long a voter must be silent before it can be replaced without its consent; default 15 s (`L13`).
     pub hold: Time,
-    /// Time until a message without an answer is first repeated; default 100 ms.
+    /// Delay before the first retry of an unacknowledged message; default 100 ms.
     pub retry: Time,
     /// How long a process's event loop may be blocked before its locks are released; default 30 s (`L21`).
     pub blocked_max: Time,
     /// Time after which a dead member counts as exited; default never (`L14`).
     pub presume_dead_after: Option<Time>,
-    /// Whether only [`Locks::permit_bootstrap`](crate::Locks::permit_bootstrap) lets a member bootstrap a group; default false (`L17`).
+    /// Whether only [`Locks::permit_bootstrap`](crate::Locks::permit_bootstrap) lets a member bootstrap a
+    /// group; default false (`L17`).
     pub is_bootstrap_manual: bool,
-    /// Number of tokens of one term; fewer in tests.
+    /// Number of fencing tokens per term. Tests lower it.
     #[doc(hidden)]
     pub tokens: u64,
-    /// Most entries of the tables that have a maximum of their own; fewer in tests.
+    /// Additional cap on the size of all bounded tables. Tests lower it.
     #[doc(hidden)]
     pub tables: usize,
-    /// A rule that an experiment switches off.
+    /// A safety rule to disable in a simulation.
     #[doc(hidden)]
     pub without: Option<LockRule>,
 }
 
 impl LocksConfig {
-    /// For members of one data centre.
+    /// Defaults for a cluster in one data centre.
     pub fn lan() -> LocksConfig {
         LocksConfig {
             session: 5 * SECOND,
@@ -97,7 +101,7 @@ impl LocksConfig {
         }
     }
 
-    /// For members of several regions: all times are twice as long.
+    /// Defaults for a cluster that spans regions: timeouts are doubled, and the retry delay is tripled.
     pub fn wan() -> LocksConfig {
         let lan = LocksConfig::lan();
         LocksConfig {
@@ -113,79 +117,84 @@ impl LocksConfig {
         }
     }
 
-    /// Whether the rule is switched off. Only the simulator is built with the feature `experiments`.
+    /// Whether the rule is disabled. Always false without the `experiments` feature, which production builds
+    /// omit.
     pub fn lacks(&self, rule: LockRule) -> bool {
         cfg!(feature = "experiments") && self.without == Some(rule)
     }
 }
 
-/// Rules that experiments switch off, to see that the checks of the simulator notice it.
+/// Safety rules that a simulation can disable, to verify that its checker detects the resulting violation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub enum LockRule {
-    /// Voters choose no other keeper while the lease of the old one runs (`L3`).
+    /// Voters elect no new coordinator until the old one's lease has expired (`L3`).
     Lease,
-    /// A new keeper grants nothing before it knows which locks are held (`L9`).
+    /// A new coordinator grants nothing until it knows which locks are held (`L9`).
     Collect,
-    /// The voters have a member on their list of holders before it gets a lock (`L8`).
+    /// A member is added to the voters' holder list before it gets a lock (`L8`).
     HolderList,
-    /// A holder counts its session from its own message to the keeper, not from the answer (`L6`).
+    /// A holder counts its session lease from when it sent a renewal, not from when the ack arrived (`L6`).
     CountFromQuestion,
-    /// Messages of earlier terms and sessions have no effect (`L1`, `L10`).
+    /// Messages from earlier terms and sessions are ignored (`L1`, `L10`).
     OldMessages,
-    /// A member that waits until another member's lease or session is over waits 5 % longer (`L20`).
+    /// Waits for another member's lease include a 5 % margin for clock drift (`L20`).
     Stretch,
-    /// More than half of the voters decide (`L2`).
+    /// Decisions need a quorum, not just any half of the voters (`L2`).
     Majority,
-    /// Only a member that has the whole state becomes a voter (`L12`).
+    /// Only a member that has the full cluster state becomes a voter (`L12`).
     SyncedVoters,
-    /// Each term has tokens of its own (`L11`).
+    /// Each term has its own token range (`L11`).
     Tokens,
-    /// Voters agree before they are replaced (`L13`).
+    /// Voters must agree before they are replaced (`L13`).
     AgreedChange,
-    /// The keeper's own locks end before its lease (`L7`).
+    /// The coordinator's own locks expire before its lease does (`L7`).
     KeeperEndsFirst,
-    /// Only a voter that knows the present voters revives a group (`L15`).
+    /// A voter revives a group only if it is certain that the voters have not changed (`L15`).
     FreshRevival,
-    /// Each input first ends the locks that have run out (`L6`).
+    /// Expired locks are dropped before any input is processed (`L6`).
     LookFirst,
-    /// A voter with a disk accepts a term only once its disk says so (`L22`).
+    /// A voter with storage saves a proposal to disk before acknowledging it (`L22`).
     SaveFirst,
-    /// The answer to a list of requests speaks only of those that were on it (`L10`).
+    /// The ack of a SYNC covers only the requests listed in that SYNC (`L10`).
     OnlyTold,
-    /// A member that becomes keeper keeps its locks until the voters have given it a lease (`L7`).
+    /// A member that becomes coordinator keeps its locks while it waits for its first lease (`L7`).
     KeepOwn,
-    /// A keeper that still has locks of its predecessor is on its own list of holders (`L7`).
+    /// A coordinator lists itself as a holder while it has locks granted by its predecessor (`L7`).
     ListSelf,
-    /// Where two groups have met, locks with smaller tokens than those of the other group are granted anew (`L18`).
+    /// After a merge, a lock is revoked and granted again if the other group issued a larger token for it
+    /// (`L18`).
     NewTokens,
-    /// Before a new group works, its members ask those that they see for another one (`L17`).
+    /// Members query their peers for an existing group before joining a new one (`L17`).
     Newcomers,
-    /// A new group grants its first lock only if most members have joined it, and its keeper has heard of no other one (`L23`).
+    /// A new group grants no lock until a majority has joined it and its coordinator knows no rival group
+    /// (`L23`).
     Probation,
-    /// A keeper that proposes a term which was accepted before has no lease by that (`L3`).
+    /// Repeating a previously accepted proposal gives the coordinator no lease (`L3`).
     FirstLease,
-    /// A proposed voter that has exited counts for a revival only if it cannot have had successors (`L15`).
+    /// A revival ignores an exited proposed voter only if it cannot have elected further voters (`L15`).
     FreshHeirs,
-    /// The promise of a proposed voter to a revival does not expire (`L15`).
+    /// A proposed voter's promise to a revival has no timeout (`L15`).
     LastingPromise,
-    /// A restarted member reports the term and the accepted proposal that its directory holds (`L22`).
+    /// A restarted member reports the term and the accepted proposal saved in its storage directory (`L22`).
     SavedTerms,
-    /// A voter asks the live members for a later term before it revives the group on an operator's word (`L15`).
+    /// After an operator removes a voter, the live members are queried for a later term before a revival
+    /// (`L15`).
     Poll,
     /// An unknown voter counts as exited only if it was a voter when this member joined (`L17`).
     UnknownVoters,
-    /// A record with the address of another member says nothing about that member (`L14`).
+    /// A gossiped record that claims a member's address is no evidence of that member's exit (`L14`).
     FirstHand,
-    /// Another instance at the address of a member shortens no lease (`L14`).
+    /// A member's leases do not expire early just because another instance responds at its address (`L14`).
     AddressWait,
-    /// Refused ports of a seed count only on the member's own machine (`L17`).
+    /// A seed that refuses connections counts as stopped only if it is on this member's machine (`L17`).
     LocalRefusal,
-    /// Members that know a group call the seed addresses that have no live member (`L17`).
+    /// Members that know a group send HELLO to each seed address that has no live member (`L17`).
     CallSeeds,
-    /// A founder waits for those calls (`L17`).
+    /// A member waits for such HELLOs before it bootstraps a group (`L17`).
     AwaitCalls,
-    /// After a restart of all members, updates wait for the voters of the newest saved term (`U12`). Locks do not need it.
+    /// After a restart of all members, updates wait for the voters of the newest saved term (`U12`). Locks do
+    /// not need it.
     SavedVoters,
 }
 
@@ -225,30 +234,32 @@ impl LockRule {
     ];
 }
 
-/// A term: which member grants locks, and which ones choose the next keeper (`L1`).
+/// One configuration of a group: the coordinator that grants locks, and the voters that elect the next one
+/// (`L1`).
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Term {
-    /// Number of the group, from the wall clock at its bootstrap. In a merge, the group with the smaller number survives (`L18`).
+    /// The group's ID, derived from the wall clock at its bootstrap. In a merge, the group with the smaller
+    /// ID survives (`L18`).
     pub group: u64,
     pub number: u64,
     pub keeper: MemberId,
-    /// Ascending, at most [`VOTERS_MAX`].
+    /// Sorted by ID; at most [`VOTERS_MAX`].
     pub voters: Vec<MemberId>,
-    /// The first token of this term.
+    /// The first fencing token of this term.
     pub base: u64,
-    /// Set in the last term of a group that merged into another one: the term of the surviving group (`L18`).
+    /// Set only in the final term of a group that merged into another: the surviving group's term (`L18`).
     pub heir: Option<Box<Term>>,
 }
 
 impl Term {
-    /// The founder's wall clock at the bootstrap of the group, in milliseconds.
+    /// When the group was bootstrapped, in milliseconds on the bootstrapping member's wall clock.
     pub fn founded_ms(&self) -> u64 {
         self.group >> 16
     }
 
-    /// Whether the voters for which `have` is true are a quorum: more than half, or exactly half with the keeper (`L2`). Voters in `gone`
-    /// do not count.
+    /// Whether the voters for which `have` is true are a quorum: more than half, or exactly half with the
+    /// coordinator (`L2`). Voters in `gone` do not count.
     pub(crate) fn decides(&self, gone: &BTreeSet<MemberId>, have: impl Fn(MemberId) -> bool) -> bool {
         let rest = || self.voters.iter().copied().filter(|voter| !gone.contains(voter));
         let (all, yes) = (rest().count(), rest().filter(|voter| have(*voter)).count());
@@ -256,12 +267,13 @@ impl Term {
     }
 }
 
-/// Paxos ballot: number and proposer of an attempt to decide on the next term. Number 0 belongs to the keeper.
+/// A Paxos ballot: the number and the proposer of one attempt to decide the next term. Number 0 is reserved
+/// for the coordinator.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Ballot(pub u32, pub MemberId);
 
-/// A request as a SYNC lists it. `token` is 0 while the request waits.
+/// One request in a SYNC message. `token` is 0 while the request is waiting.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Live {
@@ -270,20 +282,20 @@ pub struct Live {
     pub token: u64,
 }
 
-/// How a run with a disk voted last (`L22`).
+/// The last vote that a process instance saved to disk (`L22`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct LastVote {
     pub id: MemberId,
-    /// The newest term in which the run voted. Both are 0 if there is none.
+    /// Group and number of the newest term in which the instance voted. Both are 0 if it never voted.
     pub group: u64,
     pub number: u64,
-    /// Whether it accepted a term that may have followed that one.
+    /// Whether the instance accepted a proposal for the following term.
     pub accepted: bool,
 }
 
 impl LastVote {
-    /// Whether the run accepted no term after this one.
+    /// Whether the instance accepted no term later than `term`.
     pub(crate) fn is_silent_after(&self, term: &Term) -> bool {
         let is_same = self.number == term.number && !self.accepted;
         self.number == 0 || self.group == term.group && (self.number < term.number || is_same)
@@ -294,22 +306,22 @@ impl LastVote {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct VotedTerms {
-    /// The newest term in which the run voted.
+    /// The newest term in which the instance voted.
     pub current: Term,
-    /// The proposal for the next term that it accepted last.
+    /// The last proposal for the next term that the instance accepted.
     pub accepted: Option<(Ballot, Term)>,
 }
 
-/// What a storage directory holds about one run (`L22`).
+/// The record of one process instance in a storage directory (`L22`).
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct SavedVote {
     pub vote: LastVote,
-    /// `None` if the run has never voted, or if its release did not save terms.
+    /// `None` if the instance never voted, or ran a release that did not save terms.
     pub terms: Option<VotedTerms>,
 }
 
-/// A change of the rows on disk.
+/// A pending write to the saved votes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub enum VoteRow {
@@ -321,15 +333,15 @@ pub enum VoteRow {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub enum Refusal {
-    /// The lock is held, by the member that the keeper last reported.
+    /// Another member holds the lock. Contains the holder, if the coordinator reported one.
     Held(Option<MemberId>),
-    /// No keeper could grant.
+    /// No coordinator was able to grant locks.
     NoQuorum,
-    /// The keeper has too many requests.
+    /// The coordinator has too many requests.
     Full,
 }
 
-/// The events of the locks for the application.
+/// An event for the application, returned by [`Locks::poll_event`](crate::Locks::poll_event).
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub enum LockEvent {
@@ -345,13 +357,13 @@ pub enum LockEvent {
         request: u64,
         why: Refusal,
     },
-    /// [`crate::locks::Locks::leave`] is done.
+    /// The graceful leave started by [`Locks::leave`](crate::Locks::leave) has finished.
     Left,
-    /// A new term, emitted by the member that decided it; for tests.
+    /// This member's proposal started a new term. Used by tests.
     Began(Term),
 }
 
-/// Whether another member runs, as the gossip knows it.
+/// The liveness of another member, as reported by the gossip layer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub enum Presence {
@@ -361,7 +373,7 @@ pub enum Presence {
     Ended,
 }
 
-/// Mixes the bits of a number (the finaliser of SplitMix64), for sums over requests.
+/// The SplitMix64 finaliser. Hashes request numbers before they are summed into a checksum.
 pub(crate) fn mix(mut z: u64) -> u64 {
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

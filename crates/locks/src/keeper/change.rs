@@ -1,5 +1,5 @@
-//! Decides which term the keeper proposes next: one with other voters (a reconfiguration), with a new token range, or one that merges the
-//! group into another (`L11` to `L13`).
+//! Decides which term the coordinator proposes next: one with other voters (a reconfiguration), with a new
+//! token range, or one that merges the group into another (`L11` to `L13`).
 
 use hearsay_base::MemberId;
 
@@ -11,12 +11,14 @@ use crate::types::*;
 
 /// Time for which a member must have been alive before it can become a voter (`L12`).
 const VOTER_SETTLE_DELAY: Time = 2 * SECOND;
-/// With fewer voters than this, one exit may cost the quorum. A newcomer then skips [`VOTER_SETTLE_DELAY`], and only waits until its exit
-/// could be witnessed.
+/// With fewer voters than this, one exit may cost the quorum. A new member then skips [`VOTER_SETTLE_DELAY`],
+/// and only needs a liveness connection.
 const SAFE_VOTERS_MIN: usize = 3;
-/// Least time between two searches for better voters. A search reads all members, and the keeper ticks for every message.
+/// Minimum interval between searches for better voters. A search scans all members, and the coordinator ticks
+/// on every message.
 const REVIEW_INTERVAL: Time = 100 * MS;
-/// Time for all current and future voters to agree to a change. After it, the keeper aborts the change and retries later.
+/// Time for all current and future voters to agree to a change. After it, the coordinator aborts the change
+/// and retries later.
 const CHANGE_TIMEOUT: Time = 1_500 * MS;
 /// Delay before that retry, unless all voters respond earlier.
 const CHANGE_RETRY_DELAY: Time = SECOND;
@@ -27,8 +29,8 @@ const UNFIT_TTL: Time = 10 * SECOND;
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Change {
     pub since: Time,
-    /// The future voters. If the group is to be dissolved, the keeper names only itself, so that no voter that agreed can revive it later
-    /// (`L15`).
+    /// The future voters. If the group is to be dissolved, the coordinator names only itself, so that no
+    /// voter that agreed can revive it later (`L15`).
     pub voters: Vec<MemberId>,
     pub ends_group: bool,
 }
@@ -66,9 +68,9 @@ impl Keeper {
         Some(wanted)
     }
 
-    /// Whether every current voter knows that the voters may change. `replied` tests whether a voter has confirmed it; a voter that has
-    /// exited or was silent for `hold` also counts (`L13`). A presumed exit does not count: that voter may still run and be certain of the
-    /// voters.
+    /// Whether every current voter knows that the voters may change. `replied` tests whether a voter has
+    /// confirmed it; a voter that has exited or was silent for `hold` also counts (`L13`). A presumed exit
+    /// does not count: that voter may still run and be certain of the voters.
     fn all_voters_informed(&self, context: &Context<'_>, replied: impl Fn(&Progress) -> bool) -> bool {
         if context.config.lacks(LockRule::AgreedChange) {
             return true;
@@ -85,14 +87,15 @@ impl Keeper {
     /// The term to propose now, if any. Also starts and aborts reconfigurations.
     pub fn next_term(&mut self, context: &Context<'_>) -> Option<Term> {
         if context.is_leaving {
-            // The next keeper chooses the voters.
+            // The next coordinator chooses the voters.
             self.change = None;
         }
         if context.is_proposing || context.is_leaving || !self.has_lease(context) {
             return None;
         }
         let term = context.term;
-        // Each term has its own token range, because the next keeper may not know which of the old tokens were used.
+        // Each term has its own token range, because the next coordinator may not know which of the old
+        // tokens were used.
         let base = (term.base + context.config.tokens).max(self.next_token);
         let base = if context.config.lacks(LockRule::Tokens) { term.base } else { base };
         let next = Term { number: term.number + 1, base, ..term.clone() };
@@ -109,8 +112,8 @@ impl Keeper {
             self.progress.retain(|id, _| term.voters.contains(id));
         }
         if let Some(change) = &self.change {
-            // The outgoing voters must be informed, and the new ones must be in this group and have responded.
-            // A member of an older release agrees even if it lacks the state.
+            // The outgoing voters must be informed, and the new ones must be in this group and have
+            // responded. A member of an older release agrees even while unsynced, so check that separately.
             let lacks_state = |id: &MemberId| context.eligibility.is_unsynced(context.now, *id);
             let ready = |id: &MemberId| {
                 term.voters.contains(id)
@@ -120,7 +123,8 @@ impl Keeper {
                 let voters = if heir.is_some() { term.voters.clone() } else { change.voters.clone() };
                 return Some(Term { voters, heir: heir.map(Box::new), ..next });
             }
-            // If a future voter is gone or lacks the state, a change without it may succeed immediately.
+            // If an invited voter is gone or unsynced, abort early: a change without it may succeed
+            // immediately.
             let mut invited = change.voters.iter().filter(|id| !term.voters.contains(id));
             let is_futile = invited.any(|id| !context.is_alive(*id) || lacks_state(id));
             if !is_futile && context.now < change.since + CHANGE_TIMEOUT {
@@ -135,7 +139,8 @@ impl Keeper {
             self.change = None;
             self.progress.retain(|id, _| term.voters.contains(id));
         }
-        // The retry delay is cut short once all voters have responded: one may have exited since, and must be replaced immediately.
+        // The retry delay is cut short once all voters have responded: one may have exited since, and must be
+        // replaced immediately.
         let tried = self.change_after.saturating_sub(CHANGE_RETRY_DELAY + CHANGE_TIMEOUT);
         if context.now < self.change_after
             && !self.all_voters_informed(context, |s| s.ack_received_at > tried)
@@ -163,8 +168,8 @@ impl Keeper {
             for id in &voters {
                 self.progress.entry(*id).or_default();
             }
-            // Acks are matched by the send time of their RENEW, and a RENEW for the previous change may have been sent at this same
-            // instant.
+            // Acks are matched by the send time of their RENEW, and a RENEW for the previous change may have
+            // been sent at this same instant.
             let was_just_sent =
                 self.progress.values().any(|s| s.renew_sent_at == context.now && !s.sent_steady);
             let since = context.now + Time::from(was_just_sent);

@@ -9,18 +9,19 @@ use super::{Context, Keeper};
 use crate::message::Body;
 use crate::types::*;
 
-/// A waiter that sent a message within this time is granted the lock immediately. Any other may have crashed, and must first answer a CALL
-/// (`L5`).
+/// A waiter that sent a message within this time is granted the lock immediately. Any other may have crashed,
+/// and must first answer a CALL (`L5`).
 const LIVENESS_TTL: Time = 500 * MS;
 
 /// Time for a waiter to answer a CALL before it is dropped from the queue (`L5`).
 const CALL_TIMEOUT: Time = 400 * MS;
 
-/// Up to this many keys are scanned on every input. Above it, the interval between scans grows with the number of keys: a burst of
-/// thousands of requests arrives as thousands of inputs, and scanning on each would be quadratic.
+/// Up to this many keys are scanned on every input. Above it, the interval between scans grows with the
+/// number of keys: a burst of thousands of requests arrives as thousands of inputs, and scanning on each
+/// would be quadratic.
 const SCAN_ALWAYS_MAX: usize = 64;
 
-/// The interval between scans per key, in microseconds, and the maximum of the whole interval.
+/// The scan interval per key in microseconds, and the cap on the total interval.
 const SCAN_INTERVAL: (Time, Time) = (20, 100 * MS);
 
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
@@ -100,8 +101,8 @@ impl Keeper {
         }
     }
 
-    /// Grants a free lock to the head of its queue. `requester` is the request that triggered this call: its member retries until it gets a
-    /// response, so it need not confirm the grant.
+    /// Grants a free lock to the head of its queue. `requester` is the request that triggered this call: its
+    /// member retries until it gets a response, so it need not confirm the grant.
     pub(super) fn grant_next(
         &mut self,
         context: &mut Context<'_>,
@@ -210,7 +211,7 @@ impl Keeper {
     }
 }
 
-/// Least interval between two scans of this many keys.
+/// Minimum interval between two scans of `keys` keys.
 fn scan_interval(keys: usize) -> Time {
     if keys <= SCAN_ALWAYS_MAX { 0 } else { (keys as Time * SCAN_INTERVAL.0).min(SCAN_INTERVAL.1) }
 }

@@ -1,5 +1,5 @@
-//! The holder list: the members that may hold locks. The keeper replicates it to a quorum of voters before it grants a member its first
-//! lock, so that the next keeper knows whom to query (`L8`).
+//! The holder list: the members that may hold locks. The coordinator replicates it to a quorum of voters
+//! before it grants a member its first lock, so that the next coordinator knows whom to query (`L8`).
 
 use std::collections::BTreeSet;
 
@@ -12,14 +12,15 @@ use crate::message::Holders;
 use crate::types::*;
 
 impl Keeper {
-    /// Whether the keeper knows which members may hold locks, and may replicate that list.
+    /// Whether the coordinator knows which members may hold locks, and may replicate that list.
     pub fn knows_holders(&self) -> bool {
         !matches!(self.recovery, Some(Recovery { missing: None, .. } | Recovery { is_probation: true, .. }))
     }
 
-    /// The members that may hold locks. That includes members that have not reported to this keeper yet, and the keeper itself while it
-    /// holds locks from its session with the previous keeper (`L7`). `None` if the list is incomplete: it must not be sent then, because
-    /// the next keeper would trust it.
+    /// The members that may hold locks. That includes members that have not reported to this coordinator yet,
+    /// and the coordinator itself while it holds locks from its session with the previous coordinator (`L7`).
+    /// `None` if the list is incomplete: it must not be sent then, because the next coordinator would trust
+    /// it.
     pub fn holders(&self, me: MemberId) -> Option<Holders> {
         let missing = match &self.recovery {
             Some(Recovery { missing: None, .. } | Recovery { is_probation: true, .. }) => return None,
@@ -40,8 +41,9 @@ impl Keeper {
     pub fn committed_list_version(&self, context: &Context<'_>) -> u64 {
         let none_gone = BTreeSet::new();
         let hold = stretch(context.config.hold);
-        // With two voters the keeper is a quorum by itself. If it exits, the other voter continues with its own copy of the list. That copy
-        // must therefore be complete for as long as that voter may believe that it is still a voter (`L8`).
+        // With two voters the coordinator is a quorum by itself. If it exits, the other voter continues with
+        // its own copy of the list. That copy must therefore be complete for as long as that voter may
+        // believe that it is still a voter (`L8`).
         let may_lack =
             |s: &Progress| context.term.voters.len() == 2 && context.now < s.ack_received_at + hold;
         let has = |list: u64| {
@@ -58,7 +60,8 @@ impl Keeper {
         lists.into_iter().rev().find(|list| has(*list)).unwrap_or(0)
     }
 
-    /// Adds a member to the holder list. That version must be committed before the member gets its first lock (`L8`).
+    /// Adds a member to the holder list. That version must be committed before the member gets its first lock
+    /// (`L8`).
     pub(super) fn list_holder(&mut self, id: MemberId) {
         if let Some(session) = self.sessions.get_mut(&id).filter(|s| s.listed_in.is_none()) {
             self.list_version += 1;

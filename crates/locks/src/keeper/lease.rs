@@ -1,5 +1,6 @@
-//! The keeper's leader lease. It sends RENEW to the voters, and may grant only while a quorum has acknowledged a recent one (`L3`). RENEW
-//! also carries the holder list (`L8`) and proposed changes of the voters.
+//! The coordinator's leader lease. It sends RENEW to the voters, and may grant only while a quorum has
+//! acknowledged a recent one (`L3`). RENEW also carries the holder list (`L8`) and proposed changes of the
+//! voters.
 
 use std::collections::BTreeSet;
 
@@ -10,22 +11,25 @@ use super::{Context, Keeper};
 use crate::message::Body;
 use crate::types::*;
 
-/// The keeper's view of one voter, like `Progress` in Raft.
+/// The coordinator's view of one voter, like `Progress` in Raft.
 #[derive(Clone, Copy, Default)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Progress {
     /// Send time of the newest RENEW that the voter has acknowledged.
     pub acked_sent_at: Time,
-    /// When the voter's last ack arrived. `voter_time` is the newest timestamp in its acks, by its own clock.
+    /// When the voter's last ack arrived.
     pub ack_received_at: Time,
+    /// The newest timestamp in the voter's acks, on the voter's clock.
     pub voter_time: Time,
     /// The version of the holder list that the voter has.
     pub list_version: u64,
     /// The voter has acknowledged a RENEW that names other voters, so it knows that they may change.
     pub agrees: bool,
-    /// A RENEW has echoed one of the voter's acks, which proves to the voter that it is still one (`L13`).
+    /// A RENEW has echoed one of the voter's acks, which confirms to the voter that it has not been replaced
+    /// (`L13`).
     pub confirmed: bool,
-    /// When the last RENEW was sent to the voter, with which list version, and whether it was steady (proposed no change of voters).
+    /// When the last RENEW was sent to the voter, with which list version, and whether it was steady
+    /// (proposed no change of voters).
     pub renew_sent_at: Time,
     pub sent_list_version: u64,
     pub sent_steady: bool,
@@ -34,7 +38,8 @@ pub struct Progress {
 }
 
 impl Keeper {
-    /// When the lease expires: `config.lease` after the send time of the newest RENEW that a quorum has acknowledged (`L3`).
+    /// When the lease expires: `config.lease` after the send time of the newest RENEW that a quorum has
+    /// acknowledged (`L3`).
     pub fn lease_until(&self, me: MemberId, term: &Term, config: &LocksConfig) -> Time {
         let none_gone = BTreeSet::new();
         if term.decides(&none_gone, |v| v == me) {
@@ -59,13 +64,13 @@ impl Keeper {
         context.now < self.lease_until(context.me, context.term, context.config)
     }
 
-    /// Whether a lease with this expiry leaves time for a lock of the keeper itself. Such a lock expires before the lease does (`L7`), so
-    /// it must not be granted just before a renewal.
+    /// Whether a lease with this expiry leaves time for a lock of the coordinator itself. Such a lock expires
+    /// before the lease does (`L7`), so it must not be granted just before a renewal.
     pub fn covers_own_lock(context: &Context<'_>, until: Time) -> bool {
         context.now.saturating_add(context.config.margin) < until
     }
 
-    /// Whether the lease has expired, or is too short for a lock that the keeper itself waits for.
+    /// Whether the lease has expired, or is too short for a lock that the coordinator itself waits for.
     fn lacks_lease(&self, context: &Context<'_>) -> bool {
         let is_mine = |key: &LockKey| {
             let first = self.locks.get(key).and_then(|lock| lock.queue.front());
@@ -78,8 +83,8 @@ impl Keeper {
         context.now >= until || !Keeper::covers_own_lock(context, until) && waits()
     }
 
-    /// Handles RENEWED, a voter's ack. `sent` and `steady` echo the RENEW, `at` is the voter's clock, and `list` is the version of its
-    /// holder list.
+    /// Handles RENEWED, a voter's ack. `sent` and `steady` echo the RENEW, `at` is the voter's clock, and
+    /// `list` is the version of its holder list.
     pub fn handle_renewed(
         &mut self,
         now: Time,
@@ -113,7 +118,8 @@ impl Keeper {
         let next = self.change.as_ref().map_or(Vec::new(), |change| change.voters.clone());
         let steady = next.is_empty();
         let knows = self.knows_holders();
-        // Once the lease has expired, another keeper may replace voters that still respond to this one (`L13`).
+        // Once the lease has expired, another coordinator may replace voters that still respond to this one
+        // (`L13`).
         let leased = self.lease_until(context.me, context.term, context.config).min(context.now);
         let mut holders = None;
         let due = |s: &Progress| {

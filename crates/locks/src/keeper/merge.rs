@@ -1,5 +1,5 @@
-//! The keeper's part in merging two groups that were bootstrapped separately (a split brain). The older group survives, and the keeper of
-//! the younger one drives the merge (`L18`).
+//! The coordinator's part in merging two groups that were bootstrapped separately (a split brain). The older
+//! group survives, and the coordinator of the younger one drives the merge (`L18`).
 
 use hearsay_base::MemberId;
 
@@ -7,20 +7,21 @@ use super::{Context, Keeper};
 use crate::message::Body;
 use crate::types::*;
 
-/// If the older group's keeper does not respond within this time, the merge is aborted.
+/// If the older group's coordinator does not respond within this time, the merge is aborted.
 const ABSORB_TIMEOUT: Time = 3 * SECOND;
 
-/// State of a keeper whose group is merging into an older one, the rival.
+/// State of a coordinator whose group is merging into an older one, the rival.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Closing {
     rival: Term,
-    /// The rival's keeper has confirmed that it grants only tokens above those of this group.
+    /// The rival's coordinator has confirmed that it grants only tokens above those of this group.
     absorbed: bool,
     since: Time,
     sent_at: Time,
 }
 
-/// A younger group is merging into this one. Once this keeper's tokens exceed `above`, it confirms that to the other keeper, `from`.
+/// A pending merge of a younger group into this one. Once this group's tokens exceed `above`, the coordinator
+/// confirms that to `from`, the younger group's coordinator.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Absorbing {
     pub above: u64,
@@ -28,7 +29,7 @@ pub struct Absorbing {
 }
 
 impl Keeper {
-    /// The term of the surviving group, once no lock of this group is held any more.
+    /// The surviving group's term, once all locks of this group have been released.
     pub fn heir(&self, now: Time) -> Option<Term> {
         let closing = self.closing.as_ref().filter(|c| c.absorbed)?;
         let held = self.locks.values().any(|l| l.holder.is_some());
@@ -36,9 +37,10 @@ impl Keeper {
             .then(|| closing.rival.clone())
     }
 
-    /// Starts to merge into `rival`, a group with a smaller number.
+    /// Starts merging into `rival`, a group with a smaller ID.
     pub fn yield_to(&mut self, now: Time, rival: Term) {
-        // A merge into this group must finish first, by raising this group's tokens. The rival will be encountered again soon.
+        // A merge into this group must finish first, by raising this group's tokens. The rival will be
+        // encountered again soon.
         if self.absorbing.is_some() {
             return;
         }
@@ -71,13 +73,13 @@ impl Keeper {
         }
     }
 
-    /// Revokes locks that were granted before another group merged into this one, if that group granted the same key with a larger token.
-    /// They are granted again with tokens above all of that group's.
+    /// Revokes locks that were granted before another group merged into this one, if that group granted the
+    /// same key with a larger token. They are granted again with tokens above all of that group's.
     fn revoke_outdated(&mut self, context: &mut Context<'_>) {
         if self.recovery.is_none() && self.closing.is_none() {
             let foreign = self.foreign_tokens.take();
             if let Some(largest) = foreign.values().max().copied().filter(|token| *token >= self.next_token) {
-                // The other group had no keeper left to send ABSORB.
+                // The other group had no coordinator left to send ABSORB.
                 self.absorb(context, context.me, largest);
             }
             for (key, token) in foreign {
@@ -98,7 +100,8 @@ impl Keeper {
         }
     }
 
-    /// Sends ABSORB until the rival's keeper has raised its tokens above this group's, then revokes all locks of this group.
+    /// Sends ABSORB until the rival's coordinator has raised its tokens above this group's, then revokes all
+    /// locks of this group.
     fn close(&mut self, context: &mut Context<'_>) {
         let above = self.next_token.max(context.term.base + context.config.tokens);
         let Some(closing) = &mut self.closing else { return };
@@ -118,9 +121,11 @@ impl Keeper {
         }
     }
 
-    /// Handles ABSORB: raises the next token past `above`, through a new term if necessary, and then confirms it.
+    /// Handles ABSORB: raises the next token past `above`, through a new term if necessary, and then confirms
+    /// it.
     pub fn absorb(&mut self, context: &mut Context<'_>, from: MemberId, above: u64) {
-        // The group into which this one merges already has this group's highest token, which must not grow.
+        // This group is itself merging, and has reported its highest token to the survivor, so its tokens
+        // must not grow.
         if self.closing.is_some() || context.is_ending_group {
             return;
         }
@@ -134,7 +139,7 @@ impl Keeper {
         }
     }
 
-    /// Handles ABSORBED: the surviving group's keeper now grants only tokens above those of this group.
+    /// Handles ABSORBED: the surviving group's coordinator now grants only tokens above those of this group.
     pub fn handle_absorbed(&mut self, term: Term) {
         if let Some(closing) = self.closing.as_mut().filter(|closing| closing.rival.group == term.group) {
             closing.absorbed = true;

@@ -1,18 +1,8 @@
-//! The keeper is the lock coordinator: the leader of a term. It grants the locks of each key in FIFO order, from memory alone. Unlike a
-//! Raft leader it replicates no log, only the list of members that may hold locks; its successor rebuilds the lock table from those
-//! members.
+//! The lock coordinator: the leader of a term.
 //!
-//! A *group* is one instance of the protocol, with its own voters and terms; a cluster normally has one. A term is decided by Paxos among
-//! the voters, and names the keeper and the voters. Names in capitals, such as RENEW, are the messages of `message.rs`. `L1` and the like
-//! are the rules of `docs/protocol/locks.md`.
-//!
-//! - `lease.rs`: the leader lease, without which it grants nothing
-//! - `session.rs`: each member's requests, and the session lease under which the member holds its locks
-//! - `grant.rs`: the queue of each key, grants and fencing tokens
-//! - `holder_list.rs`: the replicated list of possible holders
-//! - `recovery.rs`: how a new keeper learns which locks are held (`L9`)
-//! - `change.rs`: reconfiguration of the voters, and other reasons for a new term
-//! - `merge.rs`: the merge of two groups after a split brain
+//! It grants each lock in FIFO order from memory, and only while it has a lease from the voters. Unlike a
+//! Raft leader it replicates no log, only the list of members that may hold locks. Its successor rebuilds the
+//! lock table by querying those members.
 
 mod change;
 mod grant;
@@ -38,10 +28,10 @@ use merge::{Absorbing, Closing};
 pub use recovery::Recovery;
 use session::{SESSION_CHECK_INTERVAL, Session};
 
-/// Tick interval of a keeper that has sessions but no urgent work.
+/// Tick interval of a coordinator that has sessions but no urgent work.
 const IDLE_TICK_INTERVAL: Time = 250 * MS;
 
-/// The member's state as one call of the [`Keeper`] sees it, and the outbox of that call.
+/// The member state that the [`Keeper`] reads during one call, and the messages that the call produces.
 pub struct Context<'a> {
     pub me: MemberId,
     pub now: Time,
@@ -57,7 +47,7 @@ pub struct Context<'a> {
     /// The group is on probation, and does not meet the conditions to pass it (`L23`).
     pub is_held_back: bool,
     pub outbox: Vec<(MemberId, Body)>,
-    /// Number of keys that the keeper examined for a grant or a resend during this call.
+    /// Number of keys that the coordinator examined for a grant or a resend during this call.
     pub keys_visited: u64,
 }
 
@@ -82,16 +72,17 @@ impl Context<'_> {
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Keeper {
-    /// Expiry of the lease that the election itself gave; 0 if it gave none.
+    /// Expiry of the lease obtained in the election; 0 if there was none.
     pub first_lease_until: Time,
     /// One entry for each voter, and for each future voter during a reconfiguration.
     pub progress: BTreeMap<MemberId, Progress>,
     /// A voter has promised a higher ballot to a candidate.
     pub is_preempted: bool,
-    /// Since when this keeper has needed a lease without having one.
+    /// Since when this coordinator has needed a lease without having one.
     pub no_lease_since: Option<Time>,
     pub sessions: BTreeMap<MemberId, Session>,
-    /// Number of requests in all sessions. At most [`KEEPER_REQUESTS_MAX`], plus locks that earlier keepers granted.
+    /// Number of requests in all sessions. At most [`KEEPER_REQUESTS_MAX`], plus locks that earlier
+    /// coordinators granted.
     request_count: usize,
     /// Members whose last message is not acknowledged yet.
     pub pending_acks: BTreeSet<MemberId>,
@@ -112,7 +103,8 @@ pub struct Keeper {
     pub change: Option<Change>,
     /// No reconfiguration is retried before this time, unless all voters respond.
     pub change_after: Time,
-    /// Until this time, three or more live voters are not compared with other members again.
+    /// When to next search for better voters. Applies only while there are at least three voters and all are
+    /// alive.
     review_at: Time,
     /// Members that did not respond when they were proposed as voters, and until when they are excluded.
     pub unfit: BTreeMap<MemberId, Time>,
@@ -120,13 +112,15 @@ pub struct Keeper {
     pub closing: Option<Closing>,
     /// Set while a merge into this group waits for a term with higher tokens. Nothing is granted meanwhile.
     pub absorbing: Option<Absorbing>,
-    /// Until when this member holds locks from its session with the previous keeper; 0 if it holds none (`L7`).
+    /// Until when this member holds locks from its session with the previous coordinator; 0 if it holds none
+    /// (`L7`).
     pub own_locks_until: Time,
-    /// Most members on the holder list.
+    /// Maximum members on the holder list.
     pub holders_max: usize,
     /// The tokens that a merged group granted, by key, as its members report them.
     pub foreign_tokens: ForeignTokens,
-    /// Locks to revoke, with member and request, because a merged group granted the same key with a larger token (`L18`).
+    /// Locks to revoke, with member and request, because a merged group granted the same key with a larger
+    /// token (`L18`).
     pub outdated: BTreeMap<LockKey, (MemberId, u64)>,
     /// When the revocations in `outdated` were last sent.
     pub revoked_at: Time,
@@ -154,7 +148,8 @@ impl Keeper {
         keeper
     }
 
-    /// Continues as keeper of the next term, with the same lock table. The holder list is replicated again, to the voters of that term.
+    /// Continues as coordinator of the next term, with the same lock table. The holder list is replicated
+    /// again, to the voters of that term.
     pub fn continue_in(&mut self, now: Time, term: &Term, first_lease_until: Time) {
         self.first_lease_until = first_lease_until;
         let last_ack_at = |id: &MemberId| self.progress.get(id).map_or(now, |s| s.ack_received_at);
@@ -173,7 +168,8 @@ impl Keeper {
         self.review_at = 0;
     }
 
-    /// Advances recovery, expires sessions, grants locks, resends grants, acknowledges members, and renews the lease.
+    /// Advances recovery, expires sessions, grants locks, resends grants, acknowledges members, and renews
+    /// the lease.
     pub fn tick(&mut self, context: &mut Context<'_>) {
         if self.own_locks_until > 0 && context.now >= self.own_locks_until {
             self.own_locks_until = 0;

@@ -1,5 +1,5 @@
-//! Sessions: the keeper's record of each member's requests. A member holds all its locks under one session lease, which the keeper's acks
-//! extend (`L6`).
+//! Sessions: the coordinator's record of each member's requests. A member holds all its locks under one
+//! session lease, which the coordinator's acks extend (`L6`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,14 +13,16 @@ use crate::types::*;
 /// Interval between two checks for expired sessions.
 pub(super) const SESSION_CHECK_INTERVAL: Time = 100 * MS;
 
-/// The requests of one member, as the keeper knows them.
+/// The requests of one member, as the coordinator knows them.
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Session {
-    /// The newest timestamp in the member's messages, by its clock. `received_at` is when its last message arrived.
+    /// The newest timestamp in the member's messages, on the member's clock.
     pub(super) client_time: Time,
+    /// When the member's last message arrived.
     pub(super) received_at: Time,
-    /// Until when the member may believe that it holds its locks; 0 if it was never sent a grant or an extension.
+    /// Until when the member may believe that it holds its locks; 0 if it was never sent a grant or an
+    /// extension.
     pub(super) expires_at: Time,
     /// The first version of the holder list that includes this member; `None` if it is not listed.
     pub listed_in: Option<u64>,
@@ -33,7 +35,8 @@ pub struct Session {
 }
 
 impl Keeper {
-    /// Handles a member's SYNC (all its requests), BEAT (session renewal), LOCK (acquire), DONE (release) or GOT (ack of a grant).
+    /// Handles a member's SYNC (all its requests), BEAT (session renewal), LOCK (acquire), DONE (release) or
+    /// GOT (ack of a grant).
     pub fn handle(&mut self, context: &mut Context<'_>, from: MemberId, body: Body) {
         let (Body::Sync { at, .. }
         | Body::Beat { at, .. }
@@ -71,7 +74,7 @@ impl Keeper {
         }
     }
 
-    /// Handles SYNC, which replaces the keeper's record of a member's requests.
+    /// Handles SYNC, which replaces the coordinator's record of a member's requests.
     fn handle_sync(&mut self, context: &mut Context<'_>, from: MemberId, at: Time, next: u64, live: &[Live]) {
         let session = self.sessions.entry(from).or_default();
         if at < session.client_time {
@@ -99,7 +102,8 @@ impl Keeper {
         }
     }
 
-    /// Applies one request of a SYNC. A held lock that this keeper does not know is accepted only during recovery.
+    /// Applies one request of a SYNC. A held lock that this coordinator does not know is accepted only during
+    /// recovery.
     fn sync_request(&mut self, context: &mut Context<'_>, from: MemberId, live: Live) {
         let Live { request, key, token } = live;
         let holder = self.locks.get_mut(&key).and_then(|l| l.holder.as_mut());
@@ -115,7 +119,7 @@ impl Keeper {
         }
         let is_free = holder.is_none();
         if token > 0 && !(self.recovery.is_some() && is_free) {
-            // The lock expired before the member reported it to this keeper.
+            // The lock expired before the member reported it to this coordinator.
             return context.send(from, Body::Ended { request });
         }
         if !self.add_request(from, request, key, token > 0) {
@@ -156,8 +160,8 @@ impl Keeper {
         }
     }
 
-    /// Adds a request to its session. False if a limit is reached. A lock that an earlier keeper granted is exempt from the keeper's total
-    /// limit, because its key would otherwise appear free (`L9`).
+    /// Adds a request to its session. False if a limit is reached. A lock that an earlier coordinator granted
+    /// is exempt from the coordinator's total limit, because its key would otherwise appear free (`L9`).
     fn add_request(&mut self, from: MemberId, request: u64, key: LockKey, is_held: bool) -> bool {
         if self.request_count >= KEEPER_REQUESTS_MAX && !is_held {
             return false;
@@ -240,7 +244,8 @@ impl Keeper {
         }
     }
 
-    /// Sends the pending acks (ANSWER). An ack extends a holder's session, so a holder gets one only while the keeper has its lease.
+    /// Sends the pending acks (ANSWER). An ack extends a holder's session, so a holder gets one only while
+    /// the coordinator has its lease.
     pub(super) fn send_acks(&mut self, context: &mut Context<'_>) {
         if self.pending_acks.is_empty() {
             return;
@@ -276,7 +281,7 @@ impl Keeper {
     }
 }
 
-/// How long after a holder's last message the keeper frees its locks.
+/// How long after a holder's last message the coordinator frees its locks.
 pub(super) fn session_ttl(config: &LocksConfig) -> Time {
     if config.lacks(LockRule::Stretch) { config.session - config.margin } else { stretch(config.session) }
 }

@@ -1,5 +1,6 @@
-//! Elections. The voters of the current term decide the next one by single-decree Paxos (`L1`). The keeper proposes without a PREPARE
-//! (ballot 0). Any other voter must first collect promises, and is rejected while the keeper has its lease (`L4`).
+//! Elections. The voters of the current term decide the next one by single-decree Paxos (`L1`). The
+//! coordinator proposes without a PREPARE (ballot 0). Any other voter must first collect promises, and is
+//! rejected while the coordinator has its lease (`L4`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,15 +12,16 @@ use super::terms::TermStart;
 use crate::message::{Body, Holders};
 use crate::types::*;
 
-/// Offset between the campaigns of two voters that detect the loss of the keeper at the same moment.
+/// Voters start their campaigns this far apart, so that they do not compete when the coordinator fails.
 const CAMPAIGN_STAGGER_DELAY: Time = 60 * MS;
 /// A campaign that has not won within this time is aborted, and retried later.
 const CAMPAIGN_TIMEOUT: Time = 600 * MS;
 
-/// Time for the report of an exit to reach all voters.
+/// Time allowed for the news of an exit to reach all voters.
 const EXIT_SPREAD_DELAY: Time = 100 * MS;
 
-/// The content of a PROMISE: the voter's accepted proposal, its holder list with the version, and whether it has lost a newer list.
+/// The content of a PROMISE: the voter's accepted proposal, its holder list with the version, and whether it
+/// has lost a newer list.
 pub type Promised = (Option<(Ballot, Term)>, Option<(u64, Holders)>, bool);
 
 /// Phase 1 of Paxos: this member collects promises.
@@ -28,7 +30,8 @@ pub struct Campaign {
     pub ballot: Ballot,
     /// Exited voters that the quorum excludes in a revival (`L15`). Empty in an ordinary campaign.
     pub gone: BTreeSet<MemberId>,
-    /// Members that the voters in `gone` may have made voters of a later term. Each must confirm that it knows no such term.
+    /// Proposed voters of a later term that the voters in `gone` may have decided. Each must confirm that it
+    /// knows no such term.
     pub heirs: BTreeSet<MemberId>,
     pub promises: BTreeMap<MemberId, Promised>,
     pub sent_at: Time,
@@ -49,7 +52,8 @@ pub struct Proposal {
 }
 
 impl Locks {
-    /// Whether this member is a voter that has a reason to replace the keeper.
+    /// Whether this voter should try to replace the coordinator: the coordinator is gone, or locks are in
+    /// demand.
     fn should_campaign(&self) -> bool {
         let Some(term) = &self.term else { return false };
         self.keeper.is_none()
@@ -96,7 +100,7 @@ impl Locks {
     fn begin_campaign(&mut self, term: &Term) {
         let gone = self.lost_voters();
         let heirs = if gone.is_empty() { BTreeSet::new() } else { self.possible_heirs(term) };
-        // Ballot 0 is a pre-vote, as in Raft: other voters may still be reaching the keeper (`L4`).
+        // Ballot 0 is a pre-vote, as in Raft: other voters may still be reaching the coordinator (`L4`).
         let ballot = Ballot(0, self.id);
         let until = self.now + CAMPAIGN_TIMEOUT;
         self.campaign =
@@ -104,8 +108,8 @@ impl Locks {
         self.send_prepare();
     }
 
-    /// The exited voters, if the remaining ones can never form a quorum. These then continue without them (`L15`). Empty if a quorum
-    /// remains.
+    /// The exited voters that a revival must exclude because the rest can never form a quorum (`L15`). Empty
+    /// if a quorum is still possible.
     pub(super) fn lost_voters(&self) -> BTreeSet<MemberId> {
         let Some(term) = &self.term else { return BTreeSet::new() };
         let lost = |v: &MemberId| self.peers.get(v).is_some_and(|p| p.presence == Presence::Ended && p.fresh);
@@ -125,7 +129,7 @@ impl Locks {
         let has_ended = self.term.as_ref().is_some_and(|t| self.has_ended(t.keeper));
         if let Some(campaign) = &self.campaign {
             if ballot > campaign.ballot || wait > 0 {
-                // The voter that rejected the ballot will soon learn that the keeper has exited.
+                // The voter that rejected the ballot will soon learn that the coordinator has exited.
                 let wait = if has_ended { wait.min(EXIT_SPREAD_DELAY) } else { wait };
                 self.campaign = None;
                 self.vote.highest_ballot = self.vote.highest_ballot.max(ballot.0);
@@ -161,11 +165,13 @@ impl Locks {
         let revived = !campaign.gone.is_empty();
         let complete = term.voters.iter().all(|v| has_promised(*v) || campaign.gone.contains(v));
         if revived && !complete {
-            // The exited voters may have elected the voter that does not respond, which would then continue alone.
+            // Wait for every survivor: the exited voters may have elected the silent one, which would then
+            // continue alone.
             return;
         }
         let Some(campaign) = self.campaign.take() else { return };
-        // A revival saved on disk may have been decided, so no proposal with a lower number may replace it (`L22`).
+        // A revival saved on disk may have been decided, so no proposal with a lower number may replace it
+        // (`L22`).
         let saved = || self.vote.saved.values().filter(|_| revived);
         let least = saved().map(|(_, next)| next.number).max().unwrap_or(0);
         let accepted = campaign.promises.values().filter_map(|(accepted, ..)| accepted.as_ref());
@@ -184,7 +190,8 @@ impl Locks {
             }
         };
         if revived && next.number < term.number + TERMS_SKIPPED {
-            // The keeper may also have started a term without the exited voters, and exited before this voter learned of it.
+            // Skip ahead: the old coordinator may itself have revived the group, and exited before this voter
+            // learned of that term.
             next.number += TERMS_SKIPPED + self.rng.below(TERMS_SKIPPED as usize / 2) as u64;
             next.base =
                 saved().map(|(_, other)| self.fresh_token(other)).fold(self.fresh_token(&next), u64::max);
@@ -196,8 +203,9 @@ impl Locks {
                 next.voters.retain(|v| !campaign.gone.contains(v) && !self.has_ended(*v));
             }
         }
-        // The newest holder list is complete, unless a voter has lost a newer one. In a revival the newest list may have existed only on
-        // exited voters, unless there were just two voters and this one is certain that it has not been replaced (`L8`).
+        // The newest holder list is complete, unless a voter has lost a newer one. In a revival the newest
+        // list may have existed only on exited voters, unless there were just two voters and this one is
+        // certain that it has not been replaced (`L8`).
         let heirs_ended = campaign.heirs.iter().any(|id| self.has_ended(*id));
         let unknown = revived && (term.voters.len() > 2 || heirs_ended || !self.is_fresh());
         let forgotten = campaign.promises.values().any(|(_, _, forgot)| *forgot);
@@ -205,19 +213,21 @@ impl Locks {
         let holders = match lists.max_by_key(|(list, _)| *list) {
             Some((_, Holders::These(holders))) => Some(holders.clone()),
             Some((_, Holders::TooMany)) => None,
-            // The keeper of this term granted nothing to other members, so the holders are those of the previous term.
+            // This term's coordinator granted no lock to another member, so the previous term's list still
+            // applies.
             None => self.vote.inherited.clone(),
         };
         let holders = holders.filter(|_| !unknown && !forgotten);
         let until = self.now + stretch(self.config.session);
-        // A previously accepted term may have been decided long ago, and its voters may have elected another keeper since.
+        // A previously accepted term may have been decided long ago, and its voters may have elected another
+        // coordinator since.
         let is_new = earlier.is_none_or(|(_, accepted)| *accepted != next);
         let first = if is_new || self.config.lacks(LockRule::FirstLease) { self.now } else { 0 };
         let start = TermStart { proposed_at: first, holders, old_locks_until: until, keeps_state: false };
         self.propose(ballot, next, campaign.gone, start);
     }
 
-    /// Sends ACCEPT for the next term to the current voters. The keeper uses ballot 0, once per term.
+    /// Sends ACCEPT for the next term to the current voters. The coordinator uses ballot 0, once per term.
     pub(super) fn propose(&mut self, ballot: Ballot, term: Term, gone: BTreeSet<MemberId>, start: TermStart) {
         let until = if ballot.0 == 0 { Time::MAX } else { self.now + CAMPAIGN_TIMEOUT };
         let proposal = Proposal {
@@ -265,13 +275,13 @@ impl Locks {
         if !term.decides(&proposal.gone, |v| proposal.accepted.contains(&v)) && !half {
             return;
         }
-        // The next revival must know of this one, because its tokens have to skip past these.
+        // Every survivor must accept a revival, so that a later revival knows which tokens to skip.
         let has_accepted = |v: &MemberId| proposal.accepted.contains(v) || proposal.gone.contains(v);
         if !proposal.gone.is_empty() && !proposal.start.keeps_state && !term.voters.iter().all(has_accepted) {
             return;
         }
         if proposal.start.keeps_state && self.now >= self.lease_until() {
-            // Without the lease, another keeper may have been elected meanwhile.
+            // Without the lease, another coordinator may have been elected meanwhile.
             self.proposal = None;
             return;
         }
@@ -284,7 +294,8 @@ impl Locks {
         self.adopt_term(next, start);
         self.announce();
         if let (Some(holders), Some(term)) = (listed, self.term.clone()) {
-            // This member completed another member's proposal, and only this member has the holder list.
+            // This member completed another candidate's proposal, so the new coordinator lacks the holder
+            // list.
             self.send(to, Body::Handover(term, Holders::These(holders)));
         }
         if let Some(holders) = own_list.filter(|_| hands_over) {

@@ -1,7 +1,8 @@
-//! The client side: the locks that this member holds and waits for. The member is the authority on them, so a new keeper queries it (`L9`).
+//! The client role: the locks that this member holds or waits for. This is the only lasting record of them,
+//! so a new coordinator queries the holders (`L9`).
 //!
-//! A holder counts its session lease from the time it sent a message, not from the ack. A slow ack can therefore only expire a lock early
-//! (`L6`).
+//! A holder counts its session lease from the time it sent a message, not from the ack. A slow ack can
+//! therefore only expire a lock early (`L6`).
 
 use std::collections::BTreeSet;
 
@@ -13,13 +14,13 @@ use crate::requests::{Request, Requests, State};
 use crate::token_history::TokenHistory;
 use crate::types::*;
 
-/// If the keeper does not respond for this long, the member reports that to the voters.
+/// A coordinator that does not respond within this time is reported to the voters.
 const KEEPER_SILENCE_TIMEOUT: Time = 400 * MS;
-/// Most members, voters and others, that get one such report.
+/// Maximum recipients of such a report: the voters and one random peer.
 const SILENCE_REPORTS_MAX: usize = VOTERS_MAX + 1;
 /// How many times per `blocked_max` the event loop must call [`Locks::attend`].
 const ATTENDS_PER_BLOCK: Time = 8;
-/// A try-lock (a request with a timeout of zero) fails after this time if no keeper has responded.
+/// A try-lock (a request with a timeout of zero) fails after this time if no coordinator has responded.
 const TRY_LOCK_TIMEOUT: Time = 5 * SECOND;
 
 #[derive(Default)]
@@ -27,37 +28,41 @@ const TRY_LOCK_TIMEOUT: Time = 5 * SECOND;
 pub struct Client {
     pub next: u64,
     pub requests: Requests,
-    /// When this member's session lease, and with it all its locks, expires unless the keeper extends it.
+    /// When this member's session lease, and with it all its locks, expires unless the coordinator extends
+    /// it.
     pub held_until: Time,
-    /// Timestamp of the newest message to the keeper. Timestamps increase strictly.
+    /// Timestamp of the newest message to the coordinator. Timestamps increase strictly.
     pub last_timestamp: Time,
-    /// The current keeper must get a SYNC with all requests.
+    /// The coordinator's view of this member's requests may be stale, so a SYNC is required.
     pub needs_sync: bool,
     pub synced_at: Time,
     /// Number of the first request made after the last SYNC was sent.
     pub synced_next: u64,
     /// When the last SYNC was sent; 0 if it is outdated and the next one is due immediately.
     pub sync_sent_at: Time,
-    /// When the keeper was last sent a checksum or a SYNC, or when the first of the current requests was made.
+    /// When the coordinator was last sent a checksum or a SYNC, or when the first of the current requests was
+    /// made.
     pub checksum_sent_at: Time,
-    /// When this member last sent a BEAT or was granted a lock. `is_beat_pending`: the BEAT is not acknowledged yet.
+    /// When this member last sent a BEAT or was granted a lock.
     pub beat_at: Time,
+    /// The last BEAT has not been acknowledged yet.
     pub is_beat_pending: bool,
-    /// Send time of the oldest message to which the keeper has not responded; `None` if there is none.
+    /// Send time of the oldest message to which the coordinator has not responded; `None` if there is none.
     pub unanswered_since: Option<Time>,
-    /// When the keeper's silence was last reported to the voters.
+    /// When the coordinator's silence was last reported to the voters.
     pub silence_reported_at: Time,
-    /// When the last message from the keeper arrived.
+    /// When the last message from the coordinator arrived.
     pub received_at: Time,
     /// When the application's event loop last ran (`L21`).
     pub event_loop_seen_at: Time,
     pub token_history: TokenHistory,
-    /// This member has changed groups, and the new keeper has not received `token_history` yet.
+    /// This member has changed groups, and the new coordinator has not received `token_history` yet.
     pub must_send_history: bool,
 }
 
 impl Client {
-    /// `next` is the number of the first request. A process that takes a new id continues its numbering, so that no number is reused.
+    /// `next` is the first request number. A process that takes a new member ID keeps counting, so numbers
+    /// are never reused.
     pub fn new(next: u64) -> Client {
         Client { next: next.max(1), ..Client::default() }
     }
@@ -78,7 +83,7 @@ impl Client {
         !self.requests.waiting.is_empty()
     }
 
-    /// The requests that wait for a grant.
+    /// The numbers of the requests that are waiting for a grant.
     pub fn waiting(&self) -> Vec<u64> {
         self.requests.waiting.iter().map(|(_, id)| *id).collect()
     }
@@ -90,8 +95,9 @@ impl Client {
 }
 
 impl Locks {
-    /// Requests a lock. [`LockEvent::Granted`] or [`LockEvent::Refused`] follows, at the latest after `timeout`. A timeout of zero is a
-    /// try-lock, which fails if the lock is held. Returns `None` if this member already has [`REQUESTS_MAX`] requests.
+    /// Requests a lock. [`LockEvent::Granted`] or [`LockEvent::Refused`] follows, at the latest after
+    /// `timeout`. A timeout of zero is a try-lock, which fails if the lock is held. Returns `None` if this
+    /// member already has [`REQUESTS_MAX`] requests.
     pub fn lock(&mut self, now: Time, key: LockKey, timeout: Time) -> Option<u64> {
         self.begin_input(now);
         if self.client.requests.all.len() >= REQUESTS_MAX {
@@ -102,7 +108,7 @@ impl Locks {
         self.client.event_loop_seen_at = self.now;
         if self.client.is_empty() {
             self.client.checksum_sent_at = self.now;
-            // The keeper may have forgotten this member.
+            // The coordinator may have forgotten this member.
             self.client.needs_sync |= self.now >= self.client.received_at + self.config.session;
         }
         let only_free = timeout == 0;
@@ -121,14 +127,16 @@ impl Locks {
         self.process();
     }
 
-    /// Reports that the application's event loop is running (`L21`). Returns the time until the next report is due.
+    /// Reports that the application's event loop is running (`L21`). Returns the time until the next report
+    /// is due.
     pub fn attend(&mut self, now: Time) -> Time {
         self.begin_input(now);
         self.client.event_loop_seen_at = self.now;
         self.config.blocked_max / ATTENDS_PER_BLOCK
     }
 
-    /// When the event loop counts as blocked for too long. Its last report may precede the block by one period.
+    /// When the event loop counts as blocked for too long. One report interval is added, because the block
+    /// may have begun that long after the last report.
     fn event_loop_deadline(&self) -> Time {
         let longest = self.config.blocked_max.saturating_add(self.config.blocked_max / ATTENDS_PER_BLOCK);
         self.client.event_loop_seen_at.saturating_add(longest)
@@ -138,7 +146,8 @@ impl Locks {
         self.client.requests.edit(request, |r| (r.state, r.resend_at, r.tries) = (State::Finished, 0, 0));
     }
 
-    /// Whether this lock is still held. The answer is right even if the process has just paused and no other input has come since.
+    /// Whether the request still holds its lock. Checks the lease against `now`, so the result is correct
+    /// even right after a process pause.
     pub fn holds(&self, now: Time, request: u64) -> bool {
         let in_time = now < self.held_until() || self.config.lacks(LockRule::LookFirst);
         in_time && self.client.requests.held.contains(&request)
@@ -146,8 +155,9 @@ impl Locks {
 
     fn held_until(&self) -> Time {
         if self.keeper.is_some() && !self.config.lacks(LockRule::KeeperEndsFirst) {
-            // The next keeper does not query its predecessor, so the keeper's own locks expire before its lease (`L7`). The exception lasts
-            // as long as the session with the previous keeper, during which this member is on the holder list.
+            // The next coordinator does not query its predecessor, so the coordinator's own locks must expire
+            // before its lease (`L7`). They may outlast the lease only while the session with the previous
+            // coordinator runs, because this member is then on the holder list.
             let by_session = if self.config.lacks(LockRule::KeepOwn) { 0 } else { self.client.held_until };
             return self.lease_until().saturating_sub(self.config.margin / 2).max(by_session);
         }
@@ -162,8 +172,8 @@ impl Locks {
         }
     }
 
-    /// Called when this member becomes keeper. Returns until when it holds locks from its session with the previous keeper; 0 if it holds
-    /// none.
+    /// Returns when the locks granted by the previous coordinator expire, or 0 if this member holds none.
+    /// Called when it becomes coordinator.
     pub(super) fn inherited_locks_until(&mut self) -> Time {
         if !self.client.holds() {
             self.client.held_until = 0;
@@ -171,9 +181,10 @@ impl Locks {
         self.client.held_until
     }
 
-    /// The keys that this member held in other groups, if the keeper still needs them.
+    /// The tokens that this member held in other groups, if the coordinator has not received them yet.
     fn unsent_history(&self) -> impl Iterator<Item = Live> {
-        // Every token granted in a group's first term is at least that term's base, so smaller tokens cannot outdate it.
+        // A group in its first term has granted no token below that term's base, so smaller tokens cannot
+        // conflict.
         let least = self.term.as_ref().filter(|t| t.number == 1).map_or(0, |t| t.base);
         let room = REQUESTS_MAX.saturating_sub(self.client.requests.all.len());
         self.client.token_history.above(least).take(if self.client.must_send_history { room } else { 0 })
@@ -189,9 +200,9 @@ impl Locks {
         }
     }
 
-    /// Called when the keeper changes: the new one needs a SYNC.
+    /// Called when the coordinator changes: the new one needs a SYNC.
     pub(super) fn switch_keeper(&mut self) {
-        // The new keeper never knew the finished requests, so it needs no DONE for them.
+        // The new coordinator never knew the finished requests, so it needs no DONE for them.
         self.client.requests.drop_finished();
         let has_history = self.unsent_history().next().is_some();
         self.client.must_send_history = has_history;
@@ -210,7 +221,7 @@ impl Locks {
         }
     }
 
-    /// Interval between retries to a keeper that does not respond.
+    /// Interval between retries to a coordinator that does not respond.
     fn retry_interval(&self) -> Time {
         let long = self.client.unanswered_since.is_some_and(|since| self.now >= since + 2 * SECOND);
         if long { SECOND } else { 2 * self.config.retry }
@@ -245,7 +256,7 @@ impl Locks {
         }
     }
 
-    /// Whether the keeper can grant locks, as far as this member knows.
+    /// Whether the coordinator can grant locks, as far as this member knows.
     fn can_grant(&self) -> bool {
         let decides = |term: &Term| term.decides(&BTreeSet::new(), |id| self.is_alive(id));
         if self.lacks_majority() || self.rival().is_some() {
@@ -266,15 +277,18 @@ impl Locks {
         let client = &self.client;
         let every = if client.holds() { self.config.beat } else { self.config.poll };
         let every = if client.is_beat_pending { self.retry_interval() } else { every };
-        // Each grant extends the session, so a member that takes one lock after another needs no BEAT for that. The keeper must still
-        // compare checksums. A mismatch costs a full SYNC, so a member with many requests sends its checksum less often.
+        // Each grant extends the session, so a member that takes one lock after another needs no BEAT for
+        // that. The coordinator must still compare checksums. A mismatch costs a full SYNC, so a member with
+        // many requests sends its checksum less often.
         let compare = client.checksum_sent_at + self.config.poll + client.requests.all.len() as Time * MS;
         let next = (client.beat_at + every).min(compare.max(client.beat_at + self.config.retry));
-        // While LOCK or DONE messages are in flight, the checksum in a BEAT would differ from the keeper's.
+        // While LOCK or DONE messages are in flight, the checksum in a BEAT would differ from the
+        // coordinator's.
         if client.requests.unacked.is_empty() { next } else { next + self.retry_interval() }
     }
 
-    /// Reports to the voters that the keeper does not respond. They may elect another one, or already know a newer term.
+    /// Reports to the voters that the coordinator does not respond. They may elect another one, or already
+    /// know a newer term.
     fn report_silent_keeper(&mut self, keeper: MemberId) {
         self.client.silence_reported_at = self.now;
         let mut targets = self.term.as_ref().map_or(Vec::new(), |t| t.voters.clone());
@@ -287,7 +301,7 @@ impl Locks {
         }
     }
 
-    /// Sends the keeper all requests.
+    /// Sends the coordinator a SYNC that lists all current requests.
     fn send_sync(&mut self, keeper: MemberId) {
         self.client.requests.drop_finished();
         let live = |(id, r): (&u64, &Request)| {
@@ -304,7 +318,8 @@ impl Locks {
         self.send(keeper, Body::Sync { at, next: self.client.next, live });
     }
 
-    /// Sends LOCK or DONE for each request whose state the keeper has not acknowledged, with exponential backoff.
+    /// Sends LOCK or DONE for each request whose state the coordinator has not acknowledged, with exponential
+    /// backoff.
     fn send_unacked(&mut self, keeper: MemberId) {
         while let Some((due, id)) = self.client.requests.unacked.first().copied()
             && due <= self.now
@@ -364,7 +379,8 @@ impl Locks {
                 Some(State::Finished) => {
                     self.client.requests.take(request);
                 }
-                // This member missed the CALL for its request and was dropped from the queue, so it requests the lock again.
+                // This member missed the CALL for its request and was dropped from the queue, so it requests
+                // the lock again.
                 Some(State::Waiting { .. }) => self.client.requests.edit(request, |r| {
                     (r.state, r.resend_at, r.tries) = (State::Waiting { queued: false }, 0, 0);
                 }),
@@ -395,7 +411,7 @@ impl Locks {
                 if self.config.lacks(LockRule::OnlyTold) { u64::MAX } else { self.client.synced_next };
             let open = self.client.requests.unacked.iter().map(|(_, id)| *id);
             for id in open.filter(|id| *id < synced_below).collect::<Vec<_>>() {
-                // A try-lock stays unacknowledged, so that its LOCK makes the keeper report the holder.
+                // A try-lock stays unacknowledged, so that its LOCK makes the coordinator report the holder.
                 self.client.requests.edit(id, |r| {
                     if r.is_waiting() && !r.only_free {
                         r.state = State::Waiting { queued: true };
@@ -416,11 +432,12 @@ impl Locks {
 
     fn handle_grant(&mut self, from: MemberId, at: Time, request: u64, token: u64, confirm: bool) {
         let Some(state) = self.client.requests.state(request) else {
-            // The request was cancelled, and the keeper does not know that yet.
+            // The request was cancelled, and the coordinator does not know that yet.
             let at = self.client.next_timestamp(self.now);
             return self.send(from, Body::Done { at, request });
         };
-        // A grant from an earlier session may arrive after the keeper has granted the lock to another member (`L10`).
+        // A grant from an earlier session may arrive after the coordinator has granted the lock to another
+        // member (`L10`).
         let stale = at < self.client.synced_at && !self.config.lacks(LockRule::OldMessages);
         match state {
             State::Waiting { .. } if !stale => {
@@ -430,7 +447,8 @@ impl Locks {
                 let counts = from != self.id && !self.config.lacks(LockRule::CountFromQuestion);
                 let late = counts && self.now >= at + self.config.session - self.config.margin;
                 if late || self.now >= self.held_until() {
-                    // The lock would expire immediately. A BEAT makes the keeper resend the grant with a newer timestamp.
+                    // The lock would expire immediately. A BEAT makes the coordinator resend the grant with a
+                    // newer timestamp.
                     if from != self.id {
                         self.send_beat(from);
                     }

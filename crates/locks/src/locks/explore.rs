@@ -1,10 +1,10 @@
-//! The hash by which the model checker identifies the state of a member.
+//! Hashes a member's state, so that the model checker can recognize states it has already visited.
 
 use std::hash::{Hash, Hasher};
 
 use super::Locks;
 
-/// Not derived, because the random generator has no hash. Its next number stands for its state.
+/// Implemented by hand because `Rng` is not `Hash`. The generator's next output represents its state.
 impl Hash for Locks {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Locks {

@@ -1,5 +1,8 @@
-//! Bootstrap (founding) of a group. The first member that needs a lock founds one if all live members that it knows agree, they are a
-//! majority of all known members, and none of them knows a group that could still reach a quorum (`L17`).
+//! Bootstraps a new group (`L17`).
+//!
+//! The first member that needs a lock becomes the *initiator*. It creates a group if all live members that it
+//! knows agree, they are a majority of all known members, and none of them knows a group that could still
+//! reach a quorum.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,74 +17,78 @@ use crate::peer::Peer;
 use crate::types::*;
 
 const ROUND_INTERVAL: Time = 150 * MS;
-/// Time for the seeds to respond before a member founds a group without them.
+/// How long a member waits for its seeds to respond before it bootstraps without them.
 const SEED_TIMEOUT: Time = SECOND;
 /// How long a member waits for another member's response before it joins a new group.
 const ANSWER_TIMEOUT: Time = 5 * SECOND;
-/// Most exited members that are pinged, the most recent first.
+/// Maximum exited members pinged in one round.
 const EXITED_PINGS_MAX: usize = 8;
 /// Interval at which the term is piggybacked on a heartbeat.
 const PIGGYBACK_INTERVAL: Time = 2 * SECOND;
-/// In a larger cluster, a founder first queries a sample of this size, and all members only if the sample knows no group. A non-voter
-/// queries at most this many before it joins a new group.
+/// In a cluster larger than this, an initiator first queries a sample of this size for an existing group, and
+/// only then all members. It also limits how many peers a non-voter queries before joining a new group.
 const SAMPLE_SIZE: usize = 8;
 /// A lock request that has waited this long for a first group is reported as a problem.
 const STALLED_AFTER: Time = 10 * SECOND;
-/// Longest wait for the wall clock to reach a token. A token that is further ahead causes no wait.
+/// Maximum wait for the wall clock to catch up with a term's first token. If the token is further ahead, the
+/// coordinator does not wait at all.
 const TOKEN_DELAY_MAX: Time = 20 * SECOND;
-/// Where tokens begin: 2025-01-01T00:00:00Z, in milliseconds (`L11`).
+/// The epoch of clock-derived tokens: 2025-01-01T00:00:00Z, in Unix milliseconds (`L11`).
 const TOKENS_FROM_MS: u64 = 1_735_689_600_000;
 
-/// How long an agreement to a founder lasts. The founder counts it from the time of its request.
+/// How long an agreement to a bootstrap stays valid. The initiator counts from when it sent the request.
 pub const AGREEMENT_TTL: Time = 600 * MS;
 
-/// The keeper pings exited members at this interval, for [`EXITED_PING_TIMEOUT`].
+/// The coordinator pings exited members at this interval, for [`EXITED_PING_TIMEOUT`].
 pub const EXITED_PING_INTERVAL: Time = 250 * MS;
 
 pub const EXITED_PING_TIMEOUT: Time = 60 * SECOND;
 
-/// Once all voters have exited, members wait this long in case one of them knows newer voters.
+/// How long to wait after all voters have exited, in case some member knows a newer term.
 pub const NEWER_TERM_TIMEOUT: Time = 2 * SECOND;
 
-/// Most merged groups to remember, and most groups that this member has left.
+/// Maximum entries in each of the lists of merged groups and of groups that this member has left.
 pub const GROUPS_MAX: usize = 8;
 
-/// What a member knows about the processes at its seeds.
+/// The progress of this member's join, and what it knows about the processes at its seeds.
 #[derive(Clone, Default, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Joined {
-    /// This member has finished joining, so it would know of other members. Before that it founds no group (`L17`).
+    /// The join has finished, so this member would know of any others. Required for a bootstrap (`L17`).
     pub ready: bool,
     /// When this member had first contacted all its seeds.
     pub at: Time,
-    /// Running members may not have had the time to call this one, so it founds no group yet (`L17`).
+    /// Members of an existing group may not have had time to contact this member, so a bootstrap must wait
+    /// (`L17`).
     pub awaits_calls: bool,
-    /// Every seed was a live member when this member last knew no group.
+    /// Every seed was a live member the last time that this member had no group.
     pub sees_all: bool,
-    /// Members that are now live at seeds where this member saw none then.
+    /// Members that have since appeared at seeds that had no live member at that time.
     pub newcomers: Vec<MemberId>,
-    /// After this time, no process ran at any other such seed; 0 if unknown, and [`Time::MAX`] if there is no other.
+    /// A time at which all remaining seeds were known to have no process. 0 if unknown; [`Time::MAX`] if
+    /// there are no remaining seeds.
     pub vacant_at: Time,
 }
 
-/// This member's agreement that another one founds the group.
+/// This member's agreement to let another member bootstrap the group.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Agreement {
     pub to: MemberId,
     /// When this member agreed.
     pub at: Time,
-    /// The timestamp of the founder's request.
+    /// The timestamp of the initiator's request.
     pub requested_at: Time,
 }
 
 impl Agreement {
-    /// Whether this member may agree to no other founder.
+    /// Whether the agreement still prevents this member from agreeing to another initiator.
     pub fn binds(&self, now: Time) -> bool {
         now < self.at + stretch(AGREEMENT_TTL)
     }
 }
 
-/// The first term of a new group. This member adopts it once its peers have confirmed that they know no other group.
+/// The first term of a new group. This member adopts it once its peers have confirmed that they know no other
+/// group.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Offer {
     pub term: Term,
@@ -99,66 +106,70 @@ pub struct Founding {
     pub strangers: usize,
     pub queried_at: Time,
     pub rounds: u32,
-    /// The members that agree to this member as founder, each with the time of the request.
+    /// The members that agreed to this member's bootstrap, each with the timestamp of the request it
+    /// answered.
     pub agreements: BTreeMap<MemberId, Time>,
-    /// Members that have reported knowing no group, since this member last knew one.
+    /// Members that have reported having no group, since this member last adopted a term.
     pub groupless: BTreeSet<MemberId>,
     /// The last terms of groups that merged into another one, for members that missed the merge.
     pub merged_terms: Vec<Term>,
-    /// Groups that this member has left, each with its term at that time. It has forgotten its promises there, so it votes only in later
-    /// terms.
+    /// Groups that this member has left, each with its term number at the time. The member has forgotten its
+    /// Paxos promises there, so it may vote only in later terms.
     pub left_groups: Vec<(u64, u64)>,
-    /// When this member last requested agreements; 0 if it has yielded to another founder since.
+    /// When this member last requested agreements; 0 if it has since yielded to another initiator.
     pub proposed_at: Time,
-    /// Agreements to requests up to this time are void.
+    /// Agreements to requests sent at or before this time are void.
     pub withdrawn_at: Time,
     pub agreed: Option<Agreement>,
     pub offered: Option<Offer>,
     pub probation: Option<Probation>,
     /// When this voter first and last encountered another group (`L19`).
     pub rival_seen_at: Option<(Time, Time)>,
-    /// The would-be founder with the smallest id, and when that entry expires. This member agrees to no other, so that one of several
-    /// founders soon has all agreements.
+    /// The competing initiator with the smallest ID, and when this entry expires. All members agree only to
+    /// that initiator, so competing bootstraps converge quickly.
     pub preferred_founder: Option<(MemberId, Time)>,
     /// When this member adopted its first term.
     pub first_term_at: Option<Time>,
-    /// Voters that the group already had when this member joined. Any that it does not know had exited before (`L17`).
+    /// The group's voters at the time this member joined. Those without a peer record had already exited
+    /// (`L17`).
     pub early_voters: BTreeSet<MemberId>,
-    /// A group that this member founds begins above this token, which storage directories have reported (`L11`).
+    /// Lower bound for the first token of a new group, reported by members from their storage directories
+    /// (`L11`).
     pub token_floor: u64,
-    /// The term number and future voters of the keeper's request that this member become a voter, and when this member first acknowledged
-    /// it.
+    /// The coordinator's invitation to become a voter: the term number, the proposed voters, and when this
+    /// member first acknowledged it.
     pub named: Option<(u64, Vec<MemberId>, Time)>,
     pub next_piggyback_at: Time,
     pub pinged_at: Time,
-    /// Until this time a job may be waiting for this member to discover its peers.
+    /// Seed checks stay enabled until this time, because a job may be waiting for peer discovery.
     pub jobs_wait_until: Time,
-    /// By this time all known exits are older than [`EXITED_PING_TIMEOUT`].
+    /// When to stop pinging exited members: [`EXITED_PING_TIMEOUT`] after the latest exit.
     pub ping_until: Time,
     pub term_queried_at: Time,
-    /// When this member last had evidence that its group works.
+    /// When this member last saw evidence that its group was operating.
     pub working_at: Time,
-    /// Until this time, an operator's request lets this member found a group.
+    /// When the operator's permission for a manual bootstrap expires.
     pub permitted_until: Time,
     /// When this member first and last searched for a group. A gap of [`STALLED_AFTER`] starts a new search.
     pub searched: Option<(Time, Time)>,
 }
 
 impl Founding {
-    /// When this member agreed that `founder` founds a group; `None` if its last agreement was to another one.
+    /// When this member agreed to a bootstrap by `founder`; `None` if its last agreement was with another
+    /// member.
     pub fn agreed_at(&self, founder: MemberId) -> Option<Time> {
         self.agreed.as_ref().filter(|agreement| agreement.to == founder).map(|agreement| agreement.at)
     }
 
-    /// Records the voters of a term that another member reported. Only terms received just after the first one count as older than the
-    /// join.
+    /// Records the voters of a term reported by a peer. Only terms received shortly after the first one are
+    /// assumed to predate this member's join.
     pub fn record_early_voters(&mut self, now: Time, term: &Term) {
         if now < *self.first_term_at.get_or_insert(now) + NEWER_TERM_TIMEOUT {
             self.early_voters.extend(&term.heir.as_deref().unwrap_or(term).voters);
         }
     }
 
-    /// Handles WITHDRAW: a founder has yielded, so this member can agree to another one.
+    /// Handles WITHDRAW: an initiator has yielded, so this member is free to agree to another.
     pub fn handle_withdraw(&mut self, from: MemberId, asked: Time) {
         self.agreed.take_if(|agreement| agreement.to == from && agreement.requested_at <= asked);
         self.preferred_founder.take_if(|(first, _)| *first == from);
@@ -182,7 +193,8 @@ impl Locks {
         Some(LockMessage { group: term.group, term: term.number, body: Body::Known })
     }
 
-    /// The current term, sent with the WELCOME: a newcomer that is partitioned a moment later must not found a second group (`L17`).
+    /// The current term, to piggyback on a WELCOME. A joining member that is partitioned right afterwards
+    /// then knows not to bootstrap a second group (`L17`).
     pub fn welcome_piggyback(&self) -> Option<LockMessage> {
         let term = self.term.clone()?;
         Some(LockMessage { group: term.group, term: term.number, body: Body::Term(term) })
@@ -204,8 +216,8 @@ impl Locks {
         }
     }
 
-    /// Whether every voter of this term has exited, so that it can never reach a quorum. A voter that this member does not know is assumed
-    /// to have exited before it joined.
+    /// Whether every voter of this term has exited, so that it can never reach a quorum. A voter that this
+    /// member does not know is assumed to have exited before it joined.
     pub(super) fn is_over(&self, term: &Term) -> bool {
         term.voters.iter().all(|id| match self.peers.get(id) {
             Some(peer) => peer.presence == Presence::Ended && self.now >= peer.since + NEWER_TERM_TIMEOUT,
@@ -214,8 +226,8 @@ impl Locks {
         })
     }
 
-    /// Whether every voter of the current term has exited. An unknown voter that was elected after this member joined may be running behind
-    /// a partition, so only an operator can give it up.
+    /// Whether every voter of the current term has exited. Stricter than `is_over`: an unknown voter elected
+    /// after this member joined may be running behind a partition, so only an operator can declare it exited.
     pub(super) fn is_abandoned(&self) -> bool {
         let Some(term) = self.term.as_ref().filter(|term| self.is_over(term)) else { return false };
         let is_accounted_for = |id: &MemberId| {
@@ -228,7 +240,8 @@ impl Locks {
             || self.config.lacks(LockRule::UnknownVoters)
     }
 
-    /// Whether this member knows no group that can still reach a quorum, so that it may found one. The result also depends on the time.
+    /// Whether, at time `now`, this member knows no group that can still reach a quorum. It may then
+    /// bootstrap one.
     pub fn lacks_group_at(&mut self, now: Time) -> bool {
         self.now = self.now.max(now);
         self.lacks_group()
@@ -238,34 +251,36 @@ impl Locks {
         self.term.is_none() || self.is_abandoned()
     }
 
-    /// Lets this member found one group until this time, although the bootstrap is manual.
+    /// Permits one bootstrap before `until`, for a cluster that is configured for manual bootstrap.
     pub fn permit_bootstrap(&mut self, until: Time) {
         self.founding.permitted_until = until;
     }
 
-    /// Whether this member has no group, and may not found one without an operator.
+    /// Whether this member has no group, and needs an operator's permission to bootstrap one.
     pub fn awaits_operator(&self) -> bool {
         self.config.is_bootstrap_manual && self.now >= self.founding.permitted_until && self.lacks_group()
     }
 
-    /// Whether lock requests have been waiting for a group for a long time.
+    /// Whether lock requests are stuck waiting for a group: for [`STALLED_AFTER`], or because a new group
+    /// lacks a majority.
     pub fn is_bootstrap_stalled(&self) -> bool {
         let is_stalled = |(first, last)| last >= first + STALLED_AFTER && self.now < last + STALLED_AFTER;
         self.founding.searched.is_some_and(is_stalled) || self.client.wants() && self.lacks_majority()
     }
 
-    /// Whether this member is a keeper that may grant locks.
+    /// Whether this member is the coordinator and has finished its recovery.
     pub fn is_granting(&self) -> bool {
         self.keeper.as_ref().is_some_and(|keeper| keeper.recovery.is_none())
     }
 
-    /// First token of a new term, if terms after `last` may have been forgotten (`L11`).
+    /// A first token that is safe even if unknown terms followed `last` (`L11`).
     pub(super) fn fresh_token(&self, last: &Term) -> u64 {
         (last.base + TOKENS_SKIPPED).max(self.first_token())
     }
 
-    /// Time until the wall clock reaches this token. After that, a new group, whose tokens start from the clock, has larger ones even if
-    /// all members forget this group (`L11`). 0 if the clock was set back.
+    /// Time until the clock-derived token catches up with `token`. From then on, any new group starts with
+    /// larger tokens, even if all members have forgotten this one (`L11`). Returns 0 if the gap is so large
+    /// that the clock must have been set back.
     pub(super) fn time_until_token(&self, token: u64) -> Time {
         let ahead = (token.saturating_sub(self.first_token()) * MS) >> 12;
         if ahead <= TOKEN_DELAY_MAX { ahead } else { 0 }
@@ -284,7 +299,8 @@ impl Locks {
         founds: Option<Time>,
     ) {
         let is_behind = |term: &Term| {
-            // A member that knows no group learns that there was one, because locks of that group may still be held.
+            // Report even an abandoned group to a member that has none, because that group's locks may still
+            // be held.
             let is_older = term.number > number && (term.group == group || group == 0);
             is_older || !self.is_abandoned() || founds.is_none()
         };
@@ -297,7 +313,8 @@ impl Locks {
         let bound = self.founding.agreed.as_ref().is_some_and(|a| a.to != from && a.binds(self.now));
         let founds_itself =
             self.founding.joined.ready && self.client.wants() && self.id < from && !self.awaits_operator();
-        // Only an operator's request is urgent, so a member with other options cannot bootstrap a cluster that is set to manual.
+        // With manual bootstrap, accept only an operator's (urgent) request, so that a differently configured
+        // member cannot bootstrap the cluster.
         let founds = founds.filter(|_| self.is_alive(from) && (urgent || !self.config.is_bootstrap_manual));
         let is_first =
             self.founding.preferred_founder.is_none_or(|(first, until)| from <= first || self.now >= until);
@@ -316,7 +333,7 @@ impl Locks {
         self.send(from, Body::Nothing { agrees });
     }
 
-    /// Stops founding a group, and releases the members that agreed to it.
+    /// Cancels this member's bootstrap, and releases the members that agreed to it.
     fn withdraw(&mut self) {
         self.founding.agreements.clear();
         let asked = std::mem::take(&mut self.founding.proposed_at);
@@ -338,15 +355,16 @@ impl Locks {
         }
     }
 
-    /// Live members whose response is still awaited on whether they know a group other than the offered one. Rounds are counted as well as
-    /// time, because time also passes while this process is paused with their responses unread.
+    /// The live peers that have yet to report whether they know another group. The timeout counts rounds as
+    /// well as time, because time also passes while this process is paused with their responses unread.
     fn unanswered(&self, offer: &Offer) -> Vec<MemberId> {
         let voters = &offer.term.voters;
         let is_other =
             |(id, peer): &(&MemberId, &Peer)| peer.presence == Presence::Alive && !voters.contains(id);
         let mut others: Vec<_> = self.peers.iter().filter(is_other).collect();
         if !voters.contains(&self.id) && others.len() > SAMPLE_SIZE {
-            // All-to-all queries would be quadratic. The members that this one discovered last are those that the founder may have missed.
+            // All-to-all queries would be quadratic. Query the most recently discovered peers, which the
+            // initiator is most likely to have missed.
             others.select_nth_unstable_by_key(SAMPLE_SIZE, |(id, peer)| (Reverse(peer.since), **id));
             others.truncate(SAMPLE_SIZE);
         }
@@ -358,9 +376,10 @@ impl Locks {
         others.into_iter().filter(is_awaited).map(|(id, _)| *id).collect()
     }
 
-    /// Whether this member defers joining a new group until its peers have responded: the founder may not have seen them.
+    /// Whether to postpone joining a new group until this member's peers have responded. They may know a
+    /// group that the initiator cannot see.
     pub(super) fn defers_term(&mut self, from: MemberId, term: &Term) -> bool {
-        // A member that responds with a group whose voters have all exited knows none that could still grant locks.
+        // If all voters of the reported group have exited, the sender effectively has no group.
         if self.founding.offered.is_some() && self.is_abandoned() && self.is_over(term) {
             self.founding.groupless.insert(from);
             return false;
@@ -393,7 +412,7 @@ impl Locks {
         }
     }
 
-    /// Whether it matters if a process runs at a seed that is not a live member.
+    /// Whether the host should check the seeds that have no live member for running processes.
     pub fn awaits_unseen(&self) -> bool {
         let founds = self.lacks_group()
             && self.client.wants()
@@ -406,14 +425,15 @@ impl Locks {
             || self.now < self.founding.jobs_wait_until
     }
 
-    /// Reports that a job waits for this member to discover its peers, so the host must check the seeds.
+    /// Enables seed checks for one second, because a job is waiting for this member to discover its peers.
     pub fn await_unseen(&mut self, now: Time) {
         self.now = self.now.max(now);
         self.founding.jobs_wait_until = self.now + SECOND;
     }
 
-    /// For a founder that did not see a member at every seed: once the other seeds are known to be vacant, only the members now at those
-    /// seeds can hold locks of an earlier group. Recovery then waits only for their reports.
+    /// Shortens the recovery of a group that was bootstrapped while some seeds were unaccounted for. Once the
+    /// remaining seeds are known to be vacant, only members that have since appeared at a seed can hold an
+    /// earlier group's locks, so recovery waits only for their reports.
     fn narrow_recovery(&mut self) {
         let joined = &self.founding.joined;
         let Some(keeper) = &mut self.keeper else { return };
@@ -435,7 +455,7 @@ impl Locks {
         let going_on = self.founding.searched.filter(|(_, last)| self.now < *last + STALLED_AFTER);
         self.founding.searched = Some((going_on.map_or(self.now, |(first, _)| first), self.now));
         if self.awaits_operator() {
-            // A new group announces itself, and heartbeats carry its term.
+            // No query is needed: a new group announces itself, and heartbeats carry its term.
             self.founding.queried_at = self.now;
             return;
         }
@@ -443,8 +463,8 @@ impl Locks {
         let bound = self.founding.agreed.as_ref().is_some_and(|agreement| agreement.binds(self.now));
         let first =
             self.founding.preferred_founder.filter(|(first, until)| *first < self.id && self.now < *until);
-        // Members that start together may discover each other before the rest. A member that starts alone may be the only seed of others,
-        // which need time to find it.
+        // Allow time for discovery. Members that start together may find each other before the rest, and a
+        // lone member may be the only seed of others that have not contacted it yet.
         let joined = &self.founding.joined;
         let is_vacant = joined.newcomers.is_empty() && joined.vacant_at > joined.at;
         let knows_rest =
@@ -474,8 +494,11 @@ impl Locks {
         }
     }
 
-    /// Whether `here` and this member are a majority of all processes that may be running, including unknown ones at its seeds. Exactly
-    /// half suffices if it has the smallest id and all others are dead and `groupless`: a member older than this one may have had a group.
+    /// Whether `here` plus this member are a majority of all processes that may be running, including unknown
+    /// ones at its seeds.
+    ///
+    /// Exactly half is enough if that half has the smallest ID, and all others are dead and in `groupless`.
+    /// Without such a report, a member that started earlier may have a group.
     pub(super) fn is_majority(&self, here: &[MemberId], groupless: &BTreeSet<MemberId>) -> bool {
         let known = self.peers.iter().filter(|(_, p)| p.presence != Presence::Ended).map(|(id, _)| *id);
         let strangers = self.founding.strangers;
@@ -490,8 +513,8 @@ impl Locks {
 
     fn found_group(&mut self, live: Vec<MemberId>) {
         let voters = self.first_voters(live);
-        // Locks of the last keeper may still be held, also by members that are unreachable from here. That keeper may have been unreachable
-        // too and exited just now, so the wait cannot start earlier.
+        // The previous coordinator's locks may still be held, even by unreachable members. That coordinator
+        // may itself have been unreachable and exited only just now, so the wait for its leases starts now.
         let nobody_dead = self.peers.values().all(|p| p.presence != Presence::Dead);
         let founded = (self.term.is_none() && nobody_dead).then_some(self.now);
         let base = self.term.as_ref().map_or(self.first_token(), |last| self.fresh_token(last));
@@ -504,7 +527,7 @@ impl Locks {
         let term = Term { group, number: 1, keeper: self.id, voters, base, heir: None };
         self.events.push_back(LockEvent::Began(term.clone()));
         self.founding.permitted_until = 0;
-        // As keeper, this member grants nothing until a majority has adopted the term (`L23`).
+        // As coordinator, this member grants nothing until a majority has adopted the term (`L23`).
         self.adopt_term(
             term,
             TermStart { proposed_at: 0, holders, old_locks_until: until, keeps_state: false },
@@ -515,8 +538,9 @@ impl Locks {
         self.announce();
     }
 
-    /// The keeper pings the addresses of recently exited members, the most recent first. A process that restarts there without a live seed
-    /// then discovers the cluster before it founds a second group.
+    /// Pings the addresses of recently exited members, most recent first, if this member is the coordinator.
+    /// A process that restarts there without a live seed then finds the cluster instead of bootstrapping a
+    /// second group.
     fn ping_exited(&mut self) {
         let pings = self.keeper.is_some() && self.now < self.founding.ping_until;
         if pings && self.now >= self.founding.pinged_at + EXITED_PING_INTERVAL {

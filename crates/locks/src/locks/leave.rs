@@ -1,4 +1,4 @@
-//! Graceful leave: the member releases its locks and, if it is the keeper, hands the role over (`L16`).
+//! Graceful leave: the member releases its locks and, if it is the coordinator, hands the role over (`L16`).
 
 use hearsay_base::MemberId;
 
@@ -6,10 +6,12 @@ use super::Locks;
 use crate::message::{Body, Holders};
 use crate::types::*;
 
-/// A leaving keeper waits this long before it picks its successor, to learn which other members are leaving at the same time.
+/// A leaving coordinator waits this long before it picks its successor, to learn which other members are
+/// leaving at the same time.
 pub(super) const SUCCESSOR_DELAY: Time = 20 * MS;
 
-/// A leaving keeper resends the holder list to its successor until it receives the successor's first RENEW.
+/// A leaving coordinator resends the holder list to its successor until it receives the successor's first
+/// RENEW.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Handover {
     pub to: MemberId,
@@ -18,7 +20,8 @@ pub struct Handover {
 }
 
 impl Locks {
-    /// Releases all locks immediately, and hands over the keeper's role. [`LockEvent::Left`] follows within a second (`L16`).
+    /// Releases all locks immediately, and hands over the coordinator's role. [`LockEvent::Left`] follows
+    /// within a second (`L16`).
     pub fn leave(&mut self, now: Time) {
         self.begin_input(now);
         self.release_all();
@@ -30,7 +33,7 @@ impl Locks {
         self.process();
     }
 
-    /// Releases all locks immediately because this process stops. No message is retried.
+    /// Releases all locks on a best-effort basis because the process is exiting. No message is retried.
     pub fn abandon(&mut self, now: Time) {
         self.begin_input(now);
         self.release_all();
@@ -39,7 +42,7 @@ impl Locks {
 
     pub(super) fn tick_leave(&mut self) {
         let Some(until) = self.leave_by else { return };
-        // HANDOVER is resent until the successor acts as keeper.
+        // HANDOVER is resent until the successor acts as coordinator.
         if let Some(handover) = &mut self.handover {
             let known = self.term.clone().filter(|t| t.keeper == handover.to);
             match known {
@@ -59,7 +62,8 @@ impl Locks {
         if self.now >= until || !is_keeper && self.client.is_done() {
             self.leave_by = None;
             self.has_left = true;
-            // It still votes, and may be the only voter of the next quorum that has the holder list.
+            // Step down but keep voting: this member may be the only voter in the next quorum that has the
+            // holder list.
             self.step_down();
             self.events.push_back(LockEvent::Left);
         }

@@ -1,5 +1,5 @@
-//! What a member does when it encounters a group that was bootstrapped separately. The older group survives, and the keeper of the younger
-//! one drives the merge (`L18`, `keeper/merge.rs`).
+//! Handles an encounter with a *rival*: a group that was bootstrapped separately. The older group survives,
+//! and the younger group's coordinator drives the merge (`L18`, `coordinator/merge.rs`).
 
 use hearsay_base::MemberId;
 
@@ -8,16 +8,16 @@ use super::terms::TermStart;
 use crate::message::Body;
 use crate::types::*;
 
-/// After this time without a keeper, a voter leaves its group for another one that it encounters (`L19`).
+/// A voter that has had no coordinator for this long may switch to a rival group (`L19`).
 const ORPHAN_TIMEOUT: Time = 30 * SECOND;
-/// How long such a voter still waits for its own group after it encounters an older one. Twice as long for a younger one, so that the
-/// voters of two groups do not swap places.
+/// How long such a voter still waits for its own group after it encounters an older rival. The wait doubles
+/// for a younger rival, so that the voters of two groups do not swap places.
 const ORPHAN_GRACE_DELAY: Time = 3 * SECOND;
 /// After this time without a message from another group, the next one counts as a new encounter.
 const RIVAL_TTL: Time = 10 * SECOND;
 
 impl Locks {
-    /// Handles a term of another group. The group with the smaller number survives (`L18`).
+    /// Handles a term of a rival group. The group with the smaller ID survives (`L18`).
     pub(super) fn handle_rival_term(&mut self, from: MemberId, group: u64, term: Term) {
         let theirs = term.heir.as_deref().unwrap_or(&term).clone();
         let Some(mine) = self.term.clone() else { return };
@@ -31,10 +31,11 @@ impl Locks {
         if self.is_over(&theirs) {
             return;
         }
-        // A group that has permanently lost its quorum cannot decide to dissolve. Its members leave it one by one, voters first, and
-        // immediately if all voters have exited.
+        // A group that has permanently lost its quorum cannot decide to dissolve. Its members leave it one by
+        // one, voters first, and immediately if all voters have exited.
         let may_go = if self.is_voter() {
-            // The heal that connected the two groups may also have brought back this group's voters, which may need this vote for a quorum.
+            // The partition has healed, so this group's own voters may be back too, and may need this vote
+            // for a quorum.
             self.now
                 >= self.record_rival()
                     + if theirs.group < mine.group { ORPHAN_GRACE_DELAY } else { 2 * ORPHAN_GRACE_DELAY }
@@ -82,7 +83,8 @@ impl Locks {
         if self.keeper.is_some() {
             self.with_keeper(|keeper, context| keeper.absorb(context, from, above));
         } else if self.founding.proposed_at > 0 {
-            // A member that agrees to this founder reports the tokens that its directory knows (`L11`).
+            // A member that agreed to this member's bootstrap reports the highest token in its storage
+            // directory (`L11`).
             self.founding.token_floor = self.founding.token_floor.max(above);
         } else if let Some(mine) = self.term.clone() {
             self.send(from, Body::Term(mine));

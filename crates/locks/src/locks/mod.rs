@@ -36,19 +36,20 @@ use saved_votes::SavedVotes;
 pub use state::{LocksState, VoterState};
 use voter::Vote;
 
-/// Most members to which a new term is announced directly. The others learn it from heartbeats.
+/// Maximum members that receive a new term directly. The others learn it from heartbeats.
 const ANNOUNCED_MAX: usize = 64;
-/// Rounds of messages from a member to itself within one input; only a bug could need more.
+/// Maximum rounds of loopback messages per input. Only a bug could reach this limit.
 const ROUNDS_MAX: u32 = 10_000;
 
-/// The locks of one member: what it holds, and what it does as voter and keeper.
+/// The lock state machine of one member, covering its roles as client, voter and coordinator.
 #[cfg_attr(feature = "explore", derive(Clone))]
 pub struct Locks {
     id: MemberId,
     config: LocksConfig,
     rng: Rng,
     now: Time,
-    /// When this member last ran its ticks. Inputs that run none, such as [`Locks::attend`], must not postpone the next deadline.
+    /// When this member last ran its ticks. Inputs that run none, such as [`Locks::attend`], must not
+    /// postpone the next deadline.
     ticked_at: Time,
     wall_ms: u64,
     peers: BTreeMap<MemberId, Peer>,
@@ -64,7 +65,7 @@ pub struct Locks {
     saved_votes: SavedVotes,
     /// The deadline of this member's leave; `None` if it is not leaving.
     leave_by: Option<Time>,
-    /// This member has released its locks, and never becomes keeper again.
+    /// This member has released its locks, and never becomes coordinator again.
     has_left: bool,
     handover: Option<Handover>,
     inbox: VecDeque<(MemberId, LockMessage)>,
@@ -103,8 +104,8 @@ impl Locks {
         }
     }
 
-    /// Continues this process under a new id. Its peers consider the old id exited, so it loses its locks and its vote (`L14`). Waiting
-    /// requests are rejected.
+    /// Restarts the state machine under a new member ID. Peers consider the old ID exited, so the member
+    /// loses its locks and its vote (`L14`). Waiting requests are rejected.
     pub fn renew(&mut self, now: Time, id: MemberId) {
         self.begin_input(now);
         self.lose_own_locks();
@@ -123,7 +124,8 @@ impl Locks {
         self.events = before.events;
     }
 
-    /// Handles a message from another member. Call [`Locks::poll_message`] and [`Locks::poll_event`] after each input.
+    /// Handles a message from another member. Call [`Locks::poll_message`] and [`Locks::poll_event`] after
+    /// each input.
     pub fn handle(&mut self, now: Time, from: MemberId, message: LockMessage) {
         self.begin_input(now);
         self.inbox.push_back((from, message));
@@ -137,12 +139,13 @@ impl Locks {
         self.process();
     }
 
-    /// Sets the wall clock in milliseconds, from which group numbers and first tokens are derived (`L11`).
+    /// Sets the wall clock in milliseconds. Group IDs and first tokens are derived from it (`L11`).
     pub fn set_wall(&mut self, ms: u64) {
         self.wall_ms = ms;
     }
 
-    /// `strangers` is the number of seeds at which an unknown process may be running.
+    /// Reports the progress of the join. `strangers` is the number of seeds at which an unknown process may
+    /// be running.
     pub fn set_joined(&mut self, joined: Joined, strangers: usize) {
         self.founding.joined = joined;
         self.founding.strangers = strangers;
@@ -165,7 +168,7 @@ impl Locks {
         self.events.pop_front()
     }
 
-    /// Number of keys that this member has examined as keeper. Tests use it as a measure of work.
+    /// Number of keys that this member has examined as coordinator. Tests use it as a measure of work.
     pub fn keys_visited(&self) -> u64 {
         self.keys_visited
     }
@@ -203,7 +206,7 @@ impl Locks {
         self.expire_own_locks();
     }
 
-    /// The next time at which something is due.
+    /// When to call [`Locks::handle_timeout`] next.
     pub fn deadline(&self) -> Time {
         if self.is_idle() {
             return Time::MAX;
@@ -239,7 +242,7 @@ impl Locks {
         to.into_iter().for_each(|id| self.send(id, body.clone()));
     }
 
-    /// A random time from `low` up to `high`.
+    /// A random duration in `low..high`.
     fn random_between(&mut self, low: Time, high: Time) -> Time {
         low + self.rng.below((high - low) as usize) as Time
     }
@@ -303,7 +306,8 @@ impl Locks {
         }
     }
 
-    /// Calls `work` with the keeper, if this member is the keeper, and sends the resulting messages.
+    /// Runs `work` on the coordinator state and sends the resulting messages. Does nothing unless this member
+    /// is the coordinator.
     fn with_keeper(&mut self, work: impl FnOnce(&mut Keeper, &mut Context<'_>)) {
         let is_held_back = self.is_held_back();
         let (Some(keeper), Some(term)) = (&mut self.keeper, &self.term) else { return };
@@ -329,7 +333,7 @@ impl Locks {
         }
     }
 
-    /// Until when this member may grant as keeper.
+    /// When this member's coordinator lease expires; 0 if it is not the coordinator.
     fn lease_until(&self) -> Time {
         match (&self.keeper, &self.term) {
             (Some(keeper), Some(term)) => keeper.lease_until(self.id, term, &self.config),

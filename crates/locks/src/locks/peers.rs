@@ -1,4 +1,4 @@
-//! The liveness of other members as the locks see it, including exits that are only presumed or turn out to be wrong (`L14`).
+//! Tracks the liveness of other members, including exits that are only presumed or later prove false (`L14`).
 
 use hearsay_base::MemberId;
 
@@ -9,11 +9,11 @@ use crate::message::Body;
 use crate::peer::Peer;
 use crate::types::*;
 
-/// Most exited members to remember. Beyond it, the oldest non-voter is forgotten.
+/// Maximum exited members to remember. Beyond this, the oldest non-voter is evicted.
 const ENDED_MAX: usize = 1_024;
 
 impl Locks {
-    /// The gossip reports the presence of another member.
+    /// Handles a change in a peer's liveness, reported by the gossip layer.
     pub fn handle_peer(&mut self, now: Time, id: MemberId, presence: Presence) {
         self.begin_input(now);
         if self.record_peer(id, presence) && !self.is_idle() {
@@ -21,26 +21,28 @@ impl Locks {
         }
     }
 
-    /// Reports whether a liveness connection to this member is expected and not open. Without one, its exit would have no witness, so
-    /// a newcomer does not become a voter yet (`L12`). Call it before [`Locks::handle_peer`] reports the newcomer.
+    /// Reports that the expected liveness connection to a peer is missing, or has opened. Without it the
+    /// peer's exit would go undetected, which delays its promotion to voter (`L12`). For a new peer, call
+    /// this before [`Locks::handle_peer`].
     pub fn set_unwatched(&mut self, id: MemberId, is_unwatched: bool) {
         if is_unwatched {
             self.eligibility.unwatched.insert(id);
         } else if self.eligibility.unwatched.remove(&id) && self.keeper.is_some() {
-            // Makes the next timeout due, at which the keeper may propose the member.
+            // Tick immediately, so that the coordinator can propose this peer as a voter.
             self.ticked_at = 0;
         }
     }
 
-    /// Reports where a member runs, which may be this one. Call it before [`Locks::handle_peer`] reports a newcomer.
+    /// Reports where a peer or this member runs. For a new peer, call this before [`Locks::handle_peer`].
     pub fn set_placement(&mut self, id: MemberId, placement: Placement) {
         self.eligibility.placements.insert(id, placement);
     }
 
-    /// Reports whether this member has the whole state; the default is true. Without it, the member declines to become a voter (`L12`).
+    /// Reports whether this member has the full cluster state; the default is true. An unsynced member
+    /// declines to become a voter (`L12`).
     pub fn set_synced(&mut self, is_synced: bool) {
         let had_lacked = std::mem::replace(&mut self.eligibility.lacks_state, !is_synced);
-        // The keeper may be waiting for a voter, and learns from any message whether its sender is synced.
+        // The coordinator may be waiting for a voter. Any message shows it that the sender is synced.
         if had_lacked
             && is_synced
             && let Some(keeper) = self.term.as_ref().map(|term| term.keeper).filter(|id| *id != self.id)
@@ -49,7 +51,8 @@ impl Locks {
         }
     }
 
-    /// Reports whether another member has the whole state. Call it before [`Locks::handle`] for each message of that member.
+    /// Reports whether a peer has the full cluster state. Call it before passing each of that peer's messages
+    /// to [`Locks::handle`].
     pub fn set_peer_synced(&mut self, now: Time, id: MemberId, is_synced: bool) {
         let is_synced = is_synced || self.config.lacks(LockRule::SyncedVoters);
         if self.eligibility.record_synced(now, id, is_synced) && is_synced && self.keeper.is_some() {
@@ -57,10 +60,11 @@ impl Locks {
         }
     }
 
-    /// Records the presence of another member. Returns whether that changed anything.
+    /// Records a peer's liveness. Returns true if it changed.
     pub(super) fn record_peer(&mut self, id: MemberId, presence: Presence) -> bool {
         let before = self.peers.get(&id).copied();
-        // A member that was wrongly considered exited can come back alive. A report that it is dead adds nothing.
+        // A member that was wrongly considered exited can become alive again, but a report that it is dead is
+        // ignored.
         let ended = before.is_some_and(|p| p.presence == Presence::Ended);
         if presence == Presence::Ended
             && let Some(peer) = self.peers.get_mut(&id).filter(|p| p.presumed)
@@ -76,14 +80,14 @@ impl Locks {
         let fresh = has_ended && self.is_fresh();
         self.peers.insert(id, Peer { fresh, ..Peer::new(presence, self.now) });
         if presence == Presence::Alive {
-            // It may have learned of a group while it was unreachable.
+            // The peer may have joined a group while it was unreachable.
             self.founding.groupless.remove(&id);
         } else {
             self.founding.ping_until = self.now + EXITED_PING_TIMEOUT;
         }
         if has_ended {
             if self.term.as_ref().is_some_and(|t| t.keeper == id) {
-                // The lease of an exited keeper need not be waited out.
+                // The coordinator has exited, so the election need not wait for its lease.
                 self.vote.campaign_at = None;
             }
             if let Some(keeper) = &mut self.keeper {
@@ -94,7 +98,8 @@ impl Locks {
         true
     }
 
-    /// Records an operator's assertion that a member has exited. The member must already be reported as exited (`L14`).
+    /// Records an operator's assertion that a member has exited. The member must already be reported as
+    /// exited (`L14`).
     pub fn give_up(&mut self, now: Time, id: MemberId) {
         self.begin_input(now);
         if let Some(peer) = self.peers.get_mut(&id).filter(|p| p.presence == Presence::Ended) {
@@ -103,7 +108,8 @@ impl Locks {
         }
     }
 
-    /// The gossip has forgotten a member that was dead or has left.
+    /// Drops a peer that the gossip layer has removed from its member table. Voters and proposed voters are
+    /// kept.
     pub fn forget(&mut self, id: MemberId) {
         self.eligibility.forget(id);
         if self.term.as_ref().is_none_or(|t| !t.voters.contains(&id)) && !self.vote.named_voters.contains(&id)
@@ -112,7 +118,7 @@ impl Locks {
         }
     }
 
-    /// Members that have been dead for `presume_dead_after` count as exited (`L14`).
+    /// Marks members that have been dead for `presume_dead_after` as exited (`L14`).
     pub(super) fn presume_ended(&mut self) {
         let Some(after) = self.config.presume_dead_after else { return };
         let over = |p: &Peer| p.presence == Presence::Dead && self.now >= p.since + after;
@@ -145,7 +151,7 @@ impl Locks {
         id == self.id || self.peers.get(&id).is_some_and(|p| p.presence == Presence::Alive)
     }
 
-    /// Whether this member counts as exited, by evidence or by presumption.
+    /// Whether member `id` counts as exited, by evidence or by presumption.
     pub fn has_ended(&self, id: MemberId) -> bool {
         self.peers.get(&id).is_some_and(|p| p.presence == Presence::Ended)
     }
@@ -159,14 +165,15 @@ impl Locks {
         living.get(self.rng.below(living.len())).copied()
     }
 
-    /// Another instance has answered at the address of this member at `since`, and all leases from that time have expired. The member then
-    /// counts as exited for revival (`L15`), but a lease that it still renews is not shortened.
+    /// Presumes that member `id` has exited, because another instance responded at its address at `since` and
+    /// all leases from that time have expired. The presumption allows a revival (`L15`), but does not shorten
+    /// a lease that the member still renews.
     pub fn presume_exit(&mut self, now: Time, id: MemberId, since: Time) {
         self.begin_input(now);
         if self.has_ended(id) || !self.record_peer(id, Presence::Ended) {
             return;
         }
-        // The wait for the leases must not use up the time in which this member is certain of the voters (`L13`).
+        // Check certainty as of `since`, because waiting for the leases has used up part of it (`L13`).
         let was_certain = since < self.certain_until();
         if let Some(peer) = self.peers.get_mut(&id) {
             peer.presumed = true;
@@ -177,7 +184,8 @@ impl Locks {
         }
     }
 
-    /// A member that counts as exited has proved that it runs. It counts as dead until the gossip reports it alive.
+    /// Reverts the exit of a member that turned out to be running. It counts as dead until the gossip layer
+    /// reports it alive.
     pub fn clear_exit(&mut self, now: Time, id: MemberId) {
         self.begin_input(now);
         if self.has_ended(id) {
@@ -190,7 +198,7 @@ impl Locks {
         self.peers.iter().filter(|(_, p)| p.presence == Presence::Ended).map(|(id, _)| *id)
     }
 
-    /// Whether there is evidence that this member has exited. Only then do its leases expire early.
+    /// Whether there is evidence that member `id` has exited. Only then do its leases expire early.
     pub fn has_exited(&self, id: MemberId) -> bool {
         self.peers.get(&id).is_some_and(Peer::has_exited)
     }

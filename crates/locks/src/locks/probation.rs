@@ -1,5 +1,5 @@
-//! A new group is on probation until it may grant its first lock (`L23`). The members that agreed to its founder may have exited or
-//! encountered another group since, so the keeper counts its majority again.
+//! A new group starts on probation, during which it grants no locks (`L23`). The members that agreed to the
+//! bootstrap may since have exited or found another group, so the coordinator confirms its majority again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,36 +12,40 @@ use crate::types::*;
 
 /// Interval between queries to a member that is not known to be in the group.
 const QUERY_INTERVAL: Time = 300 * MS;
-/// After this many responses, at least [`ANSWER_INTERVAL_MIN`] apart, a member has had time to learn of a group at its other seeds.
-/// Responses are counted because time also passes while either process is paused.
+/// Responses needed from a member, at least [`ANSWER_INTERVAL_MIN`] apart, to show that it has had time to
+/// find a group through its other seeds. A timer would not do, because it also runs while either process is
+/// paused.
 const ANSWERS_NEEDED: u32 = 8;
 const ANSWER_INTERVAL_MIN: Time = 250 * MS;
-/// Time for the gossip to report the live voters of another group. Their term may arrive earlier.
+/// Time allowed for the gossip layer to report a rival group's voters, whose term may arrive first.
 const RIVAL_VOTER_TIMEOUT: Time = 5 * SECOND;
 
-/// What a voter of a group's first term knows, until a keeper of the group knows who may hold locks (`L23`).
+/// A first-term voter's probation state. It is dropped once a coordinator of the group knows who may hold
+/// locks (`L23`).
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Probation {
-    /// Members that have sent messages under a term of this group: the number of counted responses, and the time of the last.
+    /// Members that have sent messages under a term of this group: the number of counted responses, and the
+    /// time of the last.
     pub answers: BTreeMap<MemberId, (u32, Time)>,
-    /// Members that had reported knowing no group when this one was founded.
+    /// Members that had reported having no group when this group was bootstrapped.
     pub groupless: BTreeSet<MemberId>,
     /// The newest known term of another group, and when this member first received it.
     pub rival: Option<(Term, Time)>,
-    /// When the keeper next queries the members that have not joined.
+    /// When the coordinator next queries the members that have not joined.
     pub next_query_at: Time,
 }
 
 impl Probation {
-    /// Whether this member has sent something under a term of this group.
+    /// Whether member `id` has sent a message in a term of this group.
     pub fn has_joined(&self, id: MemberId) -> bool {
         self.answers.contains_key(&id)
     }
 }
 
 impl Locks {
-    /// Called when this member adopts a term. `knows_holders`: an earlier keeper of the group has sent a holder list.
+    /// Starts or ends the probation after this member adopts a term. `knows_holders` is true if an earlier
+    /// coordinator of the group has sent a holder list.
     pub(super) fn probation_adopt(&mut self, is_other_group: bool, knows_holders: bool) {
         let groupless = std::mem::take(&mut self.founding.groupless);
         let is_first = self.term.as_ref().is_some_and(|term| term.number == 1);
@@ -52,7 +56,7 @@ impl Locks {
         }
     }
 
-    /// Counts a message whose header names this member's group.
+    /// Counts a message as a response if its header names this member's group.
     pub(super) fn record_probation_answer(&mut self, from: MemberId, group: u64) {
         if let Some(probation) = &mut self.founding.probation
             && self.term.as_ref().is_some_and(|term| term.group == group)
@@ -65,15 +69,15 @@ impl Locks {
         }
     }
 
-    /// Whether the sender of this message wants to count this member for a new group. This member must then check its seeds for an older
-    /// group.
+    /// Whether the message asks for this member's support for a new group. If so, the host must check its
+    /// seeds for an older group.
     pub fn is_canvassed(&self, from: MemberId, message: &LockMessage) -> bool {
         let is_keeper =
             self.term.as_ref().is_some_and(|term| (term.keeper, term.group) == (from, message.group));
         matches!(message.body, Body::Ask { founds, .. } if founds.is_some() || is_keeper)
     }
 
-    /// Records a term of another group.
+    /// Remembers a rival group's term during probation.
     pub(super) fn record_probation_rival(&mut self, term: &Term) {
         let is_news =
             self.rival().is_none_or(|known| known.group == term.group && known.number < term.number);
@@ -86,8 +90,8 @@ impl Locks {
         }
     }
 
-    /// The other group encountered during the probation, for as long as it may grant locks: its voters that have not joined this group
-    /// could form a quorum, if necessary without the exited ones (`L15`).
+    /// The rival group encountered during probation, if it may still grant locks. It may as long as its
+    /// voters that have not joined this group could form a quorum, if necessary through a revival (`L15`).
     pub(super) fn rival(&self) -> Option<&Term> {
         let probation = self.founding.probation.as_ref()?;
         let (rival, seen_at) = probation.rival.as_ref()?;
@@ -105,8 +109,8 @@ impl Locks {
         self.rival().is_some() || !self.is_majority(&counted, &probation.groupless)
     }
 
-    /// Splits the live members into those whose responses count and the rest. If an unseen process could have a group, a member counts only
-    /// after it has had time to find that group.
+    /// Splits the live peers into those that count towards the majority and the rest. If an unknown process
+    /// could have a group, a peer counts only after it has had time to find that group.
     fn partition_by_answers(&self, probation: &Probation) -> (Vec<MemberId>, Vec<MemberId>) {
         let has_none = |(id, peer): (&MemberId, &Peer)| {
             peer.presence == Presence::Ended || probation.has_joined(*id) || probation.groupless.contains(id)
@@ -124,12 +128,14 @@ impl Locks {
         self.founding.probation.as_ref().is_some_and(|p| !self.is_majority(&self.live_peers(), &p.groupless))
     }
 
-    /// Whether the number of unknown processes at the seeds matters: this member may found a group, or has one on probation.
+    /// Whether [`Locks::set_joined`] needs an accurate count of unknown seeds: this member may bootstrap a
+    /// group, or has one on probation.
     pub fn counts_strangers_at(&mut self, now: Time) -> bool {
         self.lacks_group_at(now) || self.founding.probation.is_some()
     }
 
-    /// The keeper announces its term and queries the members for theirs, until a majority has responded with this group.
+    /// The coordinator announces its term and queries the members for theirs, until a majority has responded
+    /// with this group.
     pub(super) fn tick_probation(&mut self) {
         let (Some(keeper), Some(term)) = (&self.keeper, &self.term) else { return };
         if keeper.recovery.is_none() {
@@ -140,7 +146,7 @@ impl Locks {
         }
         let (term, rival, live) = (term.clone(), self.rival().cloned(), self.live_peers());
         let Some(probation) = &self.founding.probation else { return };
-        // Each voter may be the next keeper.
+        // Any voter may become the next coordinator, so all must know of the rival.
         let voters = live.iter().filter(|id| term.voters.contains(id) && probation.has_joined(**id));
         let (voters, (_, uncounted)) = (voters.copied().collect(), self.partition_by_answers(probation));
         if let Some(probation) = &mut self.founding.probation {

@@ -1,5 +1,7 @@
-//! When the remaining voters may revive a group that has lost its quorum (`L15`). They must rule out a later term, whose voters could still
-//! grant locks. An *heir* is a member that may have become a voter of such a term.
+//! Revival: the surviving voters continue a group that has permanently lost its quorum (`L15`).
+//!
+//! They must first rule out a later term, whose voters could still be granting locks. An *heir* is a proposed
+//! voter, which may have become a voter of such a term.
 
 use std::collections::BTreeSet;
 
@@ -10,13 +12,15 @@ use crate::message::Body;
 use crate::peer::Peer;
 use crate::types::*;
 
-/// Time between two rounds of a poll.
+/// Interval between the rounds of a poll.
 const POLL_INTERVAL: Time = 150 * MS;
-/// Rounds after which a poll stops waiting for members that do not answer. That is longer than the failure detector needs to declare them
-/// dead. Rounds are counted because time also passes during a pause.
+/// Rounds after which a poll stops waiting for silent members. This takes longer than the failure detector
+/// needs to declare them dead. Rounds are counted instead of time, which also passes while this process is
+/// paused.
 const POLL_ROUNDS: u32 = 100;
 
-/// A voter's query of the live members for a later term, before it revives the group on an operator's assertion (`L15`).
+/// A check that no live member knows a later term. It precedes a revival that relies on an operator's removal
+/// of a voter (`L15`).
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Poll {
@@ -27,7 +31,7 @@ pub struct Poll {
     pub rounds: u32,
 }
 
-/// The promise of a proposed voter not to adopt a term that a revival overrules (`L15`).
+/// An heir's promise not to adopt any term that a revival overrules (`L15`).
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct HeirPromise {
     /// The term whose voters revive the group.
@@ -39,7 +43,7 @@ pub struct HeirPromise {
 }
 
 impl Locks {
-    /// Marks the exited voters and heirs that a revival may leave out.
+    /// Marks the exited voters and heirs that a revival may exclude.
     pub(super) fn tick_revival(&mut self) {
         if !self.lacks_voters() || !self.term.as_ref().is_some_and(|term| self.is_given_up(term)) {
             self.vote.poll = None;
@@ -52,10 +56,11 @@ impl Locks {
         if !is_certain && !self.is_vouched_by_disks(term) {
             return;
         }
-        // The directories of the voters say nothing about what the heirs did later.
+        // The voters' saved votes do not show what the heirs did afterwards.
         let heirs = if is_certain { self.vote.heirs(term) } else { BTreeSet::new() };
-        // An unknown voter may be alive behind a partition. After the last known exit it can revive the group by itself for this long
-        // (`L13`), and later only if others vouch for the lost voters. If it is alive, it must not be a quorum by itself.
+        // An unknown voter may be running behind a partition. It can revive the group on its own until
+        // `alone_until` (`L13`), and after that only with other evidence about the lost voters. Presume its
+        // exit only then, and only if the unknown voters are not a quorum by themselves.
         let ended = |id| self.peers.get(id).filter(|p| p.presence == Presence::Ended).map_or(0, |p| p.since);
         let worked = term.voters.iter().map(ended).max().unwrap_or(0).max(self.founding.working_at);
         let alone_until = worked + stretch(self.config.lease + self.config.hold);
@@ -75,7 +80,8 @@ impl Locks {
         }
     }
 
-    /// Whether an operator has given up a voter or an heir of this term, and no member is left that is merely unreachable.
+    /// Whether an operator has removed a voter or heir of this term, and every unreachable member is known to
+    /// have exited.
     pub(super) fn is_given_up(&self, term: &Term) -> bool {
         let is_given_up = |id: &MemberId| self.peers.get(id).is_some_and(|peer| peer.given_up);
         term.voters.iter().chain(&self.vote.heirs(term)).any(is_given_up) && !self.knows_dead()
@@ -85,14 +91,15 @@ impl Locks {
         self.peers.values().any(|peer| peer.presence == Presence::Dead)
     }
 
-    /// Queries the live members for their term. An operator's assertion shows that a voter has exited, but not that it had no successors.
+    /// Queries the live members for their term. An operator's removal proves that a voter has exited, but not
+    /// that it elected no later term.
     fn tick_poll(&mut self) {
         let mut poll = self.vote.poll.take().unwrap_or_default();
         if self.now >= poll.sent_at + POLL_INTERVAL {
             let mut targets: Vec<MemberId> = self.unpolled(&poll).collect();
             if !targets.is_empty() {
                 (poll.sent_at, poll.rounds) = (self.now, poll.rounds + 1);
-                // Silent members must not take the place of the others in every round.
+                // Start at a random peer, so that silent peers cannot fill every round.
                 let first = self.rng.below(targets.len());
                 targets.rotate_left(first);
                 targets.truncate(ANNOUNCED_MAX);
@@ -109,7 +116,7 @@ impl Locks {
         live.map(|(id, _)| *id).filter(|id| !poll.answered.contains(id))
     }
 
-    /// Counts a message whose header names this group and term number as an answer to the poll, unless that term is a later one.
+    /// Counts a message as a response to the poll, unless its header names a later term of this group.
     pub(super) fn record_poll_answer(&mut self, from: MemberId, group: u64, number: u64) {
         if let (Some(poll), Some(term)) = (&mut self.vote.poll, &self.term)
             && (group != term.group || number <= term.number)
@@ -124,7 +131,8 @@ impl Locks {
         open.map_or(Time::MAX, |poll| poll.sent_at + POLL_INTERVAL)
     }
 
-    /// The heirs that a revival must ask. If the directories show all accepted proposals, a member that was only named is none.
+    /// The heirs that a revival must consult. If the saved votes show all accepted proposals, only the voters
+    /// of those proposals qualify.
     pub(super) fn possible_heirs(&self, term: &Term) -> BTreeSet<MemberId> {
         let mut heirs = self.vote.heirs(term);
         if self.is_vouched_by_disks(term) {
@@ -133,8 +141,8 @@ impl Locks {
         heirs
     }
 
-    /// Whether this heir has exited before it could elect successors: while this voter was certain of the voters, or without a vote in a
-    /// later term according to its directory.
+    /// Whether an heir exited before it could elect further voters. That is proven if it exited while this
+    /// voter was certain of the voters, or if its saved vote shows no later term.
     pub(super) fn had_no_successors(&self, heir: MemberId, term: &Term) -> bool {
         let Some(peer) = self.peers.get(&heir).filter(|peer| peer.presence == Presence::Ended) else {
             return false;
@@ -144,7 +152,7 @@ impl Locks {
             || self.config.lacks(LockRule::FreshHeirs)
     }
 
-    /// Promises a voter that revives the group to adopt no term that the revival overrules.
+    /// Promises a revival's candidate that this member will adopt no term that the revival overrules.
     pub(super) fn promise_as_heir(&mut self, candidate: MemberId) {
         let Some(term) = self.term.clone().filter(|term| term.voters.contains(&candidate)) else { return };
         let mut candidates = self.promise.take().map_or_else(BTreeSet::new, |promise| promise.candidates);
@@ -152,8 +160,9 @@ impl Locks {
         self.promise = Some(HeirPromise { term, candidates, firm_until: self.now + self.config.hold });
     }
 
-    /// Whether this member's promise as an heir forbids it to adopt `term`, which `from`, a member of `group`, has reported. Time alone
-    /// does not release the promise: the revival may have succeeded behind a partition.
+    /// Whether this member's promise as an heir forbids adopting `term`, which was reported by `from`, a
+    /// member of `group`. The promise has no timeout, because the revival may have succeeded behind a
+    /// partition.
     pub(super) fn is_bound_against(&mut self, from: MemberId, group: u64, term: &Term) -> bool {
         let Some(promise) = self.promise.as_mut().filter(|promise| promise.term.group == term.group) else {
             return false;
@@ -167,10 +176,12 @@ impl Locks {
         let Some(promise) = self.promise.as_ref().filter(|promise| !promise.candidates.is_empty()) else {
             return false;
         };
-        // A revival needs the promise of every live heir, so it has failed if one of them has adopted the term.
+        // A revival needs the promise of every live heir, so it has failed if one of them has adopted the
+        // term.
         let is_heir = term.voters.contains(&from) && !promise.term.voters.contains(&from);
         let has_failed = has_adopted && is_heir && self.is_alive(from);
-        // Without this release, a candidate that crashes during its revival would block the heirs permanently.
+        // Without this release, a candidate that crashes during its revival would block the heirs
+        // permanently.
         let is_orphaned = promise.candidates.iter().all(|id| self.has_ended(*id)) && !self.knows_dead();
         self.now < promise.firm_until
             || !(has_failed || is_orphaned || self.config.lacks(LockRule::LastingPromise))

@@ -1,5 +1,7 @@
-//! Votes on disk (`L22`). A run that opens the directory of an earlier run knows that the earlier one has exited, and how it last voted.
-//! From its report, the remaining voters know whether their term is the newest.
+//! Saves votes to disk, and reports them after a restart (`L22`).
+//!
+//! An instance that opens its predecessor's storage directory knows that the predecessor has exited, and how
+//! it last voted. Its report lets the surviving voters check whether their term is the newest.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -9,35 +11,35 @@ use super::{ANNOUNCED_MAX, Locks};
 use crate::message::{Body, LockMessage, TOKEN_MAX};
 use crate::types::*;
 
-/// Interval between reports about earlier runs, while other members need them.
+/// Interval between reports of earlier instances' votes, while other members need them.
 const REPORT_INTERVAL: Time = 2 * SECOND;
 
-/// Most earlier runs of one directory to remember.
+/// Maximum earlier instances whose votes a storage directory keeps.
 const RUNS_MAX: usize = 8;
 
-/// The votes of this run and of earlier runs in the same directory.
+/// The votes of this instance and of earlier instances in the same storage directory.
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct SavedVotes {
-    /// Whether this member has a disk.
+    /// Whether this member has storage.
     pub has_disk: bool,
-    /// Earlier runs.
+    /// The votes of earlier instances.
     pub runs: Vec<SavedVote>,
-    /// The last vote of this run; `None` if it has no disk.
+    /// This instance's last vote; `None` without storage.
     pub mine: Option<SavedVote>,
     pub unsaved: Vec<VoteRow>,
     /// How many changes were made, and how many of them are on disk.
     pub changes_made: u64,
     pub changes_saved: u64,
-    /// How many changes must be on the disk before this run reports that it has accepted a term.
+    /// The value that `changes_saved` must reach before this instance may send ACCEPTED.
     pub changes_required: u64,
-    /// ACCEPTED messages that wait until the given number of changes is on disk.
+    /// ACCEPTED messages held back until `changes_saved` reaches the given number.
     pub deferred: VecDeque<(u64, MemberId, LockMessage)>,
     pub next_report_at: Time,
 }
 
 impl SavedVotes {
-    /// Records this run's latest vote, and queues it for saving.
+    /// Records this instance's latest vote, and queues it for saving.
     pub fn record(&mut self, saved: SavedVote) {
         if self.mine.as_ref() == Some(&saved) {
             return;
@@ -45,7 +47,8 @@ impl SavedVotes {
         self.unsaved.retain(|row| !matches!(row, VoteRow::Put(known) if known.vote.id == saved.vote.id));
         self.unsaved.push(VoteRow::Put(saved.clone()));
         self.changes_made += 1;
-        // Each retry of a proposal has a new ballot. If that had to be saved first, a disk slower than an election would fail every one.
+        // Each retry of a proposal has a new ballot. Do not wait for that write, or a disk slower than the
+        // election timeout would fail every election.
         let is_retry = |mine: &SavedVote| mine.vote == saved.vote && proposal(mine) == proposal(&saved);
         if !self.mine.as_ref().is_some_and(is_retry) {
             self.changes_required = self.changes_made;
@@ -58,7 +61,7 @@ impl SavedVotes {
         self.runs.push(saved);
     }
 
-    /// Forgets the runs beyond [`RUNS_MAX`] that have voted longest ago, but never the `last` one.
+    /// Evicts the instances with the oldest votes until [`RUNS_MAX`] remain. Never evicts `last`.
     pub fn trim(&mut self, last: MemberId) {
         self.runs.sort_by_key(|run| (run.vote.id == last, token_bound(run), run.vote.group, run.vote.number));
         for oldest in self.runs.drain(..self.runs.len().saturating_sub(RUNS_MAX)) {
@@ -67,7 +70,7 @@ impl SavedVotes {
         }
     }
 
-    /// The newest term of the same group that an earlier run saved, if it is newer than `known`.
+    /// The newest term of the same group that an earlier instance saved, if it is newer than `known`.
     pub fn term_after(&self, known: &Term) -> Option<&Term> {
         let saved = self.runs.iter().filter_map(|run| Some(&run.terms.as_ref()?.current));
         saved
@@ -75,22 +78,25 @@ impl SavedVotes {
             .max_by_key(|term| term.number)
     }
 
-    /// No term that an earlier run voted in or accepted has a token above this one; 0 if there is no such term (`L11`).
+    /// An upper bound on the tokens of all terms that earlier instances voted in or accepted; 0 if there are
+    /// none (`L11`).
     pub fn token_bound(&self) -> u64 {
         self.runs.iter().map(token_bound).max().unwrap_or(0)
     }
 }
 
 impl Locks {
-    /// From now on this member saves each vote, through [`Locks::unsaved_votes`], before it sends it.
+    /// Enables storage: each vote is then saved, through [`Locks::unsaved_votes`], before it is sent.
     pub fn persist_votes(&mut self) {
         self.saved_votes.has_disk = true;
-        // It may be made a voter without learning of it, and the other voters then need to know that it accepted nothing.
+        // Save an empty vote. This member may be elected a voter without learning of it, and the others then
+        // need proof that it accepted nothing.
         let vote = LastVote { id: self.id, group: 0, number: 0, accepted: false };
         self.saved_votes.record(SavedVote { vote, terms: None });
     }
 
-    /// Restores the vote of an earlier run in this directory, which has therefore exited. The order of calls does not matter.
+    /// Restores a vote from the storage directory, which proves that the instance that cast it has exited.
+    /// Votes may be restored in any order.
     pub fn restore_vote(&mut self, mut saved: SavedVote) {
         saved.terms.take_if(|_| self.config.lacks(LockRule::SavedTerms));
         if saved.vote.id != self.id {
@@ -98,12 +104,13 @@ impl Locks {
         }
     }
 
-    /// Call after all votes are restored. `last` is the previous run, or the run of the directory from which this one was copied.
+    /// Finishes restoring votes. `last` is the instance that last used this directory, or the directory from
+    /// which it was copied.
     pub fn end_restore(&mut self, last: MemberId) {
         self.saved_votes.trim(last);
     }
 
-    /// Whether rows wait to be saved, and how many changes were made so far.
+    /// Returns whether any rows are unsaved, and the total number of changes so far.
     pub fn unsaved_votes(&self) -> (bool, u64) {
         (self.saved_votes.has_disk && !self.saved_votes.unsaved.is_empty(), self.saved_votes.changes_made)
     }
@@ -113,7 +120,8 @@ impl Locks {
         std::mem::take(&mut self.saved_votes.unsaved)
     }
 
-    /// The first `changes` changes are on disk: sends the messages that waited for them.
+    /// Reports that the first `changes` changes are on disk, and sends the messages that were waiting for
+    /// them.
     pub fn handle_saved(&mut self, changes: u64) {
         self.saved_votes.changes_saved = self.saved_votes.changes_saved.max(changes);
         while self.saved_votes.deferred.front().is_some_and(|(change, ..)| *change <= changes)
@@ -150,7 +158,7 @@ impl Locks {
         }
     }
 
-    /// Takes over the votes of `before`, this member under its former id.
+    /// Carries over the votes that this process saved under its previous member ID.
     pub(super) fn inherit_saved_votes(&mut self, mut before: SavedVotes) {
         before.deferred.clear();
         if let Some(saved) = before.mine.take() {
@@ -164,18 +172,19 @@ impl Locks {
         }
     }
 
-    /// Whether the live voters of this term are too few to decide.
+    /// Whether the live voters of this term are too few for a quorum.
     fn lacks_quorum(&self, term: &Term) -> bool {
         !term.decides(&BTreeSet::new(), |id| self.is_alive(id))
     }
 
-    /// Whether this member is a voter without a live quorum, and so needs the last votes of the exited voters.
+    /// Whether this member is a voter without a live quorum, and so needs the last votes of the exited
+    /// voters.
     pub(super) fn lacks_voters(&self) -> bool {
         self.is_voter() && self.term.as_ref().is_some_and(|term| self.lacks_quorum(term))
     }
 
-    /// The earlier runs to report: voters of this term and, without a quorum, any run that may have been proposed as a voter of the next
-    /// term.
+    /// The earlier instances whose votes must be reported: voters of this term and, if the quorum is lost,
+    /// any instance that may have been proposed as a voter of the next term.
     fn needed_runs<'a>(&'a self, term: &'a Term) -> impl Iterator<Item = &'a SavedVote> {
         let can_revive = || self.lacks_quorum(term) && term.voters.iter().any(|id| self.is_alive(*id));
         let is_needed = move |run: &&SavedVote| {
@@ -184,7 +193,8 @@ impl Locks {
         self.saved_votes.runs.iter().filter(is_needed)
     }
 
-    /// Adopts and announces a later term that an earlier run saved, because no running member may know that term any more.
+    /// Adopts and announces a later term that an earlier instance saved, because no running member may know
+    /// that term.
     fn recall_term(&mut self) {
         let Some(saved) = self.term.as_ref().and_then(|term| self.saved_votes.term_after(term)).cloned()
         else {
@@ -196,7 +206,8 @@ impl Locks {
         }
     }
 
-    /// Reports earlier runs to the members that need their votes, or prompts other members for such reports.
+    /// Reports earlier instances' votes to the members that need them, and prompts peers for theirs if the
+    /// quorum is lost.
     pub(super) fn tick_saved_votes(&mut self) {
         if self.now < self.saved_votes.next_report_at {
             return;
@@ -222,15 +233,16 @@ impl Locks {
             others.truncate(ANNOUNCED_MAX);
         }
         if lacks_voters {
-            // From this, a member that has the directory of a voter learns that its report is needed.
+            // KNOWN prompts a member that has an exited voter's directory to report its vote.
             self.send_all(others.clone(), &Body::Known);
         }
-        // If no voter is left, all others must learn that.
+        // If no voter survives, all other members must learn of the exits.
         let targets = if voters.is_empty() { others } else { voters.clone() };
         for (vote, accepted) in reports {
             if let Some(accepted) = accepted {
                 self.handle_saved_proposal(vote.id, accepted.clone());
-                // An exited voter accepts nothing more, so its directory is as good as its promise. Older releases ignore this message.
+                // An exited voter cannot accept anything else, so its saved vote is as good as a promise.
+                // Older releases ignore this message.
                 let (ballot, accepted) = (Ballot(0, vote.id), Some(accepted));
                 self.send_all(
                     voters.clone(),
@@ -250,7 +262,8 @@ impl Locks {
         if is_needed || self.lacks_voters() { self.saved_votes.next_report_at } else { Time::MAX }
     }
 
-    /// Handles FORMER: the sender has the directory of another run, which has therefore exited (`L14`).
+    /// Handles FORMER: the sender has opened another instance's storage directory, so that instance has
+    /// exited (`L14`).
     pub(super) fn handle_former(&mut self, vote: LastVote) {
         let is_needed =
             |term: &Term| term.voters.contains(&vote.id) || self.vote.heirs(term).contains(&vote.id);
@@ -263,7 +276,7 @@ impl Locks {
         }
     }
 
-    /// The directory of an exited voter holds this accepted proposal.
+    /// Records a proposal that an exited voter had accepted, as found in its storage directory.
     pub(super) fn handle_saved_proposal(&mut self, voter: MemberId, (ballot, next): (Ballot, Term)) {
         let follows = |term: &Term| {
             term.voters.contains(&voter) && next.group == term.group && next.number > term.number
@@ -277,8 +290,9 @@ impl Locks {
         }
     }
 
-    /// Whether each other voter of this term is alive, or has exited and its directory shows which next term it accepted, if any. Then only
-    /// the live voters and the voters of those proposals can know a later term.
+    /// Whether saved votes account for every voter of this term that is not alive: it has exited, and its
+    /// directory shows which next term it accepted, if any. Only the live voters and the voters of those
+    /// proposals can then know a later term.
     pub(super) fn is_vouched_by_disks(&self, term: &Term) -> bool {
         let is_reported = |vote: LastVote| {
             let is_same = (vote.group, vote.number) == (term.group, term.number);

@@ -1,4 +1,4 @@
-//! The state of the locks for health reports.
+//! A snapshot of the lock group for health reports.
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ pub struct LocksState {
     pub voters: Vec<VoterState>,
     /// Whether a quorum of voters is alive.
     pub can_decide: bool,
-    /// Members, voters or not, that are unreachable but may still be running. Locks may wait for an operator to give them up (`L15`).
+    /// Members, including non-voters, that are unreachable but may still be running. Locks may stay
+    /// unavailable until an operator removes them (`L15`).
     pub dead: Vec<MemberId>,
 }
 
@@ -27,7 +28,7 @@ impl LocksState {
     }
 }
 
-/// A voter as another member sees it.
+/// The liveness of one voter.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct VoterState {
     pub id: MemberId,
@@ -37,8 +38,9 @@ pub struct VoterState {
 }
 
 impl Locks {
-    /// The keeper and the voters with their presence. `None` if this member knows no group, or if its group has too few members for a first
-    /// grant. While a rival group blocks the probation, this is the state of the rival (`L23`).
+    /// Returns the coordinator and the voters with their liveness. `None` if this member has no group, or its
+    /// new group lacks a majority. While a rival group blocks the probation, returns the rival's state
+    /// (`L23`).
     pub fn state(&self) -> Option<LocksState> {
         let term = self.rival().or(self.term.as_ref().filter(|_| !self.lacks_majority()))?;
         let voter = |&id: &MemberId| {

@@ -1,4 +1,5 @@
-//! The keeper's own proposals for a term: the first voters, itself as keeper, without exited voters, or with its successor.
+//! The terms that a coordinator proposes itself: the first term, a reconfiguration, a revival, or a handover
+//! to its successor.
 
 use std::collections::BTreeSet;
 
@@ -10,18 +11,21 @@ use super::terms::TermStart;
 use crate::placement::{Seat, next_voters};
 use crate::types::*;
 
-/// A keeper that has needed a lease for this long without getting one steps down (`L4`).
+/// A coordinator that has needed a lease for this long without getting one steps down (`L4`).
 const STEP_DOWN_TIMEOUT: Time = SECOND;
 
 impl Locks {
-    /// The voters of a group that this member founds with the agreement of `live` (`L12`).
+    /// Chooses the voters of a new group from this member and the `live` peers that agreed to the bootstrap
+    /// (`L12`).
     pub(super) fn first_voters(&self, live: Vec<MemberId>) -> Vec<MemberId> {
-        // A founder that is not synced has found that no member has more state than it (`J1`).
+        // An unsynced initiator has established that no member has more state, so unsynced peers qualify too
+        // (`J1`).
         let has_state =
             |id: &MemberId| self.eligibility.lacks_state || !self.eligibility.is_unsynced(self.now, *id);
         let seat = |id| self.eligibility.seat(id, self.peers.get(&id).map_or(0, |p| p.since), id == self.id);
         let mut pool: Vec<Seat> = live.into_iter().filter(has_state).map(seat).collect();
-        // The second of two voters would delay new holders if it exited without a witness (`L8`), so it joins by a change of the voters.
+        // With two voters, an undetected exit of the second would delay new holders (`L8`). An unwatched peer
+        // is therefore added later, by a reconfiguration.
         if matches!(pool[..], [only] if self.eligibility.unwatched.contains(&only.id)) {
             pool.clear();
         }
@@ -69,16 +73,17 @@ impl Locks {
         }
     }
 
-    /// Whether this keeper has lost its lease and its quorum, while the remaining voters could revive the group (`L15`). They do so
-    /// immediately, even without a lock request, so that health reports do not show a problem that can be solved.
+    /// Whether this coordinator has lost its lease and its quorum, and the surviving voters could revive the
+    /// group (`L15`). They do so even without a lock request, so that health reports do not show a
+    /// recoverable problem.
     fn can_revive(&self) -> bool {
         let gone = self.lost_voters();
         let Some(term) = self.term.as_ref().filter(|_| !gone.is_empty()) else { return false };
         self.now >= self.lease_until() && term.decides(&gone, |id| self.is_alive(id))
     }
 
-    /// The next term without the exited voters, if the rest can never form a quorum. This keeper still has its lease, so it continues
-    /// without a gap (`L15`).
+    /// The next term without the exited voters, if the rest can never form a quorum. This coordinator still
+    /// has its lease, so it continues without a gap (`L15`).
     fn without_ended(&self) -> Option<(Term, BTreeSet<MemberId>)> {
         let term = self.term.as_ref().filter(|_| self.now < self.lease_until())?;
         let gone = self.lost_voters();
@@ -86,13 +91,14 @@ impl Locks {
             return None;
         }
         let mut next = Term { number: term.number + 1 + TERMS_SKIPPED, heir: None, ..term.clone() };
-        // No other keeper has granted anything since this term began.
+        // No other coordinator has granted anything since this term began.
         next.base = (term.base + self.config.tokens).max(self.keeper.as_ref().map_or(0, |k| k.next_token));
         next.voters.retain(|v| !gone.contains(v));
         Some((next, gone))
     }
 
-    /// The term after this keeper leaves (`L16`). Its keeper is the longest-known live voter, or else another member, preferably a synced one.
+    /// The term that follows this coordinator's leave (`L16`). The successor is the longest-known live voter,
+    /// or else a non-voter. Synced members are preferred.
     fn successor(&self) -> Option<Term> {
         let term = self.term.as_ref()?;
         let others = self.peers.iter().filter(|(_, p)| p.presence == Presence::Alive && !p.is_leaving);
@@ -100,7 +106,8 @@ impl Locks {
         let lacks_state = |id: &MemberId| self.eligibility.is_unsynced(self.now, *id);
         let (foreign, _, _, keeper) =
             others.map(|(id, p)| (foreign(id), lacks_state(id), p.since, *id)).min()?;
-        // A non-voter can become keeper only if no other voter is left, and not during a probation, which it would not know about (`L23`).
+        // A non-voter can become coordinator only if no other voter is left, and not during a probation,
+        // which it would not know about (`L23`).
         let is_last = term.voters.iter().all(|id| *id == self.id || self.has_ended(*id));
         let decides = term.decides(&BTreeSet::new(), |id| id == self.id);
         if foreign && !(is_last && decides && !self.is_held_back()) {
@@ -119,7 +126,7 @@ impl Locks {
             old_locks_until: until,
             keeps_state: !gone.is_empty(),
         };
-        // With ballot 0 this keeper may already have proposed another term.
+        // A revival uses ballot 1, because this coordinator may already have used ballot 0 for another term.
         self.propose(Ballot(u32::from(!gone.is_empty()), self.id), next, gone, start);
     }
 }

@@ -1,4 +1,4 @@
-//! Learning, adopting and announcing a decided term.
+//! Adopts and announces decided terms.
 
 use hearsay_base::MemberId;
 
@@ -8,17 +8,17 @@ use crate::keeper::{Keeper, Recovery};
 use crate::message::{Body, Holders};
 use crate::types::*;
 
-/// What a new keeper knows when its term begins.
+/// What a new coordinator knows when its term begins.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct TermStart {
-    /// When this member proposed the term. If it is the new keeper, its first lease counts from then. 0 means no first lease, because the
-    /// term may have started earlier.
+    /// When this member proposed the term. If it is the new coordinator, its first lease starts then. 0 gives
+    /// no first lease, because the term may have been decided earlier.
     pub proposed_at: Time,
     /// Members that may hold locks; `None` if that is unknown.
     pub holders: Option<Vec<MemberId>>,
-    /// By this time every lock that an earlier keeper granted has expired.
+    /// By this time every lock that an earlier coordinator granted has expired.
     pub old_locks_until: Time,
-    /// The previous keeper proposed this term while it still had its lease, so it keeps its lock table.
+    /// The previous coordinator proposed this term while it still had its lease, so it keeps its lock table.
     pub keeps_state: bool,
 }
 
@@ -40,7 +40,8 @@ impl Locks {
                 _ => {}
             },
             _ => {
-                // A keeper that learns of its term from another member has no lease yet, and must request one.
+                // A coordinator that learns of its term from another member has no lease yet, and must
+                // request one.
                 let until = self.now + stretch(self.config.session);
                 let holders = match holders {
                     Some(Holders::These(holders)) => Some(holders),
@@ -54,9 +55,10 @@ impl Locks {
         }
     }
 
-    /// Switches to a new term, and takes up or gives up the keeper's role.
+    /// Switches to a new term, and starts or stops acting as coordinator.
     pub(super) fn adopt_term(&mut self, term: Term, start: TermStart) {
-        // A keeper keeps its lock table only in direct succession: in a term that it missed, another keeper may have granted locks (`L9`).
+        // A coordinator keeps its lock table only in direct succession: in a term that it missed, another
+        // coordinator may have granted locks (`L9`).
         let follows = |t: &Term| {
             let is_next = t.number + 1 == term.number || start.keeps_state;
             t.keeper == self.id && t.group == term.group && is_next
@@ -92,7 +94,7 @@ impl Locks {
         self.promise = None;
         self.term = Some(begun);
         self.probation_adopt(is_other_group, start.holders.is_some());
-        // Earlier runs have not been reported under this term yet.
+        // Report earlier instances' votes again in the new term.
         self.saved_votes.next_report_at = 0;
         if self.is_voter() {
             self.save_vote();
@@ -132,7 +134,8 @@ impl Locks {
         }
     }
 
-    /// The recipients of an announcement: all live members or, in a large cluster, the voters and a random sample.
+    /// The recipients of an announcement: all live members or, in a large cluster, the voters and a random
+    /// sample.
     pub(super) fn announce_targets(&mut self) -> Vec<MemberId> {
         let mut targets = self.live_peers();
         if targets.len() > ANNOUNCED_MAX {
@@ -150,7 +153,7 @@ impl Locks {
     pub(super) fn announce(&mut self) {
         let Some(term) = self.term.clone() else { return };
         let targets = self.announce_targets();
-        // If the new keeper has already exited, its successor needs the holder list (`L9`).
+        // If the new coordinator has already exited, its successor needs the holder list (`L9`).
         let holders = self.vote.inherited.clone().filter(|_| self.has_ended(term.keeper));
         let body = match holders {
             Some(holders) => Body::Handover(term, Holders::These(holders)),

@@ -1,4 +1,5 @@
-//! The voter. It acknowledges the keeper's lease (`L3`), and is a Paxos acceptor for one decision per term: which term comes next (`L1`).
+//! The voter role. A voter acknowledges the coordinator's lease (`L3`), and acts as a Paxos acceptor for one
+//! decision per term: the next term (`L1`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,7 @@ use super::revival::Poll;
 use crate::message::{Body, Holders};
 use crate::types::*;
 
-/// What a voter remembers of the current term.
+/// A voter's state for the current term.
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Vote {
@@ -17,33 +18,39 @@ pub struct Vote {
     /// The highest ballot number that this voter has seen.
     pub highest_ballot: u32,
     pub accepted: Option<(Ballot, Term)>,
-    /// When the keeper of the accepted term last sent ACCEPT for it. `None` if only other members did.
+    /// When the coordinator of the accepted term last sent ACCEPT for it. `None` if only other members did.
     pub keeper_proposed_at: Option<Time>,
-    /// Until when this voter does not campaign, because the keeper may have a lease (`L3`).
+    /// This voter does not campaign before this time, because the coordinator may have a lease (`L3`).
     pub lease_until: Time,
-    /// That lease may rest on an ack of this voter, so until then it also promises nothing to other candidates.
+    /// The coordinator's lease may depend on this voter's ack, so the voter also rejects other candidates
+    /// until `lease_until`.
     pub is_bound: bool,
-    /// Until when this voter knows that the voters of this term have not been replaced (`L13`).
+    /// Until this time, the voters of this term cannot have been replaced without this voter's knowledge
+    /// (`L13`).
     pub fresh_until: Time,
-    /// Members that the keeper has named as future voters, and that may have replaced the current ones (`L13`).
+    /// Members that the coordinator has named as future voters, and that may have replaced the current ones
+    /// (`L13`).
     pub named_voters: Vec<MemberId>,
-    /// When the keeper last proposed a change of the voters, by the keeper's clock. Its earlier messages no longer count.
+    /// When the coordinator last proposed a change of voters, on its own clock. RENEWs sent earlier do not
+    /// extend `fresh_until`.
     pub change_requested_at: Time,
-    /// Set while the keeper proposes voters without this one: until when losing the vote is no sign that this voter was unreachable.
+    /// Set while the coordinator proposes to retire this voter. Until this time, losing the vote does not
+    /// imply that the voter was unreachable.
     pub retiring_until: Option<Time>,
-    /// The keeper has reported that locks are in use.
+    /// The coordinator has reported that locks are in use.
     pub busy: bool,
-    /// Until when this voter tries to replace a missing keeper, because some member needs one.
+    /// Until this time, a member is waiting for a coordinator, so this voter campaigns if there is none.
     pub wanted_until: Time,
-    /// The last holder list from the keeper, with its version.
+    /// The last holder list from the coordinator, with its version.
     pub holders: Option<(u64, Holders)>,
-    /// The holder list at the start of this term, if this voter proposed the term for another keeper, which may have exited.
+    /// The holder list from the start of this term, if this voter completed the election of another
+    /// coordinator, which may have exited.
     pub inherited: Option<Vec<MemberId>>,
-    /// This voter may have had a newer list of holders than the one that it has now.
+    /// This voter may have lost a newer holder list than `holders`.
     pub forgot: bool,
-    /// When this voter will try to replace the keeper.
+    /// When this voter will try to replace the coordinator.
     pub campaign_at: Option<Time>,
-    /// The proposals that exited voters had accepted, as their directories report them (`L22`).
+    /// The proposals that exited voters had accepted, from their storage directories (`L22`).
     pub saved: BTreeMap<MemberId, (Ballot, Term)>,
     pub poll: Option<Poll>,
 }
@@ -71,18 +78,18 @@ impl Vote {
         self.accepted = Some((ballot, term));
     }
 
-    /// When the keeper of this term last sent ACCEPT for it, if ever.
+    /// When the coordinator of this term last sent ACCEPT for it, if ever.
     fn proposal_time(&self, term: &Term) -> Option<Time> {
         self.keeper_proposed_at
             .filter(|_| self.accepted.as_ref().is_some_and(|(_, accepted)| accepted == term))
     }
 
-    /// Resets the vote for a new term. The keeper's first lease counts from its proposal, which it sent before this voter received it
-    /// (`L3`).
+    /// Resets the vote for a new term. The coordinator's first lease counts from its proposal, which it sent
+    /// before this voter received it (`L3`).
     pub fn begin_term(&mut self, now: Time, term: &Term, config: &LocksConfig, fresh_until: Time) {
         let proposed_at = self.proposal_time(term).filter(|_| term.heir.is_none());
         let first_until = proposed_at.unwrap_or(now) + stretch(config.lease);
-        // A live keeper gets time to request its next lease.
+        // A live coordinator gets time to request its next lease.
         let lease_until = first_until.max(self.lease_until).max(now + 2 * config.retry);
         let (is_bound, busy, wanted_until) = (proposed_at.is_some(), self.busy, self.wanted_until);
         *self = Vote { lease_until, is_bound, fresh_until, busy, wanted_until, ..Vote::default() };
@@ -95,52 +102,56 @@ impl Locks {
         self.term.as_ref().is_some_and(|term| self.is_voter_in(term))
     }
 
-    /// Whether this member votes in a term. It does not in one that it had left, because it has forgotten its votes (`L19`).
+    /// Whether this member votes in `term`. It never votes again in a term that it has left, because it has
+    /// forgotten its promises (`L19`).
     pub(super) fn is_voter_in(&self, term: &Term) -> bool {
         let left = |(group, number): &(u64, u64)| *group == term.group && *number >= term.number;
         term.voters.contains(&self.id) && !self.founding.left_groups.iter().any(left)
     }
 
-    /// Whether this voter has been in contact with the keeper, and has just agreed to give its vote to another member (`L12`).
+    /// Whether this voter has just agreed to retire while in contact with the coordinator, as opposed to
+    /// being dropped for its silence (`L12`).
     pub fn is_retiring(&self, now: Time) -> bool {
         self.vote.retiring_until.is_some_and(|until| now < until)
     }
 
-    /// Whether the voters of the term that this member knows are certainly still the voters (`L13`).
+    /// Whether this member is certain that the voters of its term have not been replaced (`L13`).
     pub(super) fn is_fresh(&self) -> bool {
         self.config.lacks(LockRule::FreshRevival) || self.now < self.certain_until()
     }
 
-    /// Until when this member knows that it has not been replaced as a voter of its term.
+    /// Until when this member is certain that it has not been replaced as a voter.
     pub(super) fn certain_until(&self) -> Time {
         if self.keeper.is_some() && self.is_voter() {
-            // A new keeper is elected only after this lease, and cannot replace this voter before `hold` has passed. Only this keeper's own
-            // proposal can do so earlier, if it hands over the role or dissolves the group.
+            // A new coordinator is elected only after this lease, and cannot replace this voter before `hold`
+            // has passed. Only this coordinator's own proposal can do so earlier, if it hands over the role
+            // or dissolves the group.
             let keeps_role = |next: &Term| next.keeper == self.id && next.heir.is_none();
             let changes = self.proposal.as_ref().is_some_and(|p| !keeps_role(&p.term));
-            // A keeper that is a quorum by itself can be replaced as soon as it steps down, so its lease counts only up to now. A keeper
-            // without a lease yet is as certain as it was as a voter.
+            // A coordinator that is a quorum by itself can be replaced as soon as it steps down, so its lease
+            // counts only up to now. A coordinator without a lease yet is as certain as it was as a voter.
             let leased = self.lease_until().min(self.now) + self.config.hold;
             return if changes { 0 } else { leased.max(self.vote.fresh_until) };
         }
         self.vote.fresh_until
     }
 
-    /// Until when the voters of this new term are certainly not replaced (`L13`), as long as its keeper has not sent a RENEW.
+    /// Until when this member is certain of the voters of a newly adopted term, before any RENEW arrives
+    /// (`L13`).
     pub(super) fn fresh_in(&self, term: &Term) -> Time {
         match &self.term {
             // Certainty about the dissolved group says nothing about the surviving one.
             _ if term.heir.is_some() => 0,
-            // No keeper can replace a voter before `hold` has passed since its last answer.
+            // An existing voter cannot be replaced until `hold` after its last ack.
             Some(mine) if mine.group == term.group && self.is_voter() => self.certain_until(),
-            // Nor a new voter before `hold` has passed since it agreed to become one.
+            // A new voter cannot be replaced until `hold` after it accepted the invitation.
             Some(mine) if mine.group == term.group => match &self.founding.named {
                 Some((number, voters, at)) if *number + 1 == term.number && *voters == term.voters => {
                     at + self.config.hold
                 }
                 _ => 0,
             },
-            // The group cannot be older than the agreement to its founder.
+            // A new group cannot be older than this member's agreement to its bootstrap.
             _ if term.number == 1 => {
                 self.founding.agreed_at(term.keeper).map_or(0, |at| at + self.config.hold)
             }
@@ -157,11 +168,13 @@ impl Locks {
         self.handover = None;
         if !self.is_voter() {
             if self.eligibility.lacks_state && !self.config.lacks(LockRule::SyncedVoters) {
-                // Any message shows the keeper that this member is not synced, so it can choose another one immediately (`L12`).
+                // Any message shows the coordinator that this member is not synced, so it can choose another
+                // one immediately (`L12`).
                 return self.send(from, Body::Known);
             }
-            // The keeper proposes this member as a voter. It could not revive the group after the exit of a voter that it does not know
-            // (`L15`), so it acknowledges only once the gossip has reported all of them.
+            // The coordinator invites this member to vote. Acknowledge only once the gossip layer has
+            // reported all proposed voters, because this member could not revive the group after an unknown
+            // voter's exit (`L15`).
             if next.iter().any(|id| *id != self.id && !self.peers.contains_key(id)) {
                 return;
             }
@@ -182,7 +195,8 @@ impl Locks {
         if let (None, None, Some(inherited), Some(term)) =
             (&holders, &self.vote.holders, &self.vote.inherited, &self.term)
         {
-            // Another voter started this term for an unreachable keeper, which may have missed the holder list.
+            // Another voter started this term for an unreachable coordinator, which may have missed the
+            // holder list.
             let holders = Holders::These(inherited.clone());
             self.send(from, Body::Handover(term.clone(), holders));
         }
@@ -194,7 +208,8 @@ impl Locks {
             self.founding.probation = None;
         }
         if !steady && !next.contains(&self.id) {
-            // A voter that is dropped for its silence has lost its certainty by then (`L13`).
+            // A voter that is dropped for its silence is no longer certain at this point, so it does not
+            // count as retiring (`L13`).
             let until = if self.now < self.vote.fresh_until { self.now + self.config.hold } else { 0 };
             self.vote.retiring_until.get_or_insert(until);
         }
@@ -220,8 +235,8 @@ impl Locks {
 
     pub(super) fn handle_prepare(&mut self, from: MemberId, ballot: Ballot, gone: &[MemberId]) {
         if !self.is_voter() && !gone.is_empty() {
-            // A reviving voter checks whether this member knows a later term. Such a term that is still in flight must not be adopted
-            // afterwards.
+            // A revival's candidate is checking whether this heir knows a later term. Promise not to adopt
+            // one that is still in flight.
             self.promise_as_heir(from);
             return self.send(from, Body::Promise { ballot, accepted: None, holders: None, forgot: false });
         }
@@ -230,12 +245,12 @@ impl Locks {
         if ballot < self.vote.promised && !is_pre_vote {
             return self.send(from, Body::Refuse { ballot: self.vote.promised, wait: 0 });
         }
-        // The keeper's lease does not matter if the keeper has exited or is the candidate. `gone` is not used, as it may hold presumed
-        // exits (`L14`).
+        // The coordinator's lease does not matter if the coordinator has exited or is the candidate. `gone`
+        // is not used, as it may hold presumed exits (`L14`).
         let free = from == keeper || self.has_exited(keeper);
         let lease_until = if self.keeper.is_some() { self.lease_until() } else { self.vote.lease_until };
-        // A candidate waits out the first lease by itself. One that learned of the term earlier need not wait for voters that learned of it
-        // later.
+        // A voter that never acknowledged the lease need not enforce it, because each candidate waits out the
+        // first lease itself. Voters that learned of the term late therefore do not delay the election.
         let is_bound = self.keeper.is_some() || self.vote.is_bound || from == self.id;
         if self.now < lease_until && is_bound && !free && !self.config.lacks(LockRule::Lease) {
             let wait = (lease_until - self.now).min(SECOND);
@@ -260,7 +275,8 @@ impl Locks {
             return self.send(from, Body::Refuse { ballot: self.vote.promised, wait: 0 });
         }
         if ballot.0 > 0 && from != self.id {
-            // The sender has a quorum of promises, which voters give only after this keeper's lease has expired.
+            // The sender has a quorum of promises, which voters give only after this coordinator's lease has
+            // expired.
             self.step_down();
         }
         self.vote.accept(self.now, from, ballot, term);
@@ -268,13 +284,14 @@ impl Locks {
         self.send_accepted(from, ballot);
     }
 
-    /// Gives up the keeper's role. This member can be elected again.
+    /// Stops acting as coordinator. This member can be elected again.
     pub(super) fn step_down(&mut self) {
-        // The keeper's certainty about the voters carries over to its role as a voter.
+        // The coordinator's certainty about the voters carries over to its role as a voter.
         let fresh_until = self.certain_until();
         if let Some(keeper) = self.keeper.take() {
             self.vote.fresh_until = fresh_until;
-            // This member counted towards the quorum that has the holder list, so it must keep the list (`L8`).
+            // This member counted towards the quorum that has the holder list, so it must keep the list
+            // (`L8`).
             self.vote.holders = keeper.holders(self.id).map(|holders| (keeper.list_version, holders));
             self.vote.forgot = self.vote.holders.is_none();
             self.lose_own_locks();

@@ -1,4 +1,4 @@
-//! What a member makes of late answers about its locks. The keeper is played by the test.
+//! How a member handles late acks. The test plays the coordinator.
 
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
@@ -8,7 +8,7 @@ use hearsay_locks::{Body, LockMessage};
 
 const KEEPER: MemberId = MemberId(2);
 
-/// A member that knows its keeper.
+/// A member that already knows its coordinator.
 struct Member(Locks);
 
 impl Member {
@@ -24,7 +24,7 @@ impl Member {
         self.0.handle(now, KEEPER, LockMessage { group: 7, term: 1, body });
     }
 
-    /// The lists of requests that the member has sent since the last call, each with its time.
+    /// The SYNC messages sent since the last call, each as its timestamp and requests.
     fn lists(&mut self) -> Vec<(Time, Vec<Live>)> {
         let said = std::iter::from_fn(|| self.0.poll_message());
         said.filter_map(
@@ -35,7 +35,7 @@ impl Member {
 }
 
 #[test]
-fn the_keeper_hears_of_a_lock_that_was_lost_while_a_list_with_it_was_on_its_way() {
+fn lock_lost_while_a_sync_is_in_flight_triggers_another_sync() {
     let began = 60_000 * MS;
     let mut member = Member::new(began);
     let request = member.0.lock(began, 5, 60_000 * MS).unwrap();
@@ -44,12 +44,12 @@ fn the_keeper_hears_of_a_lock_that_was_lost_while_a_list_with_it_was_on_its_way(
     member.hear(began, Body::Grant { at, request, token: 1, confirm: true });
     assert_eq!(member.0.poll_event(), Some(LockEvent::Granted { request, token: 1 }));
 
-    // Shortly before the session ends, the keeper wants to know all requests. Its answer comes after the end.
+    // The coordinator requests a SYNC just before the session expires. Its ack arrives after the expiry.
     member.hear(began + 4_400 * MS, Body::Answer { at: 0, holds: false, sync: true });
     let (at, live) = member.lists().pop().unwrap();
     assert_eq!(live, [Live { request, key: 5, token: 1 }]);
     member.hear(began + 4_600 * MS, Body::Answer { at, holds: true, sync: false });
     assert_eq!(member.0.poll_event(), Some(LockEvent::Lost { request }));
     let lists: Vec<Vec<Live>> = member.lists().into_iter().map(|(_, live)| live).collect();
-    assert_eq!(lists, [[]], "the keeper frees the lock at once, and not when the session ends there");
+    assert_eq!(lists, [[]], "the coordinator can free the lock without waiting for the session to expire");
 }

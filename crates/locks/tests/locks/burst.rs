@@ -1,4 +1,4 @@
-//! Thousands of locks that members ask for in one turn.
+//! The cost of thousands of lock requests made at the same instant.
 
 use std::collections::VecDeque;
 
@@ -10,7 +10,7 @@ use crate::common::three_members;
 
 const SECOND: Time = 1_000 * MS;
 
-/// Three members that see each other. Messages arrive one after the other, a few in each millisecond.
+/// Three connected members. The network delivers up to 100 messages per millisecond, in order.
 struct Net {
     now: Time,
     members: [Locks; 3],
@@ -23,7 +23,7 @@ impl Net {
         Net { now, members: three_members(now), under_way: VecDeque::new() }
     }
 
-    /// Delivers what is under way for a millisecond, and does what is due. Returns what the members tell their users.
+    /// Advances one millisecond: delivers messages and runs timers. Returns the members' events.
     fn step(&mut self) -> Vec<(usize, LockEvent)> {
         self.now += MS;
         for _ in 0..self.under_way.len().min(100) {
@@ -52,8 +52,8 @@ impl Net {
     }
 }
 
-/// Each member asks for `count` locks of its own at once, and gives each back when it has it. Returns how many keys the keeper visited, and
-/// how many locks were lost or refused.
+/// Each member requests `count` distinct locks concurrently, and releases each when it is granted. Returns
+/// how many keys the coordinator visited, and how many locks were lost or rejected.
 fn burst(count: u128) -> (u64, usize) {
     let mut net = Net::new();
     let first = net.members[0].lock(net.now, 0, 60 * SECOND).unwrap();
@@ -82,10 +82,11 @@ fn burst(count: u128) -> (u64, usize) {
 }
 
 #[test]
-fn slow_a_lock_costs_as_much_among_thousands_as_among_hundreds() {
+fn slow_work_per_lock_does_not_grow_with_the_size_of_a_burst() {
     let ((few, few_failed), (many, many_failed)) = (burst(500), burst(4_000));
     assert_eq!((few_failed, many_failed), (0, 0), "no lock is lost or rejected");
     assert!(few >= 3 * 500, "each key is visited at least once, but the count is {few}");
-    // Eight times as many locks need about eight times as many visits. If each message made the keeper scan all keys, the factor would be 64.
+    // Eight times as many locks need about eight times as many visits. If each message made the coordinator
+    // scan all keys, the factor would be 64.
     assert!(many < few * 16, "{few} and {many} visits");
 }

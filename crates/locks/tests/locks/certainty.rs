@@ -1,4 +1,5 @@
-//! What voters and keepers may rely on: who holds locks, and who the voters are (`L8`, `L9`, `L13`, `L15`, `L18`).
+//! When voters and coordinators may trust their holder list and their view of the voters (`L8`, `L9`, `L13`,
+//! `L15`, `L18`).
 
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
@@ -11,13 +12,13 @@ use crate::network::{Net, SECOND, TICK};
 
 const START: Time = 60 * SECOND;
 
-/// The second term of a group. The first of these voters is its keeper.
+/// The second term of a group, with the first voter as coordinator.
 fn term(group: u64, voters: &[u64]) -> Term {
     let voters: Vec<MemberId> = voters.iter().copied().map(MemberId).collect();
     Term { group, number: 2, keeper: voters[0], voters, base: 1, heir: None }
 }
 
-/// The keeper of the term sends a message.
+/// Delivers a message from the term's coordinator.
 fn tell(member: &mut Locks, now: Time, term: &Term, body: Body) {
     member.handle(now, term.keeper, LockMessage { group: term.group, term: term.number, body });
 }
@@ -26,7 +27,8 @@ fn renew(holders: Option<Holders>) -> Body {
     Body::Renew { sent: 1, heard: START, next: Vec::new(), busy: false, list: 1, holders }
 }
 
-/// Member 9, which sees the members 1 to 3. It votes in this term, and the keeper has just told it that nobody holds a lock.
+/// Member 9, with members 1 to 3 as live peers. It votes in `term`, and has just received an empty holder
+/// list.
 fn voter(term: &Term) -> Locks {
     let mut member = Locks::new(MemberId(9), LocksConfig::lan(), Rng::from_number(1));
     member.set_wall(1_800_000_000_000);
@@ -37,7 +39,7 @@ fn voter(term: &Term) -> Locks {
     member
 }
 
-/// Asks for a lock, and returns after how long it is granted; `None` if not within 10 s.
+/// Requests a lock and returns the time until it is granted; `None` if that takes over 10 s.
 fn lock(member: &mut Locks, from: Time) -> Option<Time> {
     member.lock(from, 5, 60 * SECOND).unwrap();
     (0..10 * SECOND).step_by(TICK as usize).find(|waited| {
@@ -47,7 +49,7 @@ fn lock(member: &mut Locks, from: Time) -> Option<Time> {
 }
 
 #[test]
-fn the_second_of_two_voters_trusts_its_list_of_holders_only_while_the_keeper_cannot_have_passed_it_over() {
+fn second_of_two_voters_trusts_its_holder_list_only_while_it_cannot_have_been_replaced() {
     let waited = |silence: Time| {
         let mut member = voter(&term(7, &[1, 9]));
         member.handle_peer(START + silence, MemberId(1), Presence::Ended);
@@ -67,7 +69,7 @@ fn the_second_of_two_voters_trusts_its_list_of_holders_only_while_the_keeper_can
 }
 
 #[test]
-fn a_former_keeper_does_not_go_on_alone_beside_a_voter_that_may_have_become_keeper() {
+fn former_coordinator_does_not_revive_the_group_while_another_voter_may_be_running() {
     let mut keeper = voter(&Term { number: 1, ..term(7, &[1, 2, 3, 4, 9]) });
     let mine = Term { keeper: MemberId(9), ..term(7, &[1, 2, 3, 4, 9]) };
     keeper.handle(START, MemberId(1), LockMessage { group: 7, term: 2, body: Body::Term(mine.clone()) });
@@ -83,11 +85,11 @@ fn a_former_keeper_does_not_go_on_alone_beside_a_voter_that_may_have_become_keep
 }
 
 #[test]
-fn a_keeper_that_has_left_still_tells_a_candidate_who_holds_locks() {
+fn coordinator_that_has_left_still_sends_its_holder_list_to_a_candidate() {
     let mut net = Net::new();
     net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
     net.run(SECOND);
-    // The second member keeps a list without the third one, which gets a lock.
+    // The third member gets a lock while the second is partitioned, so the second's holder list is stale.
     net.passes = |from, to, _| from != 1 && to != 1;
     net.run(2 * SECOND);
     net.members[2].lock(net.now, 5, 60 * SECOND).unwrap();
@@ -103,7 +105,7 @@ fn a_keeper_that_has_left_still_tells_a_candidate_who_holds_locks() {
 }
 
 #[test]
-fn slow_a_new_keeper_that_is_full_of_waiting_requests_still_learns_which_locks_are_held() {
+fn slow_new_coordinator_at_its_request_limit_still_accepts_held_locks() {
     let mine = term(7, &[9]);
     let mut keeper = voter(&Term { number: 1, ..term(7, &[1, 9]) });
     tell(&mut keeper, START, &mine, Body::Handover(mine.clone(), Holders::These(vec![MemberId(1)])));
@@ -124,7 +126,8 @@ fn slow_a_new_keeper_that_is_full_of_waiting_requests_still_learns_which_locks_a
     assert!(!said.iter().any(|body| matches!(body, Body::Full { .. } | Body::Grant { .. })), "{said:?}");
 }
 
-/// The last term of a group, which gives way to one in which member 9 is a voter as well.
+/// A merge in which member 9 votes in both groups. Returns the younger group's current and final terms, and
+/// the older group's term.
 fn giving_way() -> (Term, Term, Term) {
     let (younger, older) = (term(8, &[3, 9]), term(7, &[1, 2, 9]));
     let last = Term { number: 3, heir: Some(Box::new(older.clone())), ..younger.clone() };
@@ -132,17 +135,17 @@ fn giving_way() -> (Term, Term, Term) {
 }
 
 #[test]
-fn a_voter_of_a_group_that_ends_is_not_certain_of_the_voters_of_the_one_that_stays() {
+fn certainty_about_the_voters_does_not_carry_over_to_the_surviving_group() {
     let (younger, last, older) = giving_way();
     let mut member = voter(&younger);
     tell(&mut member, START, &younger, Body::Term(last));
     [1, 2].into_iter().for_each(|id| member.handle_peer(START, MemberId(id), Presence::Ended));
-    assert_eq!(lock(&mut member, START), None, "they may have replaced it by other voters");
+    assert_eq!(lock(&mut member, START), None, "the exited voters may have replaced this one");
     assert_eq!(member.term(), Some(&older));
 }
 
 #[test]
-fn the_holders_of_a_group_that_ends_are_not_told_to_the_keeper_of_the_one_that_stays() {
+fn holder_list_of_a_merged_group_is_not_sent_to_the_surviving_coordinator() {
     let (younger, last, older) = giving_way();
     let mut member = voter(&younger);
     tell(&mut member, START, &younger, Body::Handover(last, Holders::These(Vec::new())));
@@ -152,7 +155,7 @@ fn the_holders_of_a_group_that_ends_are_not_told_to_the_keeper_of_the_one_that_s
     assert!(!said.iter().any(|body| matches!(body, Body::Handover(..))), "{said:?}");
 }
 
-/// Three members whose first one is the keeper. Nobody holds a lock.
+/// Three members with the first as coordinator, and no lock held.
 fn idle_group() -> Net {
     let mut net = Net::new();
     let request = net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
@@ -161,7 +164,7 @@ fn idle_group() -> Net {
     net
 }
 
-/// The keeper meets an older group, which is ready to take the members in. Returns the term of that one.
+/// The coordinator encounters an older group, which agrees to the merge. Returns the older group's term.
 fn meet_older(net: &mut Net) -> Term {
     let older = term(0, &[5]);
     tell(&mut net.members[0], net.now, &older, Body::Term(older.clone()));
@@ -170,8 +173,8 @@ fn meet_older(net: &mut Net) -> Term {
 }
 
 #[test]
-fn a_voter_that_agrees_to_other_voters_has_not_agreed_to_the_end_of_its_group() {
-    // In one of these the keeper repeats its question about a newcomer at the moment of the meeting.
+fn agreement_to_new_voters_does_not_count_as_agreement_to_a_merge() {
+    // In one iteration, the coordinator resends its proposal of a new voter at the instant of the encounter.
     for ticks in 0..20 {
         let mut net = idle_group();
         net.members[0].handle_peer(net.now, MemberId(4), Presence::Alive);
@@ -186,9 +189,9 @@ fn a_voter_that_agrees_to_other_voters_has_not_agreed_to_the_end_of_its_group() 
 }
 
 #[test]
-fn a_voter_that_has_agreed_to_the_end_of_its_group_does_not_revive_it() {
+fn voter_that_agreed_to_a_merge_does_not_revive_its_old_group() {
     let mut net = idle_group();
-    // The third member agrees, and hears nothing of the decision.
+    // The third member agrees to the merge, but misses the decision.
     net.passes = |_, to, body| to != 2 || matches!(body, Body::Renew { .. });
     let older = meet_older(&mut net);
     net.run(SECOND);

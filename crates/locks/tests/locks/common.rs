@@ -1,11 +1,11 @@
-//! What several tests begin with.
+//! Shared test fixtures.
 
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
 use hearsay_locks::types::{LocksConfig, Presence, Time};
 use hearsay_locks::{Joined, Locks};
 
-/// Three members that see each other, with the ids 1 to 3.
+/// Three members with IDs 1 to 3, each of which knows the others as alive.
 pub fn three_members(now: Time) -> [Locks; 3] {
     [1, 2, 3].map(|id| {
         let mut member = Locks::new(MemberId(id), LocksConfig::lan(), Rng::from_number(id));

@@ -1,4 +1,5 @@
-//! Who founds a group when members are out of sight (`L17`), and when it grants its first lock (`L23`).
+//! Bootstrap of a group while members are unreachable (`L17`), and the probation before its first grant
+//! (`L23`).
 
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
@@ -8,8 +9,8 @@ use hearsay_locks::{Body, Joined, LockMessage, Locks};
 const OTHER: MemberId = MemberId(2);
 const SECOND: Time = 1_000 * MS;
 
-/// Whether the member with the smaller id founds a group after the other one has gone out of sight. `answers`: that one said before that it
-/// knew no group.
+/// Whether the member with the smaller ID bootstraps a group after its only peer becomes unreachable. With
+/// `answers`, the peer first reports that it has no group.
 fn founds(answers: bool) -> bool {
     let began = 60 * SECOND;
     let mut member = Locks::new(MemberId(1), LocksConfig::lan(), Rng::from_number(1));
@@ -25,9 +26,9 @@ fn founds(answers: bool) -> bool {
     member.term().is_some()
 }
 
-/// The other member has told of a group of which this one has never met the keeper, and ends.
+/// The only peer reports a group whose coordinator this member has never met, and then exits.
 #[test]
-fn a_group_ends_by_the_passing_of_time() {
+fn group_counts_as_gone_some_time_after_its_last_known_voter_exits() {
     let (began, keeper) = (60 * SECOND, MemberId(3));
     let mut member = Locks::new(MemberId(1), LocksConfig::lan(), Rng::from_number(1));
     member.handle_peer(began, OTHER, Presence::Alive);
@@ -36,14 +37,14 @@ fn a_group_ends_by_the_passing_of_time() {
     member.handle(began, OTHER, LockMessage { group: 7, term: 1, body: Body::Term(term) });
     member.handle_peer(began, OTHER, Presence::Ended);
     assert!(!member.lacks_group_at(began + SECOND));
-    // Before it founds another group, it must be told at how many seeds somebody may run.
+    // Time alone changes the result, which is the host's cue to count the unknown seeds before a bootstrap.
     assert!(member.lacks_group_at(began + 10 * SECOND));
 }
 
 #[test]
-fn half_of_the_members_found_a_group_only_if_the_others_knew_none() {
+fn half_of_the_members_bootstrap_only_if_the_others_reported_no_group() {
     assert!(founds(true));
-    assert!(!founds(false), "the other one may have had a group before this member started");
+    assert!(!founds(false), "the peer may have had a group before this member started");
 }
 
 const FOUNDER: MemberId = MemberId(3);
@@ -60,8 +61,8 @@ fn new_group() -> Term {
     Term { group: 7, number: 1, keeper: FOUNDER, voters: vec![MemberId(1), FOUNDER], base: 1, heir: None }
 }
 
-/// A member has agreed that another one founds a group, and then meets a third one, which the founder does not see. Returns the group in which
-/// the member votes or goes, once the third one has answered.
+/// A member agrees to a bootstrap, then discovers a peer that the initiator cannot see. Returns the group
+/// that the member joins after that peer sends `answer`.
 fn group_after(answer: LockMessage) -> Option<u64> {
     let began = 60 * SECOND;
     let mut member = Locks::new(MemberId(1), LocksConfig::lan(), Rng::from_number(1));
@@ -79,7 +80,7 @@ fn group_after(answer: LockMessage) -> Option<u64> {
 }
 
 #[test]
-fn a_voter_asks_whom_it_has_just_met_before_it_joins_a_new_group() {
+fn voter_queries_a_newly_discovered_peer_before_joining_a_new_group() {
     assert_eq!(group_after(told(0, Body::Nothing { agrees: None })), Some(7));
     assert_eq!(group_after(told(7, Body::Term(new_group()))), Some(7));
     let older = Term { group: 5, number: 9, keeper: OTHER, voters: vec![OTHER], base: 1, heir: None };
@@ -87,7 +88,7 @@ fn a_voter_asks_whom_it_has_just_met_before_it_joins_a_new_group() {
 }
 
 #[test]
-fn a_member_that_has_agreed_and_does_not_vote_asks_the_few_that_it_met_last() {
+fn non_voter_that_agreed_to_a_bootstrap_queries_its_eight_newest_peers() {
     for has_agreed in [true, false] {
         let began = 60 * SECOND;
         let mut member = Locks::new(MemberId(99), LocksConfig::lan(), Rng::from_number(1));
@@ -108,8 +109,8 @@ fn a_member_that_has_agreed_and_does_not_vote_asks_the_few_that_it_met_last() {
 }
 
 #[test]
-fn a_voter_waits_for_answers_only_while_its_process_runs() {
-    // It stands still before the term comes, or after it has asked.
+fn pauses_do_not_count_towards_the_wait_for_responses() {
+    // The process is paused either before the term arrives, or after it has queried its peer.
     for term_at in [100 * SECOND, 61 * SECOND] {
         let mut member = Locks::new(MemberId(1), LocksConfig::lan(), Rng::from_number(1));
         [FOUNDER, OTHER].into_iter().for_each(|id| member.handle_peer(60 * SECOND, id, Presence::Alive));
@@ -123,7 +124,7 @@ fn a_voter_waits_for_answers_only_while_its_process_runs() {
     }
 }
 
-/// A founder of a group of two, which wants a lock itself.
+/// A member that has just bootstrapped a group of two, and is waiting for a lock.
 fn founder(now: Time) -> Locks {
     let mut founder = Locks::new(MemberId(1), LocksConfig::lan(), Rng::from_number(1));
     founder.set_wall(1_800_000_000_000);
@@ -140,7 +141,7 @@ fn is_granted(member: &mut Locks) -> bool {
 }
 
 #[test]
-fn a_founder_grants_nothing_before_another_voter_joins_or_is_dead() {
+fn new_group_grants_nothing_until_the_other_voter_joins_or_is_dead() {
     let began = 60 * SECOND;
     for joins in [true, false] {
         let mut founder = founder(began);
@@ -164,7 +165,8 @@ fn a_founder_grants_nothing_before_another_voter_joins_or_is_dead() {
 
 const SURVIVOR: MemberId = MemberId(9);
 
-/// A founder that has one other voter, while somebody whom it has never met may run at its third seed. So it waits for 5.25 s.
+/// A member that has just bootstrapped a group of two. An unknown process may be running at its third seed,
+/// so it waits 5.25 s for old leases.
 fn founder_beside_a_stranger(began: Time) -> Locks {
     let mut founder = Locks::new(MemberId(1), LocksConfig::lan(), Rng::from_number(1));
     founder.set_wall(1_800_000_000_000);
@@ -176,7 +178,7 @@ fn founder_beside_a_stranger(began: Time) -> Locks {
     founder
 }
 
-/// Lets half a minute pass, and returns whether the member got its lock.
+/// Advances 30 s, and returns whether the member got its lock.
 fn is_granted_soon(member: &mut Locks, now: &mut Time) -> bool {
     for _ in 0..300 {
         *now += 100 * MS;
@@ -185,14 +187,14 @@ fn is_granted_soon(member: &mut Locks, now: &mut Time) -> bool {
     is_granted(member)
 }
 
-/// Another member answers with the term of the founder.
+/// Member `id` responds with the new group's term.
 fn join(founder: &mut Locks, now: Time, id: MemberId) {
     let term = founder.term().unwrap().clone();
     founder.handle(now, id, LockMessage { group: term.group, term: term.number, body: Body::Term(term) });
 }
 
 #[test]
-fn voters_get_no_list_of_holders_before_the_probation_is_over() {
+fn voters_get_no_holder_list_during_probation() {
     let mut now = 60 * SECOND;
     let mut founder = founder(now);
     let has_told = |founder: &mut Locks| {
@@ -204,16 +206,16 @@ fn voters_get_no_list_of_holders_before_the_probation_is_over() {
 }
 
 #[test]
-fn a_founder_whose_voter_is_gone_grants_nothing_until_most_members_have_joined() {
+fn new_group_that_lost_a_voter_grants_nothing_until_a_majority_has_joined() {
     for gone in [Presence::Ended, Presence::Dead] {
         let mut now = 60 * SECOND;
         let mut founder = founder_beside_a_stranger(now);
         founder.handle_peer(now + 2 * MS, OTHER, gone);
         assert!(!is_granted_soon(&mut founder, &mut now), "{gone:?}");
-        assert_eq!(founder.state(), None, "the user is told that too few members answer");
+        assert_eq!(founder.state(), None, "health reports that too few members respond");
         founder.handle_peer(now, OTHER, Presence::Ended);
         founder.handle_peer(now, MemberId(4), Presence::Alive);
-        assert!(!is_granted_soon(&mut founder, &mut now), "the newcomer may know another group");
+        assert!(!is_granted_soon(&mut founder, &mut now), "the new member may know another group");
         join(&mut founder, now, MemberId(4));
         assert!(
             !is_granted_soon(&mut founder, &mut now),
@@ -228,8 +230,8 @@ fn a_founder_whose_voter_is_gone_grants_nothing_until_most_members_have_joined()
 }
 
 #[test]
-fn a_founder_that_hears_of_another_group_grants_nothing_while_that_one_may() {
-    // The other group is older, or younger.
+fn new_group_grants_nothing_while_a_rival_group_can() {
+    // Test both an older and a younger rival.
     for group in [5, u64::MAX] {
         let mut now = 60 * SECOND;
         let mut founder = founder_beside_a_stranger(now);
@@ -240,16 +242,20 @@ fn a_founder_that_hears_of_another_group_grants_nothing_while_that_one_may() {
         let own = founder.term().unwrap().group;
         founder.handle(now + SECOND, OTHER, told(own, Body::Term(rival.clone())));
         assert!(!is_granted_soon(&mut founder, &mut now), "group {group}");
-        assert!(messages(&mut founder).contains(&(OTHER, Body::Term(rival))), "the next keeper must know it");
+        assert!(messages(&mut founder).contains(&(OTHER, Body::Term(rival))), "voters must know the rival");
         let state = founder.state().unwrap();
-        assert_eq!((state.can_decide, state.dead), (false, vec![SURVIVOR]), "health names whom to give up");
+        assert_eq!(
+            (state.can_decide, state.dead),
+            (false, vec![SURVIVOR]),
+            "health lists the member to remove"
+        );
         founder.handle_peer(now, SURVIVOR, Presence::Ended);
         assert!(is_granted_soon(&mut founder, &mut now), "group {group}");
     }
 }
 
 #[test]
-fn a_stranded_voter_gives_its_own_group_some_seconds_after_it_has_met_another() {
+fn stranded_voter_waits_a_grace_period_before_switching_groups() {
     for (group, waits) in [(5, 3 * SECOND), (8, 6 * SECOND)] {
         let mut voter = Locks::new(MemberId(1), LocksConfig::lan(), Rng::from_number(1));
         voter.handle_peer(60 * SECOND, FOUNDER, Presence::Alive);

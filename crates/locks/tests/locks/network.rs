@@ -1,4 +1,4 @@
-//! A few members with a network between them.
+//! A simulated network with a fixed delay.
 
 use hearsay_base::MemberId;
 use hearsay_locks::types::{LockEvent, MS, Time};
@@ -10,14 +10,15 @@ pub const SECOND: Time = 1_000 * MS;
 pub const DELAY: Time = 45 * MS;
 pub const TICK: Time = 5 * MS;
 
-/// At first three members that see each other, and the messages under way: when each arrives, from whom and to whom.
+/// A simulated cluster, initially of three members.
 pub struct Net {
     pub now: Time,
     pub members: Vec<Locks>,
-    /// Whether a message from one member arrives at another one, both by their index.
+    /// Decides whether a message is delivered, given the indexes of its sender and its recipient.
     pub passes: fn(usize, usize, &Body) -> bool,
-    /// A member that stands still, and loses what is sent to it.
+    /// The index of a paused member. Messages to it are dropped.
     pub still: Option<usize>,
+    /// Arrival time, sender, recipient and message.
     under_way: Vec<(Time, usize, usize, LockMessage)>,
 }
 
@@ -28,7 +29,7 @@ impl Net {
         Net { now, members, passes: |_, _, _| true, still: None, under_way: Vec::new() }
     }
 
-    /// Lets this time pass, and returns what the first member tells its user.
+    /// Advances the clock by `time`, and returns the first member's events.
     pub fn run(&mut self, time: Time) -> Vec<LockEvent> {
         let until = self.now + time;
         let mut told = Vec::new();
@@ -36,7 +37,7 @@ impl Net {
             self.now += TICK;
             let now = self.now;
             for (_, from, to, message) in self.under_way.extract_if(.., |(at, ..)| *at <= now) {
-                // Somebody who does not run here answers nothing.
+                // Messages to members that are not simulated are dropped.
                 if let Some(member) = self.members.get_mut(to).filter(|_| self.still != Some(to))
                     && (self.passes)(from, to, &message.body)
                 {

@@ -1,4 +1,5 @@
-//! A voter that has only lost its address may still run, so its presumed exit shortens no lease and no certainty (`L13`, `L14`).
+//! A voter whose address was taken over may still be running, so its presumed exit shortens neither its
+//! leases nor its certainty (`L13`, `L14`).
 
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
@@ -7,11 +8,12 @@ use hearsay_locks::{Body, LockMessage, Locks};
 
 use crate::network::{Net, SECOND};
 
-/// The first member takes a lock, which makes it keeper. Then the second one is partitioned, and another instance answers at its address.
+/// The first member takes a lock, which makes it coordinator. Then the second one is partitioned, and another
+/// instance answers at its address.
 fn displace_second(net: &mut Net) {
     net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
     net.run(SECOND);
-    // This lock gives the voters a list of holders.
+    // This lock makes the coordinator send the voters a holder list.
     net.members[1].lock(net.now, 2, 60 * SECOND).unwrap();
     net.run(2 * SECOND);
     assert_eq!(voters(net).len(), net.members.len());
@@ -26,7 +28,7 @@ fn voters(net: &Net) -> &[MemberId] {
 }
 
 #[test]
-fn a_voter_that_lost_its_address_is_replaced_only_when_its_certainty_has_expired() {
+fn voter_presumed_exited_is_replaced_only_after_its_certainty_expires() {
     let mut net = Net::new();
     displace_second(&mut net);
     net.run(8 * SECOND);
@@ -36,7 +38,7 @@ fn a_voter_that_lost_its_address_is_replaced_only_when_its_certainty_has_expired
 }
 
 #[test]
-fn the_second_of_two_voters_that_lost_its_address_misses_no_holder() {
+fn no_holder_is_added_without_the_second_of_two_voters_if_its_exit_is_only_presumed() {
     let mut net = Net::new();
     net.members.truncate(2);
     net.members.iter_mut().for_each(|member| member.handle_peer(net.now, MemberId(3), Presence::Ended));
@@ -48,7 +50,7 @@ fn the_second_of_two_voters_that_lost_its_address_misses_no_holder() {
     net.members[0].handle_peer(net.now, MemberId(3), Presence::Alive);
     net.run(2 * SECOND);
 
-    // The keeper crashes. The second voter learns of that, and trusts its own list of holders.
+    // The coordinator crashes. The second voter learns of that, and trusts its own list of holders.
     net.still = Some(0);
     net.members[1].set_wall(1_800_000_000_000);
     net.members[1].handle_peer(net.now, MemberId(1), Presence::Ended);
@@ -58,7 +60,7 @@ fn the_second_of_two_voters_that_lost_its_address_misses_no_holder() {
 }
 
 #[test]
-fn a_revival_waits_for_the_lease_of_a_keeper_without_evidence_of_its_exit() {
+fn revival_waits_for_the_coordinator_lease_unless_its_exit_is_proven() {
     const START: Time = 60 * SECOND;
     let promises = |after: Time, keeper: Presence| {
         let voters = (1..=5).map(MemberId).collect();

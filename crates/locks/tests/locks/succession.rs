@@ -1,4 +1,4 @@
-//! A keeper stands still just as it proposes a term with other voters, and another voter lets that term be decided (`L3`).
+//! The coordinator pauses just as it proposes new voters, and another voter completes the proposal (`L3`).
 
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
@@ -9,7 +9,7 @@ use crate::network::{DELAY, Net, SECOND, TICK};
 
 const KEY: u128 = 7;
 
-/// The first of three members is the keeper. Two more come, and it stands still as soon as it has proposed them as voters.
+/// Two members join a group of three. The coordinator, member 1, pauses right after proposing them as voters.
 fn keeper_proposes_and_stands_still() -> Net {
     let mut net = Net::new();
     net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
@@ -20,7 +20,7 @@ fn keeper_proposes_and_stands_still() -> Net {
         (1..=5).for_each(|id| member.handle_peer(now, MemberId(id), Presence::Alive));
         member.set_joined(Joined { ready: true, at: now, sees_all: true, ..Joined::default() }, 0);
     }
-    // The keeper never hears that its proposal was accepted, so it is still open when the keeper stands still.
+    // Drop ACCEPTED, so that the proposal is still undecided when the coordinator pauses.
     net.passes = |_, to, body| !(to == 0 && matches!(body, Body::Accepted { .. }));
     net.run(2 * SECOND + 8 * DELAY);
     net.still = Some(0);
@@ -28,7 +28,7 @@ fn keeper_proposes_and_stands_still() -> Net {
     net
 }
 
-/// Asks for the key at a member, and runs until that one has it. Returns the request.
+/// Requests the lock on member `index`, and runs until it is granted. Returns the request number.
 fn take(net: &mut Net, index: usize) -> u64 {
     let request = net.members[index].lock(net.now, KEY, 60 * SECOND).unwrap();
     let until = net.now + 30 * SECOND;
@@ -41,7 +41,7 @@ fn take(net: &mut Net, index: usize) -> u64 {
 }
 
 #[test]
-fn the_voters_do_not_wait_for_a_second_lease_of_the_keeper() {
+fn failover_does_not_wait_for_a_second_lease_of_the_paused_coordinator() {
     let mut net = keeper_proposes_and_stands_still();
     let began = net.now;
     take(&mut net, 3);
@@ -49,18 +49,20 @@ fn the_voters_do_not_wait_for_a_second_lease_of_the_keeper() {
     assert!(net.now - began < 9 * SECOND, "{} us", net.now - began);
 }
 
-/// The old voters that still answer the keeper need not know that the term has ended long ago among the new ones.
+/// The old voters that still respond to the coordinator may not know that the new voters replaced its term
+/// long ago.
 #[test]
-fn a_keeper_that_proposes_its_term_again_has_no_lease_by_that() {
+fn repeating_an_accepted_proposal_gives_the_coordinator_no_lease() {
     let mut net = keeper_proposes_and_stands_still();
-    // The third member lets the term be decided. The second one votes for that, and is cut off before it hears the result.
+    // The third member completes the proposal. The second accepts it, but is partitioned before it learns the
+    // result.
     net.passes = |from, to, body| match (from, to) {
         (2, 1) => matches!(body, Body::Prepare { .. } | Body::Accept { .. }),
         (1, 2) => matches!(body, Body::Promise { .. } | Body::Accepted { .. }),
         _ => (from < 2) == (to < 2),
     };
     take(&mut net, 2);
-    // The keeper goes on, and wins the election among the old voters.
+    // The coordinator resumes, and wins the election among the old voters.
     net.passes =
         |from, to, body| (from < 2) == (to < 2) && !(from == 1 && matches!(body, Body::Prepare { .. }));
     net.still = None;

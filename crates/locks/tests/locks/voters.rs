@@ -1,4 +1,4 @@
-//! How the keeper replaces voters (`L12`, `L13`).
+//! How the coordinator replaces voters (`L12`, `L13`).
 
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
@@ -7,10 +7,10 @@ use hearsay_locks::{Body, Joined, LockMessage, Locks};
 
 use crate::network::{DELAY, Net, SECOND, TICK};
 
-/// A newcomer is to become a voter and ends before it has agreed, together with a voter. If the keeper waited for it, the next end would leave
-/// too few voters to choose another keeper.
+/// An invited member exits before it agrees to vote, and a voter exits with it. If the coordinator kept
+/// waiting, one more exit would leave too few voters for an election.
 #[test]
-fn a_newcomer_that_ends_does_not_hold_up_the_replacement_of_a_voter() {
+fn exit_of_an_invited_member_does_not_delay_replacing_a_voter() {
     let [voter, newcomer] = [3, 4].map(MemberId);
     let mut net = Net::new();
     net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
@@ -18,7 +18,7 @@ fn a_newcomer_that_ends_does_not_hold_up_the_replacement_of_a_voter() {
     assert_eq!(net.members[0].term().unwrap().voters, [1, 2, 3].map(MemberId));
     let began = net.now;
     net.members.iter_mut().for_each(|member| member.handle_peer(began, newcomer, Presence::Alive));
-    // The keeper asks it at this moment whether it agrees.
+    // Run until the coordinator has just sent the invitation.
     net.run(2 * SECOND + 10 * TICK);
     let ended = net.now;
     for member in &mut net.members[..2] {
@@ -28,10 +28,10 @@ fn a_newcomer_that_ends_does_not_hold_up_the_replacement_of_a_voter() {
     assert_eq!(net.members[0].term().unwrap().voters, [1, 2].map(MemberId));
 }
 
-/// A voter that has never met another one, because they are cut off, learns that the third one has ended. It cannot know whether the one out of
-/// its sight lives, and may be the keeper.
+/// A voter learns that the coordinator has exited. A partition has kept it from ever meeting the third voter,
+/// which may be running and may have become coordinator.
 #[test]
-fn a_voter_that_was_never_in_sight_has_not_ended() {
+fn unknown_voter_does_not_count_as_exited_until_an_operator_intervenes() {
     let [unseen, keeper] = [1, 2].map(MemberId);
     let mut now = 60 * SECOND;
     let mut member = Locks::new(MemberId(3), LocksConfig::lan(), Rng::from_number(1));
@@ -56,7 +56,7 @@ fn a_voter_that_was_never_in_sight_has_not_ended() {
     };
     let now = wait(&mut member);
     assert_eq!(member.term().map(|term| term.number), Some(2));
-    // The user says that the keeper runs no more, and nobody else is missing.
+    // An operator removes the coordinator, and no other member is dead.
     member.give_up(now, keeper);
     wait(&mut member);
     assert_eq!(member.term().map(|term| term.voters.clone()), Some(vec![MemberId(3)]));
@@ -72,7 +72,7 @@ fn lone_keeper() -> Net {
     net
 }
 
-/// Starts another member, to which the keeper has no liveness connection yet if `is_unwatched`.
+/// Starts another member, to which the coordinator has no liveness connection yet if `is_unwatched`.
 fn join(net: &mut Net, is_unwatched: bool) -> MemberId {
     let id = MemberId(net.members.len() as u64 + 1);
     let mut newcomer = Locks::new(id, LocksConfig::lan(), Rng::from_number(id.0));
@@ -88,19 +88,19 @@ fn voters(net: &Net) -> usize {
 }
 
 #[test]
-fn a_newcomer_becomes_a_voter_once_its_exit_could_be_witnessed() {
+fn new_member_becomes_a_voter_once_its_liveness_connection_opens() {
     let mut net = lone_keeper();
     let newcomer = join(&mut net, true);
     net.run(SECOND);
     assert_eq!(voters(&net), 1);
     net.members[0].set_unwatched(newcomer, false);
-    assert!(net.members[0].deadline() <= net.now, "the keeper proposes it immediately");
+    assert!(net.members[0].deadline() <= net.now, "the coordinator proposes it immediately");
     net.run(SECOND / 2);
     assert_eq!(voters(&net), 2);
 }
 
 #[test]
-fn a_newcomer_whose_liveness_connection_never_opens_still_becomes_a_voter() {
+fn new_member_becomes_a_voter_even_if_its_liveness_connection_never_opens() {
     let mut net = lone_keeper();
     join(&mut net, true);
     net.run(3 * SECOND);
@@ -108,7 +108,7 @@ fn a_newcomer_whose_liveness_connection_never_opens_still_becomes_a_voter() {
 }
 
 #[test]
-fn a_founder_does_not_choose_an_unwatched_member_as_the_second_of_two_voters() {
+fn bootstrap_does_not_choose_an_unwatched_member_as_the_second_of_two_voters() {
     let mut net = Net::new();
     net.members.truncate(2);
     net.members.iter_mut().for_each(|member| member.handle_peer(net.now, MemberId(3), Presence::Ended));
@@ -119,7 +119,8 @@ fn a_founder_does_not_choose_an_unwatched_member_as_the_second_of_two_voters() {
     assert_eq!(voters(&net), 1);
 }
 
-/// The second member vanishes 1 s after it has joined. Returns how long the keeper and a third member then wait for a free lock.
+/// The second member vanishes 1 s after it has joined. Returns how long the coordinator and a third member
+/// then wait for a free lock.
 fn waits_after_second_member_vanishes(is_unwatched: bool) -> [Time; 2] {
     let mut net = lone_keeper();
     let second = join(&mut net, is_unwatched);
@@ -144,12 +145,13 @@ fn waits_after_second_member_vanishes(is_unwatched: bool) -> [Time; 2] {
 }
 
 #[test]
-fn a_newcomer_that_exits_without_a_witness_delays_no_lock() {
+fn undetected_exit_of_an_unwatched_member_delays_no_lock() {
     let [keeper, third] = waits_after_second_member_vanishes(true);
     assert!(keeper == 0 && third < SECOND, "{keeper} us, {third} us");
 }
 
-/// The other voter may still trust its list of holders, so the keeper cannot add a holder until it may replace that voter (`L8`).
+/// The other voter may still trust its holder list, so the coordinator cannot add a holder until it may
+/// replace that voter (`L8`).
 #[test]
 fn the_second_of_two_voters_delays_new_holders_when_its_host_vanishes() {
     let [keeper, third] = waits_after_second_member_vanishes(false);
@@ -157,7 +159,7 @@ fn the_second_of_two_voters_delays_new_holders_when_its_host_vanishes() {
 }
 
 #[test]
-fn voters_whose_disks_are_slower_than_an_election_still_elect_a_keeper() {
+fn election_succeeds_with_disks_slower_than_the_campaign_timeout() {
     let mut net = Net::new();
     net.members.iter_mut().for_each(Locks::persist_votes);
     net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
@@ -187,7 +189,7 @@ fn a_member_declines_to_vote_until_it_is_synced() {
 
 /// A member of an older release agrees to any invitation, but its datagrams say that it is not synced.
 #[test]
-fn the_keeper_passes_over_an_unsynced_member_that_agrees() {
+fn coordinator_skips_an_unsynced_member_even_if_it_agrees() {
     let mut net = lone_keeper();
     let unsynced = join(&mut net, false);
     net.members[0].set_peer_synced(net.now, unsynced, false);
