@@ -16,8 +16,8 @@
 
 #![forbid(unsafe_code)]
 
+mod coordinator;
 mod eligibility;
-mod keeper;
 mod locks;
 mod message;
 mod peer;

@@ -1,10 +1,10 @@
 //! [`Locks`], the lock state of one member, and the dispatch of its inputs.
 
+mod bootstrap;
 mod campaign;
 mod client;
 #[cfg(feature = "explore")]
 mod explore;
-mod founding;
 mod leave;
 mod merge;
 mod peers;
@@ -21,15 +21,15 @@ use std::collections::{BTreeMap, VecDeque};
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
 
+use crate::coordinator::{Context, Keeper};
 use crate::eligibility::Eligibility;
-use crate::keeper::{Context, Keeper};
 use crate::message::{Body, LockMessage};
 use crate::peer::Peer;
 use crate::types::*;
+use bootstrap::Founding;
+pub use bootstrap::Joined;
 use campaign::{Campaign, Proposal};
 use client::Client;
-use founding::Founding;
-pub use founding::Joined;
 use leave::Handover;
 use revival::HeirPromise;
 use saved_votes::SavedVotes;

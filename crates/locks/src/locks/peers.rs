@@ -3,7 +3,7 @@
 use hearsay_base::MemberId;
 
 use super::Locks;
-use super::founding::EXITED_PING_TIMEOUT;
+use super::bootstrap::EXITED_PING_TIMEOUT;
 use crate::eligibility::Placement;
 use crate::message::Body;
 use crate::peer::Peer;

@@ -2,9 +2,9 @@
 
 use hearsay_base::MemberId;
 
-use super::founding::GROUPS_MAX;
+use super::bootstrap::GROUPS_MAX;
 use super::{ANNOUNCED_MAX, Locks};
-use crate::keeper::{Keeper, Recovery};
+use crate::coordinator::{Keeper, Recovery};
 use crate::message::{Body, Holders};
 use crate::types::*;
 

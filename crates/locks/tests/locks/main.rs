@@ -2,12 +2,12 @@
 
 #![allow(clippy::unwrap_used)]
 
-mod answers;
+mod bootstrap;
 mod burst;
 mod certainty;
 mod common;
-mod founding;
 mod idle;
+mod late_acks;
 mod network;
 mod presumed;
 mod succession;
