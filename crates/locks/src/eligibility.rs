@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hearsay_base::MemberId;
 
-use crate::placement::{Domains, Seat};
+use crate::placement::{Domains, VoterCandidate};
 use crate::types::{SECOND, Time};
 
 /// How long a member counts as unsynced after it reports so. The mark must expire, because in a large cluster
@@ -55,8 +55,8 @@ impl Eligibility {
         self.placements.get(&id).copied().unwrap_or_default()
     }
 
-    pub fn seat(&self, id: MemberId, since: Time, is_voter: bool) -> Seat {
-        Seat { id, domains: self.placement(id).domains, is_voter, since }
+    pub fn candidate(&self, id: MemberId, since: Time, is_voter: bool) -> VoterCandidate {
+        VoterCandidate { id, domains: self.placement(id).domains, is_voter, since }
     }
 
     pub fn forget(&mut self, id: MemberId) {

@@ -190,13 +190,13 @@ impl Form<'_, Option<MemberId>> for OrZero {
 }
 
 impl Term {
-    fn put_alone(&self, out: &mut impl Sink) {
+    fn put_fields(&self, out: &mut impl Sink) {
         (self.group, self.number).put(out);
         (self.keeper, self.base).put(out);
         <U8>::put(&self.voters, out);
     }
 
-    fn read_alone(r: &mut Reader<'_>) -> Decode<Term> {
+    fn read_fields(r: &mut Reader<'_>) -> Decode<Term> {
         let ((group, number), (keeper, base)) = (Field::read(r)?, Field::read(r)?);
         Ok(Term { group, number, keeper, base, voters: <U8>::read(r)?, heir: None })
     }
@@ -217,17 +217,18 @@ impl Term {
 /// follows, in the same encoding without that byte.
 impl Field<'_> for Term {
     fn put(&self, out: &mut impl Sink) {
-        self.put_alone(out);
+        self.put_fields(out);
         self.heir.is_some().put(out);
-        self.heir.iter().for_each(|heir| heir.put_alone(out));
+        self.heir.iter().for_each(|survivor| survivor.put_fields(out));
     }
     fn read(r: &mut Reader<'_>) -> Decode<Term> {
-        let term = Term::read_alone(r)?;
-        let heir = if r.bool()? { Some(Box::new(Term::read_alone(r)?)) } else { None };
-        Ok(Term { heir, ..term })
+        let term = Term::read_fields(r)?;
+        let survivor = if r.bool()? { Some(Box::new(Term::read_fields(r)?)) } else { None };
+        Ok(Term { heir: survivor, ..term })
     }
     fn check(&self, _limits: &Limits) -> Decode<()> {
-        let is_valid = self.is_valid() && self.heir.iter().all(|heir| heir.is_valid() && heir.heir.is_none());
+        let is_valid = self.is_valid()
+            && self.heir.iter().all(|survivor| survivor.is_valid() && survivor.heir.is_none());
         must(is_valid, DecodeError::Term)
     }
 }

@@ -13,9 +13,9 @@ pub struct Peer {
     pub is_leaving: bool,
     /// A revival may exclude this member: it has exited, and this voter has ruled out that the voters had
     /// changed before (`L15`).
-    pub fresh: bool,
+    pub is_excludable: bool,
     /// An operator declared the exit, with `forceLeave` or `locks.presumeDeadAfterMs` (`L14`).
-    pub given_up: bool,
+    pub is_removed: bool,
     /// The exit is presumed without evidence, so the member's leases must not expire early (`L14`).
     pub presumed: bool,
     /// The last vote found in the exited member's storage directory (`L22`).
@@ -28,8 +28,8 @@ impl Peer {
             presence,
             since,
             is_leaving: false,
-            fresh: false,
-            given_up: false,
+            is_excludable: false,
+            is_removed: false,
             presumed: false,
             last_vote: None,
         }

@@ -7,7 +7,7 @@ use hearsay_base::MemberId;
 use crate::types::{Time, VOTERS_MAX};
 
 /// Number of voters to use if [`VOTERS_MAX`] would put half of them in one failure domain.
-const VOTERS_FEW: usize = 3;
+const VOTERS_REDUCED: usize = 3;
 
 /// The failure domains of a member. The numbers are hashes, which are only compared for equality.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -28,7 +28,7 @@ impl Domains {
 
 /// A live member that is a voter or may become one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Seat {
+pub(crate) struct VoterCandidate {
     pub id: MemberId,
     pub domains: Domains,
     pub is_voter: bool,
@@ -36,15 +36,15 @@ pub(crate) struct Seat {
     pub since: Time,
 }
 
-/// Counts the `voters` in the same zone, on the same host and at the same address as `seat`.
-fn crowding(voters: &[Seat], seat: &Seat) -> [usize; 3] {
-    let levels = seat.domains.levels();
+/// Counts the `voters` in the same zone, on the same host and at the same address as `candidate`.
+fn crowding(voters: &[VoterCandidate], candidate: &VoterCandidate) -> [usize; 3] {
+    let levels = candidate.domains.levels();
     [0, 1, 2].map(|level| voters.iter().filter(|v| v.domains.levels()[level] == levels[level]).count())
 }
 
 /// Counts how many zones, hosts and addresses can fail while more than half of the voters survive. Exactly
 /// half is not enough, because the coordinator that breaks the tie may be among the failed.
-fn tolerance(voters: &[Seat]) -> [usize; 3] {
+fn tolerance(voters: &[VoterCandidate]) -> [usize; 3] {
     [0, 1, 2].map(|level| {
         let mut domains: Vec<u64> = voters.iter().map(|v| v.domains.levels()[level]).collect();
         domains.sort_unstable();
@@ -60,15 +60,17 @@ fn tolerance(voters: &[Seat]) -> [usize; 3] {
 }
 
 /// Scores a set of voters by fault tolerance, then by size. Higher is better.
-fn rank(voters: &[Seat]) -> ([usize; 3], usize) {
+fn rank(voters: &[VoterCandidate]) -> ([usize; 3], usize) {
     (tolerance(voters), voters.len())
 }
 
 /// Adds members of `pool` until there are `size` voters, each from the least crowded domain.
-fn fill(mut voters: Vec<Seat>, pool: &[Seat], size: usize) -> Vec<Seat> {
+fn fill(mut voters: Vec<VoterCandidate>, pool: &[VoterCandidate], size: usize) -> Vec<VoterCandidate> {
     while voters.len() < size {
-        let free = pool.iter().filter(|seat| !voters.contains(seat));
-        let best = free.min_by_key(|seat| (crowding(&voters, seat), !seat.is_voter, seat.since, seat.id));
+        let free = pool.iter().filter(|candidate| !voters.contains(candidate));
+        let best = free.min_by_key(|candidate| {
+            (crowding(&voters, candidate), !candidate.is_voter, candidate.since, candidate.id)
+        });
         let Some(best) = best else { break };
         voters.push(*best);
     }
@@ -76,8 +78,8 @@ fn fill(mut voters: Vec<Seat>, pool: &[Seat], size: usize) -> Vec<Seat> {
 }
 
 /// The best set of voters that includes all of `voters`.
-fn grow(voters: Vec<Seat>, pool: &[Seat]) -> Vec<Seat> {
-    let few = fill(voters, pool, VOTERS_FEW);
+fn grow(voters: Vec<VoterCandidate>, pool: &[VoterCandidate]) -> Vec<VoterCandidate> {
+    let few = fill(voters, pool, VOTERS_REDUCED);
     let many = fill(few.clone(), pool, VOTERS_MAX);
     if rank(&few) > rank(&many) { few } else { many }
 }
@@ -87,21 +89,23 @@ fn grow(voters: Vec<Seat>, pool: &[Seat]) -> Vec<Seat> {
 ///
 /// With `may_retire`, one live voter other than the coordinator may lose its vote, as a step towards a set
 /// that tolerates more failures.
-pub(crate) fn next_voters(keeper: MemberId, pool: &[Seat], may_retire: bool) -> Vec<MemberId> {
-    let mut current: Vec<Seat> = pool.iter().copied().filter(|seat| seat.is_voter).collect();
+pub(crate) fn next_voters(keeper: MemberId, pool: &[VoterCandidate], may_retire: bool) -> Vec<MemberId> {
+    let mut current: Vec<VoterCandidate> =
+        pool.iter().copied().filter(|candidate| candidate.is_voter).collect();
     let mut next = grow(current.clone(), pool);
     if may_retire {
-        let target = grow(current.iter().copied().filter(|seat| seat.id == keeper).collect(), pool);
+        let target = grow(current.iter().copied().filter(|candidate| candidate.id == keeper).collect(), pool);
         if rank(&target) > rank(&next) {
             if current.len() >= target.len() {
-                let spare = current.iter().filter(|seat| !target.contains(seat));
-                let retired = spare.max_by_key(|seat| (crowding(&current, seat), seat.since)).copied();
-                current.retain(|seat| Some(*seat) != retired);
+                let spare = current.iter().filter(|candidate| !target.contains(candidate));
+                let retired =
+                    spare.max_by_key(|candidate| (crowding(&current, candidate), candidate.since)).copied();
+                current.retain(|candidate| Some(*candidate) != retired);
             }
             next = fill(current, &target, target.len());
         }
     }
-    let mut ids: Vec<MemberId> = next.iter().map(|seat| seat.id).collect();
+    let mut ids: Vec<MemberId> = next.iter().map(|candidate| candidate.id).collect();
     ids.sort_unstable();
     ids
 }
@@ -112,31 +116,32 @@ mod tests {
 
     use super::*;
 
-    const KEEPER: MemberId = MemberId(1);
+    const COORDINATOR: MemberId = MemberId(1);
 
     /// Builds a pool from `(zone, host)` pairs, oldest member first. The first `voters` members are voters.
-    fn pool(members: &[(u64, u64)], voters: usize) -> Vec<Seat> {
-        let seat = |(n, &(zone, host)): (usize, &(u64, u64))| Seat {
+    fn pool(members: &[(u64, u64)], voters: usize) -> Vec<VoterCandidate> {
+        let candidate = |(n, &(zone, host)): (usize, &(u64, u64))| VoterCandidate {
             id: MemberId(n as u64 + 1),
             domains: Domains { zone, host, address: host },
             is_voter: n < voters,
             since: n as Time,
         };
-        members.iter().enumerate().map(seat).collect()
+        members.iter().enumerate().map(candidate).collect()
     }
 
     /// Applies `next_voters` until the set is stable, checking each step. Returns the final voters and the
     /// number of terms needed.
-    fn settle(mut pool: Vec<Seat>) -> (Vec<Seat>, usize) {
+    fn settle(mut pool: Vec<VoterCandidate>) -> (Vec<VoterCandidate>, usize) {
         for terms in 0..=VOTERS_MAX {
-            let before: Vec<Seat> = pool.iter().copied().filter(|seat| seat.is_voter).collect();
-            let next = next_voters(KEEPER, &pool, true);
-            if next.iter().eq(before.iter().map(|seat| &seat.id)) {
+            let before: Vec<VoterCandidate> =
+                pool.iter().copied().filter(|candidate| candidate.is_voter).collect();
+            let next = next_voters(COORDINATOR, &pool, true);
+            if next.iter().eq(before.iter().map(|candidate| &candidate.id)) {
                 return (before, terms);
             }
-            assert!(next.contains(&KEEPER) && next.len() <= VOTERS_MAX);
-            assert!(before.iter().filter(|seat| !next.contains(&seat.id)).count() <= 1, "{pool:?}");
-            pool.iter_mut().for_each(|seat| seat.is_voter = next.contains(&seat.id));
+            assert!(next.contains(&COORDINATOR) && next.len() <= VOTERS_MAX);
+            assert!(before.iter().filter(|candidate| !next.contains(&candidate.id)).count() <= 1, "{pool:?}");
+            pool.iter_mut().for_each(|candidate| candidate.is_voter = next.contains(&candidate.id));
         }
         panic!("the voters keep changing: {pool:?}");
     }
@@ -147,7 +152,8 @@ mod tests {
         let on = |(host, count): (usize, &usize)| vec![(0, host as u64); *count];
         let all: Vec<(u64, u64)> = members.iter().enumerate().flat_map(on).collect();
         let (voters, terms) = settle(pool(&all, VOTERS_MAX));
-        let count = |host: usize| voters.iter().filter(|seat| seat.domains.host == host as u64).count();
+        let count =
+            |host: usize| voters.iter().filter(|candidate| candidate.domains.host == host as u64).count();
         ((0..members.len()).map(count).collect(), terms)
     }
 
@@ -175,7 +181,8 @@ mod tests {
     #[test]
     fn zone_tolerance_outranks_host_tolerance() {
         let members = [(1, 1), (1, 2), (1, 3), (1, 4), (1, 5), (2, 6), (3, 7)];
-        let zones: Vec<u64> = settle(pool(&members, 5)).0.iter().map(|seat| seat.domains.zone).collect();
+        let zones: Vec<u64> =
+            settle(pool(&members, 5)).0.iter().map(|candidate| candidate.domains.zone).collect();
         assert_eq!(zones, [1, 2, 3]);
     }
 
@@ -187,8 +194,12 @@ mod tests {
             let hosts = (0..1 + rng.below(9)).map(|_| rng.below(hosts) as u64).collect::<Vec<_>>();
             let members: Vec<(u64, u64)> = hosts.iter().map(|host| (host % zones, *host)).collect();
             let pool = pool(&members, 1 + rng.below(VOTERS_MAX));
-            let subset = |bits: u32| -> Vec<Seat> {
-                pool.iter().enumerate().filter(|(n, _)| bits >> n & 1 == 1).map(|(_, seat)| *seat).collect()
+            let subset = |bits: u32| -> Vec<VoterCandidate> {
+                pool.iter()
+                    .enumerate()
+                    .filter(|(n, _)| bits >> n & 1 == 1)
+                    .map(|(_, candidate)| *candidate)
+                    .collect()
             };
             let sets = (1_u32..1 << pool.len()).filter(|bits| bits & 1 == 1 && bits.count_ones() <= 5);
             let best = sets.map(|bits| rank(&subset(bits))).max();

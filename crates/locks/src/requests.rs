@@ -27,7 +27,7 @@ pub struct Request {
     /// When the request times out if it is still waiting.
     pub until: Time,
     /// The request is a try-lock, which fails as soon as the coordinator reports another holder.
-    pub only_free: bool,
+    pub is_try_lock: bool,
     /// The lock's current holder, as last reported by the coordinator.
     pub holder: Option<MemberId>,
     /// When the next LOCK or DONE for the request is due.

@@ -19,19 +19,19 @@ pub const MS: Time = 1_000;
 pub(crate) const SECOND: Time = 1_000 * MS;
 
 /// Number of fencing tokens available in each term (`L11`).
-pub(crate) const TOKENS: u64 = 1 << 17;
+pub(crate) const TOKENS_PER_TERM: u64 = 1 << 17;
 /// Term numbers that a revival skips, because the exited voters may have decided terms that no survivor knows
 /// (`L15`).
 pub(crate) const TERMS_SKIPPED: u64 = 1 << 20;
 /// Minimum number of tokens that a revival skips, to avoid reusing tokens of such unknown terms.
-pub(crate) const TOKENS_SKIPPED: u64 = TOKENS << 6;
+pub(crate) const TOKENS_SKIPPED: u64 = TOKENS_PER_TERM << 6;
 
 /// Maximum voters in a term.
 pub const VOTERS_MAX: usize = 5;
 /// Maximum held and waiting requests per member.
 pub const REQUESTS_MAX: usize = 65_536;
 /// Maximum requests that a coordinator tracks for all members together.
-pub const KEEPER_REQUESTS_MAX: usize = 1 << 20;
+pub const COORDINATOR_REQUESTS_MAX: usize = 1 << 20;
 /// Maximum members on the holder list. With more holders, a failover waits for a full session lease (`L9`).
 pub const HOLDERS_MAX: usize = 128;
 
@@ -95,7 +95,7 @@ impl LocksConfig {
             blocked_max: 30 * SECOND,
             presume_dead_after: None,
             is_bootstrap_manual: false,
-            tokens: TOKENS,
+            tokens: TOKENS_PER_TERM,
             tables: usize::MAX,
             without: None,
         }
@@ -296,7 +296,7 @@ pub struct LastVote {
 
 impl LastVote {
     /// Whether the instance accepted no term later than `term`.
-    pub(crate) fn is_silent_after(&self, term: &Term) -> bool {
+    pub(crate) fn accepted_nothing_after(&self, term: &Term) -> bool {
         let is_same = self.number == term.number && !self.accepted;
         self.number == 0 || self.group == term.group && (self.number < term.number || is_same)
     }

@@ -4,9 +4,9 @@
 use hearsay_base::MemberId;
 
 use super::lease::Progress;
-use super::{Context, Keeper};
+use super::{Context, Coordinator};
 use crate::peer::Peer;
-use crate::placement::{Seat, next_voters};
+use crate::placement::{VoterCandidate, next_voters};
 use crate::types::*;
 
 /// Time for which a member must have been alive before it can become a voter (`L12`).
@@ -23,7 +23,7 @@ const CHANGE_TIMEOUT: Time = 1_500 * MS;
 /// Delay before that retry, unless all voters respond earlier.
 const CHANGE_RETRY_DELAY: Time = SECOND;
 /// How long a member that did not respond is excluded from becoming a voter.
-const UNFIT_TTL: Time = 10 * SECOND;
+const UNRESPONSIVE_TTL: Time = 10 * SECOND;
 
 /// A reconfiguration that waits for the agreement of the current and the future voters.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
@@ -32,10 +32,10 @@ pub struct Change {
     /// The future voters. If the group is to be dissolved, the coordinator names only itself, so that no
     /// voter that agreed can revive it later (`L15`).
     pub voters: Vec<MemberId>,
-    pub ends_group: bool,
+    pub dissolves_group: bool,
 }
 
-impl Keeper {
+impl Coordinator {
     /// The desired set of voters, if it differs from the current one.
     fn wanted_voters(&mut self, context: &Context<'_>) -> Option<Vec<MemberId>> {
         let Context { now, term, eligibility, .. } = *context;
@@ -49,14 +49,15 @@ impl Keeper {
             (is_urgent || p.since + VOTER_SETTLE_DELAY <= now)
                 && !p.is_leaving
                 && !eligibility.is_unsynced(now, *id)
-                && self.unfit.get(id).is_none_or(|until| now >= *until)
+                && self.unresponsive.get(id).is_none_or(|until| now >= *until)
         };
         let alive = context.peers.iter().filter(|(_, p)| p.presence == Presence::Alive);
-        let seats = alive.filter_map(|(id, p)| {
+        let candidates = alive.filter_map(|(id, p)| {
             let is_voter = term.voters.contains(id);
-            (is_voter || may_vote(id, p)).then(|| eligibility.seat(*id, p.since, is_voter))
+            (is_voter || may_vote(id, p)).then(|| eligibility.candidate(*id, p.since, is_voter))
         });
-        let pool: Vec<Seat> = seats.chain([eligibility.seat(context.me, 0, true)]).collect();
+        let pool: Vec<VoterCandidate> =
+            candidates.chain([eligibility.candidate(context.me, 0, true)]).collect();
         let is_steady = |id: &MemberId| {
             eligibility.placement(*id).can_retire && context.peers.get(id).is_none_or(|p| !p.is_leaving)
         };
@@ -99,16 +100,16 @@ impl Keeper {
         let base = (term.base + context.config.tokens).max(self.next_token);
         let base = if context.config.lacks(LockRule::Tokens) { term.base } else { base };
         let next = Term { number: term.number + 1, base, ..term.clone() };
-        if let Some(absorbing) = &self.absorbing
-            && absorbing.above >= term.base + context.config.tokens
+        if let Some(incoming_merge) = &self.incoming_merge
+            && incoming_merge.above >= term.base + context.config.tokens
         {
-            return Some(Term { base: absorbing.above + 1, ..next });
+            return Some(Term { base: incoming_merge.above + 1, ..next });
         }
         if self.next_token >= term.base + context.config.tokens || self.is_preempted {
             return Some(next);
         }
-        let heir = self.heir(context.now);
-        if self.change.take_if(|change| change.ends_group != heir.is_some()).is_some() {
+        let survivor = self.surviving_term(context.now);
+        if self.change.take_if(|change| change.dissolves_group != survivor.is_some()).is_some() {
             self.progress.retain(|id, _| term.voters.contains(id));
         }
         if let Some(change) = &self.change {
@@ -120,8 +121,8 @@ impl Keeper {
                     || !lacks_state(id) && self.progress.get(id).is_some_and(|s| s.agrees)
             };
             if change.voters.iter().all(ready) && self.all_voters_informed(context, |s| s.agrees) {
-                let voters = if heir.is_some() { term.voters.clone() } else { change.voters.clone() };
-                return Some(Term { voters, heir: heir.map(Box::new), ..next });
+                let voters = if survivor.is_some() { term.voters.clone() } else { change.voters.clone() };
+                return Some(Term { voters, heir: survivor.map(Box::new), ..next });
             }
             // If an invited voter is gone or unsynced, abort early: a change without it may succeed
             // immediately.
@@ -132,8 +133,8 @@ impl Keeper {
             }
             if !is_futile {
                 let missing = change.voters.iter().filter(|id| !ready(id)).copied().collect::<Vec<_>>();
-                self.unfit.retain(|_, until| context.now < *until);
-                self.unfit.extend(missing.into_iter().map(|id| (id, context.now + UNFIT_TTL)));
+                self.unresponsive.retain(|_, until| context.now < *until);
+                self.unresponsive.extend(missing.into_iter().map(|id| (id, context.now + UNRESPONSIVE_TTL)));
                 self.change_after = context.now + CHANGE_RETRY_DELAY;
             }
             self.change = None;
@@ -148,8 +149,8 @@ impl Keeper {
             return None;
         }
         // New voters would not know about the probation (`L23`).
-        let voters = self.wanted_voters(context).filter(|_| !context.is_held_back);
-        if heir.is_none() && voters.is_none() {
+        let voters = self.wanted_voters(context).filter(|_| !context.is_blocked_by_probation);
+        if survivor.is_none() && voters.is_none() {
             return None;
         }
         // A change starts only if all voters can agree soon.
@@ -164,7 +165,7 @@ impl Keeper {
             for progress in self.progress.values_mut() {
                 progress.agrees = false;
             }
-            let voters = voters.filter(|_| heir.is_none()).unwrap_or_else(|| vec![context.me]);
+            let voters = voters.filter(|_| survivor.is_none()).unwrap_or_else(|| vec![context.me]);
             for id in &voters {
                 self.progress.entry(*id).or_default();
             }
@@ -173,7 +174,7 @@ impl Keeper {
             let was_just_sent =
                 self.progress.values().any(|s| s.renew_sent_at == context.now && !s.sent_steady);
             let since = context.now + Time::from(was_just_sent);
-            self.change = Some(Change { since, voters, ends_group: heir.is_some() });
+            self.change = Some(Change { since, voters, dissolves_group: survivor.is_some() });
         }
         None
     }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use hearsay_base::MemberId;
 
 use super::session::{checksum_part, session_ttl};
-use super::{Context, Keeper};
+use super::{Context, Coordinator};
 use crate::message::Body;
 use crate::types::*;
 
@@ -48,7 +48,7 @@ pub struct Lock {
     pub(super) called_at: Option<(Time, Time)>,
 }
 
-impl Keeper {
+impl Coordinator {
     pub fn holder(&self, key: &LockKey) -> Option<&Holder> {
         self.locks.get(key)?.holder.as_ref()
     }
@@ -73,10 +73,10 @@ impl Keeper {
     fn may_grant(&self, context: &Context<'_>, lease_until: Time) -> bool {
         context.now < lease_until
             && !context.is_leaving
-            && !context.is_ending_group
+            && !context.is_dissolving
             && self.recovery.is_none()
-            && self.closing.is_none()
-            && self.absorbing.is_none()
+            && self.outgoing_merge.is_none()
+            && self.incoming_merge.is_none()
             && self.next_token < context.term.base + context.config.tokens
     }
 
@@ -121,7 +121,7 @@ impl Keeper {
             return;
         }
         let (committed, covers_own_lock) =
-            (self.committed_list_version(context), Keeper::covers_own_lock(context, lease_until));
+            (self.committed_list_version(context), Coordinator::covers_own_lock(context, lease_until));
         while let Some(lock) = self.locks.get_mut(&key).filter(|l| l.holder.is_none())
             && let Some((member, request)) = lock.queue.front().copied()
         {

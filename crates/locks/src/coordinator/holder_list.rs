@@ -7,11 +7,11 @@ use hearsay_base::MemberId;
 
 use super::lease::Progress;
 use super::recovery::Recovery;
-use super::{Context, Keeper};
+use super::{Context, Coordinator};
 use crate::message::Holders;
 use crate::types::*;
 
-impl Keeper {
+impl Coordinator {
     /// Whether the coordinator knows which members may hold locks, and may replicate that list.
     pub fn knows_holders(&self) -> bool {
         !matches!(self.recovery, Some(Recovery { missing: None, .. } | Recovery { is_probation: true, .. }))

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use hearsay_base::MemberId;
 
 use super::session::Session;
-use super::{Context, Keeper};
+use super::{Context, Coordinator};
 use crate::message::Body;
 use crate::types::*;
 
@@ -37,7 +37,7 @@ pub struct Progress {
     pub sent_busy: bool,
 }
 
-impl Keeper {
+impl Coordinator {
     /// When the lease expires: `config.lease` after the send time of the newest RENEW that a quorum has
     /// acknowledged (`L3`).
     pub fn lease_until(&self, me: MemberId, term: &Term, config: &LocksConfig) -> Time {
@@ -80,7 +80,7 @@ impl Keeper {
         let waits = |s: &Session| s.requests.len() > s.held_count;
         let waits =
             || self.sessions.get(&context.me).is_some_and(waits) && self.grantable.iter().any(is_mine);
-        context.now >= until || !Keeper::covers_own_lock(context, until) && waits()
+        context.now >= until || !Coordinator::covers_own_lock(context, until) && waits()
     }
 
     /// Handles RENEWED, a voter's ack. `sent` and `steady` echo the RENEW, `at` is the voter's clock, and

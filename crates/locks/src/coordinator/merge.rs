@@ -3,7 +3,7 @@
 
 use hearsay_base::MemberId;
 
-use super::{Context, Keeper};
+use super::{Context, Coordinator};
 use crate::message::Body;
 use crate::types::*;
 
@@ -12,7 +12,7 @@ const ABSORB_TIMEOUT: Time = 3 * SECOND;
 
 /// State of a coordinator whose group is merging into an older one, the rival.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
-pub struct Closing {
+pub struct OutgoingMerge {
     rival: Term,
     /// The rival's coordinator has confirmed that it grants only tokens above those of this group.
     absorbed: bool,
@@ -23,60 +23,62 @@ pub struct Closing {
 /// A pending merge of a younger group into this one. Once this group's tokens exceed `above`, the coordinator
 /// confirms that to `from`, the younger group's coordinator.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
-pub struct Absorbing {
+pub struct IncomingMerge {
     pub above: u64,
     from: MemberId,
 }
 
-impl Keeper {
+impl Coordinator {
     /// The surviving group's term, once all locks of this group have been released.
-    pub fn heir(&self, now: Time) -> Option<Term> {
-        let closing = self.closing.as_ref().filter(|c| c.absorbed)?;
+    pub fn surviving_term(&self, now: Time) -> Option<Term> {
+        let outgoing_merge = self.outgoing_merge.as_ref().filter(|c| c.absorbed)?;
         let held = self.locks.values().any(|l| l.holder.is_some());
         (!held && self.recovery.as_ref().is_none_or(|recovery| recovery.is_complete(now)))
-            .then(|| closing.rival.clone())
+            .then(|| outgoing_merge.rival.clone())
     }
 
     /// Starts merging into `rival`, a group with a smaller ID.
     pub fn yield_to(&mut self, now: Time, rival: Term) {
         // A merge into this group must finish first, by raising this group's tokens. The rival will be
         // encountered again soon.
-        if self.absorbing.is_some() {
+        if self.incoming_merge.is_some() {
             return;
         }
-        match &mut self.closing {
-            Some(closing) if closing.rival.group < rival.group => {}
-            Some(closing) if closing.rival.group == rival.group => {
-                if closing.rival.number < rival.number {
-                    closing.rival = rival;
+        match &mut self.outgoing_merge {
+            Some(outgoing_merge) if outgoing_merge.rival.group < rival.group => {}
+            Some(outgoing_merge) if outgoing_merge.rival.group == rival.group => {
+                if outgoing_merge.rival.number < rival.number {
+                    outgoing_merge.rival = rival;
                 }
             }
-            _ => self.closing = Some(Closing { rival, absorbed: false, since: now, sent_at: 0 }),
+            _ => self.outgoing_merge = Some(OutgoingMerge { rival, absorbed: false, since: now, sent_at: 0 }),
         }
     }
 
     pub fn tick_merge(&mut self, context: &mut Context<'_>) {
-        if let Some(Absorbing { above, from }) = self.absorbing
+        if let Some(IncomingMerge { above, from }) = self.incoming_merge
             && self.next_token > above
         {
-            self.absorbing = None;
+            self.incoming_merge = None;
             self.absorb(context, from, above);
         }
         self.revoke_outdated(context);
         // A rival whose voters have all exited cannot take over the locks of this group.
-        let is_over = |closing: &Closing| closing.rival.voters.iter().all(|v| context.has_ended(*v));
-        if self.closing.as_ref().is_some_and(is_over) {
-            self.closing = None;
+        let all_voters_exited = |outgoing_merge: &OutgoingMerge| {
+            outgoing_merge.rival.voters.iter().all(|v| context.has_ended(*v))
+        };
+        if self.outgoing_merge.as_ref().is_some_and(all_voters_exited) {
+            self.outgoing_merge = None;
         }
-        if self.closing.is_some() && self.has_lease(context) {
-            self.close(context);
+        if self.outgoing_merge.is_some() && self.has_lease(context) {
+            self.drive_merge(context);
         }
     }
 
     /// Revokes locks that were granted before another group merged into this one, if that group granted the
     /// same key with a larger token. They are granted again with tokens above all of that group's.
     fn revoke_outdated(&mut self, context: &mut Context<'_>) {
-        if self.recovery.is_none() && self.closing.is_none() {
+        if self.recovery.is_none() && self.outgoing_merge.is_none() {
             let foreign = self.foreign_tokens.take();
             if let Some(largest) = foreign.values().max().copied().filter(|token| *token >= self.next_token) {
                 // The other group had no coordinator left to send ABSORB.
@@ -102,17 +104,17 @@ impl Keeper {
 
     /// Sends ABSORB until the rival's coordinator has raised its tokens above this group's, then revokes all
     /// locks of this group.
-    fn close(&mut self, context: &mut Context<'_>) {
+    fn drive_merge(&mut self, context: &mut Context<'_>) {
         let above = self.next_token.max(context.term.base + context.config.tokens);
-        let Some(closing) = &mut self.closing else { return };
-        if context.now < closing.sent_at + 2 * context.config.retry {
+        let Some(outgoing_merge) = &mut self.outgoing_merge else { return };
+        if context.now < outgoing_merge.sent_at + 2 * context.config.retry {
             return;
         }
-        closing.sent_at = context.now;
-        if !closing.absorbed {
-            context.send(closing.rival.keeper, Body::Absorb { above });
-            if context.now >= closing.since + ABSORB_TIMEOUT {
-                self.closing = None;
+        outgoing_merge.sent_at = context.now;
+        if !outgoing_merge.absorbed {
+            context.send(outgoing_merge.rival.keeper, Body::Absorb { above });
+            if context.now >= outgoing_merge.since + ABSORB_TIMEOUT {
+                self.outgoing_merge = None;
             }
             return;
         }
@@ -126,7 +128,7 @@ impl Keeper {
     pub fn absorb(&mut self, context: &mut Context<'_>, from: MemberId, above: u64) {
         // This group is itself merging, and has reported its highest token to the survivor, so its tokens
         // must not grow.
-        if self.closing.is_some() || context.is_ending_group {
+        if self.outgoing_merge.is_some() || context.is_dissolving {
             return;
         }
         if self.next_token > above {
@@ -135,15 +137,17 @@ impl Keeper {
             self.next_token = above + 1;
             context.send(from, Body::Absorbed(context.term.clone()));
         } else {
-            self.absorbing = Some(Absorbing { above, from });
+            self.incoming_merge = Some(IncomingMerge { above, from });
         }
     }
 
     /// Handles ABSORBED: the surviving group's coordinator now grants only tokens above those of this group.
     pub fn handle_absorbed(&mut self, term: Term) {
-        if let Some(closing) = self.closing.as_mut().filter(|closing| closing.rival.group == term.group) {
-            closing.absorbed = true;
-            closing.rival = term;
+        if let Some(outgoing_merge) =
+            self.outgoing_merge.as_mut().filter(|outgoing_merge| outgoing_merge.rival.group == term.group)
+        {
+            outgoing_merge.absorbed = true;
+            outgoing_merge.rival = term;
         }
     }
 }

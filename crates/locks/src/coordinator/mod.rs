@@ -24,14 +24,14 @@ use crate::types::*;
 use change::Change;
 use grant::Lock;
 use lease::Progress;
-use merge::{Absorbing, Closing};
+use merge::{IncomingMerge, OutgoingMerge};
 pub use recovery::Recovery;
 use session::{SESSION_CHECK_INTERVAL, Session};
 
 /// Tick interval of a coordinator that has sessions but no urgent work.
 const IDLE_TICK_INTERVAL: Time = 250 * MS;
 
-/// The member state that the [`Keeper`] reads during one call, and the messages that the call produces.
+/// The member state that the [`Coordinator`] reads during one call, and the messages that the call produces.
 pub struct Context<'a> {
     pub me: MemberId,
     pub now: Time,
@@ -42,10 +42,10 @@ pub struct Context<'a> {
     /// This member has proposed the next term, and the voters have not decided yet.
     pub is_proposing: bool,
     /// The proposed term dissolves the group (`L18`), so nothing may be granted any more.
-    pub is_ending_group: bool,
+    pub is_dissolving: bool,
     pub is_leaving: bool,
     /// The group is on probation, and does not meet the conditions to pass it (`L23`).
-    pub is_held_back: bool,
+    pub is_blocked_by_probation: bool,
     pub outbox: Vec<(MemberId, Body)>,
     /// Number of keys that the coordinator examined for a grant or a resend during this call.
     pub keys_visited: u64,
@@ -71,7 +71,7 @@ impl Context<'_> {
 /// The state of the member that grants locks in the current term.
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
-pub struct Keeper {
+pub struct Coordinator {
     /// Expiry of the lease obtained in the election; 0 if there was none.
     pub first_lease_until: Time,
     /// One entry for each voter, and for each future voter during a reconfiguration.
@@ -81,7 +81,7 @@ pub struct Keeper {
     /// Since when this coordinator has needed a lease without having one.
     pub no_lease_since: Option<Time>,
     pub sessions: BTreeMap<MemberId, Session>,
-    /// Number of requests in all sessions. At most [`KEEPER_REQUESTS_MAX`], plus locks that earlier
+    /// Number of requests in all sessions. At most [`COORDINATOR_REQUESTS_MAX`], plus locks that earlier
     /// coordinators granted.
     request_count: usize,
     /// Members whose last message is not acknowledged yet.
@@ -107,11 +107,11 @@ pub struct Keeper {
     /// alive.
     review_at: Time,
     /// Members that did not respond when they were proposed as voters, and until when they are excluded.
-    pub unfit: BTreeMap<MemberId, Time>,
+    pub unresponsive: BTreeMap<MemberId, Time>,
     /// Set while this group merges into an older one. Nothing is granted meanwhile.
-    pub closing: Option<Closing>,
+    pub outgoing_merge: Option<OutgoingMerge>,
     /// Set while a merge into this group waits for a term with higher tokens. Nothing is granted meanwhile.
-    pub absorbing: Option<Absorbing>,
+    pub incoming_merge: Option<IncomingMerge>,
     /// Until when this member holds locks from its session with the previous coordinator; 0 if it holds none
     /// (`L7`).
     pub own_locks_until: Time,
@@ -128,21 +128,21 @@ pub struct Keeper {
     pub sessions_checked_at: Time,
 }
 
-impl Keeper {
+impl Coordinator {
     pub fn new(
         now: Time,
         term: &Term,
         first_lease_until: Time,
         own_locks_until: Time,
         recovery: Option<Recovery>,
-    ) -> Keeper {
-        let mut keeper = Keeper {
+    ) -> Coordinator {
+        let mut keeper = Coordinator {
             recovery,
             change_after: now,
             own_locks_until,
             holders_max: HOLDERS_MAX,
             sessions_checked_at: now,
-            ..Keeper::default()
+            ..Coordinator::default()
         };
         keeper.continue_in(now, term, first_lease_until);
         keeper
@@ -186,8 +186,8 @@ impl Keeper {
     pub fn is_busy(&self) -> bool {
         !self.sessions.is_empty()
             || self.recovery.is_some()
-            || self.closing.is_some()
-            || self.absorbing.is_some()
+            || self.outgoing_merge.is_some()
+            || self.incoming_merge.is_some()
     }
 
     /// When the next tick is due, given the time of the last one.
@@ -197,7 +197,7 @@ impl Keeper {
             || !self.outdated.is_empty()
             || self.change.is_some();
         match () {
-            () if waits || self.closing.is_some() || self.no_lease_since.is_some() => {
+            () if waits || self.outgoing_merge.is_some() || self.no_lease_since.is_some() => {
                 ticked_at + SESSION_CHECK_INTERVAL / 2
             }
             () if self.is_busy() => ticked_at + IDLE_TICK_INTERVAL,

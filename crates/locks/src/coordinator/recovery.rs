@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use hearsay_base::MemberId;
 
-use super::{Context, Keeper};
+use super::{Context, Coordinator};
 use crate::message::{Body, Holders};
 use crate::types::*;
 
@@ -23,7 +23,7 @@ pub struct Recovery {
     pub grant_from: Time,
     /// When this coordinator bootstrapped the group. Set only if the sole possible holders are processes at
     /// seeds that were unaccounted for then.
-    pub founded_at: Option<Time>,
+    pub bootstrapped_at: Option<Time>,
     /// The group is on probation. No holder list is sent, because voters would take it as the end of the
     /// probation (`L23`).
     pub is_probation: bool,
@@ -36,7 +36,7 @@ impl Recovery {
     }
 }
 
-impl Keeper {
+impl Coordinator {
     /// Requests a SYNC from the possible holders that have not reported yet, and finishes the recovery once
     /// it is complete.
     pub(super) fn tick_recovery(&mut self, context: &mut Context<'_>) {
@@ -50,7 +50,7 @@ impl Keeper {
                     }
                 }
             }
-            if !context.is_held_back
+            if !context.is_blocked_by_probation
                 && context.now >= recovery.grant_from
                 && recovery.is_complete(context.now)
             {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hearsay_base::MemberId;
 
 use super::grant::Holder;
-use super::{Context, Keeper};
+use super::{Context, Coordinator};
 use crate::message::Body;
 use crate::types::*;
 
@@ -34,7 +34,7 @@ pub struct Session {
     pub(super) pending_ack: Option<Time>,
 }
 
-impl Keeper {
+impl Coordinator {
     /// Handles a member's SYNC (all its requests), BEAT (session renewal), LOCK (acquire), DONE (release) or
     /// GOT (ack of a grant).
     pub fn handle(&mut self, context: &mut Context<'_>, from: MemberId, body: Body) {
@@ -163,7 +163,7 @@ impl Keeper {
     /// Adds a request to its session. False if a limit is reached. A lock that an earlier coordinator granted
     /// is exempt from the coordinator's total limit, because its key would otherwise appear free (`L9`).
     fn add_request(&mut self, from: MemberId, request: u64, key: LockKey, is_held: bool) -> bool {
-        if self.request_count >= KEEPER_REQUESTS_MAX && !is_held {
+        if self.request_count >= COORDINATOR_REQUESTS_MAX && !is_held {
             return false;
         }
         let Some(session) = self.sessions.get_mut(&from).filter(|s| s.requests.len() < REQUESTS_MAX) else {

@@ -20,7 +20,7 @@ const ROUND_INTERVAL: Time = 150 * MS;
 /// How long a member waits for its seeds to respond before it bootstraps without them.
 const SEED_TIMEOUT: Time = SECOND;
 /// How long a member waits for another member's response before it joins a new group.
-const ANSWER_TIMEOUT: Time = 5 * SECOND;
+const RESPONSE_TIMEOUT: Time = 5 * SECOND;
 /// Maximum exited members pinged in one round.
 const EXITED_PINGS_MAX: usize = 8;
 /// Interval at which the term is piggybacked on a heartbeat.
@@ -34,7 +34,7 @@ const STALLED_AFTER: Time = 10 * SECOND;
 /// coordinator does not wait at all.
 const TOKEN_DELAY_MAX: Time = 20 * SECOND;
 /// The epoch of clock-derived tokens: 2025-01-01T00:00:00Z, in Unix milliseconds (`L11`).
-const TOKENS_FROM_MS: u64 = 1_735_689_600_000;
+const TOKEN_EPOCH_MS: u64 = 1_735_689_600_000;
 
 /// How long an agreement to a bootstrap stays valid. The initiator counts from when it sent the request.
 pub const AGREEMENT_TTL: Time = 600 * MS;
@@ -100,10 +100,10 @@ pub struct Offer {
 
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
-pub struct Founding {
+pub struct Bootstrap {
     pub joined: Joined,
     /// Number of seeds at which an unknown process may be running.
-    pub strangers: usize,
+    pub unknown_seeds: usize,
     pub queried_at: Time,
     pub rounds: u32,
     /// The members that agreed to this member's bootstrap, each with the timestamp of the request it
@@ -127,7 +127,7 @@ pub struct Founding {
     pub rival_seen_at: Option<(Time, Time)>,
     /// The competing initiator with the smallest ID, and when this entry expires. All members agree only to
     /// that initiator, so competing bootstraps converge quickly.
-    pub preferred_founder: Option<(MemberId, Time)>,
+    pub preferred_initiator: Option<(MemberId, Time)>,
     /// When this member adopted its first term.
     pub first_term_at: Option<Time>,
     /// The group's voters at the time this member joined. Those without a peer record had already exited
@@ -138,27 +138,27 @@ pub struct Founding {
     pub token_floor: u64,
     /// The coordinator's invitation to become a voter: the term number, the proposed voters, and when this
     /// member first acknowledged it.
-    pub named: Option<(u64, Vec<MemberId>, Time)>,
+    pub invitation: Option<(u64, Vec<MemberId>, Time)>,
     pub next_piggyback_at: Time,
     pub pinged_at: Time,
     /// Seed checks stay enabled until this time, because a job may be waiting for peer discovery.
-    pub jobs_wait_until: Time,
+    pub seed_checks_until: Time,
     /// When to stop pinging exited members: [`EXITED_PING_TIMEOUT`] after the latest exit.
     pub ping_until: Time,
     pub term_queried_at: Time,
     /// When this member last saw evidence that its group was operating.
-    pub working_at: Time,
+    pub operating_at: Time,
     /// When the operator's permission for a manual bootstrap expires.
     pub permitted_until: Time,
     /// When this member first and last searched for a group. A gap of [`STALLED_AFTER`] starts a new search.
     pub searched: Option<(Time, Time)>,
 }
 
-impl Founding {
-    /// When this member agreed to a bootstrap by `founder`; `None` if its last agreement was with another
+impl Bootstrap {
+    /// When this member agreed to a bootstrap by `initiator`; `None` if its last agreement was with another
     /// member.
-    pub fn agreed_at(&self, founder: MemberId) -> Option<Time> {
-        self.agreed.as_ref().filter(|agreement| agreement.to == founder).map(|agreement| agreement.at)
+    pub fn agreed_at(&self, initiator: MemberId) -> Option<Time> {
+        self.agreed.as_ref().filter(|agreement| agreement.to == initiator).map(|agreement| agreement.at)
     }
 
     /// Records the voters of a term reported by a peer. Only terms received shortly after the first one are
@@ -172,7 +172,7 @@ impl Founding {
     /// Handles WITHDRAW: an initiator has yielded, so this member is free to agree to another.
     pub fn handle_withdraw(&mut self, from: MemberId, asked: Time) {
         self.agreed.take_if(|agreement| agreement.to == from && agreement.requested_at <= asked);
-        self.preferred_founder.take_if(|(first, _)| *first == from);
+        self.preferred_initiator.take_if(|(first, _)| *first == from);
     }
 
     pub fn finish(&mut self) {
@@ -188,8 +188,8 @@ impl Founding {
 impl Locks {
     /// The message to piggyback on a heartbeat, if one is due: the term that this member knows.
     pub fn heartbeat_piggyback(&mut self, now: Time) -> Option<LockMessage> {
-        let term = self.term.as_ref().filter(|_| now >= self.founding.next_piggyback_at)?;
-        self.founding.next_piggyback_at = now + PIGGYBACK_INTERVAL;
+        let term = self.term.as_ref().filter(|_| now >= self.bootstrap.next_piggyback_at)?;
+        self.bootstrap.next_piggyback_at = now + PIGGYBACK_INTERVAL;
         Some(LockMessage { group: term.group, term: term.number, body: Body::Known })
     }
 
@@ -208,9 +208,9 @@ impl Locks {
                 let mine = mine.clone();
                 self.send(from, Body::Term(mine));
             }
-            _ if self.now < self.founding.term_queried_at + ROUND_INTERVAL => {}
+            _ if self.now < self.bootstrap.term_queried_at + ROUND_INTERVAL => {}
             _ => {
-                self.founding.term_queried_at = self.now;
+                self.bootstrap.term_queried_at = self.now;
                 self.send(from, Body::Ask { urgent: false, founds: None });
             }
         }
@@ -218,25 +218,28 @@ impl Locks {
 
     /// Whether every voter of this term has exited, so that it can never reach a quorum. A voter that this
     /// member does not know is assumed to have exited before it joined.
-    pub(super) fn is_over(&self, term: &Term) -> bool {
+    pub(super) fn all_voters_exited(&self, term: &Term) -> bool {
         term.voters.iter().all(|id| match self.peers.get(id) {
             Some(peer) => peer.presence == Presence::Ended && self.now >= peer.since + NEWER_TERM_TIMEOUT,
             None if *id == self.id => !self.is_voter_in(term),
-            None => self.founding.joined.ready && self.now >= self.founding.working_at + NEWER_TERM_TIMEOUT,
+            None => {
+                self.bootstrap.joined.ready && self.now >= self.bootstrap.operating_at + NEWER_TERM_TIMEOUT
+            }
         })
     }
 
-    /// Whether every voter of the current term has exited. Stricter than `is_over`: an unknown voter elected
-    /// after this member joined may be running behind a partition, so only an operator can declare it exited.
+    /// Whether every voter of the current term has exited. Stricter than `all_voters_exited`: an unknown
+    /// voter elected after this member joined may be running behind a partition, so only an operator can
+    /// declare it exited.
     pub(super) fn is_abandoned(&self) -> bool {
-        let Some(term) = self.term.as_ref().filter(|term| self.is_over(term)) else { return false };
+        let Some(term) = self.term.as_ref().filter(|term| self.all_voters_exited(term)) else { return false };
         let is_accounted_for = |id: &MemberId| {
-            *id == self.id || self.peers.contains_key(id) || self.founding.early_voters.contains(id)
+            *id == self.id || self.peers.contains_key(id) || self.bootstrap.early_voters.contains(id)
         };
-        let is_presumed = |after: Time| self.now >= self.founding.working_at.saturating_add(after);
+        let is_presumed = |after: Time| self.now >= self.bootstrap.operating_at.saturating_add(after);
         term.voters.iter().all(is_accounted_for)
             || self.config.presume_dead_after.is_some_and(is_presumed)
-            || self.is_given_up(term)
+            || self.is_removed_by_operator(term)
             || self.config.lacks(LockRule::UnknownVoters)
     }
 
@@ -253,19 +256,19 @@ impl Locks {
 
     /// Permits one bootstrap before `until`, for a cluster that is configured for manual bootstrap.
     pub fn permit_bootstrap(&mut self, until: Time) {
-        self.founding.permitted_until = until;
+        self.bootstrap.permitted_until = until;
     }
 
     /// Whether this member has no group, and needs an operator's permission to bootstrap one.
     pub fn awaits_operator(&self) -> bool {
-        self.config.is_bootstrap_manual && self.now >= self.founding.permitted_until && self.lacks_group()
+        self.config.is_bootstrap_manual && self.now >= self.bootstrap.permitted_until && self.lacks_group()
     }
 
     /// Whether lock requests are stuck waiting for a group: for [`STALLED_AFTER`], or because a new group
     /// lacks a majority.
     pub fn is_bootstrap_stalled(&self) -> bool {
         let is_stalled = |(first, last)| last >= first + STALLED_AFTER && self.now < last + STALLED_AFTER;
-        self.founding.searched.is_some_and(is_stalled) || self.client.wants() && self.lacks_majority()
+        self.bootstrap.searched.is_some_and(is_stalled) || self.client.is_waiting() && self.lacks_majority()
     }
 
     /// Whether this member is the coordinator and has finished its recovery.
@@ -274,7 +277,7 @@ impl Locks {
     }
 
     /// A first token that is safe even if unknown terms followed `last` (`L11`).
-    pub(super) fn fresh_token(&self, last: &Term) -> u64 {
+    pub(super) fn safe_token_after(&self, last: &Term) -> u64 {
         (last.base + TOKENS_SKIPPED).max(self.first_token())
     }
 
@@ -287,7 +290,7 @@ impl Locks {
     }
 
     fn first_token(&self) -> u64 {
-        (self.wall_ms.saturating_sub(TOKENS_FROM_MS) << 12).max(1)
+        (self.wall_ms.saturating_sub(TOKEN_EPOCH_MS) << 12).max(1)
     }
 
     /// Handles ASK, a request for the current term. `group` and `number` are those of the sender's term.
@@ -310,20 +313,24 @@ impl Locks {
             }
             return self.send(from, Body::Term(term));
         }
-        let bound = self.founding.agreed.as_ref().is_some_and(|a| a.to != from && a.binds(self.now));
-        let founds_itself =
-            self.founding.joined.ready && self.client.wants() && self.id < from && !self.awaits_operator();
+        let bound = self.bootstrap.agreed.as_ref().is_some_and(|a| a.to != from && a.binds(self.now));
+        let has_priority = self.bootstrap.joined.ready
+            && self.client.is_waiting()
+            && self.id < from
+            && !self.awaits_operator();
         // With manual bootstrap, accept only an operator's (urgent) request, so that a differently configured
         // member cannot bootstrap the cluster.
         let founds = founds.filter(|_| self.is_alive(from) && (urgent || !self.config.is_bootstrap_manual));
-        let is_first =
-            self.founding.preferred_founder.is_none_or(|(first, until)| from <= first || self.now >= until);
+        let is_first = self
+            .bootstrap
+            .preferred_initiator
+            .is_none_or(|(first, until)| from <= first || self.now >= until);
         if founds.is_some() && is_first {
-            self.founding.preferred_founder = Some((from, self.now + AGREEMENT_TTL));
+            self.bootstrap.preferred_initiator = Some((from, self.now + AGREEMENT_TTL));
         }
-        let agrees = founds.filter(|_| !bound && !founds_itself && is_first);
+        let agrees = founds.filter(|_| !bound && !has_priority && is_first);
         if let Some(asked) = agrees {
-            self.founding.agreed = Some(Agreement { to: from, at: self.now, requested_at: asked });
+            self.bootstrap.agreed = Some(Agreement { to: from, at: self.now, requested_at: asked });
             self.withdraw();
             let above = self.saved_votes.token_bound();
             if above > 0 {
@@ -335,23 +342,23 @@ impl Locks {
 
     /// Cancels this member's bootstrap, and releases the members that agreed to it.
     fn withdraw(&mut self) {
-        self.founding.agreements.clear();
-        let asked = std::mem::take(&mut self.founding.proposed_at);
+        self.bootstrap.agreements.clear();
+        let asked = std::mem::take(&mut self.bootstrap.proposed_at);
         if asked > 0 {
-            self.founding.withdrawn_at = asked;
+            self.bootstrap.withdrawn_at = asked;
             self.send_all(self.live_peers(), &Body::Withdraw { asked });
         }
     }
 
     pub(super) fn handle_nothing(&mut self, from: MemberId, agrees: Option<Time>) {
         if self.peers.contains_key(&from) {
-            self.founding.groupless.insert(from);
+            self.bootstrap.groupless.insert(from);
         }
         if let Some(at) = agrees
-            && at > self.founding.withdrawn_at
+            && at > self.bootstrap.withdrawn_at
             && self.peers.contains_key(&from)
         {
-            self.founding.agreements.insert(from, at.min(self.now));
+            self.bootstrap.agreements.insert(from, at.min(self.now));
         }
     }
 
@@ -370,42 +377,42 @@ impl Locks {
         }
         let is_awaited = |(id, peer): &(&MemberId, &Peer)| {
             let has_time =
-                offer.rounds < ANSWER_TIMEOUT / ROUND_INTERVAL || self.now < peer.since + ANSWER_TIMEOUT;
-            has_time && !self.founding.groupless.contains(id)
+                offer.rounds < RESPONSE_TIMEOUT / ROUND_INTERVAL || self.now < peer.since + RESPONSE_TIMEOUT;
+            has_time && !self.bootstrap.groupless.contains(id)
         };
         others.into_iter().filter(is_awaited).map(|(id, _)| *id).collect()
     }
 
     /// Whether to postpone joining a new group until this member's peers have responded. They may know a
     /// group that the initiator cannot see.
-    pub(super) fn defers_term(&mut self, from: MemberId, term: &Term) -> bool {
+    pub(super) fn should_defer_term(&mut self, from: MemberId, term: &Term) -> bool {
         // If all voters of the reported group have exited, the sender effectively has no group.
-        if self.founding.offered.is_some() && self.is_abandoned() && self.is_over(term) {
-            self.founding.groupless.insert(from);
+        if self.bootstrap.offered.is_some() && self.is_abandoned() && self.all_voters_exited(term) {
+            self.bootstrap.groupless.insert(from);
             return false;
         }
-        let has_agreed = self.founding.agreed.as_ref().is_some_and(|agreement| agreement.to == term.keeper);
+        let has_agreed = self.bootstrap.agreed.as_ref().is_some_and(|agreement| agreement.to == term.keeper);
         let begins = term.number == 1 && (has_agreed || term.voters.contains(&self.id)) && self.lacks_group();
         if !begins || self.config.lacks(LockRule::Newcomers) {
             return false;
         }
-        self.founding.groupless.insert(from);
-        let known = self.founding.offered.take().filter(|offer| offer.term.group == term.group);
+        self.bootstrap.groupless.insert(from);
+        let known = self.bootstrap.offered.take().filter(|offer| offer.term.group == term.group);
         let offer = known.unwrap_or_else(|| Offer { term: term.clone(), queried_at: 0, rounds: 0 });
-        self.founding.offered = Some(offer).filter(|offer| !self.unanswered(offer).is_empty());
-        self.founding.offered.is_some()
+        self.bootstrap.offered = Some(offer).filter(|offer| !self.unanswered(offer).is_empty());
+        self.bootstrap.offered.is_some()
     }
 
     /// Queries the peers, and adopts the offered term once all have responded.
     fn tick_offer(&mut self) {
-        let Some(offer) = &self.founding.offered else { return };
+        let Some(offer) = &self.bootstrap.offered else { return };
         let unanswered = self.unanswered(offer);
         if unanswered.is_empty() {
             let term = offer.term.clone();
             self.learn_term(term.keeper, term.group, term, None);
-            self.founding.offered = None;
+            self.bootstrap.offered = None;
         } else if let Some(offer) =
-            self.founding.offered.as_mut().filter(|o| self.now >= o.queried_at + ROUND_INTERVAL)
+            self.bootstrap.offered.as_mut().filter(|o| self.now >= o.queried_at + ROUND_INTERVAL)
         {
             (offer.queried_at, offer.rounds) = (self.now, offer.rounds + 1);
             self.send_all(unanswered, &Body::Ask { urgent: false, founds: None });
@@ -414,82 +421,85 @@ impl Locks {
 
     /// Whether the host should check the seeds that have no live member for running processes.
     pub fn awaits_unseen(&self) -> bool {
-        let founds = self.lacks_group()
-            && self.client.wants()
-            && self.founding.joined.at > 0
+        let wants_group = self.lacks_group()
+            && self.client.is_waiting()
+            && self.bootstrap.joined.at > 0
             && !self.awaits_operator();
         let recovery = self.keeper.as_ref().and_then(|keeper| keeper.recovery.as_ref());
-        founds
-            || self.keeper.is_some() && self.founding.probation.is_some()
-            || recovery.is_some_and(|recovery| recovery.founded_at.is_some())
-            || self.now < self.founding.jobs_wait_until
+        wants_group
+            || self.keeper.is_some() && self.bootstrap.probation.is_some()
+            || recovery.is_some_and(|recovery| recovery.bootstrapped_at.is_some())
+            || self.now < self.bootstrap.seed_checks_until
     }
 
     /// Enables seed checks for one second, because a job is waiting for this member to discover its peers.
     pub fn await_unseen(&mut self, now: Time) {
         self.now = self.now.max(now);
-        self.founding.jobs_wait_until = self.now + SECOND;
+        self.bootstrap.seed_checks_until = self.now + SECOND;
     }
 
     /// Shortens the recovery of a group that was bootstrapped while some seeds were unaccounted for. Once the
     /// remaining seeds are known to be vacant, only members that have since appeared at a seed can hold an
     /// earlier group's locks, so recovery waits only for their reports.
     fn narrow_recovery(&mut self) {
-        let joined = &self.founding.joined;
+        let joined = &self.bootstrap.joined;
         let Some(keeper) = &mut self.keeper else { return };
         if let Some(recovery) = &mut keeper.recovery
-            && recovery.founded_at.take_if(|founded| joined.vacant_at > *founded).is_some()
+            && recovery
+                .bootstrapped_at
+                .take_if(|bootstrapped_at| joined.vacant_at > *bootstrapped_at)
+                .is_some()
         {
             let missing = joined.newcomers.iter().copied().filter(|id| !keeper.sessions.contains_key(id));
             recovery.missing = Some(missing.collect());
         }
     }
 
-    pub(super) fn tick_founding(&mut self) {
+    pub(super) fn tick_bootstrap(&mut self) {
         self.narrow_recovery();
         self.ping_exited();
         self.tick_offer();
-        if !self.client.wants() || !self.lacks_group() || self.founding.offered.is_some() {
+        if !self.client.is_waiting() || !self.lacks_group() || self.bootstrap.offered.is_some() {
             return;
         }
-        let going_on = self.founding.searched.filter(|(_, last)| self.now < *last + STALLED_AFTER);
-        self.founding.searched = Some((going_on.map_or(self.now, |(first, _)| first), self.now));
+        let ongoing = self.bootstrap.searched.filter(|(_, last)| self.now < *last + STALLED_AFTER);
+        self.bootstrap.searched = Some((ongoing.map_or(self.now, |(first, _)| first), self.now));
         if self.awaits_operator() {
             // No query is needed: a new group announces itself, and heartbeats carry its term.
-            self.founding.queried_at = self.now;
+            self.bootstrap.queried_at = self.now;
             return;
         }
         let live = self.live_peers();
-        let bound = self.founding.agreed.as_ref().is_some_and(|agreement| agreement.binds(self.now));
+        let bound = self.bootstrap.agreed.as_ref().is_some_and(|agreement| agreement.binds(self.now));
         let first =
-            self.founding.preferred_founder.filter(|(first, until)| *first < self.id && self.now < *until);
+            self.bootstrap.preferred_initiator.filter(|(first, until)| *first < self.id && self.now < *until);
         // Allow time for discovery. Members that start together may find each other before the rest, and a
         // lone member may be the only seed of others that have not contacted it yet.
-        let joined = &self.founding.joined;
+        let joined = &self.bootstrap.joined;
         let is_vacant = joined.newcomers.is_empty() && joined.vacant_at > joined.at;
         let knows_rest =
             !live.is_empty() && (joined.sees_all || is_vacant) || self.now >= joined.at + SEED_TIMEOUT;
-        let founds = joined.ready && !joined.awaits_calls && knows_rest && !bound && first.is_none();
-        if founds {
-            self.founding.agreements.retain(|_, at| self.now < *at + AGREEMENT_TTL);
-            let agree = |id: &MemberId| self.founding.agreements.contains_key(id);
-            if live.iter().all(agree) && self.is_majority(&live, &self.founding.groupless) {
-                return self.found_group(live);
+        let may_bootstrap = joined.ready && !joined.awaits_calls && knows_rest && !bound && first.is_none();
+        if may_bootstrap {
+            self.bootstrap.agreements.retain(|_, at| self.now < *at + AGREEMENT_TTL);
+            let agree = |id: &MemberId| self.bootstrap.agreements.contains_key(id);
+            if live.iter().all(agree) && self.is_majority(&live, &self.bootstrap.groupless) {
+                return self.create_group(live);
             }
         }
-        if self.now >= self.founding.queried_at + ROUND_INTERVAL || self.founding.queried_at == 0 {
-            self.founding.queried_at = self.now;
-            self.founding.rounds += 1;
+        if self.now >= self.bootstrap.queried_at + ROUND_INTERVAL || self.bootstrap.queried_at == 0 {
+            self.bootstrap.queried_at = self.now;
+            self.bootstrap.rounds += 1;
             if let Some((first, _)) = first {
                 return self.send(first, Body::Ask { urgent: false, founds: None });
             }
-            if self.founding.rounds == 1 && live.len() > SAMPLE_SIZE {
+            if self.bootstrap.rounds == 1 && live.len() > SAMPLE_SIZE {
                 let asked = (0..SAMPLE_SIZE).filter_map(|_| self.random_live_peer()).collect();
                 return self.send_all(asked, &Body::Ask { urgent: false, founds: None });
             }
-            let founds = founds.then_some(self.now);
-            self.founding.proposed_at = founds.unwrap_or(self.founding.proposed_at);
-            let urgent = founds.is_some() && self.now < self.founding.permitted_until;
+            let founds = may_bootstrap.then_some(self.now);
+            self.bootstrap.proposed_at = founds.unwrap_or(self.bootstrap.proposed_at);
+            let urgent = founds.is_some() && self.now < self.bootstrap.permitted_until;
             self.send_all(live, &Body::Ask { urgent, founds });
         }
     }
@@ -501,39 +511,39 @@ impl Locks {
     /// Without such a report, a member that started earlier may have a group.
     pub(super) fn is_majority(&self, here: &[MemberId], groupless: &BTreeSet<MemberId>) -> bool {
         let known = self.peers.iter().filter(|(_, p)| p.presence != Presence::Ended).map(|(id, _)| *id);
-        let strangers = self.founding.strangers;
-        let (all, count) = (known.clone().count() + 1 + strangers, here.len() + 1);
+        let unknown_seeds = self.bootstrap.unknown_seeds;
+        let (all, count) = (known.clone().count() + 1 + unknown_seeds, here.len() + 1);
         if count * 2 != all {
             return count * 2 > all;
         }
         let is_groupless = |id| here.contains(&id) || !self.is_alive(id) && groupless.contains(&id);
-        let may_break_tie = strangers == 0 && known.clone().all(is_groupless);
+        let may_break_tie = unknown_seeds == 0 && known.clone().all(is_groupless);
         may_break_tie && known.min().is_none_or(|id| self.id < id || here.contains(&id))
     }
 
-    fn found_group(&mut self, live: Vec<MemberId>) {
+    fn create_group(&mut self, live: Vec<MemberId>) {
         let voters = self.first_voters(live);
         // The previous coordinator's locks may still be held, even by unreachable members. That coordinator
         // may itself have been unreachable and exited only just now, so the wait for its leases starts now.
-        let nobody_dead = self.peers.values().all(|p| p.presence != Presence::Dead);
-        let founded = (self.term.is_none() && nobody_dead).then_some(self.now);
-        let base = self.term.as_ref().map_or(self.first_token(), |last| self.fresh_token(last));
-        let base = base.max(self.founding.token_floor).max(self.saved_votes.token_bound());
-        let (holders, until) = match founded {
-            Some(now) if self.founding.joined.sees_all => (Some(Vec::new()), now),
+        let none_dead = self.peers.values().all(|p| p.presence != Presence::Dead);
+        let bootstrapped_at = (self.term.is_none() && none_dead).then_some(self.now);
+        let base = self.term.as_ref().map_or(self.first_token(), |last| self.safe_token_after(last));
+        let base = base.max(self.bootstrap.token_floor).max(self.saved_votes.token_bound());
+        let (holders, until) = match bootstrapped_at {
+            Some(now) if self.bootstrap.joined.sees_all => (Some(Vec::new()), now),
             _ => (None, self.now + stretch(self.config.session)),
         };
         let group = self.wall_ms << 16 | self.rng.u64() & 0xffff;
         let term = Term { group, number: 1, keeper: self.id, voters, base, heir: None };
         self.events.push_back(LockEvent::Began(term.clone()));
-        self.founding.permitted_until = 0;
+        self.bootstrap.permitted_until = 0;
         // As coordinator, this member grants nothing until a majority has adopted the term (`L23`).
         self.adopt_term(
             term,
             TermStart { proposed_at: 0, holders, old_locks_until: until, keeps_state: false },
         );
         if let Some(recovery) = self.keeper.as_mut().and_then(|keeper| keeper.recovery.as_mut()) {
-            recovery.founded_at = founded;
+            recovery.bootstrapped_at = bootstrapped_at;
         }
         self.announce();
     }
@@ -542,24 +552,26 @@ impl Locks {
     /// A process that restarts there without a live seed then finds the cluster instead of bootstrapping a
     /// second group.
     fn ping_exited(&mut self) {
-        let pings = self.keeper.is_some() && self.now < self.founding.ping_until;
-        if pings && self.now >= self.founding.pinged_at + EXITED_PING_INTERVAL {
-            self.founding.pinged_at = self.now;
-            let lately = |p: &Peer| p.presence != Presence::Alive && self.now < p.since + EXITED_PING_TIMEOUT;
-            let ended = self.peers.iter().filter(|(_, p)| lately(p)).map(|(id, p)| (Reverse(p.since), *id));
-            let mut ended: Vec<_> = ended.collect();
-            ended.sort_unstable();
-            ended.into_iter().take(EXITED_PINGS_MAX).for_each(|(_, id)| self.send(id, Body::Known));
+        let pings = self.keeper.is_some() && self.now < self.bootstrap.ping_until;
+        if pings && self.now >= self.bootstrap.pinged_at + EXITED_PING_INTERVAL {
+            self.bootstrap.pinged_at = self.now;
+            let is_recent =
+                |p: &Peer| p.presence != Presence::Alive && self.now < p.since + EXITED_PING_TIMEOUT;
+            let exited =
+                self.peers.iter().filter(|(_, p)| is_recent(p)).map(|(id, p)| (Reverse(p.since), *id));
+            let mut exited: Vec<_> = exited.collect();
+            exited.sort_unstable();
+            exited.into_iter().take(EXITED_PINGS_MAX).for_each(|(_, id)| self.send(id, Body::Known));
         }
     }
 
-    pub(super) fn founding_deadline(&self) -> Time {
-        let searches = self.client.wants() && self.lacks_group();
-        let pings = self.keeper.is_some() && self.now < self.founding.ping_until;
-        match &self.founding.offered {
+    pub(super) fn bootstrap_deadline(&self) -> Time {
+        let searches = self.client.is_waiting() && self.lacks_group();
+        let pings = self.keeper.is_some() && self.now < self.bootstrap.ping_until;
+        match &self.bootstrap.offered {
             Some(offer) => offer.queried_at + ROUND_INTERVAL,
-            None if searches => self.founding.queried_at + ROUND_INTERVAL,
-            None if pings => self.founding.pinged_at + EXITED_PING_INTERVAL,
+            None if searches => self.bootstrap.queried_at + ROUND_INTERVAL,
+            None if pings => self.bootstrap.pinged_at + EXITED_PING_INTERVAL,
             None => Time::MAX,
         }
     }

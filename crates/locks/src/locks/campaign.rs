@@ -22,7 +22,7 @@ const EXIT_SPREAD_DELAY: Time = 100 * MS;
 
 /// The content of a PROMISE: the voter's accepted proposal, its holder list with the version, and whether it
 /// has lost a newer list.
-pub type Promised = (Option<(Ballot, Term)>, Option<(u64, Holders)>, bool);
+pub type PromiseReply = (Option<(Ballot, Term)>, Option<(u64, Holders)>, bool);
 
 /// Phase 1 of Paxos: this member collects promises.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
@@ -33,7 +33,7 @@ pub struct Campaign {
     /// Proposed voters of a later term that the voters in `gone` may have decided. Each must confirm that it
     /// knows no such term.
     pub heirs: BTreeSet<MemberId>,
-    pub promises: BTreeMap<MemberId, Promised>,
+    pub promises: BTreeMap<MemberId, PromiseReply>,
     pub sent_at: Time,
     pub until: Time,
 }
@@ -112,7 +112,9 @@ impl Locks {
     /// if a quorum is still possible.
     pub(super) fn lost_voters(&self) -> BTreeSet<MemberId> {
         let Some(term) = &self.term else { return BTreeSet::new() };
-        let lost = |v: &MemberId| self.peers.get(v).is_some_and(|p| p.presence == Presence::Ended && p.fresh);
+        let lost = |v: &MemberId| {
+            self.peers.get(v).is_some_and(|p| p.presence == Presence::Ended && p.is_excludable)
+        };
         let lost: BTreeSet<MemberId> = term.voters.iter().copied().filter(lost).collect();
         if term.decides(&BTreeSet::new(), |v| !lost.contains(&v)) { BTreeSet::new() } else { lost }
     }
@@ -136,11 +138,11 @@ impl Locks {
                 self.vote.campaign_at = Some(self.now + wait + self.random_between(20 * MS, 200 * MS));
             }
         } else if self.keeper.is_some() && ballot.0 > 0 {
-            self.with_keeper(|keeper, _| keeper.is_preempted = true);
+            self.with_coordinator(|keeper, _| keeper.is_preempted = true);
         }
     }
 
-    pub(super) fn handle_promise(&mut self, from: MemberId, ballot: Ballot, promised: Promised) {
+    pub(super) fn handle_promise(&mut self, from: MemberId, ballot: Ballot, promised: PromiseReply) {
         let Some(campaign) = self.campaign.as_mut().filter(|campaign| campaign.ballot == ballot) else {
             return;
         };
@@ -193,8 +195,9 @@ impl Locks {
             // Skip ahead: the old coordinator may itself have revived the group, and exited before this voter
             // learned of that term.
             next.number += TERMS_SKIPPED + self.rng.below(TERMS_SKIPPED as usize / 2) as u64;
-            next.base =
-                saved().map(|(_, other)| self.fresh_token(other)).fold(self.fresh_token(&next), u64::max);
+            next.base = saved()
+                .map(|(_, other)| self.safe_token_after(other))
+                .fold(self.safe_token_after(&next), u64::max);
             if next.heir.is_none() {
                 if !next.voters.contains(&self.id) {
                     next.voters.clone_from(&term.voters);
@@ -206,8 +209,8 @@ impl Locks {
         // The newest holder list is complete, unless a voter has lost a newer one. In a revival the newest
         // list may have existed only on exited voters, unless there were just two voters and this one is
         // certain that it has not been replaced (`L8`).
-        let heirs_ended = campaign.heirs.iter().any(|id| self.has_ended(*id));
-        let unknown = revived && (term.voters.len() > 2 || heirs_ended || !self.is_fresh());
+        let any_heir_exited = campaign.heirs.iter().any(|id| self.has_ended(*id));
+        let unknown = revived && (term.voters.len() > 2 || any_heir_exited || !self.is_certain_of_voters());
         let forgotten = campaign.promises.values().any(|(_, _, forgot)| *forgot);
         let lists = campaign.promises.values().filter_map(|(_, h, _)| h.as_ref());
         let holders = match lists.max_by_key(|(list, _)| *list) {

@@ -15,11 +15,11 @@ use crate::token_history::TokenHistory;
 use crate::types::*;
 
 /// A coordinator that does not respond within this time is reported to the voters.
-const KEEPER_SILENCE_TIMEOUT: Time = 400 * MS;
+const COORDINATOR_SILENCE_TIMEOUT: Time = 400 * MS;
 /// Maximum recipients of such a report: the voters and one random peer.
 const SILENCE_REPORTS_MAX: usize = VOTERS_MAX + 1;
 /// How many times per `blocked_max` the event loop must call [`Locks::attend`].
-const ATTENDS_PER_BLOCK: Time = 8;
+const EVENT_LOOP_REPORTS: Time = 8;
 /// A try-lock (a request with a timeout of zero) fails after this time if no coordinator has responded.
 const TRY_LOCK_TIMEOUT: Time = 5 * SECOND;
 
@@ -79,7 +79,7 @@ impl Client {
         self.is_empty() && !self.needs_sync
     }
 
-    pub fn wants(&self) -> bool {
+    pub fn is_waiting(&self) -> bool {
         !self.requests.waiting.is_empty()
     }
 
@@ -111,10 +111,10 @@ impl Locks {
             // The coordinator may have forgotten this member.
             self.client.needs_sync |= self.now >= self.client.received_at + self.config.session;
         }
-        let only_free = timeout == 0;
-        let until = self.now.saturating_add(if only_free { TRY_LOCK_TIMEOUT } else { timeout });
+        let is_try_lock = timeout == 0;
+        let until = self.now.saturating_add(if is_try_lock { TRY_LOCK_TIMEOUT } else { timeout });
         let state = State::Waiting { queued: false };
-        let request = Request { key, state, until, only_free, holder: None, resend_at: 0, tries: 0 };
+        let request = Request { key, state, until, is_try_lock, holder: None, resend_at: 0, tries: 0 };
         self.client.requests.put(id, request);
         self.process();
         Some(id)
@@ -132,13 +132,13 @@ impl Locks {
     pub fn attend(&mut self, now: Time) -> Time {
         self.begin_input(now);
         self.client.event_loop_seen_at = self.now;
-        self.config.blocked_max / ATTENDS_PER_BLOCK
+        self.config.blocked_max / EVENT_LOOP_REPORTS
     }
 
     /// When the event loop counts as blocked for too long. One report interval is added, because the block
     /// may have begun that long after the last report.
     fn event_loop_deadline(&self) -> Time {
-        let longest = self.config.blocked_max.saturating_add(self.config.blocked_max / ATTENDS_PER_BLOCK);
+        let longest = self.config.blocked_max.saturating_add(self.config.blocked_max / EVENT_LOOP_REPORTS);
         self.client.event_loop_seen_at.saturating_add(longest)
     }
 
@@ -186,8 +186,8 @@ impl Locks {
         // A group in its first term has granted no token below that term's base, so smaller tokens cannot
         // conflict.
         let least = self.term.as_ref().filter(|t| t.number == 1).map_or(0, |t| t.base);
-        let room = REQUESTS_MAX.saturating_sub(self.client.requests.all.len());
-        self.client.token_history.above(least).take(if self.client.must_send_history { room } else { 0 })
+        let capacity = REQUESTS_MAX.saturating_sub(self.client.requests.all.len());
+        self.client.token_history.above(least).take(if self.client.must_send_history { capacity } else { 0 })
     }
 
     pub(super) fn lose_own_locks(&mut self) {
@@ -201,7 +201,7 @@ impl Locks {
     }
 
     /// Called when the coordinator changes: the new one needs a SYNC.
-    pub(super) fn switch_keeper(&mut self) {
+    pub(super) fn switch_coordinator(&mut self) {
         // The new coordinator never knew the finished requests, so it needs no DONE for them.
         self.client.requests.drop_finished();
         let has_history = self.unsent_history().next().is_some();
@@ -249,10 +249,10 @@ impl Locks {
                 self.send_beat(keeper);
             }
         }
-        if self.client.unanswered_since.is_some_and(|since| self.now >= since + KEEPER_SILENCE_TIMEOUT)
-            && self.now >= self.client.silence_reported_at + KEEPER_SILENCE_TIMEOUT
+        if self.client.unanswered_since.is_some_and(|since| self.now >= since + COORDINATOR_SILENCE_TIMEOUT)
+            && self.now >= self.client.silence_reported_at + COORDINATOR_SILENCE_TIMEOUT
         {
-            self.report_silent_keeper(keeper);
+            self.report_silent_coordinator(keeper);
         }
     }
 
@@ -289,7 +289,7 @@ impl Locks {
 
     /// Reports to the voters that the coordinator does not respond. They may elect another one, or already
     /// know a newer term.
-    fn report_silent_keeper(&mut self, keeper: MemberId) {
+    fn report_silent_coordinator(&mut self, keeper: MemberId) {
         self.client.silence_reported_at = self.now;
         let mut targets = self.term.as_ref().map_or(Vec::new(), |t| t.voters.clone());
         targets.extend(self.random_live_peer());
@@ -349,9 +349,9 @@ impl Locks {
         self.send(keeper, Body::Beat { at, sum: self.client.requests.checksum });
     }
 
-    pub(super) fn handle_keeper_message(&mut self, from: MemberId, body: &Body) {
-        let is_keeper = self.term.as_ref().is_some_and(|t| t.keeper == from);
-        if !is_keeper && !self.config.lacks(LockRule::OldMessages) {
+    pub(super) fn handle_coordinator_message(&mut self, from: MemberId, body: &Body) {
+        let is_coordinator = self.term.as_ref().is_some_and(|t| t.keeper == from);
+        if !is_coordinator && !self.config.lacks(LockRule::OldMessages) {
             return;
         }
         self.client.unanswered_since = None;
@@ -363,7 +363,7 @@ impl Locks {
             }
             Body::Queued { request, holder } => match self.client.requests.all.get(&request) {
                 Some(known) if !known.is_waiting() => {}
-                Some(known) if known.only_free && holder.is_some() => {
+                Some(known) if known.is_try_lock && holder.is_some() => {
                     self.refuse(request, Refusal::Held(holder));
                 }
                 _ => self.client.requests.edit(request, |r| {
@@ -413,7 +413,7 @@ impl Locks {
             for id in open.filter(|id| *id < synced_below).collect::<Vec<_>>() {
                 // A try-lock stays unacknowledged, so that its LOCK makes the coordinator report the holder.
                 self.client.requests.edit(id, |r| {
-                    if r.is_waiting() && !r.only_free {
+                    if r.is_waiting() && !r.is_try_lock {
                         r.state = State::Waiting { queued: true };
                     }
                 });
@@ -493,7 +493,8 @@ impl Locks {
         }
         if let Some(since) = client.unanswered_since {
             at = at.min(
-                (since + KEEPER_SILENCE_TIMEOUT).max(client.silence_reported_at + KEEPER_SILENCE_TIMEOUT),
+                (since + COORDINATOR_SILENCE_TIMEOUT)
+                    .max(client.silence_reported_at + COORDINATOR_SILENCE_TIMEOUT),
             );
         }
         at

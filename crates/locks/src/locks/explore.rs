@@ -12,7 +12,7 @@ impl Hash for Locks {
             config,
             rng,
             now,
-            ticked_at: worked,
+            ticked_at,
             wall_ms,
             peers,
             eligibility,
@@ -23,18 +23,18 @@ impl Hash for Locks {
             proposal,
             keeper,
             client,
-            founding,
-            saved_votes: former,
-            leave_by: leaving,
+            bootstrap,
+            saved_votes,
+            leave_by,
             has_left,
             handover,
             inbox,
-            outbox: out,
+            outbox,
             events,
             keys_visited: _,
         } = self;
-        (id, config, rng.clone().u64(), now, worked, wall_ms, peers, eligibility).hash(state);
-        (term, vote, promise, campaign, proposal, keeper, client, founding, former).hash(state);
-        (leaving, has_left, handover, inbox, out, events).hash(state);
+        (id, config, rng.clone().u64(), now, ticked_at, wall_ms, peers, eligibility).hash(state);
+        (term, vote, promise, campaign, proposal, keeper, client, bootstrap, saved_votes).hash(state);
+        (leave_by, has_left, handover, inbox, outbox, events).hash(state);
     }
 }

@@ -57,9 +57,9 @@ impl Locks {
                 _ => self.handover = None,
             }
         }
-        let lives = self.peers.values().any(|p| p.presence == Presence::Alive);
-        let is_keeper = self.term.as_ref().is_some_and(|t| t.keeper == self.id) && lives;
-        if self.now >= until || !is_keeper && self.client.is_done() {
+        let has_live_peer = self.peers.values().any(|p| p.presence == Presence::Alive);
+        let is_coordinator = self.term.as_ref().is_some_and(|t| t.keeper == self.id) && has_live_peer;
+        if self.now >= until || !is_coordinator && self.client.is_done() {
             self.leave_by = None;
             self.has_left = true;
             // Step down but keep voting: this member may be the only voter in the next quorum that has the

@@ -28,12 +28,12 @@ impl Locks {
             return self.learn_term(from, group, theirs, None);
         }
         self.record_probation_rival(&theirs);
-        if self.is_over(&theirs) {
+        if self.all_voters_exited(&theirs) {
             return;
         }
         // A group that has permanently lost its quorum cannot decide to dissolve. Its members leave it one by
         // one, voters first, and immediately if all voters have exited.
-        let may_go = if self.is_voter() {
+        let may_switch = if self.is_voter() {
             // The partition has healed, so this group's own voters may be back too, and may need this vote
             // for a quorum.
             self.now
@@ -42,9 +42,9 @@ impl Locks {
         } else {
             !mine.voters.iter().any(|v| *v != self.id && self.is_alive(*v))
         };
-        let keeps = self.keeper.is_some() && self.now < self.lease_until();
-        let orphan =
-            self.is_abandoned() || may_go && self.now >= self.founding.working_at + ORPHAN_TIMEOUT && !keeps;
+        let has_lease = self.keeper.is_some() && self.now < self.lease_until();
+        let orphan = self.is_abandoned()
+            || may_switch && self.now >= self.bootstrap.operating_at + ORPHAN_TIMEOUT && !has_lease;
         let left = group == theirs.group && (from == mine.keeper || mine.voters.contains(&from));
         if (orphan || left && !self.is_voter()) && !self.client.holds() {
             let until = self.now + stretch(self.config.session);
@@ -68,24 +68,24 @@ impl Locks {
 
     /// Records a message from another group, and returns when this encounter began.
     fn record_rival(&mut self) -> Time {
-        let going_on = self.founding.rival_seen_at.filter(|(_, last)| self.now < *last + RIVAL_TTL);
-        let began = going_on.map_or(self.now, |(began, _)| began);
-        self.founding.rival_seen_at = Some((began, self.now));
+        let ongoing = self.bootstrap.rival_seen_at.filter(|(_, last)| self.now < *last + RIVAL_TTL);
+        let began = ongoing.map_or(self.now, |(began, _)| began);
+        self.bootstrap.rival_seen_at = Some((began, self.now));
         began
     }
 
     /// The last term of a group that merged into another one, if this member remembers it.
     pub(super) fn last_term(&self, group: u64) -> Option<Term> {
-        self.founding.merged_terms.iter().find(|t| t.group == group).cloned()
+        self.bootstrap.merged_terms.iter().find(|t| t.group == group).cloned()
     }
 
     pub(super) fn handle_absorb(&mut self, from: MemberId, above: u64) {
         if self.keeper.is_some() {
-            self.with_keeper(|keeper, context| keeper.absorb(context, from, above));
-        } else if self.founding.proposed_at > 0 {
+            self.with_coordinator(|keeper, context| keeper.absorb(context, from, above));
+        } else if self.bootstrap.proposed_at > 0 {
             // A member that agreed to this member's bootstrap reports the highest token in its storage
             // directory (`L11`).
-            self.founding.token_floor = self.founding.token_floor.max(above);
+            self.bootstrap.token_floor = self.bootstrap.token_floor.max(above);
         } else if let Some(mine) = self.term.clone() {
             self.send(from, Body::Term(mine));
         }

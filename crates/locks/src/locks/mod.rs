@@ -21,12 +21,12 @@ use std::collections::{BTreeMap, VecDeque};
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
 
-use crate::coordinator::{Context, Keeper};
+use crate::coordinator::{Context, Coordinator};
 use crate::eligibility::Eligibility;
 use crate::message::{Body, LockMessage};
 use crate::peer::Peer;
 use crate::types::*;
-use bootstrap::Founding;
+use bootstrap::Bootstrap;
 pub use bootstrap::Joined;
 use campaign::{Campaign, Proposal};
 use client::Client;
@@ -59,9 +59,9 @@ pub struct Locks {
     promise: Option<HeirPromise>,
     campaign: Option<Campaign>,
     proposal: Option<Proposal>,
-    keeper: Option<Keeper>,
+    keeper: Option<Coordinator>,
     client: Client,
-    founding: Founding,
+    bootstrap: Bootstrap,
     saved_votes: SavedVotes,
     /// The deadline of this member's leave; `None` if it is not leaving.
     leave_by: Option<Time>,
@@ -92,7 +92,7 @@ impl Locks {
             proposal: None,
             keeper: None,
             client: Client::new(1),
-            founding: Founding::default(),
+            bootstrap: Bootstrap::default(),
             saved_votes: SavedVotes::default(),
             leave_by: None,
             has_left: false,
@@ -119,7 +119,7 @@ impl Locks {
         self.client = Client::new(before.client.next);
         self.peers = before.peers;
         self.eligibility = before.eligibility;
-        self.founding.joined = before.founding.joined;
+        self.bootstrap.joined = before.bootstrap.joined;
         self.inherit_saved_votes(before.saved_votes);
         self.events = before.events;
     }
@@ -135,7 +135,7 @@ impl Locks {
     /// Runs the timers. Call it at [`Locks::deadline`] or later.
     pub fn handle_timeout(&mut self, now: Time) {
         self.begin_input(now);
-        self.presume_ended();
+        self.presume_dead_exited();
         self.process();
     }
 
@@ -144,11 +144,11 @@ impl Locks {
         self.wall_ms = ms;
     }
 
-    /// Reports the progress of the join. `strangers` is the number of seeds at which an unknown process may
-    /// be running.
-    pub fn set_joined(&mut self, joined: Joined, strangers: usize) {
-        self.founding.joined = joined;
-        self.founding.strangers = strangers;
+    /// Reports the progress of the join. `unknown_seeds` is the number of seeds at which an unknown process
+    /// may be running.
+    pub fn set_joined(&mut self, joined: Joined, unknown_seeds: usize) {
+        self.bootstrap.joined = joined;
+        self.bootstrap.unknown_seeds = unknown_seeds;
     }
 
     pub fn holds_any(&self) -> bool {
@@ -193,9 +193,9 @@ impl Locks {
             }
             self.tick_saved_votes();
             self.tick_revival();
-            self.tick_founding();
+            self.tick_bootstrap();
             self.tick_client();
-            self.tick_keeper();
+            self.tick_coordinator();
             self.tick_probation();
             self.tick_election();
             self.tick_leave();
@@ -212,7 +212,7 @@ impl Locks {
             return Time::MAX;
         }
         [
-            self.founding_deadline(),
+            self.bootstrap_deadline(),
             self.probation_deadline(),
             self.client_deadline(),
             self.keeper.as_ref().map_or(Time::MAX, |keeper| keeper.deadline(self.ticked_at)),
@@ -249,8 +249,8 @@ impl Locks {
 
     fn dispatch(&mut self, from: MemberId, message: LockMessage) {
         let LockMessage { group, term, body } = message;
-        self.record_probation_answer(from, group);
-        self.record_poll_answer(from, group, term);
+        self.record_probation_response(from, group);
+        self.record_poll_response(from, group, term);
         match body {
             Body::Known => return self.handle_known(from, group, term),
             Body::Former(vote) => return self.handle_former(vote),
@@ -262,11 +262,11 @@ impl Locks {
             }
             Body::Ask { urgent, founds } => return self.handle_ask(from, (group, term), urgent, founds),
             Body::Nothing { agrees } => return self.handle_nothing(from, agrees),
-            Body::Withdraw { asked } => return self.founding.handle_withdraw(from, asked),
+            Body::Withdraw { asked } => return self.bootstrap.handle_withdraw(from, asked),
             Body::Term(term) => return self.learn_term(from, group, term, None),
             Body::Handover(term, holders) => return self.learn_term(from, group, term, Some(holders)),
             Body::Absorb { above } => return self.handle_absorb(from, above),
-            Body::Absorbed(term) => return self.with_keeper(|keeper, _| keeper.handle_absorbed(term)),
+            Body::Absorbed(term) => return self.with_coordinator(|keeper, _| keeper.handle_absorbed(term)),
             _ => {}
         }
         let Some(mine) = &self.term else {
@@ -283,7 +283,7 @@ impl Locks {
         }
         match body {
             body @ Body::Renew { .. } => self.handle_renew(from, body),
-            Body::Renewed { sent, at, steady, list } => self.with_keeper(|keeper, context| {
+            Body::Renewed { sent, at, steady, list } => self.with_coordinator(|keeper, context| {
                 keeper.handle_renewed(context.now, from, (sent, at), steady, list);
             }),
             Body::Prepare { ballot, gone } => self.handle_prepare(from, ballot, &gone),
@@ -301,15 +301,15 @@ impl Locks {
             | Body::Queued { .. }
             | Body::Ended { .. }
             | Body::Full { .. }
-            | Body::Call { .. } => self.handle_keeper_message(from, &body),
-            body => self.with_keeper(|keeper, context| keeper.handle(context, from, body)),
+            | Body::Call { .. } => self.handle_coordinator_message(from, &body),
+            body => self.with_coordinator(|keeper, context| keeper.handle(context, from, body)),
         }
     }
 
     /// Runs `work` on the coordinator state and sends the resulting messages. Does nothing unless this member
     /// is the coordinator.
-    fn with_keeper(&mut self, work: impl FnOnce(&mut Keeper, &mut Context<'_>)) {
-        let is_held_back = self.is_held_back();
+    fn with_coordinator(&mut self, work: impl FnOnce(&mut Coordinator, &mut Context<'_>)) {
+        let is_blocked_by_probation = self.is_blocked_by_probation();
         let (Some(keeper), Some(term)) = (&mut self.keeper, &self.term) else { return };
         let mut context = Context {
             me: self.id,
@@ -319,9 +319,9 @@ impl Locks {
             peers: &self.peers,
             eligibility: &self.eligibility,
             is_proposing: self.proposal.is_some(),
-            is_ending_group: self.proposal.as_ref().is_some_and(|p| p.term.heir.is_some()),
+            is_dissolving: self.proposal.as_ref().is_some_and(|p| p.term.heir.is_some()),
             is_leaving: self.leave_by.is_some(),
-            is_held_back,
+            is_blocked_by_probation,
             outbox: Vec::new(),
             keys_visited: 0,
         };

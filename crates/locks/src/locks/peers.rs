@@ -10,7 +10,7 @@ use crate::peer::Peer;
 use crate::types::*;
 
 /// Maximum exited members to remember. Beyond this, the oldest non-voter is evicted.
-const ENDED_MAX: usize = 1_024;
+const EXITED_MAX: usize = 1_024;
 
 impl Locks {
     /// Handles a change in a peer's liveness, reported by the gossip layer.
@@ -65,25 +65,25 @@ impl Locks {
         let before = self.peers.get(&id).copied();
         // A member that was wrongly considered exited can become alive again, but a report that it is dead is
         // ignored.
-        let ended = before.is_some_and(|p| p.presence == Presence::Ended);
+        let exited = before.is_some_and(|p| p.presence == Presence::Ended);
         if presence == Presence::Ended
             && let Some(peer) = self.peers.get_mut(&id).filter(|p| p.presumed)
         {
             peer.presumed = false;
             return true;
         }
-        let is_known = before.is_some_and(|p| p.presence == presence) || ended && presence == Presence::Dead;
+        let is_known = before.is_some_and(|p| p.presence == presence) || exited && presence == Presence::Dead;
         if id == self.id || is_known {
             return false;
         }
         let has_ended = presence == Presence::Ended;
-        let fresh = has_ended && self.is_fresh();
-        self.peers.insert(id, Peer { fresh, ..Peer::new(presence, self.now) });
+        let is_excludable = has_ended && self.is_certain_of_voters();
+        self.peers.insert(id, Peer { is_excludable, ..Peer::new(presence, self.now) });
         if presence == Presence::Alive {
             // The peer may have joined a group while it was unreachable.
-            self.founding.groupless.remove(&id);
+            self.bootstrap.groupless.remove(&id);
         } else {
-            self.founding.ping_until = self.now + EXITED_PING_TIMEOUT;
+            self.bootstrap.ping_until = self.now + EXITED_PING_TIMEOUT;
         }
         if has_ended {
             if self.term.as_ref().is_some_and(|t| t.keeper == id) {
@@ -93,7 +93,7 @@ impl Locks {
             if let Some(keeper) = &mut self.keeper {
                 keeper.sessions_checked_at = 0;
             }
-            self.forget_ended();
+            self.evict_exited();
         }
         true
     }
@@ -103,7 +103,7 @@ impl Locks {
     pub fn give_up(&mut self, now: Time, id: MemberId) {
         self.begin_input(now);
         if let Some(peer) = self.peers.get_mut(&id).filter(|p| p.presence == Presence::Ended) {
-            peer.given_up = true;
+            peer.is_removed = true;
             self.process();
         }
     }
@@ -119,11 +119,11 @@ impl Locks {
     }
 
     /// Marks members that have been dead for `presume_dead_after` as exited (`L14`).
-    pub(super) fn presume_ended(&mut self) {
+    pub(super) fn presume_dead_exited(&mut self) {
         let Some(after) = self.config.presume_dead_after else { return };
         let over = |p: &Peer| p.presence == Presence::Dead && self.now >= p.since + after;
-        let ended: Vec<MemberId> = self.peers.iter().filter(|(_, p)| over(p)).map(|(id, _)| *id).collect();
-        for id in ended {
+        let exited: Vec<MemberId> = self.peers.iter().filter(|(_, p)| over(p)).map(|(id, _)| *id).collect();
+        for id in exited {
             self.handle_peer(self.now, id, Presence::Ended);
             self.give_up(self.now, id);
         }
@@ -135,11 +135,11 @@ impl Locks {
         dead.map(|p| p.since.saturating_add(after)).min().unwrap_or(Time::MAX)
     }
 
-    fn forget_ended(&mut self) {
-        let ended = self.peers.iter().filter(|(_, p)| p.presence == Presence::Ended);
-        if ended.clone().count() > ENDED_MAX.min(self.config.tables) {
+    fn evict_exited(&mut self) {
+        let exited = self.peers.iter().filter(|(_, p)| p.presence == Presence::Ended);
+        if exited.clone().count() > EXITED_MAX.min(self.config.tables) {
             let voters = self.term.as_ref().map_or(&[][..], |t| &t.voters);
-            let oldest = ended.filter(|(id, _)| !voters.contains(id)).min_by_key(|(_, p)| p.since);
+            let oldest = exited.filter(|(id, _)| !voters.contains(id)).min_by_key(|(_, p)| p.since);
             if let Some(id) = oldest.map(|(id, _)| *id) {
                 self.peers.remove(&id);
                 self.eligibility.forget(id);
@@ -161,8 +161,8 @@ impl Locks {
     }
 
     pub(super) fn random_live_peer(&mut self) -> Option<MemberId> {
-        let living = self.live_peers();
-        living.get(self.rng.below(living.len())).copied()
+        let live = self.live_peers();
+        live.get(self.rng.below(live.len())).copied()
     }
 
     /// Presumes that member `id` has exited, because another instance responded at its address at `since` and
@@ -177,7 +177,7 @@ impl Locks {
         let was_certain = since < self.certain_until();
         if let Some(peer) = self.peers.get_mut(&id) {
             peer.presumed = true;
-            peer.fresh |= was_certain;
+            peer.is_excludable |= was_certain;
         }
         if !self.is_idle() {
             self.process();

@@ -45,15 +45,15 @@ pub struct HeirPromise {
 impl Locks {
     /// Marks the exited voters and heirs that a revival may exclude.
     pub(super) fn tick_revival(&mut self) {
-        if !self.lacks_voters() || !self.term.as_ref().is_some_and(|term| self.is_given_up(term)) {
+        if !self.lacks_voters() || !self.term.as_ref().is_some_and(|term| self.is_removed_by_operator(term)) {
             self.vote.poll = None;
         } else {
             self.tick_poll();
         }
         let Some(term) = self.term.as_ref().filter(|_| self.is_voter()) else { return };
         let is_polled = self.vote.poll.as_ref().is_some_and(|poll| self.unpolled(poll).next().is_none());
-        let is_certain = is_polled || self.is_fresh();
-        if !is_certain && !self.is_vouched_by_disks(term) {
+        let is_certain = is_polled || self.is_certain_of_voters();
+        if !is_certain && !self.is_proven_by_saved_votes(term) {
             return;
         }
         // The voters' saved votes do not show what the heirs did afterwards.
@@ -61,10 +61,12 @@ impl Locks {
         // An unknown voter may be running behind a partition. It can revive the group on its own until
         // `alone_until` (`L13`), and after that only with other evidence about the lost voters. Presume its
         // exit only then, and only if the unknown voters are not a quorum by themselves.
-        let ended = |id| self.peers.get(id).filter(|p| p.presence == Presence::Ended).map_or(0, |p| p.since);
-        let worked = term.voters.iter().map(ended).max().unwrap_or(0).max(self.founding.working_at);
-        let alone_until = worked + stretch(self.config.lease + self.config.hold);
-        let is_late = self.founding.joined.ready && self.now >= alone_until;
+        let exited_at =
+            |id| self.peers.get(id).filter(|p| p.presence == Presence::Ended).map_or(0, |p| p.since);
+        let last_active_at =
+            term.voters.iter().map(exited_at).max().unwrap_or(0).max(self.bootstrap.operating_at);
+        let alone_until = last_active_at + stretch(self.config.lease + self.config.hold);
+        let is_late = self.bootstrap.joined.ready && self.now >= alone_until;
         let is_unknown = |id: &&MemberId| is_late && **id != self.id && !self.peers.contains_key(id);
         let candidates = term.voters.iter().chain(heirs.iter().filter(|_| is_polled));
         let mut unknown: Vec<MemberId> = candidates.filter(is_unknown).copied().collect();
@@ -75,16 +77,16 @@ impl Locks {
         self.peers.extend(unknown.into_iter().map(|id| (id, presumed)));
         for id in term.voters.iter().chain(&heirs) {
             if let Some(peer) = self.peers.get_mut(id) {
-                peer.fresh = peer.presence == Presence::Ended;
+                peer.is_excludable = peer.presence == Presence::Ended;
             }
         }
     }
 
     /// Whether an operator has removed a voter or heir of this term, and every unreachable member is known to
     /// have exited.
-    pub(super) fn is_given_up(&self, term: &Term) -> bool {
-        let is_given_up = |id: &MemberId| self.peers.get(id).is_some_and(|peer| peer.given_up);
-        term.voters.iter().chain(&self.vote.heirs(term)).any(is_given_up) && !self.knows_dead()
+    pub(super) fn is_removed_by_operator(&self, term: &Term) -> bool {
+        let is_removed_by_operator = |id: &MemberId| self.peers.get(id).is_some_and(|peer| peer.is_removed);
+        term.voters.iter().chain(&self.vote.heirs(term)).any(is_removed_by_operator) && !self.knows_dead()
     }
 
     fn knows_dead(&self) -> bool {
@@ -117,7 +119,7 @@ impl Locks {
     }
 
     /// Counts a message as a response to the poll, unless its header names a later term of this group.
-    pub(super) fn record_poll_answer(&mut self, from: MemberId, group: u64, number: u64) {
+    pub(super) fn record_poll_response(&mut self, from: MemberId, group: u64, number: u64) {
         if let (Some(poll), Some(term)) = (&mut self.vote.poll, &self.term)
             && (group != term.group || number <= term.number)
             && self.peers.contains_key(&from)
@@ -135,7 +137,7 @@ impl Locks {
     /// of those proposals qualify.
     pub(super) fn possible_heirs(&self, term: &Term) -> BTreeSet<MemberId> {
         let mut heirs = self.vote.heirs(term);
-        if self.is_vouched_by_disks(term) {
+        if self.is_proven_by_saved_votes(term) {
             heirs.retain(|id| self.vote.proposed_voters().any(|proposed| proposed == *id));
         }
         heirs
@@ -143,12 +145,12 @@ impl Locks {
 
     /// Whether an heir exited before it could elect further voters. That is proven if it exited while this
     /// voter was certain of the voters, or if its saved vote shows no later term.
-    pub(super) fn had_no_successors(&self, heir: MemberId, term: &Term) -> bool {
-        let Some(peer) = self.peers.get(&heir).filter(|peer| peer.presence == Presence::Ended) else {
+    pub(super) fn had_no_successors(&self, id: MemberId, term: &Term) -> bool {
+        let Some(peer) = self.peers.get(&id).filter(|peer| peer.presence == Presence::Ended) else {
             return false;
         };
-        peer.fresh
-            || peer.last_vote.is_some_and(|vote| vote.is_silent_after(term))
+        peer.is_excludable
+            || peer.last_vote.is_some_and(|vote| vote.accepted_nothing_after(term))
             || self.config.lacks(LockRule::FreshHeirs)
     }
 

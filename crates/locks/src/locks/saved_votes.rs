@@ -15,16 +15,16 @@ use crate::types::*;
 const REPORT_INTERVAL: Time = 2 * SECOND;
 
 /// Maximum earlier instances whose votes a storage directory keeps.
-const RUNS_MAX: usize = 8;
+const INSTANCES_MAX: usize = 8;
 
 /// The votes of this instance and of earlier instances in the same storage directory.
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct SavedVotes {
     /// Whether this member has storage.
-    pub has_disk: bool,
+    pub has_storage: bool,
     /// The votes of earlier instances.
-    pub runs: Vec<SavedVote>,
+    pub instances: Vec<SavedVote>,
     /// This instance's last vote; `None` without storage.
     pub mine: Option<SavedVote>,
     pub unsaved: Vec<VoteRow>,
@@ -57,14 +57,16 @@ impl SavedVotes {
     }
 
     pub fn add(&mut self, saved: SavedVote) {
-        self.runs.retain(|known| known.vote.id != saved.vote.id);
-        self.runs.push(saved);
+        self.instances.retain(|known| known.vote.id != saved.vote.id);
+        self.instances.push(saved);
     }
 
-    /// Evicts the instances with the oldest votes until [`RUNS_MAX`] remain. Never evicts `last`.
+    /// Evicts the instances with the oldest votes until [`INSTANCES_MAX`] remain. Never evicts `last`.
     pub fn trim(&mut self, last: MemberId) {
-        self.runs.sort_by_key(|run| (run.vote.id == last, token_bound(run), run.vote.group, run.vote.number));
-        for oldest in self.runs.drain(..self.runs.len().saturating_sub(RUNS_MAX)) {
+        self.instances.sort_by_key(|instance| {
+            (instance.vote.id == last, token_bound(instance), instance.vote.group, instance.vote.number)
+        });
+        for oldest in self.instances.drain(..self.instances.len().saturating_sub(INSTANCES_MAX)) {
             self.unsaved.push(VoteRow::Remove(oldest.vote.id));
             self.changes_made += 1;
         }
@@ -72,7 +74,7 @@ impl SavedVotes {
 
     /// The newest term of the same group that an earlier instance saved, if it is newer than `known`.
     pub fn term_after(&self, known: &Term) -> Option<&Term> {
-        let saved = self.runs.iter().filter_map(|run| Some(&run.terms.as_ref()?.current));
+        let saved = self.instances.iter().filter_map(|instance| Some(&instance.terms.as_ref()?.current));
         saved
             .filter(|term| term.group == known.group && term.number > known.number)
             .max_by_key(|term| term.number)
@@ -81,14 +83,14 @@ impl SavedVotes {
     /// An upper bound on the tokens of all terms that earlier instances voted in or accepted; 0 if there are
     /// none (`L11`).
     pub fn token_bound(&self) -> u64 {
-        self.runs.iter().map(token_bound).max().unwrap_or(0)
+        self.instances.iter().map(token_bound).max().unwrap_or(0)
     }
 }
 
 impl Locks {
     /// Enables storage: each vote is then saved, through [`Locks::unsaved_votes`], before it is sent.
     pub fn persist_votes(&mut self) {
-        self.saved_votes.has_disk = true;
+        self.saved_votes.has_storage = true;
         // Save an empty vote. This member may be elected a voter without learning of it, and the others then
         // need proof that it accepted nothing.
         let vote = LastVote { id: self.id, group: 0, number: 0, accepted: false };
@@ -112,7 +114,7 @@ impl Locks {
 
     /// Returns whether any rows are unsaved, and the total number of changes so far.
     pub fn unsaved_votes(&self) -> (bool, u64) {
-        (self.saved_votes.has_disk && !self.saved_votes.unsaved.is_empty(), self.saved_votes.changes_made)
+        (self.saved_votes.has_storage && !self.saved_votes.unsaved.is_empty(), self.saved_votes.changes_made)
     }
 
     /// The rows that have changed since the last call.
@@ -134,7 +136,7 @@ impl Locks {
 
     /// Saves the term in which this member votes, and the proposal that it has accepted.
     pub(super) fn save_vote(&mut self) {
-        let Some(term) = self.term.as_ref().filter(|_| self.saved_votes.has_disk) else { return };
+        let Some(term) = self.term.as_ref().filter(|_| self.saved_votes.has_storage) else { return };
         let accepted = self.vote.accepted.clone();
         let vote =
             LastVote { id: self.id, group: term.group, number: term.number, accepted: accepted.is_some() };
@@ -145,7 +147,7 @@ impl Locks {
     /// Sends ACCEPTED once the acceptance is on disk.
     pub(super) fn send_accepted(&mut self, to: MemberId, ballot: Ballot) {
         let body = Body::Accepted { ballot };
-        if !self.saved_votes.has_disk
+        if !self.saved_votes.has_storage
             || self.saved_votes.changes_saved >= self.saved_votes.changes_required
             || self.config.lacks(LockRule::SaveFirst)
         {
@@ -167,7 +169,7 @@ impl Locks {
             before.trim(id);
         }
         self.saved_votes = before;
-        if self.saved_votes.has_disk {
+        if self.saved_votes.has_storage {
             self.persist_votes();
         }
     }
@@ -185,17 +187,18 @@ impl Locks {
 
     /// The earlier instances whose votes must be reported: voters of this term and, if the quorum is lost,
     /// any instance that may have been proposed as a voter of the next term.
-    fn needed_runs<'a>(&'a self, term: &'a Term) -> impl Iterator<Item = &'a SavedVote> {
+    fn votes_to_report<'a>(&'a self, term: &'a Term) -> impl Iterator<Item = &'a SavedVote> {
         let can_revive = || self.lacks_quorum(term) && term.voters.iter().any(|id| self.is_alive(*id));
-        let is_needed = move |run: &&SavedVote| {
-            term.voters.contains(&run.vote.id) || run.vote.is_silent_after(term) && can_revive()
+        let is_needed = move |instance: &&SavedVote| {
+            term.voters.contains(&instance.vote.id)
+                || instance.vote.accepted_nothing_after(term) && can_revive()
         };
-        self.saved_votes.runs.iter().filter(is_needed)
+        self.saved_votes.instances.iter().filter(is_needed)
     }
 
     /// Adopts and announces a later term that an earlier instance saved, because no running member may know
     /// that term.
-    fn recall_term(&mut self) {
+    fn adopt_saved_term(&mut self) {
         let Some(saved) = self.term.as_ref().and_then(|term| self.saved_votes.term_after(term)).cloned()
         else {
             return;
@@ -212,13 +215,16 @@ impl Locks {
         if self.now < self.saved_votes.next_report_at {
             return;
         }
-        self.recall_term();
+        self.adopt_saved_term();
         let Some(term) = &self.term else { return };
-        let report = |run: &SavedVote| {
-            let accepted = run.terms.as_ref().and_then(|terms| terms.accepted.clone());
-            (run.vote, accepted.filter(|(_, next)| next.group == term.group && next.number > term.number))
+        let report = |instance: &SavedVote| {
+            let accepted = instance.terms.as_ref().and_then(|terms| terms.accepted.clone());
+            (
+                instance.vote,
+                accepted.filter(|(_, next)| next.group == term.group && next.number > term.number),
+            )
         };
-        let reports: Vec<_> = self.needed_runs(term).map(report).collect();
+        let reports: Vec<_> = self.votes_to_report(term).map(report).collect();
         let lacks_voters = self.lacks_voters();
         if reports.is_empty() && !lacks_voters {
             return;
@@ -258,7 +264,7 @@ impl Locks {
         if !self.inbox.is_empty() {
             return self.now;
         }
-        let is_needed = self.term.as_ref().is_some_and(|term| self.needed_runs(term).next().is_some());
+        let is_needed = self.term.as_ref().is_some_and(|term| self.votes_to_report(term).next().is_some());
         if is_needed || self.lacks_voters() { self.saved_votes.next_report_at } else { Time::MAX }
     }
 
@@ -293,10 +299,10 @@ impl Locks {
     /// Whether saved votes account for every voter of this term that is not alive: it has exited, and its
     /// directory shows which next term it accepted, if any. Only the live voters and the voters of those
     /// proposals can then know a later term.
-    pub(super) fn is_vouched_by_disks(&self, term: &Term) -> bool {
+    pub(super) fn is_proven_by_saved_votes(&self, term: &Term) -> bool {
         let is_reported = |vote: LastVote| {
             let is_same = (vote.group, vote.number) == (term.group, term.number);
-            vote.is_silent_after(term) || is_same && self.vote.saved.contains_key(&vote.id)
+            vote.accepted_nothing_after(term) || is_same && self.vote.saved.contains_key(&vote.id)
         };
         let has_reported = |id: &MemberId| {
             self.has_ended(*id) && self.peers.get(id).and_then(|peer| peer.last_vote).is_some_and(is_reported)
@@ -305,12 +311,12 @@ impl Locks {
     }
 }
 
-fn proposal(run: &SavedVote) -> Option<&Term> {
-    run.terms.as_ref()?.accepted.as_ref().map(|(_, next)| next)
+fn proposal(instance: &SavedVote) -> Option<&Term> {
+    instance.terms.as_ref()?.accepted.as_ref().map(|(_, next)| next)
 }
 
-fn token_bound(run: &SavedVote) -> u64 {
-    let Some(terms) = &run.terms else { return 0 };
-    let accepted = proposal(run).map_or(0, |next| next.base);
-    (terms.current.base.max(accepted) + TOKENS).min(TOKEN_MAX)
+fn token_bound(instance: &SavedVote) -> u64 {
+    let Some(terms) = &instance.terms else { return 0 };
+    let accepted = proposal(instance).map_or(0, |next| next.base);
+    (terms.current.base.max(accepted) + TOKENS_PER_TERM).min(TOKEN_MAX)
 }

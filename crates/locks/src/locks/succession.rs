@@ -8,7 +8,7 @@ use hearsay_base::MemberId;
 use super::Locks;
 use super::leave::SUCCESSOR_DELAY;
 use super::terms::TermStart;
-use crate::placement::{Seat, next_voters};
+use crate::placement::{VoterCandidate, next_voters};
 use crate::types::*;
 
 /// A coordinator that has needed a lease for this long without getting one steps down (`L4`).
@@ -22,24 +22,25 @@ impl Locks {
         // (`J1`).
         let has_state =
             |id: &MemberId| self.eligibility.lacks_state || !self.eligibility.is_unsynced(self.now, *id);
-        let seat = |id| self.eligibility.seat(id, self.peers.get(&id).map_or(0, |p| p.since), id == self.id);
-        let mut pool: Vec<Seat> = live.into_iter().filter(has_state).map(seat).collect();
+        let candidate =
+            |id| self.eligibility.candidate(id, self.peers.get(&id).map_or(0, |p| p.since), id == self.id);
+        let mut pool: Vec<VoterCandidate> = live.into_iter().filter(has_state).map(candidate).collect();
         // With two voters, an undetected exit of the second would delay new holders (`L8`). An unwatched peer
         // is therefore added later, by a reconfiguration.
         if matches!(pool[..], [only] if self.eligibility.unwatched.contains(&only.id)) {
             pool.clear();
         }
-        pool.push(seat(self.id));
+        pool.push(candidate(self.id));
         next_voters(self.id, &pool, false)
     }
 
-    pub(super) fn tick_keeper(&mut self) {
+    pub(super) fn tick_coordinator(&mut self) {
         if self.keeper.is_none() {
             return;
         }
         let mut next = None;
-        let mut gives_up = false;
-        self.with_keeper(|keeper, context| {
+        let mut should_step_down = false;
+        self.with_coordinator(|keeper, context| {
             keeper.tick_merge(context);
             keeper.tick(context);
             next = keeper.next_term(context);
@@ -47,9 +48,10 @@ impl Locks {
                 // The change is sent to the voters immediately, because another voter may exit soon.
                 keeper.renew(context);
             }
-            gives_up = keeper.no_lease_since.is_some_and(|since| context.now >= since + STEP_DOWN_TIMEOUT);
+            should_step_down =
+                keeper.no_lease_since.is_some_and(|since| context.now >= since + STEP_DOWN_TIMEOUT);
         });
-        if gives_up || self.can_revive() {
+        if should_step_down || self.can_revive() {
             self.step_down();
             self.proposal = None;
             self.vote.wanted_until = self.now + 5 * SECOND;
@@ -61,15 +63,15 @@ impl Locks {
             next = self.successor();
         }
         if self.now < self.lease_until() {
-            self.founding.working_at = self.now;
+            self.bootstrap.operating_at = self.now;
         }
         if self.vote.promised.0 > 0 {
             return;
         }
-        if let Some((next, gone)) = self.without_ended() {
-            self.propose_as_keeper(next, gone);
+        if let Some((next, gone)) = self.term_without_exited() {
+            self.propose_as_coordinator(next, gone);
         } else if let Some(next) = next {
-            self.propose_as_keeper(next, BTreeSet::new());
+            self.propose_as_coordinator(next, BTreeSet::new());
         }
     }
 
@@ -84,7 +86,7 @@ impl Locks {
 
     /// The next term without the exited voters, if the rest can never form a quorum. This coordinator still
     /// has its lease, so it continues without a gap (`L15`).
-    fn without_ended(&self) -> Option<(Term, BTreeSet<MemberId>)> {
+    fn term_without_exited(&self) -> Option<(Term, BTreeSet<MemberId>)> {
         let term = self.term.as_ref().filter(|_| self.now < self.lease_until())?;
         let gone = self.lost_voters();
         if gone.is_empty() || self.proposal.as_ref().is_some_and(|p| p.gone == gone) {
@@ -102,23 +104,23 @@ impl Locks {
     fn successor(&self) -> Option<Term> {
         let term = self.term.as_ref()?;
         let others = self.peers.iter().filter(|(_, p)| p.presence == Presence::Alive && !p.is_leaving);
-        let foreign = |id: &MemberId| !term.voters.contains(id);
+        let is_non_voter = |id: &MemberId| !term.voters.contains(id);
         let lacks_state = |id: &MemberId| self.eligibility.is_unsynced(self.now, *id);
-        let (foreign, _, _, keeper) =
-            others.map(|(id, p)| (foreign(id), lacks_state(id), p.since, *id)).min()?;
+        let (is_non_voter, _, _, keeper) =
+            others.map(|(id, p)| (is_non_voter(id), lacks_state(id), p.since, *id)).min()?;
         // A non-voter can become coordinator only if no other voter is left, and not during a probation,
         // which it would not know about (`L23`).
         let is_last = term.voters.iter().all(|id| *id == self.id || self.has_ended(*id));
         let decides = term.decides(&BTreeSet::new(), |id| id == self.id);
-        if foreign && !(is_last && decides && !self.is_held_back()) {
+        if is_non_voter && !(is_last && decides && !self.is_blocked_by_probation()) {
             return None;
         }
-        let voters = if foreign { vec![keeper] } else { term.voters.clone() };
+        let voters = if is_non_voter { vec![keeper] } else { term.voters.clone() };
         let base = term.base + self.config.tokens;
         Some(Term { number: term.number + 1, keeper, voters, base, ..term.clone() })
     }
 
-    fn propose_as_keeper(&mut self, next: Term, gone: BTreeSet<MemberId>) {
+    fn propose_as_coordinator(&mut self, next: Term, gone: BTreeSet<MemberId>) {
         let until = self.now + stretch(self.config.session);
         let start = TermStart {
             proposed_at: self.now,

@@ -4,7 +4,7 @@ use hearsay_base::MemberId;
 
 use super::bootstrap::GROUPS_MAX;
 use super::{ANNOUNCED_MAX, Locks};
-use crate::coordinator::{Keeper, Recovery};
+use crate::coordinator::{Coordinator, Recovery};
 use crate::message::{Body, Holders};
 use crate::types::*;
 
@@ -25,11 +25,11 @@ pub struct TermStart {
 impl Locks {
     /// Handles a term that another member has sent. `group` is the sender's group.
     pub(super) fn learn_term(&mut self, from: MemberId, group: u64, term: Term, holders: Option<Holders>) {
-        if self.defers_term(from, &term) || self.is_bound_against(from, group, &term) {
+        if self.should_defer_term(from, &term) || self.is_bound_against(from, group, &term) {
             return;
         }
         if from != self.id {
-            self.founding.record_early_voters(self.now, &term);
+            self.bootstrap.record_early_voters(self.now, &term);
         }
         match &self.term {
             Some(mine) if mine.group != term.group => self.handle_rival_term(from, group, term),
@@ -64,42 +64,42 @@ impl Locks {
             t.keeper == self.id && t.group == term.group && is_next
         };
         let keeps_state = self.term.as_ref().is_some_and(follows);
-        let fresh_until = self.fresh_in(&term);
-        self.vote.begin_term(self.now, &term, &self.config, fresh_until);
+        let certain_until = self.certain_until_in(&term);
+        self.vote.begin_term(self.now, &term, &self.config, certain_until);
         // The holders of a dissolved group are not those of the surviving group.
         if term.keeper != self.id && term.heir.is_none() {
             self.vote.inherited.clone_from(&start.holders);
         }
         self.campaign = None;
         self.proposal = None;
-        self.founding.finish();
-        self.founding.working_at = self.now;
+        self.bootstrap.finish();
+        self.bootstrap.operating_at = self.now;
         if let Some(left) = self.term.as_ref().filter(|t| t.group != term.group) {
-            self.founding.left_groups.insert(0, (left.group, left.number));
-            self.founding.left_groups.truncate(GROUPS_MAX.min(self.config.tables));
+            self.bootstrap.left_groups.insert(0, (left.group, left.number));
+            self.bootstrap.left_groups.truncate(GROUPS_MAX.min(self.config.tables));
         }
-        let heir = term.heir.clone();
+        let survivor = term.heir.clone();
         let before = self.term.as_ref().map(|t| t.group);
-        if heir.is_some() {
-            self.founding.merged_terms.insert(0, term.clone());
-            self.founding.merged_terms.truncate(GROUPS_MAX.min(self.config.tables));
+        if survivor.is_some() {
+            self.bootstrap.merged_terms.insert(0, term.clone());
+            self.bootstrap.merged_terms.truncate(GROUPS_MAX.min(self.config.tables));
         }
-        let begun = heir.as_deref().unwrap_or(&term).clone();
+        let begun = survivor.as_deref().unwrap_or(&term).clone();
         let is_other_group = before.is_some_and(|group| group != begun.group);
         if is_other_group {
             self.client.must_send_history = !self.config.lacks(LockRule::NewTokens);
         }
-        self.founding.first_term_at.get_or_insert(self.now);
-        self.founding.early_voters.retain(|id| begun.voters.contains(id));
+        self.bootstrap.first_term_at.get_or_insert(self.now);
+        self.bootstrap.early_voters.retain(|id| begun.voters.contains(id));
         self.promise = None;
         self.term = Some(begun);
-        self.probation_adopt(is_other_group, start.holders.is_some());
+        self.update_probation(is_other_group, start.holders.is_some());
         // Report earlier instances' votes again in the new term.
         self.saved_votes.next_report_at = 0;
         if self.is_voter() {
             self.save_vote();
         }
-        if term.keeper == self.id && heir.is_none() && self.is_voter() && !self.has_left {
+        if term.keeper == self.id && survivor.is_none() && self.is_voter() && !self.has_left {
             let first_lease_until =
                 if start.proposed_at > 0 { start.proposed_at + self.config.lease } else { 0 };
             match &mut self.keeper {
@@ -107,30 +107,30 @@ impl Locks {
                 _ => {
                     let missing = start.holders.map(|holders| holders.into_iter().collect());
                     let from = self.now + self.time_until_token(term.base);
-                    let (until, is_probation) = (start.old_locks_until, self.founding.probation.is_some());
+                    let (until, is_probation) = (start.old_locks_until, self.bootstrap.probation.is_some());
                     let recovery = Recovery {
                         missing,
                         until,
                         queried_at: 0,
                         grant_from: from,
-                        founded_at: None,
+                        bootstrapped_at: None,
                         is_probation,
                     };
                     let recovery = (!self.config.lacks(LockRule::Collect)).then_some(recovery);
                     let own_locks_until =
                         if self.config.lacks(LockRule::ListSelf) { 0 } else { self.inherited_locks_until() };
                     let mut keeper =
-                        Keeper::new(self.now, &term, first_lease_until, own_locks_until, recovery);
+                        Coordinator::new(self.now, &term, first_lease_until, own_locks_until, recovery);
                     keeper.holders_max = HOLDERS_MAX.min(self.config.tables);
                     self.keeper = Some(keeper);
-                    self.switch_keeper();
+                    self.switch_coordinator();
                 }
             }
         } else {
             if self.keeper.take().is_some() && !self.config.lacks(LockRule::KeeperEndsFirst) {
                 self.lose_own_locks();
             }
-            self.switch_keeper();
+            self.switch_coordinator();
         }
     }
 

@@ -19,7 +19,7 @@ pub struct Vote {
     pub highest_ballot: u32,
     pub accepted: Option<(Ballot, Term)>,
     /// When the coordinator of the accepted term last sent ACCEPT for it. `None` if only other members did.
-    pub keeper_proposed_at: Option<Time>,
+    pub coordinator_proposed_at: Option<Time>,
     /// This voter does not campaign before this time, because the coordinator may have a lease (`L3`).
     pub lease_until: Time,
     /// The coordinator's lease may depend on this voter's ack, so the voter also rejects other candidates
@@ -27,12 +27,12 @@ pub struct Vote {
     pub is_bound: bool,
     /// Until this time, the voters of this term cannot have been replaced without this voter's knowledge
     /// (`L13`).
-    pub fresh_until: Time,
+    pub certain_until: Time,
     /// Members that the coordinator has named as future voters, and that may have replaced the current ones
     /// (`L13`).
     pub named_voters: Vec<MemberId>,
     /// When the coordinator last proposed a change of voters, on its own clock. RENEWs sent earlier do not
-    /// extend `fresh_until`.
+    /// extend `certain_until`.
     pub change_requested_at: Time,
     /// Set while the coordinator proposes to retire this voter. Until this time, losing the vote does not
     /// imply that the voter was unreachable.
@@ -73,26 +73,27 @@ impl Vote {
 
     /// Accepts a term that `from` proposes.
     pub fn accept(&mut self, now: Time, from: MemberId, ballot: Ballot, term: Term) {
-        self.keeper_proposed_at = if from == term.keeper { Some(now) } else { self.proposal_time(&term) };
+        self.coordinator_proposed_at =
+            if from == term.keeper { Some(now) } else { self.proposal_time(&term) };
         self.promised = ballot;
         self.accepted = Some((ballot, term));
     }
 
     /// When the coordinator of this term last sent ACCEPT for it, if ever.
     fn proposal_time(&self, term: &Term) -> Option<Time> {
-        self.keeper_proposed_at
+        self.coordinator_proposed_at
             .filter(|_| self.accepted.as_ref().is_some_and(|(_, accepted)| accepted == term))
     }
 
     /// Resets the vote for a new term. The coordinator's first lease counts from its proposal, which it sent
     /// before this voter received it (`L3`).
-    pub fn begin_term(&mut self, now: Time, term: &Term, config: &LocksConfig, fresh_until: Time) {
+    pub fn begin_term(&mut self, now: Time, term: &Term, config: &LocksConfig, certain_until: Time) {
         let proposed_at = self.proposal_time(term).filter(|_| term.heir.is_none());
         let first_until = proposed_at.unwrap_or(now) + stretch(config.lease);
         // A live coordinator gets time to request its next lease.
         let lease_until = first_until.max(self.lease_until).max(now + 2 * config.retry);
         let (is_bound, busy, wanted_until) = (proposed_at.is_some(), self.busy, self.wanted_until);
-        *self = Vote { lease_until, is_bound, fresh_until, busy, wanted_until, ..Vote::default() };
+        *self = Vote { lease_until, is_bound, certain_until, busy, wanted_until, ..Vote::default() };
     }
 }
 
@@ -106,7 +107,7 @@ impl Locks {
     /// forgotten its promises (`L19`).
     pub(super) fn is_voter_in(&self, term: &Term) -> bool {
         let left = |(group, number): &(u64, u64)| *group == term.group && *number >= term.number;
-        term.voters.contains(&self.id) && !self.founding.left_groups.iter().any(left)
+        term.voters.contains(&self.id) && !self.bootstrap.left_groups.iter().any(left)
     }
 
     /// Whether this voter has just agreed to retire while in contact with the coordinator, as opposed to
@@ -116,7 +117,7 @@ impl Locks {
     }
 
     /// Whether this member is certain that the voters of its term have not been replaced (`L13`).
-    pub(super) fn is_fresh(&self) -> bool {
+    pub(super) fn is_certain_of_voters(&self) -> bool {
         self.config.lacks(LockRule::FreshRevival) || self.now < self.certain_until()
     }
 
@@ -131,21 +132,21 @@ impl Locks {
             // A coordinator that is a quorum by itself can be replaced as soon as it steps down, so its lease
             // counts only up to now. A coordinator without a lease yet is as certain as it was as a voter.
             let leased = self.lease_until().min(self.now) + self.config.hold;
-            return if changes { 0 } else { leased.max(self.vote.fresh_until) };
+            return if changes { 0 } else { leased.max(self.vote.certain_until) };
         }
-        self.vote.fresh_until
+        self.vote.certain_until
     }
 
     /// Until when this member is certain of the voters of a newly adopted term, before any RENEW arrives
     /// (`L13`).
-    pub(super) fn fresh_in(&self, term: &Term) -> Time {
+    pub(super) fn certain_until_in(&self, term: &Term) -> Time {
         match &self.term {
             // Certainty about the dissolved group says nothing about the surviving one.
             _ if term.heir.is_some() => 0,
             // An existing voter cannot be replaced until `hold` after its last ack.
             Some(mine) if mine.group == term.group && self.is_voter() => self.certain_until(),
             // A new voter cannot be replaced until `hold` after it accepted the invitation.
-            Some(mine) if mine.group == term.group => match &self.founding.named {
+            Some(mine) if mine.group == term.group => match &self.bootstrap.invitation {
                 Some((number, voters, at)) if *number + 1 == term.number && *voters == term.voters => {
                     at + self.config.hold
                 }
@@ -153,7 +154,7 @@ impl Locks {
             },
             // A new group cannot be older than this member's agreement to its bootstrap.
             _ if term.number == 1 => {
-                self.founding.agreed_at(term.keeper).map_or(0, |at| at + self.config.hold)
+                self.bootstrap.agreed_at(term.keeper).map_or(0, |at| at + self.config.hold)
             }
             _ => 0,
         }
@@ -179,15 +180,20 @@ impl Locks {
                 return;
             }
             let number = self.term.as_ref().map_or(0, |t| t.number);
-            if self.founding.named.as_ref().is_none_or(|(of, voters, _)| (*of, voters) != (number, &next)) {
-                self.founding.named = Some((number, next, self.now));
+            if self
+                .bootstrap
+                .invitation
+                .as_ref()
+                .is_none_or(|(of, voters, _)| (*of, voters) != (number, &next))
+            {
+                self.bootstrap.invitation = Some((number, next, self.now));
             }
             return self.send(from, Body::Renewed { sent, at: self.now, steady, list: 0 });
         }
         if self.vote.promised.0 > 0 {
             return self.send(from, Body::Refuse { ballot: self.vote.promised, wait: 0 });
         }
-        self.founding.working_at = self.now;
+        self.bootstrap.operating_at = self.now;
         self.vote.lease_until = self.now + stretch(self.config.lease);
         self.vote.is_bound = true;
         self.vote.campaign_at = None;
@@ -205,16 +211,16 @@ impl Locks {
         {
             self.vote.holders = Some((list, holders));
             self.vote.forgot = false;
-            self.founding.probation = None;
+            self.bootstrap.probation = None;
         }
         if !steady && !next.contains(&self.id) {
             // A voter that is dropped for its silence is no longer certain at this point, so it does not
             // count as retiring (`L13`).
-            let until = if self.now < self.vote.fresh_until { self.now + self.config.hold } else { 0 };
+            let until = if self.now < self.vote.certain_until { self.now + self.config.hold } else { 0 };
             self.vote.retiring_until.get_or_insert(until);
         }
         if heard > 0 && sent > self.vote.change_requested_at {
-            self.vote.fresh_until = heard.min(self.now) + self.config.hold;
+            self.vote.certain_until = heard.min(self.now) + self.config.hold;
             if steady {
                 self.vote.named_voters.clear();
                 self.vote.retiring_until = None;
@@ -223,7 +229,7 @@ impl Locks {
         if !steady {
             self.vote.change_requested_at = self.vote.change_requested_at.max(sent);
             if !next.contains(&self.id) {
-                self.vote.fresh_until = 0;
+                self.vote.certain_until = 0;
             }
             self.vote.named_voters.extend(next);
             self.vote.named_voters.sort_unstable();
@@ -287,15 +293,15 @@ impl Locks {
     /// Stops acting as coordinator. This member can be elected again.
     pub(super) fn step_down(&mut self) {
         // The coordinator's certainty about the voters carries over to its role as a voter.
-        let fresh_until = self.certain_until();
+        let certain_until = self.certain_until();
         if let Some(keeper) = self.keeper.take() {
-            self.vote.fresh_until = fresh_until;
+            self.vote.certain_until = certain_until;
             // This member counted towards the quorum that has the holder list, so it must keep the list
             // (`L8`).
             self.vote.holders = keeper.holders(self.id).map(|holders| (keeper.list_version, holders));
             self.vote.forgot = self.vote.holders.is_none();
             self.lose_own_locks();
-            self.switch_keeper();
+            self.switch_coordinator();
         }
     }
 }

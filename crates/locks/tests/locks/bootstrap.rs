@@ -10,14 +10,14 @@ const OTHER: MemberId = MemberId(2);
 const SECOND: Time = 1_000 * MS;
 
 /// Whether the member with the smaller ID bootstraps a group after its only peer becomes unreachable. With
-/// `answers`, the peer first reports that it has no group.
-fn founds(answers: bool) -> bool {
+/// `has_responded`, the peer first reports that it has no group.
+fn bootstraps(has_responded: bool) -> bool {
     let began = 60 * SECOND;
     let mut member = Locks::new(MemberId(1), LocksConfig::lan(), Rng::from_number(1));
     member.handle_peer(began, OTHER, Presence::Alive);
     member.set_joined(Joined { ready: true, at: began, sees_all: true, ..Joined::default() }, 0);
     member.lock(began, 5, 60 * SECOND).unwrap();
-    if answers {
+    if has_responded {
         let message = LockMessage { group: 0, term: 0, body: Body::Nothing { agrees: None } };
         member.handle(began + 10 * MS, OTHER, message);
     }
@@ -43,13 +43,13 @@ fn group_counts_as_gone_some_time_after_its_last_known_voter_exits() {
 
 #[test]
 fn half_of_the_members_bootstrap_only_if_the_others_reported_no_group() {
-    assert!(founds(true));
-    assert!(!founds(false), "the peer may have had a group before this member started");
+    assert!(bootstraps(true));
+    assert!(!bootstraps(false), "the peer may have had a group before this member started");
 }
 
-const FOUNDER: MemberId = MemberId(3);
+const INITIATOR: MemberId = MemberId(3);
 
-fn told(group: u64, body: Body) -> LockMessage {
+fn lock_message(group: u64, body: Body) -> LockMessage {
     LockMessage { group, term: u64::from(group > 0), body }
 }
 
@@ -58,7 +58,7 @@ fn messages(member: &mut Locks) -> Vec<(MemberId, Body)> {
 }
 
 fn new_group() -> Term {
-    Term { group: 7, number: 1, keeper: FOUNDER, voters: vec![MemberId(1), FOUNDER], base: 1, heir: None }
+    Term { group: 7, number: 1, keeper: INITIATOR, voters: vec![MemberId(1), INITIATOR], base: 1, heir: None }
 }
 
 /// A member agrees to a bootstrap, then discovers a peer that the initiator cannot see. Returns the group
@@ -66,13 +66,13 @@ fn new_group() -> Term {
 fn group_after(answer: LockMessage) -> Option<u64> {
     let began = 60 * SECOND;
     let mut member = Locks::new(MemberId(1), LocksConfig::lan(), Rng::from_number(1));
-    member.handle_peer(began, FOUNDER, Presence::Alive);
+    member.handle_peer(began, INITIATOR, Presence::Alive);
     member.set_joined(Joined { ready: true, at: began, sees_all: true, ..Joined::default() }, 0);
-    let asked = began + 10 * MS;
-    member.handle(asked, FOUNDER, told(0, Body::Ask { urgent: false, founds: Some(asked) }));
-    assert_eq!(messages(&mut member), [(FOUNDER, Body::Nothing { agrees: Some(asked) })]);
+    let queried = began + 10 * MS;
+    member.handle(queried, INITIATOR, lock_message(0, Body::Ask { urgent: false, founds: Some(queried) }));
+    assert_eq!(messages(&mut member), [(INITIATOR, Body::Nothing { agrees: Some(queried) })]);
     member.handle_peer(began + 20 * MS, OTHER, Presence::Alive);
-    member.handle(began + 30 * MS, FOUNDER, told(7, Body::Term(new_group())));
+    member.handle(began + 30 * MS, INITIATOR, lock_message(7, Body::Term(new_group())));
     assert_eq!(member.term(), None);
     assert_eq!(messages(&mut member), [(OTHER, Body::Ask { urgent: false, founds: None })]);
     member.handle(began + 40 * MS, OTHER, answer);
@@ -81,10 +81,10 @@ fn group_after(answer: LockMessage) -> Option<u64> {
 
 #[test]
 fn voter_queries_a_newly_discovered_peer_before_joining_a_new_group() {
-    assert_eq!(group_after(told(0, Body::Nothing { agrees: None })), Some(7));
-    assert_eq!(group_after(told(7, Body::Term(new_group()))), Some(7));
+    assert_eq!(group_after(lock_message(0, Body::Nothing { agrees: None })), Some(7));
+    assert_eq!(group_after(lock_message(7, Body::Term(new_group()))), Some(7));
     let older = Term { group: 5, number: 9, keeper: OTHER, voters: vec![OTHER], base: 1, heir: None };
-    assert_eq!(group_after(told(5, Body::Term(older))), Some(5));
+    assert_eq!(group_after(lock_message(5, Body::Term(older))), Some(5));
 }
 
 #[test]
@@ -95,15 +95,17 @@ fn non_voter_that_agreed_to_a_bootstrap_queries_its_eight_newest_peers() {
         (1..=30).for_each(|id| member.handle_peer(began + id * MS, MemberId(id), Presence::Alive));
         let now = began + SECOND;
         if has_agreed {
-            member.handle(now, FOUNDER, told(0, Body::Ask { urgent: false, founds: Some(now) }));
+            member.handle(now, INITIATOR, lock_message(0, Body::Ask { urgent: false, founds: Some(now) }));
             messages(&mut member);
         }
-        member.handle(now, FOUNDER, told(7, Body::Term(new_group())));
-        let mut asked: Vec<MemberId> = messages(&mut member).into_iter().map(|(to, _)| to).collect();
-        asked.sort_unstable();
+        member.handle(now, INITIATOR, lock_message(7, Body::Term(new_group())));
+        let mut queried: Vec<MemberId> = messages(&mut member).into_iter().map(|(to, _)| to).collect();
+        queried.sort_unstable();
         let last: Vec<MemberId> = (23..=30).filter(|_| has_agreed).map(MemberId).collect();
-        assert_eq!((&asked, member.term().is_none()), (&last, has_agreed));
-        asked.into_iter().for_each(|id| member.handle(now, id, told(0, Body::Nothing { agrees: None })));
+        assert_eq!((&queried, member.term().is_none()), (&last, has_agreed));
+        queried
+            .into_iter()
+            .for_each(|id| member.handle(now, id, lock_message(0, Body::Nothing { agrees: None })));
         assert_eq!(member.term(), Some(&new_group()));
     }
 }
@@ -113,11 +115,11 @@ fn pauses_do_not_count_towards_the_wait_for_responses() {
     // The process is paused either before the term arrives, or after it has queried its peer.
     for term_at in [100 * SECOND, 61 * SECOND] {
         let mut member = Locks::new(MemberId(1), LocksConfig::lan(), Rng::from_number(1));
-        [FOUNDER, OTHER].into_iter().for_each(|id| member.handle_peer(60 * SECOND, id, Presence::Alive));
-        member.handle(term_at, FOUNDER, told(7, Body::Term(new_group())));
+        [INITIATOR, OTHER].into_iter().for_each(|id| member.handle_peer(60 * SECOND, id, Presence::Alive));
+        member.handle(term_at, INITIATOR, lock_message(7, Body::Term(new_group())));
         let mut now = 100 * SECOND;
         while member.term().is_none() && now < 200 * SECOND {
-            member.handle(now, FOUNDER, told(7, Body::Term(new_group())));
+            member.handle(now, INITIATOR, lock_message(7, Body::Term(new_group())));
             now += 50 * MS;
         }
         assert!((104 * SECOND..106 * SECOND).contains(&now), "{now}");
@@ -125,15 +127,15 @@ fn pauses_do_not_count_towards_the_wait_for_responses() {
 }
 
 /// A member that has just bootstrapped a group of two, and is waiting for a lock.
-fn founder(now: Time) -> Locks {
-    let mut founder = Locks::new(MemberId(1), LocksConfig::lan(), Rng::from_number(1));
-    founder.set_wall(1_800_000_000_000);
-    founder.handle_peer(now, OTHER, Presence::Alive);
-    founder.set_joined(Joined { ready: true, at: now, sees_all: true, ..Joined::default() }, 0);
-    founder.lock(now, 5, 60 * SECOND).unwrap();
-    founder.handle(now + MS, OTHER, told(0, Body::Nothing { agrees: Some(now) }));
-    assert!(founder.term().is_some_and(|term| term.voters == [MemberId(1), OTHER]));
-    founder
+fn initiator(now: Time) -> Locks {
+    let mut initiator = Locks::new(MemberId(1), LocksConfig::lan(), Rng::from_number(1));
+    initiator.set_wall(1_800_000_000_000);
+    initiator.handle_peer(now, OTHER, Presence::Alive);
+    initiator.set_joined(Joined { ready: true, at: now, sees_all: true, ..Joined::default() }, 0);
+    initiator.lock(now, 5, 60 * SECOND).unwrap();
+    initiator.handle(now + MS, OTHER, lock_message(0, Body::Nothing { agrees: Some(now) }));
+    assert!(initiator.term().is_some_and(|term| term.voters == [MemberId(1), OTHER]));
+    initiator
 }
 
 fn is_granted(member: &mut Locks) -> bool {
@@ -144,22 +146,22 @@ fn is_granted(member: &mut Locks) -> bool {
 fn new_group_grants_nothing_until_the_other_voter_joins_or_is_dead() {
     let began = 60 * SECOND;
     for joins in [true, false] {
-        let mut founder = founder(began);
-        (1..20).for_each(|i| founder.handle_timeout(began + i * 100 * MS));
-        assert!(!is_granted(&mut founder));
+        let mut initiator = initiator(began);
+        (1..20).for_each(|i| initiator.handle_timeout(began + i * 100 * MS));
+        assert!(!is_granted(&mut initiator));
         let now = began + 2 * SECOND;
         if joins {
-            let renew = messages(&mut founder).into_iter().find_map(|(_, body)| match body {
+            let renew = messages(&mut initiator).into_iter().find_map(|(_, body)| match body {
                 Body::Renew { sent, list, .. } => Some(Body::Renewed { sent, at: 1, steady: true, list }),
                 _ => None,
             });
-            let group = founder.term().unwrap().group;
-            founder.handle(now, OTHER, told(group, renew.unwrap()));
+            let group = initiator.term().unwrap().group;
+            initiator.handle(now, OTHER, lock_message(group, renew.unwrap()));
         } else {
-            founder.handle_peer(now, OTHER, Presence::Dead);
+            initiator.handle_peer(now, OTHER, Presence::Dead);
         }
-        founder.handle_timeout(now + 100 * MS);
-        assert!(is_granted(&mut founder), "joins: {joins}");
+        initiator.handle_timeout(now + 100 * MS);
+        assert!(is_granted(&mut initiator), "joins: {joins}");
     }
 }
 
@@ -167,15 +169,15 @@ const SURVIVOR: MemberId = MemberId(9);
 
 /// A member that has just bootstrapped a group of two. An unknown process may be running at its third seed,
 /// so it waits 5.25 s for old leases.
-fn founder_beside_a_stranger(began: Time) -> Locks {
-    let mut founder = Locks::new(MemberId(1), LocksConfig::lan(), Rng::from_number(1));
-    founder.set_wall(1_800_000_000_000);
-    founder.handle_peer(began, OTHER, Presence::Alive);
-    founder.set_joined(Joined { ready: true, at: began - SECOND, ..Joined::default() }, 1);
-    founder.lock(began, 5, 600 * SECOND).unwrap();
-    founder.handle(began + MS, OTHER, told(0, Body::Nothing { agrees: Some(began) }));
-    assert!(founder.term().is_some());
-    founder
+fn initiator_with_an_unknown_seed(began: Time) -> Locks {
+    let mut initiator = Locks::new(MemberId(1), LocksConfig::lan(), Rng::from_number(1));
+    initiator.set_wall(1_800_000_000_000);
+    initiator.handle_peer(began, OTHER, Presence::Alive);
+    initiator.set_joined(Joined { ready: true, at: began - SECOND, ..Joined::default() }, 1);
+    initiator.lock(began, 5, 600 * SECOND).unwrap();
+    initiator.handle(began + MS, OTHER, lock_message(0, Body::Nothing { agrees: Some(began) }));
+    assert!(initiator.term().is_some());
+    initiator
 }
 
 /// Advances 30 s, and returns whether the member got its lock.
@@ -188,44 +190,44 @@ fn is_granted_soon(member: &mut Locks, now: &mut Time) -> bool {
 }
 
 /// Member `id` responds with the new group's term.
-fn join(founder: &mut Locks, now: Time, id: MemberId) {
-    let term = founder.term().unwrap().clone();
-    founder.handle(now, id, LockMessage { group: term.group, term: term.number, body: Body::Term(term) });
+fn join(initiator: &mut Locks, now: Time, id: MemberId) {
+    let term = initiator.term().unwrap().clone();
+    initiator.handle(now, id, LockMessage { group: term.group, term: term.number, body: Body::Term(term) });
 }
 
 #[test]
 fn voters_get_no_holder_list_during_probation() {
     let mut now = 60 * SECOND;
-    let mut founder = founder(now);
-    let has_told = |founder: &mut Locks| {
-        messages(founder).iter().any(|(_, body)| matches!(body, Body::Renew { holders: Some(_), .. }))
+    let mut initiator = initiator(now);
+    let has_sent_list = |initiator: &mut Locks| {
+        messages(initiator).iter().any(|(_, body)| matches!(body, Body::Renew { holders: Some(_), .. }))
     };
-    assert!(!is_granted_soon(&mut founder, &mut now) && !has_told(&mut founder));
-    join(&mut founder, now, OTHER);
-    assert!(is_granted_soon(&mut founder, &mut now) && has_told(&mut founder));
+    assert!(!is_granted_soon(&mut initiator, &mut now) && !has_sent_list(&mut initiator));
+    join(&mut initiator, now, OTHER);
+    assert!(is_granted_soon(&mut initiator, &mut now) && has_sent_list(&mut initiator));
 }
 
 #[test]
 fn new_group_that_lost_a_voter_grants_nothing_until_a_majority_has_joined() {
     for gone in [Presence::Ended, Presence::Dead] {
         let mut now = 60 * SECOND;
-        let mut founder = founder_beside_a_stranger(now);
-        founder.handle_peer(now + 2 * MS, OTHER, gone);
-        assert!(!is_granted_soon(&mut founder, &mut now), "{gone:?}");
-        assert_eq!(founder.state(), None, "health reports that too few members respond");
-        founder.handle_peer(now, OTHER, Presence::Ended);
-        founder.handle_peer(now, MemberId(4), Presence::Alive);
-        assert!(!is_granted_soon(&mut founder, &mut now), "the new member may know another group");
-        join(&mut founder, now, MemberId(4));
+        let mut initiator = initiator_with_an_unknown_seed(now);
+        initiator.handle_peer(now + 2 * MS, OTHER, gone);
+        assert!(!is_granted_soon(&mut initiator, &mut now), "{gone:?}");
+        assert_eq!(initiator.state(), None, "health reports that too few members respond");
+        initiator.handle_peer(now, OTHER, Presence::Ended);
+        initiator.handle_peer(now, MemberId(4), Presence::Alive);
+        assert!(!is_granted_soon(&mut initiator, &mut now), "the new member may know another group");
+        join(&mut initiator, now, MemberId(4));
         assert!(
-            !is_granted_soon(&mut founder, &mut now),
+            !is_granted_soon(&mut initiator, &mut now),
             "one answer may be old, however much time has passed"
         );
         for _ in 0..7 {
             now += 300 * MS;
-            join(&mut founder, now, MemberId(4));
+            join(&mut initiator, now, MemberId(4));
         }
-        assert!(is_granted_soon(&mut founder, &mut now), "{gone:?}");
+        assert!(is_granted_soon(&mut initiator, &mut now), "{gone:?}");
     }
 }
 
@@ -234,23 +236,23 @@ fn new_group_grants_nothing_while_a_rival_group_can() {
     // Test both an older and a younger rival.
     for group in [5, u64::MAX] {
         let mut now = 60 * SECOND;
-        let mut founder = founder_beside_a_stranger(now);
-        join(&mut founder, now + 2 * MS, OTHER);
-        founder.handle_peer(now + SECOND, SURVIVOR, Presence::Dead);
-        founder.set_joined(Joined { ready: true, at: now - SECOND, ..Joined::default() }, 0);
+        let mut initiator = initiator_with_an_unknown_seed(now);
+        join(&mut initiator, now + 2 * MS, OTHER);
+        initiator.handle_peer(now + SECOND, SURVIVOR, Presence::Dead);
+        initiator.set_joined(Joined { ready: true, at: now - SECOND, ..Joined::default() }, 0);
         let rival = Term { group, number: 9, keeper: SURVIVOR, voters: vec![SURVIVOR], base: 1, heir: None };
-        let own = founder.term().unwrap().group;
-        founder.handle(now + SECOND, OTHER, told(own, Body::Term(rival.clone())));
-        assert!(!is_granted_soon(&mut founder, &mut now), "group {group}");
-        assert!(messages(&mut founder).contains(&(OTHER, Body::Term(rival))), "voters must know the rival");
-        let state = founder.state().unwrap();
+        let own = initiator.term().unwrap().group;
+        initiator.handle(now + SECOND, OTHER, lock_message(own, Body::Term(rival.clone())));
+        assert!(!is_granted_soon(&mut initiator, &mut now), "group {group}");
+        assert!(messages(&mut initiator).contains(&(OTHER, Body::Term(rival))), "voters must know the rival");
+        let state = initiator.state().unwrap();
         assert_eq!(
             (state.can_decide, state.dead),
             (false, vec![SURVIVOR]),
             "health lists the member to remove"
         );
-        founder.handle_peer(now, SURVIVOR, Presence::Ended);
-        assert!(is_granted_soon(&mut founder, &mut now), "group {group}");
+        initiator.handle_peer(now, SURVIVOR, Presence::Ended);
+        assert!(is_granted_soon(&mut initiator, &mut now), "group {group}");
     }
 }
 
@@ -258,16 +260,16 @@ fn new_group_grants_nothing_while_a_rival_group_can() {
 fn stranded_voter_waits_a_grace_period_before_switching_groups() {
     for (group, waits) in [(5, 3 * SECOND), (8, 6 * SECOND)] {
         let mut voter = Locks::new(MemberId(1), LocksConfig::lan(), Rng::from_number(1));
-        voter.handle_peer(60 * SECOND, FOUNDER, Presence::Alive);
-        voter.handle(60 * SECOND, FOUNDER, told(7, Body::Term(new_group())));
-        voter.handle_peer(61 * SECOND, FOUNDER, Presence::Dead);
+        voter.handle_peer(60 * SECOND, INITIATOR, Presence::Alive);
+        voter.handle(60 * SECOND, INITIATOR, lock_message(7, Body::Term(new_group())));
+        voter.handle_peer(61 * SECOND, INITIATOR, Presence::Dead);
         let met = 200 * SECOND;
         voter.handle_peer(met, OTHER, Presence::Alive);
         let other = Term { group, number: 9, keeper: OTHER, voters: vec![OTHER], base: 1, heir: None };
-        let went_after = (0..20).map(|n| n * SECOND).find(|passed| {
-            voter.handle(met + passed, OTHER, told(group, Body::Term(other.clone())));
+        let switched_after = (0..20).map(|n| n * SECOND).find(|passed| {
+            voter.handle(met + passed, OTHER, lock_message(group, Body::Term(other.clone())));
             voter.term() == Some(&other)
         });
-        assert_eq!(went_after, Some(waits), "group {group}");
+        assert_eq!(switched_after, Some(waits), "group {group}");
     }
 }

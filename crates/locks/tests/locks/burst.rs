@@ -14,20 +14,20 @@ const SECOND: Time = 1_000 * MS;
 struct Net {
     now: Time,
     members: [Locks; 3],
-    under_way: VecDeque<(usize, usize, LockMessage)>,
+    in_flight: VecDeque<(usize, usize, LockMessage)>,
 }
 
 impl Net {
     fn new() -> Net {
         let now = 60 * SECOND;
-        Net { now, members: three_members(now), under_way: VecDeque::new() }
+        Net { now, members: three_members(now), in_flight: VecDeque::new() }
     }
 
     /// Advances one millisecond: delivers messages and runs timers. Returns the members' events.
     fn step(&mut self) -> Vec<(usize, LockEvent)> {
         self.now += MS;
-        for _ in 0..self.under_way.len().min(100) {
-            let Some((from, to, message)) = self.under_way.pop_front() else { break };
+        for _ in 0..self.in_flight.len().min(100) {
+            let Some((from, to, message)) = self.in_flight.pop_front() else { break };
             self.members[to].handle(self.now, MemberId(from as u64 + 1), message);
             self.collect();
         }
@@ -46,7 +46,7 @@ impl Net {
     fn collect(&mut self) {
         for (from, member) in self.members.iter_mut().enumerate() {
             while let Some((to, message)) = member.poll_message() {
-                self.under_way.push_back((from, to.0 as usize - 1, message));
+                self.in_flight.push_back((from, to.0 as usize - 1, message));
             }
         }
     }

@@ -4,7 +4,7 @@
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
 use hearsay_locks::types::{
-    KEEPER_REQUESTS_MAX, Live, LockEvent, LocksConfig, Presence, REQUESTS_MAX, Term, Time,
+    COORDINATOR_REQUESTS_MAX, Live, LockEvent, LocksConfig, Presence, REQUESTS_MAX, Term, Time,
 };
 use hearsay_locks::{Body, Holders, Joined, LockMessage, Locks};
 
@@ -19,7 +19,7 @@ fn term(group: u64, voters: &[u64]) -> Term {
 }
 
 /// Delivers a message from the term's coordinator.
-fn tell(member: &mut Locks, now: Time, term: &Term, body: Body) {
+fn deliver(member: &mut Locks, now: Time, term: &Term, body: Body) {
     member.handle(now, term.keeper, LockMessage { group: term.group, term: term.number, body });
 }
 
@@ -34,8 +34,8 @@ fn voter(term: &Term) -> Locks {
     member.set_wall(1_800_000_000_000);
     member.set_joined(Joined { ready: true, at: START, ..Joined::default() }, 0);
     (1..=3).for_each(|id| member.handle_peer(START, MemberId(id), Presence::Alive));
-    tell(&mut member, START, term, Body::Term(term.clone()));
-    tell(&mut member, START, term, renew(Some(Holders::These(Vec::new()))));
+    deliver(&mut member, START, term, Body::Term(term.clone()));
+    deliver(&mut member, START, term, renew(Some(Holders::These(Vec::new()))));
     member
 }
 
@@ -90,14 +90,14 @@ fn coordinator_that_has_left_still_sends_its_holder_list_to_a_candidate() {
     net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
     net.run(SECOND);
     // The third member gets a lock while the second is partitioned, so the second's holder list is stale.
-    net.passes = |from, to, _| from != 1 && to != 1;
+    net.delivers = |from, to, _| from != 1 && to != 1;
     net.run(2 * SECOND);
     net.members[2].lock(net.now, 5, 60 * SECOND).unwrap();
     net.run(SECOND / 2);
-    net.passes = |_, _, _| false;
+    net.delivers = |_, _, _| false;
     net.members[0].leave(net.now);
     assert!(net.run(SECOND + TICK).contains(&LockEvent::Left));
-    net.passes = |from, to, _| from != 2 && to != 2;
+    net.delivers = |from, to, _| from != 2 && to != 2;
     net.members[1].lock(net.now, 5, 60 * SECOND).unwrap();
     net.run(2 * SECOND);
     assert_eq!(net.members[1].term().unwrap().keeper, MemberId(2));
@@ -108,27 +108,27 @@ fn coordinator_that_has_left_still_sends_its_holder_list_to_a_candidate() {
 fn slow_new_coordinator_at_its_request_limit_still_accepts_held_locks() {
     let mine = term(7, &[9]);
     let mut keeper = voter(&Term { number: 1, ..term(7, &[1, 9]) });
-    tell(&mut keeper, START, &mine, Body::Handover(mine.clone(), Holders::These(vec![MemberId(1)])));
+    deliver(&mut keeper, START, &mine, Body::Handover(mine.clone(), Holders::These(vec![MemberId(1)])));
     let mut sync = |from: u64, live: Vec<Live>| {
         let body = Body::Sync { at: START, next: live.len() as u64 + 1, live };
         keeper.handle_peer(START, MemberId(from), Presence::Alive);
         keeper.handle(START, MemberId(from), LockMessage { group: 7, term: 2, body });
-        std::iter::from_fn(|| keeper.poll_message()).map(|(_, said)| said.body).collect::<Vec<_>>()
+        std::iter::from_fn(|| keeper.poll_message()).map(|(_, sent)| sent.body).collect::<Vec<_>>()
     };
-    for from in 0..(KEEPER_REQUESTS_MAX / REQUESTS_MAX) as u64 {
+    for from in 0..(COORDINATOR_REQUESTS_MAX / REQUESTS_MAX) as u64 {
         sync(
             10 + from,
             (1..=REQUESTS_MAX as u64).map(|request| Live { request, key: 5, token: 0 }).collect(),
         );
     }
     assert!(sync(2, vec![Live { request: 1, key: 6, token: 0 }]).contains(&Body::Full { request: 1 }));
-    let said = sync(1, vec![Live { request: 1, key: 5, token: 1 }]);
-    assert!(!said.iter().any(|body| matches!(body, Body::Full { .. } | Body::Grant { .. })), "{said:?}");
+    let sent = sync(1, vec![Live { request: 1, key: 5, token: 1 }]);
+    assert!(!sent.iter().any(|body| matches!(body, Body::Full { .. } | Body::Grant { .. })), "{sent:?}");
 }
 
 /// A merge in which member 9 votes in both groups. Returns the younger group's current and final terms, and
 /// the older group's term.
-fn giving_way() -> (Term, Term, Term) {
+fn merging_terms() -> (Term, Term, Term) {
     let (younger, older) = (term(8, &[3, 9]), term(7, &[1, 2, 9]));
     let last = Term { number: 3, heir: Some(Box::new(older.clone())), ..younger.clone() };
     (younger, last, older)
@@ -136,9 +136,9 @@ fn giving_way() -> (Term, Term, Term) {
 
 #[test]
 fn certainty_about_the_voters_does_not_carry_over_to_the_surviving_group() {
-    let (younger, last, older) = giving_way();
+    let (younger, last, older) = merging_terms();
     let mut member = voter(&younger);
-    tell(&mut member, START, &younger, Body::Term(last));
+    deliver(&mut member, START, &younger, Body::Term(last));
     [1, 2].into_iter().for_each(|id| member.handle_peer(START, MemberId(id), Presence::Ended));
     assert_eq!(lock(&mut member, START), None, "the exited voters may have replaced this one");
     assert_eq!(member.term(), Some(&older));
@@ -146,13 +146,13 @@ fn certainty_about_the_voters_does_not_carry_over_to_the_surviving_group() {
 
 #[test]
 fn holder_list_of_a_merged_group_is_not_sent_to_the_surviving_coordinator() {
-    let (younger, last, older) = giving_way();
+    let (younger, last, older) = merging_terms();
     let mut member = voter(&younger);
-    tell(&mut member, START, &younger, Body::Handover(last, Holders::These(Vec::new())));
-    tell(&mut member, START, &older, renew(None));
-    let said: Vec<Body> = std::iter::from_fn(|| member.poll_message()).map(|(_, said)| said.body).collect();
-    assert!(matches!(said.last(), Some(Body::Renewed { .. })), "{said:?}");
-    assert!(!said.iter().any(|body| matches!(body, Body::Handover(..))), "{said:?}");
+    deliver(&mut member, START, &younger, Body::Handover(last, Holders::These(Vec::new())));
+    deliver(&mut member, START, &older, renew(None));
+    let sent: Vec<Body> = std::iter::from_fn(|| member.poll_message()).map(|(_, sent)| sent.body).collect();
+    assert!(matches!(sent.last(), Some(Body::Renewed { .. })), "{sent:?}");
+    assert!(!sent.iter().any(|body| matches!(body, Body::Handover(..))), "{sent:?}");
 }
 
 /// Three members with the first as coordinator, and no lock held.
@@ -167,8 +167,8 @@ fn idle_group() -> Net {
 /// The coordinator encounters an older group, which agrees to the merge. Returns the older group's term.
 fn meet_older(net: &mut Net) -> Term {
     let older = term(0, &[5]);
-    tell(&mut net.members[0], net.now, &older, Body::Term(older.clone()));
-    tell(&mut net.members[0], net.now, &older, Body::Absorbed(older.clone()));
+    deliver(&mut net.members[0], net.now, &older, Body::Term(older.clone()));
+    deliver(&mut net.members[0], net.now, &older, Body::Absorbed(older.clone()));
     older
 }
 
@@ -178,11 +178,11 @@ fn agreement_to_new_voters_does_not_count_as_agreement_to_a_merge() {
     for ticks in 0..20 {
         let mut net = idle_group();
         net.members[0].handle_peer(net.now, MemberId(4), Presence::Alive);
-        net.passes = |_, to, _| to != 2;
+        net.delivers = |_, to, _| to != 2;
         net.run(2 * SECOND + SECOND / 2 + ticks * TICK);
         net.now += TICK;
         let older = meet_older(&mut net);
-        net.passes = |_, to, body| to != 2 || matches!(body, Body::Renew { next, .. } if next.len() > 1);
+        net.delivers = |_, to, body| to != 2 || matches!(body, Body::Renew { next, .. } if next.len() > 1);
         net.run(SECOND);
         assert_ne!(net.members[0].term(), Some(&older), "after {ticks} ticks");
     }
@@ -192,7 +192,7 @@ fn agreement_to_new_voters_does_not_count_as_agreement_to_a_merge() {
 fn voter_that_agreed_to_a_merge_does_not_revive_its_old_group() {
     let mut net = idle_group();
     // The third member agrees to the merge, but misses the decision.
-    net.passes = |_, to, body| to != 2 || matches!(body, Body::Renew { .. });
+    net.delivers = |_, to, body| to != 2 || matches!(body, Body::Renew { .. });
     let older = meet_older(&mut net);
     net.run(SECOND);
     assert_eq!(net.members[1].term(), Some(&older));

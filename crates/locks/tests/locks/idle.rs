@@ -15,8 +15,8 @@ fn slow_idle_coordinator_does_not_lose_a_lock_it_just_acquired() {
     for idle in (0..6 * SECOND).step_by(20 * MS as usize) {
         net.run(idle.max(TICK));
         let request = net.members[0].lock(net.now, 2, 60 * SECOND).unwrap();
-        let told = net.run(4 * DELAY);
-        assert!(matches!(told[..], [LockEvent::Granted { .. }]), "after {idle} us: {told:?}");
+        let events = net.run(4 * DELAY);
+        assert!(matches!(events[..], [LockEvent::Granted { .. }]), "after {idle} us: {events:?}");
         net.members[0].release(net.now, request);
     }
 }

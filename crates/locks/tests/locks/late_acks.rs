@@ -6,7 +6,7 @@ use hearsay_locks::Locks;
 use hearsay_locks::types::{Live, LockEvent, LocksConfig, MS, Presence, Term, Time};
 use hearsay_locks::{Body, LockMessage};
 
-const KEEPER: MemberId = MemberId(2);
+const COORDINATOR: MemberId = MemberId(2);
 
 /// A member that already knows its coordinator.
 struct Member(Locks);
@@ -14,20 +14,21 @@ struct Member(Locks);
 impl Member {
     fn new(now: Time) -> Member {
         let mut member = Member(Locks::new(MemberId(1), LocksConfig::lan(), Rng::from_number(1)));
-        member.0.handle_peer(now, KEEPER, Presence::Alive);
-        let term = Term { group: 7, number: 1, keeper: KEEPER, voters: vec![KEEPER], base: 1, heir: None };
-        member.hear(now, Body::Term(term));
+        member.0.handle_peer(now, COORDINATOR, Presence::Alive);
+        let term =
+            Term { group: 7, number: 1, keeper: COORDINATOR, voters: vec![COORDINATOR], base: 1, heir: None };
+        member.receive(now, Body::Term(term));
         member
     }
 
-    fn hear(&mut self, now: Time, body: Body) {
-        self.0.handle(now, KEEPER, LockMessage { group: 7, term: 1, body });
+    fn receive(&mut self, now: Time, body: Body) {
+        self.0.handle(now, COORDINATOR, LockMessage { group: 7, term: 1, body });
     }
 
     /// The SYNC messages sent since the last call, each as its timestamp and requests.
-    fn lists(&mut self) -> Vec<(Time, Vec<Live>)> {
-        let said = std::iter::from_fn(|| self.0.poll_message());
-        said.filter_map(
+    fn syncs(&mut self) -> Vec<(Time, Vec<Live>)> {
+        let sent = std::iter::from_fn(|| self.0.poll_message());
+        sent.filter_map(
             |(_, m)| if let Body::Sync { at, live, .. } = m.body { Some((at, live)) } else { None },
         )
         .collect()
@@ -39,17 +40,17 @@ fn lock_lost_while_a_sync_is_in_flight_triggers_another_sync() {
     let began = 60_000 * MS;
     let mut member = Member::new(began);
     let request = member.0.lock(began, 5, 60_000 * MS).unwrap();
-    let (at, _) = member.lists().pop().unwrap();
-    member.hear(began, Body::Answer { at, holds: false, sync: false });
-    member.hear(began, Body::Grant { at, request, token: 1, confirm: true });
+    let (at, _) = member.syncs().pop().unwrap();
+    member.receive(began, Body::Answer { at, holds: false, sync: false });
+    member.receive(began, Body::Grant { at, request, token: 1, confirm: true });
     assert_eq!(member.0.poll_event(), Some(LockEvent::Granted { request, token: 1 }));
 
     // The coordinator requests a SYNC just before the session expires. Its ack arrives after the expiry.
-    member.hear(began + 4_400 * MS, Body::Answer { at: 0, holds: false, sync: true });
-    let (at, live) = member.lists().pop().unwrap();
+    member.receive(began + 4_400 * MS, Body::Answer { at: 0, holds: false, sync: true });
+    let (at, live) = member.syncs().pop().unwrap();
     assert_eq!(live, [Live { request, key: 5, token: 1 }]);
-    member.hear(began + 4_600 * MS, Body::Answer { at, holds: true, sync: false });
+    member.receive(began + 4_600 * MS, Body::Answer { at, holds: true, sync: false });
     assert_eq!(member.0.poll_event(), Some(LockEvent::Lost { request }));
-    let lists: Vec<Vec<Live>> = member.lists().into_iter().map(|(_, live)| live).collect();
-    assert_eq!(lists, [[]], "the coordinator can free the lock without waiting for the session to expire");
+    let syncs: Vec<Vec<Live>> = member.syncs().into_iter().map(|(_, live)| live).collect();
+    assert_eq!(syncs, [[]], "the coordinator can free the lock without waiting for the session to expire");
 }

@@ -15,46 +15,46 @@ pub struct Net {
     pub now: Time,
     pub members: Vec<Locks>,
     /// Decides whether a message is delivered, given the indexes of its sender and its recipient.
-    pub passes: fn(usize, usize, &Body) -> bool,
+    pub delivers: fn(usize, usize, &Body) -> bool,
     /// The index of a paused member. Messages to it are dropped.
-    pub still: Option<usize>,
+    pub paused: Option<usize>,
     /// Arrival time, sender, recipient and message.
-    under_way: Vec<(Time, usize, usize, LockMessage)>,
+    in_flight: Vec<(Time, usize, usize, LockMessage)>,
 }
 
 impl Net {
     pub fn new() -> Net {
         let now = 60 * SECOND;
         let members = three_members(now).into();
-        Net { now, members, passes: |_, _, _| true, still: None, under_way: Vec::new() }
+        Net { now, members, delivers: |_, _, _| true, paused: None, in_flight: Vec::new() }
     }
 
     /// Advances the clock by `time`, and returns the first member's events.
     pub fn run(&mut self, time: Time) -> Vec<LockEvent> {
         let until = self.now + time;
-        let mut told = Vec::new();
+        let mut events = Vec::new();
         while self.now < until {
             self.now += TICK;
             let now = self.now;
-            for (_, from, to, message) in self.under_way.extract_if(.., |(at, ..)| *at <= now) {
+            for (_, from, to, message) in self.in_flight.extract_if(.., |(at, ..)| *at <= now) {
                 // Messages to members that are not simulated are dropped.
-                if let Some(member) = self.members.get_mut(to).filter(|_| self.still != Some(to))
-                    && (self.passes)(from, to, &message.body)
+                if let Some(member) = self.members.get_mut(to).filter(|_| self.paused != Some(to))
+                    && (self.delivers)(from, to, &message.body)
                 {
                     member.handle(now, MemberId(from as u64 + 1), message);
                 }
             }
             for (from, member) in self.members.iter_mut().enumerate() {
-                if self.still == Some(from) {
+                if self.paused == Some(from) {
                     continue;
                 }
                 member.handle_timeout(now);
                 while let Some((to, message)) = member.poll_message() {
-                    self.under_way.push((now + DELAY, from, to.0 as usize - 1, message));
+                    self.in_flight.push((now + DELAY, from, to.0 as usize - 1, message));
                 }
             }
-            told.extend(std::iter::from_fn(|| self.members[0].poll_event()));
+            events.extend(std::iter::from_fn(|| self.members[0].poll_event()));
         }
-        told
+        events
     }
 }

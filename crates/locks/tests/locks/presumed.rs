@@ -17,7 +17,7 @@ fn displace_second(net: &mut Net) {
     net.members[1].lock(net.now, 2, 60 * SECOND).unwrap();
     net.run(2 * SECOND);
     assert_eq!(voters(net).len(), net.members.len());
-    net.passes = |from, to, _| from != 1 && to != 1;
+    net.delivers = |from, to, _| from != 1 && to != 1;
     let since = net.now;
     net.run(5_250 * MS);
     net.members[0].presume_exit(net.now, MemberId(2), since);
@@ -43,15 +43,15 @@ fn no_holder_is_added_without_the_second_of_two_voters_if_its_exit_is_only_presu
     net.members.truncate(2);
     net.members.iter_mut().for_each(|member| member.handle_peer(net.now, MemberId(3), Presence::Ended));
     displace_second(&mut net);
-    let mut newcomer = Locks::new(MemberId(3), LocksConfig::lan(), Rng::from_number(3));
-    newcomer.handle_peer(net.now, MemberId(1), Presence::Alive);
-    newcomer.lock(net.now, 5, 60 * SECOND).unwrap();
-    net.members.push(newcomer);
+    let mut joiner = Locks::new(MemberId(3), LocksConfig::lan(), Rng::from_number(3));
+    joiner.handle_peer(net.now, MemberId(1), Presence::Alive);
+    joiner.lock(net.now, 5, 60 * SECOND).unwrap();
+    net.members.push(joiner);
     net.members[0].handle_peer(net.now, MemberId(3), Presence::Alive);
     net.run(2 * SECOND);
 
     // The coordinator crashes. The second voter learns of that, and trusts its own list of holders.
-    net.still = Some(0);
+    net.paused = Some(0);
     net.members[1].set_wall(1_800_000_000_000);
     net.members[1].handle_peer(net.now, MemberId(1), Presence::Ended);
     net.members[1].lock(net.now, 5, 60 * SECOND).unwrap();
@@ -76,7 +76,7 @@ fn revival_waits_for_the_coordinator_lease_unless_its_exit_is_proven() {
         let candidate = MemberId(4);
         let prepare = Body::Prepare { ballot: Ballot(9, candidate), gone: (1..=3).map(MemberId).collect() };
         voter.handle(START + after, candidate, message(prepare));
-        std::iter::from_fn(|| voter.poll_message()).any(|(_, said)| matches!(said.body, Body::Promise { .. }))
+        std::iter::from_fn(|| voter.poll_message()).any(|(_, sent)| matches!(sent.body, Body::Promise { .. }))
     };
     assert!(!promises(SECOND, Presence::Alive), "the candidate may only presume the exit");
     assert!(promises(3 * SECOND, Presence::Alive));

@@ -10,7 +10,7 @@ use crate::network::{DELAY, Net, SECOND, TICK};
 const KEY: u128 = 7;
 
 /// Two members join a group of three. The coordinator, member 1, pauses right after proposing them as voters.
-fn keeper_proposes_and_stands_still() -> Net {
+fn coordinator_proposes_and_pauses() -> Net {
     let mut net = Net::new();
     net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
     net.run(SECOND);
@@ -21,9 +21,9 @@ fn keeper_proposes_and_stands_still() -> Net {
         member.set_joined(Joined { ready: true, at: now, sees_all: true, ..Joined::default() }, 0);
     }
     // Drop ACCEPTED, so that the proposal is still undecided when the coordinator pauses.
-    net.passes = |_, to, body| !(to == 0 && matches!(body, Body::Accepted { .. }));
+    net.delivers = |_, to, body| !(to == 0 && matches!(body, Body::Accepted { .. }));
     net.run(2 * SECOND + 8 * DELAY);
-    net.still = Some(0);
+    net.paused = Some(0);
     assert!(net.members.iter().all(|member| member.term().unwrap().voters.len() == 3));
     net
 }
@@ -42,7 +42,7 @@ fn take(net: &mut Net, index: usize) -> u64 {
 
 #[test]
 fn failover_does_not_wait_for_a_second_lease_of_the_paused_coordinator() {
-    let mut net = keeper_proposes_and_stands_still();
+    let mut net = coordinator_proposes_and_pauses();
     let began = net.now;
     take(&mut net, 3);
     assert_eq!(net.members[3].term().unwrap().voters.len(), 5);
@@ -53,22 +53,22 @@ fn failover_does_not_wait_for_a_second_lease_of_the_paused_coordinator() {
 /// long ago.
 #[test]
 fn repeating_an_accepted_proposal_gives_the_coordinator_no_lease() {
-    let mut net = keeper_proposes_and_stands_still();
+    let mut net = coordinator_proposes_and_pauses();
     // The third member completes the proposal. The second accepts it, but is partitioned before it learns the
     // result.
-    net.passes = |from, to, body| match (from, to) {
+    net.delivers = |from, to, body| match (from, to) {
         (2, 1) => matches!(body, Body::Prepare { .. } | Body::Accept { .. }),
         (1, 2) => matches!(body, Body::Promise { .. } | Body::Accepted { .. }),
         _ => (from < 2) == (to < 2),
     };
     take(&mut net, 2);
     // The coordinator resumes, and wins the election among the old voters.
-    net.passes =
+    net.delivers =
         |from, to, body| (from < 2) == (to < 2) && !(from == 1 && matches!(body, Body::Prepare { .. }));
-    net.still = None;
+    net.paused = None;
     net.members[0].lock(net.now, KEY, 60 * SECOND).unwrap();
-    let told = net.run(10 * SECOND);
+    let events = net.run(10 * SECOND);
     assert_eq!(net.members[0].term().unwrap().voters.len(), 5);
     assert!(net.members[2].holds_any());
-    assert!(!told.iter().any(|event| matches!(event, LockEvent::Granted { .. })), "{told:?}");
+    assert!(!events.iter().any(|event| matches!(event, LockEvent::Granted { .. })), "{events:?}");
 }

@@ -11,18 +11,18 @@ use crate::network::{DELAY, Net, SECOND, TICK};
 /// waiting, one more exit would leave too few voters for an election.
 #[test]
 fn exit_of_an_invited_member_does_not_delay_replacing_a_voter() {
-    let [voter, newcomer] = [3, 4].map(MemberId);
+    let [voter, joiner] = [3, 4].map(MemberId);
     let mut net = Net::new();
     net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
     net.run(SECOND);
     assert_eq!(net.members[0].term().unwrap().voters, [1, 2, 3].map(MemberId));
     let began = net.now;
-    net.members.iter_mut().for_each(|member| member.handle_peer(began, newcomer, Presence::Alive));
+    net.members.iter_mut().for_each(|member| member.handle_peer(began, joiner, Presence::Alive));
     // Run until the coordinator has just sent the invitation.
     net.run(2 * SECOND + 10 * TICK);
     let ended = net.now;
     for member in &mut net.members[..2] {
-        [voter, newcomer].into_iter().for_each(|id| member.handle_peer(ended, id, Presence::Ended));
+        [voter, joiner].into_iter().for_each(|id| member.handle_peer(ended, id, Presence::Ended));
     }
     net.run(8 * DELAY + 100 * MS);
     assert_eq!(net.members[0].term().unwrap().voters, [1, 2].map(MemberId));
@@ -63,7 +63,7 @@ fn unknown_voter_does_not_count_as_exited_until_an_operator_intervenes() {
 }
 
 /// The first member is the only voter. The other two have exited.
-fn lone_keeper() -> Net {
+fn lone_coordinator() -> Net {
     let mut net = Net::new();
     net.members.truncate(1);
     [2, 3].into_iter().for_each(|id| net.members[0].handle_peer(net.now, MemberId(id), Presence::Ended));
@@ -75,11 +75,11 @@ fn lone_keeper() -> Net {
 /// Starts another member, to which the coordinator has no liveness connection yet if `is_unwatched`.
 fn join(net: &mut Net, is_unwatched: bool) -> MemberId {
     let id = MemberId(net.members.len() as u64 + 1);
-    let mut newcomer = Locks::new(id, LocksConfig::lan(), Rng::from_number(id.0));
-    (1..id.0).for_each(|other| newcomer.handle_peer(net.now, MemberId(other), Presence::Alive));
+    let mut joiner = Locks::new(id, LocksConfig::lan(), Rng::from_number(id.0));
+    (1..id.0).for_each(|other| joiner.handle_peer(net.now, MemberId(other), Presence::Alive));
     net.members[0].set_unwatched(id, is_unwatched);
     net.members[0].handle_peer(net.now, id, Presence::Alive);
-    net.members.push(newcomer);
+    net.members.push(joiner);
     id
 }
 
@@ -89,11 +89,11 @@ fn voters(net: &Net) -> usize {
 
 #[test]
 fn new_member_becomes_a_voter_once_its_liveness_connection_opens() {
-    let mut net = lone_keeper();
-    let newcomer = join(&mut net, true);
+    let mut net = lone_coordinator();
+    let joiner = join(&mut net, true);
     net.run(SECOND);
     assert_eq!(voters(&net), 1);
-    net.members[0].set_unwatched(newcomer, false);
+    net.members[0].set_unwatched(joiner, false);
     assert!(net.members[0].deadline() <= net.now, "the coordinator proposes it immediately");
     net.run(SECOND / 2);
     assert_eq!(voters(&net), 2);
@@ -101,7 +101,7 @@ fn new_member_becomes_a_voter_once_its_liveness_connection_opens() {
 
 #[test]
 fn new_member_becomes_a_voter_even_if_its_liveness_connection_never_opens() {
-    let mut net = lone_keeper();
+    let mut net = lone_coordinator();
     join(&mut net, true);
     net.run(3 * SECOND);
     assert_eq!(voters(&net), 2);
@@ -122,10 +122,10 @@ fn bootstrap_does_not_choose_an_unwatched_member_as_the_second_of_two_voters() {
 /// The second member vanishes 1 s after it has joined. Returns how long the coordinator and a third member
 /// then wait for a free lock.
 fn waits_after_second_member_vanishes(is_unwatched: bool) -> [Time; 2] {
-    let mut net = lone_keeper();
+    let mut net = lone_coordinator();
     let second = join(&mut net, is_unwatched);
     net.run(SECOND);
-    net.still = Some(1);
+    net.paused = Some(1);
     join(&mut net, false);
     net.run(SECOND / 2);
     let began = net.now;
@@ -164,20 +164,20 @@ fn election_succeeds_with_disks_slower_than_the_campaign_timeout() {
     net.members.iter_mut().for_each(Locks::persist_votes);
     net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
     net.run(SECOND);
-    net.still = Some(0);
+    net.paused = Some(0);
     net.members[1].lock(net.now, 2, 60 * SECOND).unwrap();
     // Each write takes 2 s.
     for _ in 0..10 {
         let writing: Vec<u64> = net.members.iter().map(|member| member.unsaved_votes().1).collect();
         net.run(2 * SECOND);
-        net.members.iter_mut().zip(writing).for_each(|(member, noted)| member.handle_saved(noted));
+        net.members.iter_mut().zip(writing).for_each(|(member, changes)| member.handle_saved(changes));
     }
     assert!(net.members[1].holds_any());
 }
 
 #[test]
 fn a_member_declines_to_vote_until_it_is_synced() {
-    let mut net = lone_keeper();
+    let mut net = lone_coordinator();
     join(&mut net, false);
     net.members[1].set_synced(false);
     net.run(5 * SECOND);
@@ -190,7 +190,7 @@ fn a_member_declines_to_vote_until_it_is_synced() {
 /// A member of an older release agrees to any invitation, but its datagrams say that it is not synced.
 #[test]
 fn coordinator_skips_an_unsynced_member_even_if_it_agrees() {
-    let mut net = lone_keeper();
+    let mut net = lone_coordinator();
     let unsynced = join(&mut net, false);
     net.members[0].set_peer_synced(net.now, unsynced, false);
     let synced = join(&mut net, false);
