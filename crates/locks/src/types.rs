@@ -1,8 +1,9 @@
 //! Terms, votes, events and configuration of the lock protocol.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use hearsay_base::MemberId;
+use hearsay_base::{Backoff, MemberId};
 
 /// Hash of a lock's name.
 pub type LockKey = u128;
@@ -115,6 +116,11 @@ impl LocksConfig {
             retry: 3 * lan.retry,
             ..lan
         }
+    }
+
+    /// The delay after attempt number `attempt`, counted from 0: `retry`, doubled up to three times.
+    pub(crate) fn retry_delay(&self, attempt: u32) -> Time {
+        Backoff::with_doublings(Duration::from_micros(self.retry), 3).delay(attempt).as_micros() as Time
     }
 
     /// Whether the rule is disabled. Always false without the `experiments` feature, which production builds

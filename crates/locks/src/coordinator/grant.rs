@@ -187,7 +187,7 @@ impl Coordinator {
                 continue;
             };
             let Some((last, times)) = holder.unconfirmed else { continue };
-            if last > 0 && context.now < last + (context.config.retry << times.min(3)) {
+            if last > 0 && context.now < last + context.config.retry_delay(times) {
                 continue;
             }
             let Some(session) = self.sessions.get_mut(&holder.member) else { continue };

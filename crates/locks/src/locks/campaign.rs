@@ -261,7 +261,7 @@ impl Locks {
             self.vote.campaign_at = Some(self.now + self.random_between(50 * MS, 400 * MS));
             return;
         }
-        if proposal.sent_at + (self.config.retry << proposal.tries.min(3)) <= self.now {
+        if proposal.sent_at + self.config.retry_delay(proposal.tries) <= self.now {
             proposal.sent_at = self.now;
             proposal.tries += 1;
             self.send_accept();
@@ -309,7 +309,7 @@ impl Locks {
     pub(super) fn election_deadline(&self) -> Time {
         let campaign = self.campaign.as_ref().map(|c| c.until.min(c.sent_at + 2 * self.config.retry));
         let proposal =
-            self.proposal.as_ref().map(|p| p.until.min(p.sent_at + (self.config.retry << p.tries.min(3))));
+            self.proposal.as_ref().map(|p| p.until.min(p.sent_at + self.config.retry_delay(p.tries)));
         let at = self.vote.campaign_at;
         [campaign, proposal, at].into_iter().flatten().min().unwrap_or(Time::MAX)
     }

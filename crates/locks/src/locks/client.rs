@@ -325,9 +325,8 @@ impl Locks {
             && due <= self.now
         {
             let at = self.client.next_timestamp(self.now);
-            let (now, retry) = (self.now, self.config.retry);
             self.client.requests.edit(id, |r| {
-                r.resend_at = now + (retry << r.tries.min(3));
+                r.resend_at = self.now + self.config.retry_delay(r.tries);
                 r.tries += 1;
             });
             let Some(request) = self.client.requests.all.get(&id) else { continue };
