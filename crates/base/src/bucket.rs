@@ -1,11 +1,11 @@
-//! The limit of a rate.
+//! Rate limiting.
 
 use crate::time::Mono;
 
-/// A token bucket: what may be spent grows with time, up to a limit.
+/// A token bucket, which refills at a constant rate up to its capacity.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Bucket {
-    /// What may be spent, as of the last [`Bucket::fill`]. Below 0 if more was spent.
+    /// The tokens available as of the last [`Bucket::fill`]. Negative if the bucket is overdrawn.
     pub left: f64,
     per_second: f64,
     most: f64,
@@ -13,12 +13,12 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// A full bucket.
+    /// Creates a full bucket.
     pub fn new(per_second: f64, most: f64, now: Mono) -> Bucket {
         Bucket { left: most, per_second, most, filled_at: now }
     }
 
-    /// Adds what the time since the last call allows. Returns what may be spent now.
+    /// Adds the tokens accrued since the last call, and returns the tokens available.
     pub fn fill(&mut self, now: Mono) -> f64 {
         let more = now.since(self.filled_at).as_secs_f64() * self.per_second;
         self.left = (self.left + more).min(self.most);

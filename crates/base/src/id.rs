@@ -1,8 +1,8 @@
-//! The id by which members name each other.
+//! Member IDs.
 
 use std::fmt;
 
-/// The random id that a member takes at each start, and by which messages name it. Zero stands for no member.
+/// Identifies one process instance of a member. It is chosen at random at each start, and 0 means no member.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct MemberId(pub u64);
 

@@ -1,5 +1,5 @@
-//! What all parts of the protocol stand on: the id of a member, time as an argument, limits of rates, seeded random choices, tables with a maximum size,
-//! and how values become bytes.
+//! Building blocks shared by all protocol crates: member IDs, time, backoff, rate limiting, seeded
+//! randomness, bounded tables and the binary encoding.
 #![forbid(unsafe_code)]
 
 mod backoff;

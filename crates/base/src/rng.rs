@@ -1,10 +1,10 @@
-//! The source of all random choices: a generator that the host seeds.
+//! The seeded random generator behind all random choices of the protocols.
 
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng as _, SeedableRng};
 
-/// A seeded random generator (ChaCha with eight rounds). Others cannot predict it if the host seeds it from the system's entropy, and it is
-/// reproducible if a simulator seeds it with a number.
+/// A seeded random generator (ChaCha8). It is unpredictable when seeded from system entropy, and reproducible
+/// when a simulator seeds it with a number.
 #[derive(Clone, Debug)]
 pub struct Rng(ChaCha8Rng);
 
@@ -34,7 +34,8 @@ impl Rng {
         self.0.next_u32()
     }
 
-    /// A uniform number in `0..n`, or 0 for `n` = 0, by multiply-shift (Lemire 2019). Its bias is below 2^-32 for `n` < 2^32.
+    /// A uniform number in `0..n`, or 0 for `n` = 0, by multiply-shift (Lemire 2019). Its bias is below 2^-32
+    /// for `n` < 2^32.
     pub fn below(&mut self, n: usize) -> usize {
         ((u128::from(self.0.next_u64()) * n as u128) >> 64) as usize
     }
@@ -59,7 +60,7 @@ impl Rng {
         base.mul_f64((1.0 + spread * (2.0 * self.unit() - 1.0)).max(0.0))
     }
 
-    /// Fills `bytes` with random ones.
+    /// Fills `bytes` with random data.
     pub fn fill(&mut self, bytes: &mut [u8]) {
         self.0.fill_bytes(bytes);
     }
@@ -83,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn distinct_is_distinct_and_in_range() {
+    fn distinct_returns_unique_numbers_in_range() {
         let mut rng = Rng::from_number(1);
         for n in 0..20 {
             for count in 0..25 {

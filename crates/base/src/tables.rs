@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::time::Mono;
 
-/// Makes room for `key` in a table of at most `max` entries: if the table is full and lacks the key, removes the entry with the smallest
-/// `age` and returns its key.
+/// Ensures that `key` fits in a table of at most `max` entries. If the table is full and lacks the key,
+/// evicts the entry with the smallest `age` and returns its key.
 pub fn make_room<K: Ord + Copy, V, A: Ord>(
     table: &mut BTreeMap<K, V>,
     key: &K,
@@ -21,8 +21,8 @@ pub fn make_room<K: Ord + Copy, V, A: Ord>(
     Some(oldest)
 }
 
-/// As `BTreeMap::remove`, but gives back the memory of a table that is empty now. The standard library would keep room for eleven
-/// entries, and an idle member has many tables that are nearly always empty.
+/// Like `BTreeMap::remove`, but frees the table's memory once it is empty. The standard library keeps a node
+/// for eleven entries, and an idle member has many tables that are nearly always empty.
 pub fn take_out<K: Ord, V>(table: &mut BTreeMap<K, V>, key: &K) -> Option<V> {
     let value = table.remove(key);
     if table.is_empty() {
@@ -31,7 +31,7 @@ pub fn take_out<K: Ord, V>(table: &mut BTreeMap<K, V>, key: &K) -> Option<V> {
     value
 }
 
-/// A table whose items are due, each at a time of its own. [`Mono::FAR`] is never.
+/// A map in which each item has a due time. An item due at [`Mono::FAR`] is never due.
 #[derive(Debug)]
 pub struct Timed<K, V> {
     items: BTreeMap<K, (Mono, V)>,
@@ -86,7 +86,7 @@ impl<K: Ord + Copy, V> Timed<K, V> {
         }
     }
 
-    /// Makes an item due at this time, unless it is due earlier.
+    /// Moves an item's due time forward to `to`, unless it is already due earlier.
     pub fn hasten(&mut self, key: K, to: Mono) {
         self.set_due(key, to.min(self.due(&key)));
     }
@@ -109,12 +109,12 @@ impl<K: Ord + Copy, V> Timed<K, V> {
         self.due.first().map_or(Mono::FAR, |(at, _)| *at)
     }
 
-    /// The first item that is due. The caller removes it, or makes it due later.
+    /// The key of the earliest item that is due. The caller must remove or reschedule it.
     pub fn next_due(&self, now: Mono) -> Option<K> {
         self.due.first().filter(|(at, _)| *at <= now).map(|(_, key)| *key)
     }
 
-    /// Takes out the first item that is due, with the time at which it was.
+    /// Removes the earliest item that is due, and returns it with its key and due time.
     pub fn take_due(&mut self, now: Mono) -> Option<(K, Mono, V)> {
         let key = self.next_due(now)?;
         let (at, value) = take_out(&mut self.items, &key)?;
@@ -123,7 +123,7 @@ impl<K: Ord + Copy, V> Timed<K, V> {
     }
 }
 
-/// A table whose entries expire after a fixed time. When it is full, the oldest entry makes room.
+/// A bounded map whose entries expire after a fixed TTL. When it is full, the oldest entry is evicted.
 pub struct Recent<K, V = ()> {
     entries: BTreeMap<K, (Mono, V)>,
     max: usize,
@@ -155,7 +155,7 @@ impl<K: Ord + Copy, V> Recent<K, V> {
         self.entries.remove(key).map(|(_, value)| value)
     }
 
-    /// The given name, the number of entries and their maximum, for audits.
+    /// Returns `name`, the number of entries and the capacity, for audits of table sizes.
     pub fn size(&self, name: &'static str) -> (&'static str, usize, usize) {
         (name, self.entries.len(), self.max)
     }
@@ -167,7 +167,7 @@ impl<K: Ord + Copy, V> Recent<K, V> {
 }
 
 impl<K: Ord + Copy> Recent<K> {
-    /// Inserts a key unless the table has it and it has not expired. Returns whether it was inserted.
+    /// Inserts a key unless it has an unexpired entry. Returns whether it was inserted.
     pub fn insert_new(&mut self, now: Mono, key: K) -> bool {
         let first = !self.contains(now, &key);
         if first {
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_makes_room_for_a_new_key_only() {
+    fn make_room_evicts_the_oldest_entry_only_for_a_new_key() {
         let mut table = BTreeMap::from([(1, 30), (2, 10), (3, 20)]);
         assert_eq!(make_room(&mut table, &4, 4, |at| *at), None, "there is room");
         assert_eq!(make_room(&mut table, &1, 3, |at| *at), None, "the key is there");
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_out_is_gone_and_the_rest_stays() {
+    fn take_out_removes_only_the_given_key() {
         let mut table = BTreeMap::from([(1, 'a'), (2, 'b')]);
         assert_eq!(take_out(&mut table, &3), None);
         assert_eq!(take_out(&mut table, &1), Some('a'));
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn items_are_due_in_the_order_of_their_times_as_these_change() {
+    fn timed_orders_items_by_their_current_due_time() {
         let mut timed = Timed::default();
         for (key, at_s) in [('a', 3), ('b', 1), ('c', 2)] {
             timed.insert(key, at(at_s), ());
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_counts_for_its_time_and_again_when_it_is_put_in_again() {
+    fn recent_entries_expire_and_reinserting_restarts_the_ttl() {
         let mut recent = Recent::new(8, Duration::from_secs(10));
         recent.insert(at(1), 'a', 1);
         assert!(recent.contains(at(10), &'a'));
@@ -241,25 +241,25 @@ mod tests {
         recent.insert(at(12), 'b', 3);
         assert_eq!(recent.iter(at(20)).collect::<Vec<_>>(), [(&'a', &2), (&'b', &3)]);
         assert_eq!(recent.iter(at(21)).collect::<Vec<_>>(), [(&'b', &3)]);
-        assert_eq!(recent.remove(&'a'), Some(2), "removed though its time is over");
+        assert_eq!(recent.remove(&'a'), Some(2), "expired entries can still be removed");
         assert_eq!(recent.size("letters"), ("letters", 1, 8));
     }
 
     #[test]
-    fn a_full_table_gives_up_its_oldest_entry() {
+    fn recent_evicts_the_oldest_entry_when_full() {
         let mut recent = Recent::new(2, Duration::from_secs(100));
         for (second, key) in [(1, 'a'), (2, 'b'), (3, 'a'), (4, 'c')] {
             recent.insert(at(second), key, ());
         }
         let keys: Vec<char> = recent.iter(at(5)).map(|(key, ())| *key).collect();
-        assert_eq!(keys, ['a', 'c'], "b was put in before a's second time");
+        assert_eq!(keys, ['a', 'c'], "reinserting a made b the oldest");
     }
 
     #[test]
-    fn a_repetition_within_the_time_is_no_first() {
+    fn insert_new_rejects_a_key_until_it_expires() {
         let mut told = Recent::new(8, Duration::from_secs(10));
         assert!(told.insert_new(at(1), 'a'));
-        assert!(!told.insert_new(at(10), 'a'), "and does not count as a new one");
+        assert!(!told.insert_new(at(10), 'a'), "a rejected insert does not restart the TTL");
         assert!(told.insert_new(at(11), 'a'));
         assert!(told.insert_new(at(11), 'b'));
     }

@@ -1,15 +1,16 @@
-//! Time as an argument: the host reads its clocks and passes [`Now`] with every input.
+//! Time types. The protocols never read a clock: the host passes [`Now`] with every input.
 
 use std::fmt;
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-/// A point on the host's monotonic clock, in nanoseconds since an origin of the host's choice. All timers run on it.
+/// A point on the host's monotonic clock, in nanoseconds since an origin of the host's choice. All timers run
+/// on it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Mono(pub u64);
 
 impl Mono {
-    /// A time that never comes; it stands for no deadline.
+    /// The far future, used to mean "no deadline".
     pub const FAR: Mono = Mono(u64::MAX);
 
     /// The time since `earlier`, or zero if that is later.
@@ -23,7 +24,8 @@ pub fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// How long to wait for an answer: a tenth more than the longest recent round trip, and 20 ms for the other side's timers.
+/// How long to wait for a response: the longest recent round-trip time plus 10 %, and 20 ms for the peer's
+/// timers.
 pub fn answer_wait(rtt_max: Duration) -> Duration {
     rtt_max.mul_f64(1.1) + Duration::from_millis(20)
 }
@@ -48,20 +50,22 @@ impl fmt::Debug for Mono {
     }
 }
 
-/// Wall-clock time in milliseconds since the Unix epoch. Generations, stamps, settled seconds and lifetimes run on it.
+/// Wall-clock time in milliseconds since the Unix epoch. It is used for generations, stamps, settled seconds
+/// and TTLs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Wall(pub u64);
 
 crate::layout! { struct Wall(ms: u64); }
 
 impl Wall {
-    /// The second in which this time lies.
+    /// This time, rounded down to whole seconds.
     pub fn second(self) -> Second {
         Second((self.0 / 1000).min(u64::from(u32::MAX)) as u32)
     }
 }
 
-/// Wall-clock time in whole seconds since the Unix epoch. Anti-entropy compares entries as they were at the end of such a second (`S1`).
+/// Wall-clock time in whole seconds since the Unix epoch. Anti-entropy compares entries as they were at the
+/// end of such a second (`S1`).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Second(pub u32);
 
@@ -78,7 +82,7 @@ impl Second {
     }
 }
 
-/// The times of both of the host's clocks, which come with every input.
+/// A reading of both of the host's clocks, passed with every input.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Now {
     /// Monotonic clock, for timers.
@@ -87,8 +91,8 @@ pub struct Now {
     pub wall: Wall,
 }
 
-/// A timestamp of a hybrid logical clock (Kulkarni et al. 2014, "Logical Physical Clocks"): 48 bits of wall-clock milliseconds and a
-/// counter of 16 bits.
+/// A timestamp of a hybrid logical clock (Kulkarni et al. 2014, "Logical Physical Clocks"): 48 bits of
+/// wall-clock milliseconds and a counter of 16 bits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Stamp(pub u64);
 
@@ -103,21 +107,21 @@ impl Stamp {
     pub fn wall(self) -> Wall {
         Wall(self.0 >> 16)
     }
-    /// The second in which the wall-clock time of this stamp lies.
+    /// The wall-clock time in this stamp, rounded down to whole seconds.
     pub fn second(self) -> Second {
         self.wall().second()
     }
-    /// Whether this is the stamp of a default, which loses to every other write and has no age.
+    /// Whether this stamp belongs to a default value, which loses to every other write and has no age.
     pub fn is_default(self) -> bool {
         self.wall() == Wall(0)
     }
-    /// Whether this stamp is so far ahead of the wall clock `of` that it is refused.
+    /// Whether this stamp is more than [`CLOCK_AHEAD_MAX`] ahead of the wall clock `of`.
     pub fn is_ahead(self, of: Wall) -> bool {
         self.wall().0 > of.0.saturating_add(CLOCK_AHEAD_MAX.as_millis() as u64)
     }
 }
 
-/// A stamp that is further than this ahead of this member's wall clock is refused.
+/// Stamps further ahead of this member's wall clock than this are rejected.
 pub const CLOCK_AHEAD_MAX: Duration = Duration::from_secs(10);
 
 /// The hybrid logical clock of one member.
@@ -134,7 +138,7 @@ impl HybridClock {
         self.last
     }
 
-    /// The current time to tell others. It is not less than any stamp issued or seen, and no stamp is issued.
+    /// Reads the clock without issuing a stamp. The result is at least every stamp issued or seen.
     pub fn read(&self, wall: Wall) -> Stamp {
         self.last.max(Stamp::at(wall))
     }
@@ -144,8 +148,8 @@ impl HybridClock {
         self.last
     }
 
-    /// Moves the clock past a stamp that came with a record or heartbeat. Returns false if the stamp is over [`CLOCK_AHEAD_MAX`] ahead of the
-    /// wall clock; the clock is then unchanged.
+    /// Moves the clock past a stamp that came with a record or heartbeat. Returns false if the stamp is over
+    /// [`CLOCK_AHEAD_MAX`] ahead of the wall clock; the clock is then unchanged.
     #[must_use]
     pub fn observe(&mut self, wall: Wall, seen: Stamp) -> bool {
         let is_ahead = seen.is_ahead(wall);
@@ -155,7 +159,8 @@ impl HybridClock {
         !is_ahead
     }
 
-    /// Moves the clock past a stamp that an earlier run issued or saw, whatever the wall clock says now.
+    /// Moves the clock past a stamp that an earlier process instance issued or saw, regardless of the current
+    /// wall clock.
     pub fn adopt(&mut self, earlier: Stamp) {
         self.last = self.last.max(earlier);
     }
@@ -176,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stamp_too_far_ahead_is_refused_and_changes_nothing() {
+    fn observe_rejects_a_stamp_too_far_ahead_without_moving_the_clock() {
         let mut clock = HybridClock::default();
         assert!(!clock.observe(Wall(5), Stamp::at(Wall(10_006))));
         assert_eq!(clock.read(Wall(5)), Stamp::at(Wall(5)));

@@ -1,5 +1,5 @@
-//! Chunks: batches of the messages that a member broadcasts in one turn of the event loop. A chunk is numbered, sealed (encrypted) once,
-//! and forwarded unchanged.
+//! Chunks: batches of the messages that a member broadcasts in one turn of the event loop. A chunk is
+//! numbered, sealed (encrypted) once, and forwarded unchanged.
 
 use std::sync::Arc;
 
@@ -9,10 +9,10 @@ use hearsay_proto::wire::{Reader, Sink};
 
 use crate::context::CONTEXT_TOPIC;
 
-/// Room for the tag or checksum by which a chunk is sealed.
+/// Bytes reserved for the authentication tag or checksum that sealing appends.
 const SEAL_ROOM: usize = 16;
 
-/// The identity of a chunk. It is authenticated together with the chunk's text, but not encrypted.
+/// Identifies a chunk. It is authenticated together with the chunk's content, but not encrypted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ChunkName {
     /// The member that wrote the chunk.
@@ -34,7 +34,8 @@ impl ChunkName {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Malformed;
 
-/// Encrypts and decrypts chunks with the host's keys. A sender seals each number once, so `first` may serve as a nonce.
+/// Encrypts and decrypts chunks with the host's keys. A sender seals each number once, so `first` may serve
+/// as a nonce.
 pub trait Seal {
     /// Encrypts `text` in place and appends the tag that authenticates it.
     fn seal(&self, name: &ChunkName, text: &mut Vec<u8>);
@@ -46,7 +47,7 @@ pub trait Seal {
 #[derive(PartialEq, Eq, Debug)]
 pub struct Chunk {
     pub name: ChunkName,
-    /// Sealed text.
+    /// The encrypted content, with its authentication tag.
     pub sealed: Vec<u8>,
     /// When the sender wrote the chunk, by this member's clock.
     pub(crate) created_at: Mono,
@@ -54,7 +55,8 @@ pub struct Chunk {
     pub(crate) topics: Vec<u32>,
 }
 
-/// Members identify topics by a 32-bit hash (FNV-1a). A collision only makes a member receive chunks that it does not need.
+/// Members identify topics by a 32-bit hash (FNV-1a). A collision only makes a member receive chunks that it
+/// does not need.
 pub fn topic_hash(topic: &str) -> u32 {
     topic.bytes().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }
@@ -68,12 +70,12 @@ pub struct Open {
 }
 
 impl Open {
-    /// Appends a message; the first one puts the sender's name before it.
+    /// Appends a message. The sender's name is written once, before the first message.
     pub fn add(&mut self, name: &str, topic: &str, payload: &[u8]) {
         if self.count == 0 {
             self.text.short_text(name);
         }
-        // Reserves room for the seal too, so that appending it does not copy a long text.
+        // Reserve space for the tag too, so that sealing does not reallocate a large buffer.
         self.text.reserve(6 + topic.len() + payload.len() + SEAL_ROOM);
         self.text.u32(u32::try_from(payload.len()).unwrap_or(0));
         self.text.topic(topic);
@@ -89,7 +91,8 @@ impl Open {
         self.text.len()
     }
 
-    /// Seals what was written, and begins a new chunk; `None` if nothing was written. `next` is the number after the last message.
+    /// Seals the buffered messages into a chunk and resets the buffer; `None` if it is empty. `next` is the
+    /// number after the last message.
     pub fn close(
         &mut self,
         sender: MemberId,
@@ -107,7 +110,7 @@ impl Open {
     }
 }
 
-/// One message of a chunk that was opened with its key.
+/// One message of a decrypted chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ChunkMessage<'a> {
     pub number: u64,
@@ -118,7 +121,7 @@ pub struct ChunkMessage<'a> {
 /// Decrypts and parses a chunk into its sender's name and its messages. `space` is a scratch buffer.
 ///
 /// # Errors
-/// [`Malformed`]: it is not authentic or not well-formed.
+/// [`Malformed`] if the chunk fails authentication or parsing.
 pub fn read<'a>(
     name: &ChunkName,
     sealed: &'a [u8],
@@ -128,7 +131,7 @@ pub fn read<'a>(
     seal.open(name, sealed, space).and_then(|text| parse(name, text)).ok_or(Malformed)
 }
 
-/// Name of the sender and all messages of a chunk's text; none unless it is well-formed as a whole.
+/// Parses a chunk's plaintext into the sender's name and the messages; `None` if any part is malformed.
 fn parse<'a>(name: &ChunkName, text: &'a [u8]) -> Option<(&'a str, Vec<ChunkMessage<'a>>)> {
     let mut r = Reader::new(text);
     let from = r.short_text().ok()?;

@@ -1,4 +1,5 @@
-//! Trace context that travels with a message (`O1` to `O3` in `docs/protocol/tracing.md`). It is opaque here; JavaScript validates it.
+//! Trace context that travels with a message (`O1` to `O3` in `docs/protocol/tracing.md`). It is opaque here;
+//! JavaScript validates it.
 //!
 //! ```text
 //! envelope   context (u16 length) | topic (u16 length, UTF-8) | payload
@@ -6,14 +7,16 @@
 
 use hearsay_proto::wire::{Sink, TOPIC_BYTES_MAX};
 
-/// Topic of an envelope, and of the context that precedes a message in a chunk. No user can have one of this form.
+/// The reserved topic of an envelope, and of the context that precedes a message in a chunk. User topics
+/// cannot have this form.
 pub const CONTEXT_TOPIC: &str = "\0hearsay/context\0";
-/// Longest context in bytes. A message with a longer one is sent without it.
+/// Maximum context length in bytes. A longer context is omitted from its message.
 pub const CONTEXT_BYTES_MAX: usize = 16_384;
-/// Longest context that members without `READS_LONG_CONTEXT` accept.
+/// Maximum context length that members without the `READS_LONG_CONTEXT` capability accept.
 const SHORT_BYTES_MAX: usize = 1_024;
 
-/// The first lines of a context that every member accepts. JavaScript puts the baggage last, so the trace continues without it.
+/// Truncates a context at a line break to a length that every release accepts. JavaScript puts the baggage
+/// last, so the trace itself survives.
 pub fn shortened(context: &[u8]) -> &[u8] {
     if context.len() <= SHORT_BYTES_MAX {
         return context;
@@ -22,22 +25,24 @@ pub fn shortened(context: &[u8]) -> &[u8] {
     end.and_then(|end| context.get(..=end)).unwrap_or_default()
 }
 
-/// The context of a message that follows two context messages in a chunk: the `first` one if the `second` is its shortened form (`O3`).
+/// Chooses between two consecutive contexts in a chunk: `first` if `second` is only its shortened form,
+/// otherwise `second` (`O3`).
 pub fn longer<'a>(first: &'a [u8], second: &'a [u8]) -> &'a [u8] {
     if first.len() > SHORT_BYTES_MAX && shortened(first) == second { first } else { second }
 }
 
-/// Whether a context is sent. An empty one stands for none.
+/// Whether a context should be sent: it is neither empty nor too long.
 pub fn is_sendable(context: &[u8]) -> bool {
     (1..=CONTEXT_BYTES_MAX).contains(&context.len())
 }
 
-/// A received context, cut to one byte over the limit: it needs little memory, and still fails validation.
+/// Truncates a received context to one byte over the limit, which bounds memory and still fails validation.
 pub fn bounded(context: &[u8]) -> &[u8] {
     context.get(..=CONTEXT_BYTES_MAX).unwrap_or(context)
 }
 
-/// A message with its context, as one payload. Context and topic are within their limits.
+/// Encodes a message and its context as one payload. The caller must have checked the lengths of context and
+/// topic.
 pub fn envelope(context: &[u8], topic: &str, payload: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(4 + context.len() + topic.len() + payload.len());
     out.u16(u16::try_from(context.len()).unwrap_or(0));
@@ -47,11 +52,12 @@ pub fn envelope(context: &[u8], topic: &str, payload: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Bytes that mail adds to an envelope when it retries a request: kind, number and topic.
+/// Bytes added to an envelope when a request is retried as a reliable message: kind, number and topic.
 const MAIL_BYTES: usize = 11 + CONTEXT_TOPIC.len();
 
-/// The envelope for a message to one member, with the [`shortened`] context if the whole one does not fit. `None` if it would still exceed
-/// `bytes_max` or hide an invalid topic, so that a context never changes the outcome of a call.
+/// Wraps a direct message in an envelope, with the [`shortened`] context if the full one does not fit.
+/// Returns `None` if the envelope would still exceed `bytes_max` or hide an invalid topic, so that tracing
+/// never changes the outcome of a call.
 pub fn wrap(context: &[u8], topic: &str, payload: &[u8], bytes_max: usize) -> Option<Vec<u8>> {
     let is_topic_valid = (1..=TOPIC_BYTES_MAX).contains(&topic.len());
     let fits = |context: &[u8]| 4 + context.len() + topic.len() + payload.len() + MAIL_BYTES <= bytes_max;
@@ -107,14 +113,14 @@ mod tests {
     }
 
     #[test]
-    fn a_context_reaches_only_the_message_after_it() {
+    fn context_applies_only_to_the_next_message() {
         let mut log = LocalLog::default();
         log.add("m", "other", &[0], b"zero");
         log.add("m", "a", &[1], b"");
         let (number, _) = log.add("m", "a", &[2], b"two");
         log.add("m", "a", &[3], &[b'x'; CONTEXT_BYTES_MAX + 1]);
         let chunk = close(&mut log).unwrap();
-        assert_eq!(chunk.topics, [topic_hash("other"), topic_hash("a")], "a context attracts no receiver");
+        assert_eq!(chunk.topics, [topic_hash("other"), topic_hash("a")], "the context topic is not listed");
         assert_eq!(deliver(&chunk, 0), [(1, vec![]), (2, b"two".to_vec()), (3, vec![])]);
         assert_eq!(deliver(&chunk, number), [(2, b"two".to_vec()), (3, vec![])]);
     }
@@ -124,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_context_arrives_whole_and_older_members_find_its_first_lines() {
+    fn long_context_is_delivered_in_full_and_shortened_for_older_releases() {
         let (mut log, long) = (LocalLog::default(), with_baggage(8_192));
         let one_line = [&[b'x'; 2_000][..], b"\n"].concat();
         for (n, context) in [(0, &long[..]), (1, b"traceparent:1\n"), (2, &one_line), (3, b"")] {
@@ -142,14 +148,14 @@ mod tests {
     }
 
     #[test]
-    fn an_envelope_without_room_for_the_baggage_keeps_the_trace() {
+    fn wrap_drops_the_baggage_if_the_envelope_would_be_too_large() {
         let long = with_baggage(8_192);
         assert_eq!(wrap(&long, "t", b"p", 10_000), Some(envelope(&long, "t", b"p")));
         assert_eq!(wrap(&long, "t", b"p", 4_096), Some(envelope(b"traceparent:1\n", "t", b"p")));
     }
 
     #[test]
-    fn a_chunk_never_ends_between_a_context_and_its_message() {
+    fn context_and_its_message_stay_in_one_chunk() {
         for bytes in (64 << 10) - 80..64 << 10 {
             let (mut log, mut chunks) = (LocalLog::default(), Vec::new());
             for (n, length) in [(0, bytes), (1, 1), (2, 1)] {
@@ -164,10 +170,10 @@ mod tests {
     }
 
     #[test]
-    fn a_message_is_wrapped_only_within_all_limits() {
+    fn wrap_returns_none_if_any_limit_is_exceeded() {
         assert_eq!(wrap(b"c", "t", b"p", 100).unwrap(), b"\x01\0c\x01\0tp");
         assert!(wrap(b"c", "t", &[0; 66], 100).is_some());
-        assert_eq!(wrap(b"c", "t", &[0; 67], 100), None, "mail could not repeat it");
+        assert_eq!(wrap(b"c", "t", &[0; 67], 100), None, "a retry would exceed the limit");
         assert_eq!(wrap(b"", "t", b"p", 100), None);
         assert_eq!(wrap(&[b'c'; CONTEXT_BYTES_MAX + 1], "t", b"p", 100_000), None);
         assert_eq!(wrap(b"c", &"t".repeat(257), b"p", 10_000), None);

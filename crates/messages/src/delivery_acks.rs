@@ -1,5 +1,5 @@
-//! Delivery acknowledgements for broadcasts. Peers are polled for how far they have this member's log, until all have the message or the
-//! wait times out.
+//! Delivery acknowledgements for broadcasts (`M17`). Peers are polled for their position in this member's
+//! log, until all have the message or the wait times out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,14 +7,14 @@ use std::time::Duration;
 use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
-/// Most concurrent waits; further ones are rejected.
+/// Maximum concurrent waits; further ones are rejected.
 pub const WAITS_MAX: usize = 1_024;
-/// Most members polled in one tick of 20 ms, enough for 1,000 within half a second.
+/// Maximum members polled per 20 ms tick, which covers 1,000 members in half a second.
 const POLLS_MAX: usize = 50;
 /// Interval between polls of one member. It doubles up to the maximum.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
-/// Wait ids start here, above those of waits for state keys.
+/// Wait IDs start here, so that they never collide with those of waits for state keys.
 const FIRST: u64 = 1 << 52;
 
 struct Wait {
@@ -37,7 +37,7 @@ pub struct DeliveryAcks {
 }
 
 impl DeliveryAcks {
-    /// Starts a wait until `members` have the message with this number in this member's log.
+    /// Starts waiting until `members` have message `number` of this member's log. Returns the wait's ID.
     pub fn wait(&mut self, number: u64, members: BTreeSet<MemberId>, until: Mono) -> u64 {
         self.created_at += 1;
         let wait = FIRST + self.created_at;
@@ -48,7 +48,7 @@ impl DeliveryAcks {
         wait
     }
 
-    /// The members that are not known to hold the message of this wait.
+    /// The members that have not acknowledged this wait's message yet.
     pub fn missing(&self, wait: u64) -> impl Iterator<Item = MemberId> + '_ {
         self.waits.get(&wait).into_iter().flat_map(|wait| wait.missing.iter().copied())
     }
@@ -65,8 +65,8 @@ impl DeliveryAcks {
         self.waits.is_empty()
     }
 
-    /// Records that a member has this member's log up to `next`, except for messages that it lost by lagging. True if that completes a
-    /// wait.
+    /// Records that a peer has reached position `next` in this member's log. It does not count as having a
+    /// message for which `has_missed` is true. Returns true if a wait is complete.
     pub fn held(&mut self, from: MemberId, next: u64, has_missed: impl Fn(u64) -> bool) -> bool {
         let mut ends = false;
         for wait in self.waits.values_mut().filter(|wait| wait.number < next) {

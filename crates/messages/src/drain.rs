@@ -1,5 +1,6 @@
-//! Draining on a graceful leave (`M22`). The member's broadcasts must arrive before its leave is announced, because peers request no
-//! repairs from a member that has left. Peers that are too slow are sent the end of the log, so that they can report what they lost.
+//! Draining on a graceful leave (`M22`). The member's broadcasts must arrive before its leave is announced,
+//! because peers request no repairs from a member that has left. Peers that are too slow are sent the end of
+//! the log, so that they can report what they lost.
 
 use std::time::Duration;
 
@@ -12,17 +13,17 @@ use crate::ring::Ring;
 
 /// Interval at which peers that lack broadcasts are sent the end of the log.
 const NOTIFY_INTERVAL: Duration = Duration::from_millis(100);
-/// How many times all peers are notified of broadcasts made after the leave. Members of the last release do not respond to polls from a
-/// member that has left.
+/// How many times all peers are notified of broadcasts made after the leave was announced, so that they can
+/// report a loss. The notice is an unacknowledged datagram.
 const LATE_NOTICES: u32 = 3;
 
 pub struct Drain {
     /// The leave is announced at this time, even if some peers still lack broadcasts.
     announce_by: Mono,
     until: Mono,
-    /// Whether peers may still lack broadcasts. `wait` is the end of the log for which a delivery wait was started, and the id of that
-    /// wait.
+    /// Whether peers may still lack broadcasts.
     is_draining: bool,
+    /// The log position being waited for, and the ID of the delivery wait.
     wait: Option<(u64, u64)>,
     notify_at: Mono,
     /// The end of the log that peers were last notified of, and how many notices remain.
@@ -35,7 +36,7 @@ pub struct Drain {
 /// What a leaving member must do next so that all peers get its log.
 #[derive(Default)]
 pub struct Step {
-    /// A delivery wait has started, so all peers must be sent what was skipped for them.
+    /// A delivery wait has started, so all skipped ranges must be reported to the peers.
     pub begins: bool,
     /// The peers that must be sent the end of the log.
     pub targets: Vec<MemberId>,
@@ -44,7 +45,7 @@ pub struct Step {
 }
 
 impl Drain {
-    /// The log of this member ends before `end`.
+    /// Starts a drain. `end` is the current end of this member's log.
     pub fn new(now: Mono, timeout: Duration, is_draining: bool, end: u64) -> Drain {
         let (announce_by, until, notify_at, notified) =
             (now + timeout / 2, now + timeout, now + NOTIFY_INTERVAL, (end, 0));
@@ -60,7 +61,7 @@ impl Drain {
         }
     }
 
-    /// Checks which peers lack the log, which ends before `end`.
+    /// Checks which peers have not yet received the log up to `end`.
     pub fn step(&mut self, now: Mono, end: u64, acks: &mut DeliveryAcks, ring: &Ring) -> Step {
         if !self.is_draining {
             return Step { targets: self.late_broadcast_targets(now, end, ring), ..Step::default() };
@@ -85,7 +86,7 @@ impl Drain {
         Step { begins: known.is_none(), targets, is_over }
     }
 
-    /// The peers to notify now of broadcasts that still-running responders made after the leave.
+    /// The peers to notify now about broadcasts that request handlers made after the leave was announced.
     fn late_broadcast_targets(&mut self, now: Mono, end: u64, ring: &Ring) -> Vec<MemberId> {
         if self.notified.0 < end {
             (self.notified, self.notify_at) = ((end, LATE_NOTICES), now);

@@ -1,7 +1,11 @@
 //! The messenger's wire format: the frames on its streams, and three kinds of datagram.
 //!
-//! A frame has the common header, then a [`Head`]; the host seals it. After a CHUNK the sealed chunk follows, whose text is `name (u8
-//! length, UTF-8) | (payload bytes u32 | topic bytes u16 | topic | payload)*`.
+//! A frame consists of the common header and a [`Head`], and is encrypted by the host. A CHUNK frame is
+//! followed by the sealed chunk, whose plaintext is:
+//!
+//! ```text
+//! name (u8 length, UTF-8) | (payload bytes u32 | topic bytes u16 | topic | payload)*
+//! ```
 
 use hearsay_base::codec::*;
 use hearsay_base::{MemberId, layout, messages};
@@ -11,47 +15,48 @@ use crate::chunk::ChunkName;
 use crate::ring::Span;
 use crate::skipped::{SKIPPED_MAX, Skipped};
 
-/// The message kinds of datagrams for the messenger. Releases without it skip these kinds.
+/// The datagram message kinds that are reserved for the messenger.
 pub const KINDS: std::ops::RangeInclusive<u8> = 32..=39;
-/// Most logs named in one HELD. With header and seal they fit the smallest datagram that can be configured, of 1,200 B.
+/// Maximum logs in one HELD. With header and tag, they fit the smallest configurable datagram of 1,200 B.
 pub const HELD_MAX: usize = 72;
-/// As the sender in REPEAT: the receiver must list its logs, for a member whose uptime is `next` ms. Members of the last release ignore it,
-/// as they know no such sender.
+/// A special sender in REPEAT, which requests the receiver's positions in all logs. `next` is then the
+/// requester's uptime in milliseconds.
 pub const ALL_SENDERS: MemberId = MemberId(u64::MAX);
 
-/// A sender sends ANSWERED with this topic and turn when its stream opens. To members of the last release it means that the sender accepts
-/// any number of topics, and supports SKIPPED.
+/// A sender sends ANSWERED with this topic and turn when its stream opens. To members of the last release it
+/// means that the sender accepts any number of topics, and supports SKIPPED.
 pub const MANY: (u32, u32) = (0x796e_616d, u32::MAX);
 
-/// Words of 32 bits in an `Interest`: 128 KiB.
+/// Number of 32-bit words in an `Interest` filter: 128 KiB.
 pub const WORDS: usize = 1 << 15;
 
 /// The frame that precedes a chunk on a stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ChunkHead {
     pub name: ChunkName,
-    /// Bytes of the sealed chunk.
+    /// Length of the sealed chunk in bytes.
     pub bytes: u32,
-    /// Messages from this number up to the chunk are not for the receiver, so they are not a gap.
+    /// Messages from this number up to the chunk were filtered out for the receiver, so they are not a gap.
     pub base: u64,
     /// Age of the chunk when it is sent.
     pub age_ms: u32,
-    /// If the chunk is replayed for a new subscription: the topic's hash, and the turn (sequence number) of its TOPIC frame.
+    /// If the chunk is replayed for a new subscription: the topic's hash, and the turn (sequence number) of
+    /// its TOPIC frame.
     pub again: Option<(u32, u32)>,
     /// The part of the ring to which the receiver must forward the chunk.
     pub span: Option<Span>,
 }
 
-/// A chunk that follows its frame.
+/// A chunk that a frame has announced, and that the host must read next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Announced {
-    /// Bytes of the sealed chunk; within the limits already.
+    /// Length of the sealed chunk in bytes, already checked against the limit.
     pub bytes: usize,
     pub(crate) head: ChunkHead,
 }
 
 impl Announced {
-    /// Which chunk follows.
+    /// The identity of the announced chunk.
     pub fn name(&self) -> ChunkName {
         self.head.name
     }
@@ -75,11 +80,11 @@ messages! {
     /// What an INTEREST frame covers.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum Scope {
-        /// The receiver checks by itself whether it needs skipped messages. The topics of its block are unknown.
+        /// Carries no topics, and is ignored. Only older releases send it.
         0 Unknown,
-        /// These are the topics of the members around the receiver.
+        /// The frame lists the topics of the subscriber's block.
         1 Block,
-        /// The members around the receiver must get everything.
+        /// The subscriber's block needs every chunk.
         2 All,
     }
 }
@@ -88,19 +93,19 @@ messages! {
     /// A decoded frame.
     #[derive(Clone, PartialEq, Debug)]
     pub enum Head<'a> {
-        /// First frame of the opener.
+        /// The first frame from the member that opened the stream.
         1 Hello,
-        /// The response to HELLO. It and later frames of the receiver travel in the reverse direction.
+        /// The response to HELLO. Like all frames from the receiver, it travels in the reverse direction.
         2 Welcome { lived_ms: u64, next: Option<u64> as Known, topics: Vec<u32> as Rest },
         /// Receiver to sender: subscribes to a topic, or unsubscribes.
         3 Topic { wanted: bool, topic: u32, turn: u32, since: u64 },
         /// A chunk follows.
         4 Chunk(head: ChunkHead),
-        /// The receiver was too slow for these messages.
+        /// The sender dropped `lost` messages before `until`, because the receiver was too slow.
         5 Lost { sender: MemberId, until: u64, lost: u64 },
-        /// The messages between these numbers of the sender's log are not for the receiver.
+        /// The messages in `base..until` of the sender's log were filtered out for the receiver.
         6 Mark { base: u64, until: u64 },
-        /// The replay for the TOPIC of this turn is complete.
+        /// Acknowledges the TOPIC frame with this turn: its replay is complete.
         7 Answered { topic: u32, turn: u32 },
         /// A message to one member.
         8 Direct {
@@ -112,11 +117,12 @@ messages! {
         },
         /// The starting number for a receiver that does not know this sender's log.
         9 Begin { sender: MemberId, next: u64 },
-        /// The response to REPEAT is complete: there are no more chunks of this sender from the requested number on.
+        /// The response to REPEAT is complete: there are no more chunks of this sender from the requested
+        /// number on.
         10 End { sender: MemberId, next: u64 },
-        /// Receiver to sender: more topics to which it subscribes, beside those in its WELCOME.
+        /// Receiver to sender: further subscriptions, in addition to those in its WELCOME.
         11 Topics(topics: Vec<u32> as Rest),
-        /// The receiver was not sent these messages of a sender's log, see `Skipped`.
+        /// Lists the topics of messages that were filtered out for the receiver. See `Skipped`.
         12 Skipped {
             (!topics, ?span),
             sender: MemberId,
@@ -135,21 +141,22 @@ messages! {
     /// A decoded datagram of the messenger.
     #[derive(Clone, PartialEq, Debug)]
     pub enum DatagramMessage {
-        /// The logs that the datagram's sender has, each with the number up to which it has it.
+        /// The sending member's position in each listed log: it has all messages before that number.
         32 Held(logs: Vec<(MemberId, u64)> as Rest),
         /// Requests a HELD for the sender's log.
         33 AskHeld,
-        /// Requests the chunks of `sender` from number `next` on or, without a number, since the requester started.
+        /// Requests a retransmission of the log of `sender`, from number `next` or else from the requester's
+        /// start time.
         34 Repeat {
             sender: MemberId,
             next: Option<u64> as Known,
-            /// Always 0. Members of the last release expect these bytes, and ignore their value.
+            /// Always 0. Decoders of all releases expect these bytes, and ignore their value.
             unused: u64,
         },
     }
 }
 
-/// An optional number: a byte that is 1 if it is there, then always eight bytes.
+/// Encodes an optional number with a fixed size: a presence byte, then eight bytes.
 struct Known;
 
 impl Form<'_, Option<u64>> for Known {
@@ -162,12 +169,12 @@ impl Form<'_, Option<u64>> for Known {
     }
 }
 
-/// The first frame on a stream, from its opener.
+/// Encodes HELLO, the first frame on a newly opened stream.
 pub fn hello() -> Vec<u8> {
     Head::Hello.encode()
 }
 
-/// The frame that reports skipped messages of a sender's log.
+/// Encodes a SKIPPED frame for the log of `sender`.
 pub fn skipped(sender: MemberId, skipped: Skipped) -> Vec<u8> {
     let Skipped { base, until, topics, span } = skipped;
     let topics = topics.map(|topics| topics.into_iter().collect());
@@ -188,14 +195,14 @@ impl Head<'_> {
 }
 
 impl DatagramMessage {
-    /// The message with its kind and length before it, as a datagram carries it.
+    /// Encodes the message for a datagram, prefixed with its kind and length.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         encode_message(self, &mut out, Framing::Datagram);
         out
     }
 
-    /// Decodes a datagram message; `None` unless it is well-formed and the only one.
+    /// Decodes exactly one message; `None` if it is malformed or followed by another.
     pub fn decode(message: &[u8]) -> Option<DatagramMessage> {
         let limits = Limits { value_bytes_max: 0 };
         decode_message(message, &limits, Framing::Datagram).ok().flatten()
@@ -207,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_come_back_whole_and_cut_ones_not_at_all() {
+    fn frames_round_trip_and_truncated_frames_are_rejected() {
         let name = ChunkName { sender: MemberId(7), first: 9, count: 2 };
         let head = ChunkHead { name, bytes: 40, base: 3, age_ms: 5, again: Some((1, 2)), span: None };
         let skipped = |topics: Option<Vec<u32>>, span| {
@@ -246,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn notes_come_back_whole_and_cut_ones_not_at_all() {
+    fn datagrams_round_trip_and_truncated_datagrams_are_rejected() {
         let datagrams = [
             DatagramMessage::Held(vec![(MemberId(1), 2), (MemberId(3), 4)]),
             DatagramMessage::AskHeld,
@@ -262,7 +269,7 @@ mod tests {
 
     /// Members of other releases read these bytes.
     #[test]
-    fn the_bytes_of_frames_and_notes_never_change() {
+    fn encoding_matches_the_test_vectors() {
         let hex = |bytes: &[u8]| -> String { bytes.iter().map(|byte| format!("{byte:02x}")).collect() };
         let sender = MemberId(7);
         let name = ChunkName { sender, first: 9, count: 2 };

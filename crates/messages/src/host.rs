@@ -12,9 +12,9 @@ use crate::exchange::ExchangeEvent;
 
 /// Receives the delivered messages, in order.
 pub trait Sink {
-    /// A message of a topic subscribed to.
+    /// Delivers a message of a subscribed topic.
     fn message(&mut self, from: &str, topic: &str, payload: &[u8]);
-    /// The same for a message that came with a trace context, which is not validated yet.
+    /// Delivers a message with its trace context, which has not been validated yet.
     fn traced(&mut self, from: &str, topic: &str, payload: &[u8], context: &[u8]) {
         let _ = context;
         self.message(from, topic, payload);
@@ -25,7 +25,7 @@ pub trait Sink {
     }
 }
 
-/// Where delivered messages go, with the time and the keys that open them.
+/// The context needed to deliver messages: the time, the decryption keys and the sink.
 pub struct Delivery<'a> {
     pub now: Mono,
     pub seal: &'a dyn Seal,
@@ -37,37 +37,38 @@ pub struct Delivery<'a> {
 pub struct Published {
     /// Number of the message in this member's log.
     pub number: u64,
-    /// The slowest member is far behind: wait for [`MessengerAction::Drained`].
+    /// The slowest member has a large backlog. The caller should wait for [`MessengerAction::Drained`].
     pub backlogged: bool,
     /// A chunk was full and has been flushed: check [`Messenger::take_ready`](crate::Messenger::take_ready).
     pub full: bool,
 }
 
-/// What the host must do.
+/// An I/O operation or event that the host must carry out.
 #[derive(Clone, PartialEq, Debug)]
 pub enum MessengerAction {
-    /// Connect a stream to this member; answer with [`Messenger::handle_opened`](crate::Messenger::handle_opened) or [`Messenger::handle_closed`](crate::Messenger::handle_closed).
+    /// Open a stream to this peer, then call [`Messenger::handle_opened`](crate::Messenger::handle_opened) or
+    /// [`Messenger::handle_closed`](crate::Messenger::handle_closed).
     Open {
         peer: Peer,
-        /// Number of the stream in later calls.
+        /// Identifies the stream in later calls.
         stream: u64,
     },
     /// Close this stream once all frames taken for it are written.
     Close {
-        /// The member to which the stream leads.
+        /// The peer at the other end.
         to: MemberId,
         stream: u64,
     },
     /// Frames are queued for the reverse direction of the stream that this peer opened: write
     /// [`Messenger::next_reverse_frame`](crate::Messenger::next_reverse_frame).
     WriteReverse(MemberId),
-    /// Close this incoming stream. Its opener then opens a new one.
+    /// Close this incoming stream, which makes the peer reconnect.
     CloseIncoming {
         /// The member that opened the stream.
         from: MemberId,
         stream: u64,
     },
-    /// Send this message as the only one of a datagram.
+    /// Send this message in a datagram of its own.
     Send {
         to: SocketAddr,
         /// Kind, length and body.
@@ -75,6 +76,6 @@ pub enum MessengerAction {
     },
     /// Emit this event to the application.
     Emit(Event),
-    /// The backlog of the slowest member has mostly been written: callers may resume.
+    /// The slowest member's backlog has fallen below the low-water mark, so callers may resume.
     Drained,
 }

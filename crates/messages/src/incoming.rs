@@ -1,4 +1,7 @@
-//! An incoming stream, on which another member (the *sender*) delivers its log, and what that sender knows of this member's topics.
+//! The state of an incoming stream, on which a peer (the *sender*) delivers its log, and of this member's
+//! subscriptions with that sender.
+//!
+//! Each subscription has a sequence number, its *turn*, which the sender echoes in its ack.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -9,13 +12,15 @@ use hearsay_base::time::Mono;
 use crate::frames::Head;
 use crate::log::RemoteLog;
 
-/// Most unacknowledged subscriptions. Further topics are sent later in a batch.
+/// Maximum unacknowledged subscriptions. Further topics are sent later in a batch.
 const PENDING_MAX: usize = 256;
-/// Most topics in one frame.
+/// Maximum topics in one frame.
 const TOPICS_PER_FRAME_MAX: usize = 8_000;
-/// After an ASK_HELD, HELD is sent again for each of this many chunks, because the poll can overtake the chunk that it is about.
+/// After an ASK_HELD, this many further chunks are each acknowledged with HELD, because the poll can overtake
+/// the chunk that it concerns.
 const ACK_REPEATS: u8 = 8;
-/// After this time without a frame a stream counts as silent, and its sender's log is requested from other members.
+/// After this time without a frame a stream counts as silent, and its sender's log is requested from other
+/// members.
 pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What the sender knows of this member's interest.
@@ -31,10 +36,11 @@ enum Knows {
 
 #[derive(Default)]
 pub struct Incoming {
-    /// The newest stream; 0: none is open.
+    /// The newest stream; 0 if none is open.
     stream: u64,
-    /// Earlier streams of the sender that are still open. `outdated`: the sender skips messages on them that this member now wants.
+    /// Earlier streams of the sender that are still open.
     pub older: Vec<u64>,
+    /// The sender filters those earlier streams by outdated subscriptions, so it may skip wanted messages.
     outdated: bool,
     /// When the last frame arrived.
     pub received_at: Mono,
@@ -45,9 +51,10 @@ pub struct Incoming {
     pending: BTreeMap<u32, (u32, u64)>,
     /// When a tick first found subscriptions pending.
     pending_since: Option<Mono>,
-    /// Topic and turn of a subscription. Until the sender acknowledges it, the sender may skip messages that this member wants.
+    /// Topic and turn of a subscription. Until the sender acknowledges it, the sender may skip messages that
+    /// this member wants.
     unsure: Option<(u32, u32)>,
-    /// Topics that are not sent yet, so that the sender may skip messages that this member wants. They are sent later in a batch.
+    /// Subscriptions deferred for a batch. Until they are sent, the sender may skip wanted messages.
     unsent_topics: BTreeSet<u32>,
     /// Whether the sender uses this member as a relay.
     pub relays: bool,
@@ -57,7 +64,8 @@ pub struct Incoming {
 }
 
 impl Incoming {
-    /// The sender has opened a new stream. Returns the topics for the WELCOME, and whether further frames are queued.
+    /// Resets the state for a new stream from the sender. Returns the topics for the WELCOME, and whether
+    /// further frames are queued.
     pub fn reopen(
         &mut self,
         now: Mono,
@@ -88,7 +96,7 @@ impl Incoming {
         (named, unsure.is_some())
     }
 
-    /// A stream of the sender has closed. True if it was the newest one.
+    /// Records that a stream from the sender has closed. Returns true if it was the newest.
     pub fn end(&mut self, stream: u64) -> bool {
         self.older.retain(|older| *older != stream);
         self.stream == stream
@@ -113,8 +121,9 @@ impl Incoming {
         self.unsure.is_some() || !self.unsent_topics.is_empty() || (self.outdated && !self.older.is_empty())
     }
 
-    /// Queues a subscribe or unsubscribe for the sender. `log` is this member's copy of the sender's log. With `repeats`, the sender
-    /// replays its retained chunks of a new topic, from the number up to which this member has read. False if no frame was queued now.
+    /// Queues a subscribe or unsubscribe frame. `log` is this member's copy of the sender's log. With
+    /// `repeats`, the sender replays its retained chunks of a new topic, starting at this member's position.
+    /// Returns false if no frame was queued.
     pub fn send_topic(
         &mut self,
         topic: u32,
@@ -136,7 +145,8 @@ impl Incoming {
             self.pending.insert(topic, (turn, since));
         } else {
             if let (Some((_, since)), Some(log)) = (self.pending.remove(&topic), log) {
-                // What the sender has replayed so far must not be delivered again after the next subscription.
+                // Remember how far the replay got, so that resubscribing does not deliver those messages
+                // again.
                 log.repeated(topic, since);
             }
             self.unsure = if wanted { Some((topic, turn)) } else { self.unsure };
@@ -151,7 +161,8 @@ impl Incoming {
         !self.unsent_topics.is_empty() && self.pending.len() < PENDING_MAX / 2
     }
 
-    /// Queues the unsent topics. Messages that the sender skips before it acknowledges them are requested later.
+    /// Queues the unsent topics. Messages that the sender skips before it acknowledges them are requested
+    /// later.
     pub fn send_remaining_topics(&mut self, turn: u32) {
         let Some(last) = self.unsent_topics.pop_last() else { return };
         let topics: Vec<u32> = std::mem::take(&mut self.unsent_topics).into_iter().collect();
@@ -162,7 +173,8 @@ impl Incoming {
         self.unsure = Some((last, turn));
     }
 
-    /// The sender has acknowledged a subscription. If it replayed the topic, returns the number up to which it did.
+    /// Handles the ack of a subscription. If the sender replayed the topic, returns the number up to which it
+    /// did.
     pub fn answered(&mut self, topic: u32, turn: u32) -> Option<u64> {
         self.unsure = self.unsure.filter(|unsure| *unsure != (topic, turn));
         match self.pending.entry(topic) {
@@ -176,13 +188,14 @@ impl Incoming {
         !self.pending.is_empty()
     }
 
-    /// Whether this subscription is unacknowledged. Its messages then arrive with the replay.
+    /// Whether the subscription to `topic` is unacknowledged. Its messages are then delivered only from the
+    /// replay.
     pub fn awaits(&self, topic: u32) -> bool {
         self.pending.contains_key(&topic)
     }
 
-    /// A chunk is replayed for a new topic. Returns the first number still wanted, and records `end` as the point to resume from if the
-    /// stream breaks.
+    /// Records a replayed chunk of a new topic. Returns the first number still wanted, and saves `end` as the
+    /// point to resume from if the stream breaks.
     pub fn repeated(&mut self, (topic, turn): (u32, u32), end: u64) -> Option<u64> {
         let (_, since) = self.pending.get_mut(&topic).filter(|pending| pending.0 == turn)?;
         let first = *since;
@@ -190,18 +203,19 @@ impl Incoming {
         Some(first)
     }
 
-    /// This member starts reading the log at this number, so nothing before it is replayed.
+    /// Records that this member's copy of the log starts at `next`, so that nothing earlier is replayed.
     pub fn begin(&mut self, next: u64) {
         self.pending.values_mut().for_each(|(_, since)| *since = next.max(*since));
     }
 
-    /// Whether the stream is silent although a subscription is unacknowledged.
+    /// Whether the stream has been silent for too long while a subscription is unacknowledged.
     pub fn is_stuck(&mut self, now: Mono) -> bool {
         self.pending_since = self.is_pending().then_some(self.pending_since.unwrap_or(now));
         self.pending_since.is_some_and(|since| since.max(self.received_at) + SILENCE_TIMEOUT <= now)
     }
 
-    /// Stops waiting for the unacknowledged subscriptions. Returns their topics, each with the first number wanted.
+    /// Stops waiting for the unacknowledged subscriptions. Returns their topics, each with the first number
+    /// wanted.
     pub fn give_up(&mut self) -> Vec<(u32, u64)> {
         let pending = std::mem::take(&mut self.pending);
         let last = pending.iter().max_by_key(|(_, (turn, _))| *turn);
@@ -209,25 +223,25 @@ impl Incoming {
         pending.into_iter().map(|(topic, (_, since))| (topic, since)).collect()
     }
 
-    /// The sender has polled for how far this member has its log.
+    /// Records that the sender has polled for this member's position in its log.
     pub fn request_acks(&mut self) {
         self.acks_owed = ACK_REPEATS;
     }
 
-    /// Whether the sender must be sent HELD now.
+    /// Consumes one owed ack. Returns true if HELD must be sent now.
     pub fn take_ack(&mut self) -> bool {
         let owes = self.acks_owed > 0;
         self.acks_owed = self.acks_owed.saturating_sub(1);
         owes
     }
 
-    /// Records that the sender uses this member as a relay. Returns whether that is new.
+    /// Records that the sender uses this member as a relay. Returns true the first time.
     pub fn mark_relay(&mut self) -> bool {
         !std::mem::replace(&mut self.relays, true)
     }
 
-    /// Queues, once, the notice that this member checks skipped messages itself, which members of the last release need. False if it was
-    /// sent before.
+    /// Queues, once, the notice that this member checks skipped messages itself, which members of the last
+    /// release need. False if it was sent before.
     pub fn send_self_check(&mut self, frame: impl FnOnce() -> Vec<u8>) -> bool {
         let is_new = self.knows == Knows::Nothing;
         if is_new {
@@ -237,7 +251,8 @@ impl Incoming {
         is_new
     }
 
-    /// Queues the topics of this member's block: `whole` the first time, and `changed` afterwards. False if there is nothing to send.
+    /// Queues the topics of this member's block: `whole` the first time, and `changed` afterwards. False if
+    /// there is nothing to send.
     pub fn send_block_interest(&mut self, whole: impl FnOnce() -> Vec<Vec<u8>>, changed: &[Vec<u8>]) -> bool {
         let frames = if self.knows < Knows::Block { whole() } else { changed.to_vec() };
         if frames.is_empty() {

@@ -1,5 +1,7 @@
-//! The topics of this member's *block*: itself and its neighbours on the ring. Senders that use this member as the relay for the block are
-//! sent these topics, and forward only the chunks that a member of the block wants.
+//! Topic filters for relayed broadcasts (`M20`).
+//!
+//! A member's *block* is the member and its neighbours on the ring. The member reports the block's topics to
+//! the senders that use it as a relay, and they send it only chunks that some member of the block wants.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,19 +10,20 @@ use hearsay_base::time::Mono;
 
 use crate::frames::{Head, Scope, WORDS};
 
-/// With more topics than this in a block, nearly all bits would be set: the block counts as interested in everything.
+/// With more topics than this, the filter would be nearly saturated, so the block receives every chunk.
 const TOPICS_MAX: usize = WORDS * 32;
-/// Most words in one frame.
+/// Maximum words in one frame.
 const NAMED_MAX: usize = 5_000;
-/// Least interval between two updates.
+/// Minimum interval between updates to senders.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(100);
 /// Delays before the set is rebuilt: after a neighbour's stream has opened, and after an unsubscribe.
 const REBUILD_DELAY: Duration = Duration::from_secs(1);
 const UNSUBSCRIBE_REBUILD_DELAY: Duration = Duration::from_secs(10);
-/// Longest wait for the topics of unreachable neighbours. Until then, senders forward everything.
+/// Maximum wait for the topics of unreachable neighbours. Senders forward everything in the meantime.
 const NEIGHBOUR_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A Bloom filter of topics with one hash function and 2^20 bits. It has false positives, but no false negatives.
+/// A Bloom filter of topics with one hash function and 2^20 bits. It has false positives, but no false
+/// negatives.
 #[derive(Default)]
 pub struct Interest {
     /// Every topic is in the set.
@@ -34,7 +37,7 @@ impl Interest {
         (bit as usize / 32, 1 << (bit % 32))
     }
 
-    /// Adds a topic. Returns the word that has changed.
+    /// Adds a topic. Returns the index of the word that changed, if any.
     fn add(&mut self, topic: u32) -> Option<u16> {
         let (at, bit) = Interest::bit_position(topic);
         self.words.resize(WORDS, 0);
@@ -72,7 +75,7 @@ pub struct Block {
     wanted: Interest,
     /// Words that have changed since the last update.
     changed: BTreeSet<u16>,
-    /// Since when a sender has needed this.
+    /// When a sender first needed the filter; `None` if none does.
     since: Option<Mono>,
     pub built: bool,
     /// Whether a member has unsubscribed since the set was built.
@@ -97,7 +100,7 @@ impl Default for Block {
 }
 
 impl Block {
-    /// A member of the block subscribes to these topics. True if senders need an update.
+    /// Adds topics to which a member of the block has subscribed. Returns true if senders need an update.
     pub fn add(&mut self, topics: &[u32]) -> bool {
         let is_new = self.built && !self.wanted.all;
         for topic in topics.iter().filter(|_| is_new) {
@@ -111,7 +114,7 @@ impl Block {
         self.build_at = self.build_at.min(now + REBUILD_DELAY);
     }
 
-    /// Discards the set, which no sender needs any more. False if none needed it before.
+    /// Discards the filter because no sender needs it. Returns false if it was already unused.
     pub fn stop(&mut self) -> bool {
         let was_needed = self.since.is_some();
         if was_needed {
@@ -120,7 +123,8 @@ impl Block {
         was_needed
     }
 
-    /// Whether the set must be rebuilt now. `are_known`: all neighbours have sent their topics.
+    /// Whether the filter must be rebuilt now. `are_known` is true once all neighbours have sent their
+    /// topics.
     pub fn is_stale(&mut self, now: Mono, are_known: bool) -> bool {
         let since = *self.since.get_or_insert(now);
         if self.stale {
@@ -129,14 +133,14 @@ impl Block {
         (are_known || since + NEIGHBOUR_TIMEOUT <= now) && !(self.built && self.build_at > now)
     }
 
-    /// When something is due for the block.
+    /// When the next rebuild or update is due.
     pub fn due(&self) -> Option<Mono> {
         self.since?;
         let send_at = if self.changed.is_empty() { Mono::FAR } else { self.send_at };
         Some(send_at.min(self.build_at)).filter(|at| *at < Mono::FAR)
     }
 
-    /// Rebuilds the set from these topics. If they are too many, the block gets everything.
+    /// Rebuilds the filter from `count` topics. If there are too many, the block receives every chunk.
     pub fn collect(&mut self, count: usize, topics: impl Iterator<Item = u32>) {
         let mut wanted = Interest { all: count > TOPICS_MAX, words: Vec::new() };
         if !wanted.all {
@@ -154,7 +158,7 @@ impl Block {
         (self.built, self.stale, self.build_at) = (true, false, Mono::FAR);
     }
 
-    /// The updates due now for senders that already have the set.
+    /// Takes the incremental updates that are due, for senders that already have the filter.
     pub fn take_updates(&mut self, now: Mono) -> Vec<Vec<u8>> {
         if !self.built || self.changed.is_empty() || self.send_at > now {
             return Vec::new();
@@ -164,7 +168,7 @@ impl Block {
         self.frames(changed.into_iter())
     }
 
-    /// The whole set, for senders that do not have it.
+    /// Encodes the full filter, for senders that do not have it yet.
     pub fn whole(&self) -> Vec<Vec<u8>> {
         self.frames((0..=u16::MAX).take(WORDS).filter(|at| self.wanted.word(*at) != 0))
     }

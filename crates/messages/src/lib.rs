@@ -1,26 +1,27 @@
-//! Messaging between members: broadcasts (pub/sub), direct messages, requests (RPC) and queries, over dedicated streams. The rules (`M1` to `M22`) are in
-//! `docs/protocol/messaging.md` and `docs/protocol/queries.md`.
+//! Messaging between members: broadcasts (pub/sub), direct messages, requests (RPC) and queries, over
+//! dedicated streams. The rules (`M1` to `M22`) are in `docs/protocol/messaging.md` and
+//! `docs/protocol/queries.md`.
 //!
-//! [`Messenger`] is a state machine without sockets or a clock. It runs beside the *engine*, [`hearsay_proto::gossip::Gossip`]. A *run* is
-//! one process instance of a member, and *mail* is a direct message that is retried until it is acknowledged.
+//! [`Messenger`] is a state machine without sockets or a clock. It runs beside the *engine*,
+//! [`hearsay_proto::gossip::Gossip`].
+//!
+//! An *instance* is one process of a member, from start to exit. A *reliable message* is a direct message
+//! that is retried until it is acknowledged; metrics call it `mail`. A member's *position* in a log is the
+//! number of the next message that it expects.
 //!
 //! The host drives it as follows:
-//! - Call [`Messenger::set_view`] before the first message, sent or received, and after each change of the live members.
-//! - Call [`Messenger::tick`] at [`Messenger::deadline`] or when [`Messenger::needs_tick`]. It returns the actions to carry out.
-//! - Call [`Messenger::take_for_engine`] and [`Messenger::handle_engine`] after every call of either state machine.
-//! - On [`MessengerAction::Open`]: connect, send [`hello`], and pass the response to [`Messenger::handle_opened`]. Pass later frames to
-//!   [`Messenger::handle_reverse_frame`].
-//! - After every call: for each member of [`Messenger::take_ready`], write [`Messenger::next_frame`] until it returns `None`.
-//! - On an accepted stream: respond with [`Messenger::accept`], pass frames to [`Messenger::handle_frame`] and announced chunks to
-//!   [`Messenger::handle_chunk`], and write [`Messenger::next_reverse_frame`].
-//!
-//! Each component owns its state, and `messenger/` routes inputs to them:
-//! - `exchange/`: direct messages, requests and queries
-//! - `log/`: the broadcast logs; `chunk.rs` and `frames.rs`: their encoding
-//! - `link.rs` with `queue.rs`: an outgoing stream; `incoming.rs`: an incoming stream; `ring.rs`: the broadcast topology
-//! - `subscriptions.rs`: this member's topics; `peer_topics.rs`: those of a peer; `interest.rs` and `skipped.rs`: filtering by topic
-//! - `delivery_acks.rs`: which peers have a broadcast; `drain.rs`: delivery before a graceful leave
-//! - `context.rs`: the trace context of a message
+//! - Call [`Messenger::set_view`] before the first message, sent or received, and after each change of the
+//!   live members.
+//! - Call [`Messenger::tick`] at [`Messenger::deadline`] or when [`Messenger::needs_tick`]. It returns the
+//!   actions to carry out.
+//! - Call [`Messenger::take_for_engine`] and [`Messenger::handle_engine`] after every call of either state
+//!   machine.
+//! - On [`MessengerAction::Open`]: connect, send [`hello`], and pass the response to
+//!   [`Messenger::handle_opened`]. Pass later frames to [`Messenger::handle_reverse_frame`].
+//! - After every call: for each member of [`Messenger::take_ready`], write [`Messenger::next_frame`] until it
+//!   returns `None`.
+//! - On an accepted stream: respond with [`Messenger::accept`], pass frames to [`Messenger::handle_frame`]
+//!   and announced chunks to [`Messenger::handle_chunk`], and write [`Messenger::next_reverse_frame`].
 #![forbid(unsafe_code)]
 
 mod chunk;

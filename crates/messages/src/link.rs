@@ -1,4 +1,5 @@
-//! The outgoing stream to one peer: how much of this member's log the peer has, and what was skipped for it.
+//! The outgoing stream to one peer: the connection state, the peer's position in this member's log, and the
+//! messages filtered out for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,12 +17,13 @@ use crate::ring::Span;
 use crate::skipped::Skipped;
 use crate::subscriptions::TOPICS_MAX;
 
-/// A peer with more queued bytes than this gets no retransmissions. With this many bytes or frames queued, it gets no SKIPPED frames.
+/// A peer with more queued bytes than this gets no retransmissions. With this many bytes or frames queued, it
+/// gets no SKIPPED frames.
 const BUSY_BYTES: usize = 1 << 20;
 const FRAMES_MAX: usize = 1_024;
-/// Most bytes of one retransmission; a member that lacks more sends another request.
+/// Maximum bytes per retransmission. A peer that lacks more sends another request.
 const REPEAT_BYTES: usize = 8 << 20;
-/// Most subscription acks that may be queued for a peer.
+/// Maximum subscription acks that may be queued for a peer.
 const ANSWERS_MAX: usize = 8_192;
 /// Time without a frame after which the sender closes a stream.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(50);
@@ -41,14 +43,14 @@ enum State {
 
 /// The last retransmission of a log. Its chunks are not sent again if the peer repeats the request.
 struct Repeated {
-    /// The number from which the peer requested, and the number up to which all available chunks were sent.
+    /// The first number requested, and the number up to which all available chunks were sent.
     next: u64,
     until: u64,
     /// How many chunks had arrived out of order by then.
     late: u64,
 }
 
-/// What is due for a stream.
+/// An action that is due for a stream.
 pub enum Due {
     Open,
     Close,
@@ -62,20 +64,25 @@ pub struct Link {
     pub ready: bool,
     pub used_at: Mono,
     pub queue: Queue,
-    /// Bytes of this member's chunks that were published while no stream was open. They are queued when one opens.
+    /// Bytes of this member's chunks that were published while no stream was open. They are queued when one
+    /// opens.
     unsent: usize,
     pub peer_topics: PeerTopics,
     /// While no stream is open: the number up to which the peer is known to have this member's log.
     synced: u64,
-    /// The end of this member's log when the peer had all of it and no chunk was retained. A stream that breaks then is not reopened.
+    /// The end of the log at a time when the peer had all of it and no chunk was retained. If the log has not
+    /// grown since, a broken stream is not reopened.
     settled: u64,
-    /// While the peer gets this member's log over this stream alone: the number up to which it has all messages that are for it.
+    /// In direct mode with an open stream: the number up to which the peer has been sent all messages that it
+    /// wants.
     base: Option<u64>,
-    /// `passed`: number up to which this member's chunks were sent or skipped. `marked`: number up to which the peer knows that.
+    /// The number up to which this member's chunks were sent or skipped.
     passed: u64,
+    /// The number up to which the peer has been notified of that.
     marked: u64,
-    /// `skipped`: the first number of this member's log that may have been skipped for the peer. `filling`: that number during a backfill.
+    /// The first number of this member's log that may have been skipped for the peer.
     skipped: Option<u64>,
+    /// Holds the value of `skipped` during a backfill, to restore it if the stream breaks.
     filling: Option<u64>,
     /// For each sender, the skipped messages that are not yet reported to the peer.
     skips: BTreeMap<MemberId, Skipped>,
@@ -87,7 +94,8 @@ pub struct Link {
     pub was_open: bool,
     /// A lower bound on the peer's start time, from its WELCOME.
     started_at: Option<Mono>,
-    /// Senders whose log the peer has requested without a start number. The response waits until `started_at` is known.
+    /// Senders whose log the peer has requested without a start number. The response waits until `started_at`
+    /// is known.
     deferred_repairs: BTreeSet<MemberId>,
 }
 
@@ -131,7 +139,8 @@ impl Link {
         self.is_open().then(|| self.used_at + IDLE_TIMEOUT)
     }
 
-    /// Whether anything is left to do soon. `end`: the end of this member's log, if the peer gets it over this stream alone.
+    /// Whether the link has pending work that needs a tick. `end` is the end of this member's log in direct
+    /// mode, and `None` otherwise.
     pub fn is_busy(&self, end: Option<u64>) -> bool {
         self.passed > self.marked || self.wants_stream(end) || !self.skips.is_empty()
     }
@@ -150,7 +159,8 @@ impl Link {
         self.queue.has_directs() || self.is_open() && !self.queue.is_empty()
     }
 
-    /// Called when frames are queued. `Some(true)`: the host must be notified; `Some(false)`: a stream must be opened immediately.
+    /// Called when frames are queued. Returns `Some(true)` if the host must be notified, and `Some(false)` if
+    /// a stream must be opened immediately.
     pub fn wake(&mut self) -> Option<bool> {
         match self.state {
             State::Open => (!std::mem::replace(&mut self.ready, true)).then_some(true),
@@ -159,7 +169,7 @@ impl Link {
         }
     }
 
-    /// Whether the stream must be opened, or has just been closed as idle.
+    /// Checks whether a stream must be opened, or closes an idle one. Returns the action for the host.
     pub fn due(&mut self, now: Mono, me: MemberId, end: Option<u64>) -> Option<Due> {
         match self.state {
             State::Closed { retry_at, .. } if retry_at <= now && self.wants_stream(end) => Some(Due::Open),
@@ -178,29 +188,31 @@ impl Link {
         }
     }
 
-    /// The host connects this stream.
+    /// Records that the host is connecting `stream`.
     pub fn connect(&mut self, now: Mono, stream: u64) {
         if let State::Closed { failures, .. } = self.state {
             (self.state, self.stream) = (State::Opening { since: now, failures }, stream);
         }
     }
 
-    /// Handles the peer's WELCOME: its uptime is `lived_ms`, it has this member's log up to `next`, and it subscribes to `topics`. Returns
-    /// a lower bound on its start time.
+    /// Handles the peer's WELCOME, with its uptime `lived_ms`, its position `next` in this member's log, and
+    /// its subscriptions. Returns a lower bound on the peer's start time.
     pub fn open(&mut self, now: Mono, lived_ms: u64, next: Option<u64>, topics: Vec<u32>) -> Mono {
-        // The uptime dates from when the WELCOME was sent, which may have been seconds ago. Counting from the connect is the safe side.
+        // The WELCOME may have been sent seconds ago. Counting back from the start of the connect errs
+        // towards an earlier start, so no message is missed.
         let dialed_at = if let State::Opening { since, .. } = self.state { since } else { now };
         let started_at = Mono(dialed_at.0.saturating_sub(lived_ms.saturating_mul(1_000_000)));
         (self.state, self.used_at, self.unsent) = (State::Open, now, 0);
-        // The receiver lacks messages from before it subscribed to their topic. After a reconnect, the time of that subscription is
-        // unknown.
+        // The receiver lacks messages from before it subscribed to their topic. After a reconnect, the time
+        // of that subscription is unknown.
         let since = if std::mem::replace(&mut self.was_open, true) { next.unwrap_or(0) } else { 0 };
         self.peer_topics.renew(topics, since);
         self.started_at = self.started_at.max(Some(started_at));
         started_at
     }
 
-    /// Queues the chunks of this member's log that the peer lacks, ahead of the rest of the queue. `is_backup`: the peer gets all topics.
+    /// Queues the chunks of this member's log that the peer lacks, ahead of everything else. A backup replica
+    /// gets all topics. Returns the number from which the log resumes.
     pub fn resume(
         &mut self,
         me: MemberId,
@@ -221,7 +233,7 @@ impl Link {
             self.settled = end;
         }
         if next.is_none() {
-            // The member begins to read here, so nothing was skipped for it.
+            // The peer starts reading here, so nothing has been skipped for it.
             self.skipped = None;
         }
         let retained = local.retained.iter().next().map_or(end, |chunk| chunk.name.first);
@@ -244,14 +256,14 @@ impl Link {
         from
     }
 
-    /// Queues, as the first frame, the notice that this member accepts any number of topics, which members of the last release need.
-    /// Returns the repair requests that waited for the stream.
+    /// Queues, as the first frame, the notice that this member accepts any number of topics, which members of
+    /// the last release need. Returns the repair requests that waited for the stream.
     pub fn send_capabilities(&mut self) -> BTreeSet<MemberId> {
         self.queue.put_first(Some(&Head::Answered { topic: MANY.0, turn: MANY.1 }), Vec::new());
         std::mem::take(&mut self.deferred_repairs)
     }
 
-    /// The stream has closed, or could not be opened. False if that was already known.
+    /// Handles a closed stream or a failed connect. Returns false if the link was already closed.
     pub fn handle_closed(&mut self, now: Mono, me: MemberId) -> bool {
         let failures = match self.state {
             State::Closed { .. } => return false,
@@ -266,8 +278,8 @@ impl Link {
         true
     }
 
-    /// Direct messages and the chunks of other members wait for the next stream. This member's own chunks are sent again, from the number up to
-    /// which the peer has the log.
+    /// Resets the link after a close. Direct messages and other members' chunks stay queued for the next
+    /// stream. This member's own chunks are dropped, and later resent from the peer's position.
     fn close(&mut self, me: MemberId, failures: u32, retry_at: Mono) {
         (self.state, self.unsent) = (State::Closed { retry_at, failures }, 0);
         self.queue.lost = None;
@@ -279,7 +291,8 @@ impl Link {
         self.skipped = self.filling.take().or(self.skipped);
     }
 
-    /// Called when the cluster switches between direct and relayed broadcasts. `base` only applies to direct ones.
+    /// Called when the cluster switches between direct and relayed broadcasts. `base` only applies to direct
+    /// ones.
     pub fn forget_base(&mut self) {
         (self.base, self.marked) = (None, self.passed);
     }
@@ -308,8 +321,8 @@ impl Link {
         self.queue.bytes <= bytes_max
     }
 
-    /// Queues a new chunk of this member in direct mode. Without an open stream, the peer gets it from the log later. False if the chunk
-    /// was skipped.
+    /// Queues a new chunk of this member in direct mode. Without an open stream, the peer gets it from the
+    /// log later. False if the chunk was skipped.
     pub fn offer(&mut self, me: MemberId, chunk: &Arc<Chunk>, is_backup: bool, bytes_max: usize) -> bool {
         let (first, end) = (chunk.name.first, chunk.name.end());
         if !self.is_open() {
@@ -326,7 +339,8 @@ impl Link {
         true
     }
 
-    /// Queues a chunk for a peer that wants it, or that relays to members of `span` that do. False if it was skipped.
+    /// Queues a chunk for a peer that wants it, or that relays to members of `span` that do. False if it was
+    /// skipped.
     pub fn forward(
         &mut self,
         me: MemberId,
@@ -355,8 +369,8 @@ impl Link {
         !self.is_open() || self.peer_topics.may_want(&chunk.topics, block)
     }
 
-    /// Backfills a new backup replica with the chunks that were skipped for it, so that it has the whole log; with `until`, only those
-    /// before that number. Returns how many; `None` if nothing was skipped or no stream is open.
+    /// Backfills a new backup replica with the chunks that were skipped for it, optionally only those before
+    /// `until`. Returns the number of chunks queued; `None` if nothing was skipped or no stream is open.
     pub fn fill(
         &mut self,
         me: MemberId,
@@ -365,7 +379,7 @@ impl Link {
         bytes_max: usize,
     ) -> Option<usize> {
         if !self.is_open() {
-            // The member needs a stream to get these chunks, so it must count as lacking them.
+            // Lower the peer's known position, so that a stream is opened for the backfill.
             self.synced = self.skipped.filter(|_| !local.is_empty()).unwrap_or(self.synced).min(self.synced);
             return None;
         }
@@ -399,7 +413,8 @@ impl Link {
         true
     }
 
-    /// Records that some messages of a sender were skipped for the peer. [`Link::send_skipped`] reports that, or else the next chunk does.
+    /// Records that messages of `sender` were skipped for the peer. They are reported by
+    /// [`Link::send_skipped`], or before the next chunk.
     pub fn skip(&mut self, sender: MemberId, skipped: Skipped) {
         let left = match self.skips.get_mut(&sender) {
             Some(before) => before.join(skipped),
@@ -417,7 +432,8 @@ impl Link {
         self.is_open() && self.queue.frames < FRAMES_MAX && self.queue.bytes < BUSY_BYTES
     }
 
-    /// The peer's backlog in bytes. It is 0 while no stream can be opened, because the peer may be gone.
+    /// The peer's backlog in bytes. A closed link counts as 0, so that a peer that may be gone causes no
+    /// backpressure.
     pub fn behind(&self) -> usize {
         match self.state {
             State::Closed { .. } => 0,
@@ -451,7 +467,8 @@ impl Link {
         has_skips
     }
 
-    /// A lower bound on the peer's start time. `None`: it is not known yet, and the request for this sender's log is deferred.
+    /// A lower bound on the peer's start time. If it is not known yet, returns `None` and defers the peer's
+    /// repair request for the log of `sender`.
     pub fn started_at(&mut self, sender: MemberId) -> Option<Mono> {
         if self.started_at.is_none() && self.deferred_repairs.len() < HELD_MAX {
             self.deferred_repairs.insert(sender);
@@ -459,8 +476,9 @@ impl Link {
         self.started_at
     }
 
-    /// Retransmits these chunks of a sender's log from `next` on: all of them, or those that the peer wants. `late` counts the chunks that
-    /// arrived out of order. Returns how many were sent.
+    /// Retransmits `chunks` of a sender's log from number `next`. Unless `all` is set, chunks that the peer
+    /// does not want are skipped. `late` counts the chunks that arrived out of order. Returns the number of
+    /// chunks queued.
     pub fn repeat<'a>(
         &mut self,
         me: MemberId,
@@ -469,12 +487,14 @@ impl Link {
         all: bool,
         bytes_max: usize,
     ) -> u64 {
-        // Chunks that were already retransmitted on this stream, and did not fill the gap, are not sent again.
+        // Chunks that were already retransmitted on this stream, and did not fill the gap, are not sent
+        // again.
         let repeated = self.repeated.get(&sender).filter(|before| before.next == next && before.late == late);
         let repeated = repeated.map_or(0, |before| before.until);
         let (mut base, mut bytes, mut count) = (next, 0, 0);
         for chunk in chunks.filter(|chunk| chunk.name.end() > next) {
-            // After a gap in this copy the base is the chunk itself, so that the requester does not mistake the gap for skipped messages.
+            // After a gap in this copy the base is the chunk itself, so that the requester does not mistake
+            // the gap for skipped messages.
             let begin = if chunk.name.first <= base { base } else { chunk.name.first };
             base = chunk.name.end();
             if base <= repeated {
@@ -497,10 +517,10 @@ impl Link {
         count
     }
 
-    /// The peer subscribes to a topic: replays the chunks with that topic from the number `since` on.
+    /// Handles a subscription: replays the chunks with that topic from number `since`, then queues the ack.
     ///
     /// # Errors
-    /// [`Malformed`]: it has too many topics, or does not read the acks.
+    /// [`Malformed`] if the peer has too many topics, or does not read its acks.
     pub fn subscribe(
         &mut self,
         me: MemberId,
@@ -515,7 +535,8 @@ impl Link {
         self.peer_topics.subscribe(topic, since);
         // The topic may be among the skipped ones.
         self.send_skipped();
-        // The receiver must learn of all skips so far before it gets the ack. Afterwards it trusts that nothing skipped was for it.
+        // Report all skips before the ack, because afterwards the peer assumes that skipped messages were
+        // unwanted.
         self.mark();
         for chunk in local.since(since).filter(|chunk| chunk.topics.contains(&topic)) {
             let again = Some((topic, turn));
@@ -525,10 +546,10 @@ impl Link {
         Ok(())
     }
 
-    /// The peer subscribes to more topics.
+    /// Handles a batch of subscriptions, without a replay.
     ///
     /// # Errors
-    /// [`Malformed`]: these are too many.
+    /// [`Malformed`] if the peer has too many topics.
     pub fn subscribe_many(&mut self, topics: Vec<u32>) -> Result<(), Malformed> {
         if self.peer_topics.len() + topics.len() > 2 * TOPICS_MAX {
             return Err(Malformed);

@@ -1,4 +1,4 @@
-//! The topics of a peer and of its block, as far as this member knows them.
+//! This member's view of a peer's subscriptions, and of those of the peer's block.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,21 +6,23 @@ use crate::chunk::Chunk;
 use crate::frames::Scope;
 use crate::interest::Interest;
 
-/// Most topics of a peer that are kept with their numbers. Further ones are kept as hashes only, which take a quarter of the memory.
+/// Maximum topics stored with their starting number. Beyond this only hashes are stored, which takes a
+/// quarter of the memory.
 const NUMBERED_MAX: usize = 4_096;
 
 #[derive(Default)]
 pub struct PeerTopics {
-    /// Hashes of the topics to which the peer subscribes, each with the number before which it may lack messages of the topic.
+    /// The peer's topic hashes, each with the number before which the peer may lack messages of that topic.
     topics: BTreeMap<u32, u64>,
     /// Hashes of further topics to which the peer subscribes, beyond [`NUMBERED_MAX`].
     many: BTreeSet<u32>,
-    /// The topics of the peer's block, as the peer reports them. `None`: unknown, so the block gets everything.
+    /// The topic filter of the peer's block. While it is `None`, the block gets every chunk.
     pub block: Option<Interest>,
 }
 
 impl PeerTopics {
-    /// Replaces the topics with those in the WELCOME of a new stream. The peer may lack messages of new ones with numbers below `since`.
+    /// Replaces the topics with those in the WELCOME of a new stream. The peer may lack messages of new ones
+    /// with numbers below `since`.
     pub fn renew(&mut self, topics: Vec<u32>, since: u64) {
         self.many = BTreeSet::new();
         let known = std::mem::take(&mut self.topics);
@@ -29,7 +31,7 @@ impl PeerTopics {
         }
     }
 
-    /// The peer subscribes to this topic, and may lack messages of the topic with numbers below `since`.
+    /// Records a subscription. The peer may lack messages of this topic with numbers below `since`.
     pub fn subscribe(&mut self, topic: u32, since: u64) {
         self.many.remove(&topic);
         self.topics.insert(topic, since);
@@ -62,7 +64,7 @@ impl PeerTopics {
         topics.iter().any(|topic| self.topics.contains_key(topic) || self.many.contains(topic))
     }
 
-    /// Whether the peer, or with `block` any member around it, may want a message of these topics.
+    /// Whether the peer may want any of these topics. With `block`, checks the peer's whole block.
     pub fn may_want(&self, topics: &[u32], block: bool) -> bool {
         match &self.block {
             Some(around) if block => around.has_any(topics),

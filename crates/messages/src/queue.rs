@@ -10,15 +10,15 @@ use crate::chunk::Chunk;
 use crate::frames::{ChunkHead, Head};
 use crate::ring::Span;
 
-/// Most ranges of lost messages that are remembered for a peer.
+/// Maximum ranges of lost messages that are remembered for a peer.
 const MISSED_MAX: usize = 32;
 
-/// What the host writes next on a stream.
+/// A frame for the host to write to a stream.
 #[derive(Clone, Debug)]
 pub struct Frame {
-    /// Plain frame, without the header that every frame has. The host seals it.
+    /// The plaintext frame without the common header. The host encrypts it.
     pub head: Vec<u8>,
-    /// Sealed chunk that follows the frame as it is.
+    /// A chunk to write unchanged after the frame. It is already encrypted.
     pub chunk: Option<Arc<Chunk>>,
 }
 
@@ -64,7 +64,7 @@ impl Item {
     }
 }
 
-/// A direct message, to the peer alone.
+/// An encoded direct message, with its expiry.
 struct Direct {
     head: Vec<u8>,
     until: Mono,
@@ -76,10 +76,11 @@ struct Direct {
 pub struct Queue {
     directs: VecDeque<Direct>,
     items: VecDeque<Item>,
-    /// Bytes of both, and number of frames without a chunk in `items`.
+    /// Total bytes in `directs` and `items`.
     pub bytes: usize,
+    /// Number of control frames in `items`.
     pub frames: usize,
-    /// Messages of this member that were dropped: from which number on, up to which, and how many.
+    /// This member's dropped messages that are not reported yet: first number, end, and count.
     pub lost: Option<(u64, u64, u64)>,
     /// The newest [`MISSED_MAX`] ranges of dropped messages that were reported to the peer.
     missed: VecDeque<(u64, u64)>,
@@ -90,7 +91,7 @@ impl Queue {
         self.directs.is_empty() && self.items.is_empty() && self.lost.is_none()
     }
 
-    /// Whether chunks or frames wait.
+    /// Whether any chunk or control frame is queued.
     pub fn has_items(&self) -> bool {
         !self.items.is_empty()
     }
@@ -101,8 +102,8 @@ impl Queue {
         if first { self.items.push_front(item) } else { self.items.push_back(item) }
     }
 
-    /// Queues a chunk. Over `bytes_max` the oldest chunks are dropped, and the peer gets a LOST frame for this member's messages. Returns
-    /// whether any chunk was dropped.
+    /// Queues a chunk. Over `bytes_max` the oldest chunks are dropped, and the peer gets a LOST frame for
+    /// this member's messages. Returns whether any chunk was dropped.
     pub fn add(&mut self, me: MemberId, queued: QueuedChunk, bytes_max: usize) -> bool {
         self.push(Item::Chunk(queued), false);
         let mut drops = false;
@@ -114,7 +115,7 @@ impl Queue {
             if let Item::Chunk(QueuedChunk { chunk, again, .. }) = gone
                 && chunk.name.sender == me
             {
-                // A chunk that is only replayed for a new topic does not change how far the peer has the log.
+                // Dropping a replayed chunk does not affect the peer's position in the log.
                 let name = chunk.name;
                 let (first, until) = if again.is_none() { (name.first, name.end()) } else { (u64::MAX, 0) };
                 self.lose(first, until, u64::from(name.count));
@@ -146,19 +147,21 @@ impl Queue {
         !self.directs.is_empty()
     }
 
-    /// The numbers of the requests that wait to be written.
+    /// The numbers of the requests that have not been written yet.
     pub fn requests(&self) -> impl Iterator<Item = u64> {
         self.directs.iter().filter_map(|direct| direct.request)
     }
 
-    /// Drops expired direct messages from the front. While no stream can be opened, nothing else makes room for new ones.
+    /// Drops expired direct messages from the front. While no stream can be opened, this is the only way to
+    /// free capacity.
     pub fn drop_late(&mut self, now: Mono) {
         while self.directs.front().is_some_and(|direct| direct.until <= now) {
             self.bytes -= self.directs.pop_front().map_or(0, |direct| direct.head.len());
         }
     }
 
-    /// Removes the frames and this member's own chunks, which a new stream needs in another form.
+    /// Removes control frames and this member's own chunks. They depend on the peer's position, so a new
+    /// stream queues them afresh.
     pub fn forget_own(&mut self, me: MemberId) {
         let stays = |item: &Item| matches!(item, Item::Chunk(w) if w.chunk.name.sender != me);
         self.items.retain(stays);
@@ -167,7 +170,7 @@ impl Queue {
         self.bytes = self.items.iter().map(Item::len).chain(directs).sum();
     }
 
-    /// Number of the first message of this member's log that waits.
+    /// The number of the first queued message of this member's log.
     pub fn first_own(&self, me: MemberId) -> Option<u64> {
         self.items.iter().find_map(|item| match item {
             Item::Chunk(queued) if queued.chunk.name.sender == me => Some(queued.chunk.name.first),
@@ -175,8 +178,8 @@ impl Queue {
         })
     }
 
-    /// Records that `count` of this member's messages between `first` and `until` were dropped. The peer gets LOST before any more of the
-    /// log.
+    /// Records that `count` of this member's messages in `first..until` were dropped. LOST is sent before any
+    /// further chunk.
     pub fn lose(&mut self, first: u64, until: u64, count: u64) {
         let (known, before, lost) = self.lost.unwrap_or((first, 0, 0));
         self.lost = Some((known.min(first), until.max(before), lost + count));
@@ -187,7 +190,8 @@ impl Queue {
         self.missed.iter().any(|(first, until)| (*first..*until).contains(&number))
     }
 
-    /// The peer has this member's log up to `next` and gets the rest from the log, so drops after that number no longer count as losses.
+    /// Resumes the peer at position `next`. Later messages are resent from the log, so they no longer count
+    /// as lost.
     pub fn has_until(&mut self, next: u64) {
         self.lost = None;
         self.missed.retain(|(first, _)| *first < next);

@@ -1,5 +1,5 @@
-//! The broadcast topology: the live members on a ring, ordered by id. The ring is divided into blocks, and the middle member of each relays
-//! a chunk to the rest of its block.
+//! The broadcast topology: the live members on a ring, ordered by id. The ring is divided into blocks, and
+//! the middle member of each relays a chunk to the rest of its block.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,11 +7,11 @@ use std::sync::Arc;
 use hearsay_proto::border::Peer;
 use hearsay_proto::member::MemberId;
 
-/// Number of backup replicas: the next members on the ring. They get the whole log, whatever they subscribe to, so that it outlives its
-/// sender.
+/// Number of backup replicas, which are the members after the sender on the ring. They receive the whole log
+/// regardless of their subscriptions, so that it survives a crash of the sender.
 const BACKUPS: usize = 2;
 
-/// Part of the ring: from one id to another, clockwise.
+/// A clockwise range of member IDs on the ring, including both ends.
 pub type Span = (u64, u64);
 /// A member that gets a chunk, and the span of the ring to which it forwards the chunk.
 type Target = (MemberId, Option<Span>);
@@ -20,20 +20,21 @@ type Target = (MemberId, Option<Span>);
 pub struct Ring {
     me: MemberId,
     others: BTreeMap<MemberId, Peer>,
-    /// The ids of all, sorted.
+    /// The IDs of all live members, including this one, sorted.
     ids: Vec<u64>,
-    /// Number of members up to which each sends its chunks to all others itself.
+    /// Maximum cluster size for direct mode.
     fanout: usize,
-    /// To whom this member sends its own chunks.
+    /// The recipients of this member's own chunks in relayed mode.
     plan: Arc<[Target]>,
 }
 
-/// What a new list of members has changed.
+/// The membership changes caused by [`Ring::set`].
 pub struct Turnover {
     pub gone: Vec<MemberId>,
     pub came: Vec<Peer>,
-    /// Whether the ring differs, and whether the cluster has switched between direct and relayed mode.
+    /// Whether the set of IDs has changed.
     pub has_moved: bool,
+    /// Whether the cluster has switched between direct and relayed mode, in either direction.
     pub turns_direct: bool,
 }
 
@@ -42,7 +43,7 @@ impl Ring {
         Ring { me, others: BTreeMap::new(), ids: vec![me.0], fanout, plan: Arc::default() }
     }
 
-    /// This member continues under a new id, with no peers yet.
+    /// Switches to a new member ID, and clears the peers.
     pub fn renew(&mut self, me: MemberId) {
         self.me = me;
         self.others.clear();
@@ -71,7 +72,8 @@ impl Ring {
         })
     }
 
-    /// Whether the cluster is small enough for direct mode, in which each member sends its chunks to all others itself.
+    /// Whether the cluster is small enough for direct mode, in which each member sends its chunks to all
+    /// others itself.
     pub fn is_direct(&self) -> bool {
         self.ids.len() <= self.fanout
     }
@@ -81,7 +83,7 @@ impl Ring {
         self.ids.len()
     }
 
-    /// Whether this member knows no other.
+    /// Whether this member has no live peers.
     pub fn is_alone(&self) -> bool {
         self.others.is_empty()
     }
@@ -94,7 +96,7 @@ impl Ring {
         self.others.get(&id).copied()
     }
 
-    /// Whether callers wait for this member: it is alive and not suspect.
+    /// Whether waits and backpressure take this peer into account: it is alive and not suspect.
     pub fn is_awaited(&self, id: MemberId) -> bool {
         self.others.get(&id).is_some_and(|peer| !peer.suspect)
     }
@@ -112,14 +114,14 @@ impl Ring {
         others.take(BACKUPS)
     }
 
-    /// The members next to this one, as many on each side as there are in the half of a block.
+    /// The other members of this member's block: half a block on each side.
     pub fn neighbours(&self) -> BTreeSet<MemberId> {
         let reach = (self.fanout / 2).max(1).min(self.len());
         let near = (1..=reach).flat_map(|far| [far, self.len() - far]).filter_map(|far| self.at(far));
         near.filter(|id| *id != self.me).collect()
     }
 
-    /// The member at this distance after this one.
+    /// The member `distance` steps clockwise from this one.
     pub fn at(&self, distance: usize) -> Option<MemberId> {
         let me = self.ids.partition_point(|id| *id < self.me.0);
         self.ids.get((me + distance) % self.len()).map(|id| MemberId(*id))
@@ -144,7 +146,8 @@ impl Ring {
     }
 }
 
-/// The members of one side, outwards, in blocks that grow by `fanout`: the middle of each block gets the block as its span.
+/// Splits one side of the ring, nearest member first, into blocks whose size grows by a factor of `fanout`.
+/// Each block's middle member becomes a target, with the block as its span.
 fn blocks(side: &[u64], clockwise: bool, fanout: usize, out: &mut Vec<Target>) {
     let (mut rest, mut size) = (side, 1usize);
     while !rest.is_empty() {
@@ -163,8 +166,8 @@ fn blocks(side: &[u64], clockwise: bool, fanout: usize, out: &mut Vec<Target>) {
     }
 }
 
-/// The members to which `me` sends a chunk that must reach a span of the sorted ring, or all of it, each with the span to which it forwards
-/// the chunk. With `fanout` members or fewer, all get the chunk directly.
+/// Plans how `me` sends a chunk to `span`, or to the whole sorted ring. Returns each recipient with the span
+/// to which it must forward the chunk. With at most `fanout` members, all are direct recipients.
 fn divide(ring: &[u64], me: u64, span: Option<Span>, fanout: usize) -> Vec<Target> {
     let mut targets = Vec::new();
     let at = ring.partition_point(|id| *id <= me);
@@ -191,7 +194,7 @@ mod tests {
 
     use super::*;
 
-    /// How often each member gets a chunk, and the greatest number of hops.
+    /// Simulates a broadcast. Returns how many copies each member receives, and the maximum number of hops.
     fn spread(ring: &[u64], from: u64, fanout: usize) -> (BTreeMap<MemberId, usize>, usize) {
         let mut got = BTreeMap::new();
         let mut hop: Vec<_> = divide(ring, from, None, fanout);
@@ -211,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn everybody_gets_it_once() {
+    fn broadcast_reaches_every_member_exactly_once() {
         let mut rng = Rng::from_number(3);
         for (members, fanout, hops_max) in [
             (1, 33, 0),

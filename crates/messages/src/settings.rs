@@ -1,50 +1,56 @@
-//! Sizes and rates of messages.
+//! Configuration of the messenger.
 
 use std::time::Duration;
 
 use hearsay_proto::config::Config;
 use hearsay_proto::wire::label_hash;
 
-/// Sizes and rates of messages.
+/// Size limits, rate limits and simulation switches of a [`Messenger`](crate::Messenger).
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Settings {
     /// How long chunks are retained for members that lack them; default 60 s.
     pub retention: Duration,
-    /// Number of live members up to which each sends its chunks to all others itself; default 33.
+    /// Maximum cluster size in which each member sends its chunks directly to all others; default 33.
     pub fanout: usize,
-    /// Longest payload.
+    /// Maximum payload size in bytes.
     pub payload_bytes_max: usize,
     /// Bytes per second that all streams together may send; default 2 GB/s.
     pub bytes_per_second: u64,
-    /// Bytes per second that the network is expected to carry: `bytes_per_second`, but 250 MB/s at most. The longer a message takes at this
-    /// rate, the later it is retried.
+    /// The assumed network throughput: `bytes_per_second`, capped at 250 MB/s. Retries of large messages are
+    /// delayed by their transfer time at this rate.
     pub network_bytes_per_second: u64,
-    /// Bytes per second that the engine may send, and the longest message that fits a datagram of it.
+    /// Bytes per second that the engine may send.
     pub engine_bytes_per_second: u64,
+    /// Maximum size of a message that fits in one of the engine's datagrams.
     pub datagram_bytes: usize,
-    /// The round trip that is assumed before one was measured.
+    /// The round-trip time to assume until one has been measured.
     pub rtt_initial: Duration,
     /// Hash of the cluster's label.
     pub label: u16,
-    /// Most bytes that a member retains of its own log, and most of all other logs together; default 64 MiB each.
+    /// Maximum bytes retained for this member's log, and separately for all other logs together; default 64
+    /// MiB.
     pub log_bytes_max: usize,
-    /// Most bytes queued for one member. Beyond it the oldest messages are dropped, and the member is sent their count. Default 64 MiB.
+    /// Maximum bytes queued for one peer. Beyond this the oldest messages are dropped, and their count is
+    /// reported to the peer. Default 64 MiB.
     pub queue_bytes_max: usize,
     /// Backpressure starts when more bytes than this are queued for the slowest member; default 4 MiB.
     pub backlog_bytes: usize,
-    /// Whether a chunk goes only to members that subscribe to one of its topics, and to the next two on the ring; default true.
+    /// Whether chunks are sent only to subscribers of their topics and to the two backup replicas; default
+    /// true.
     pub interest: bool,
-    /// Fault injection, to check that the simulator detects it: an answered request runs again if it is retried. Default false.
+    /// Fault injection, to check that the simulator detects it: an answered request runs again if it is
+    /// retried. Default false.
     pub forgets_requests: bool,
-    /// Fault injection: a duplicate of forgotten mail is delivered again. Default false.
+    /// Fault injection: a duplicate reliable message is delivered again once its number is forgotten. Default
+    /// false.
     pub forgets_mail: bool,
-    /// Whether a member requests skipped messages of its own topics; default true. Simulations switch it off, to check that they detect a
-    /// sender with outdated subscriptions.
+    /// Whether a member requests skipped messages of topics that it subscribes to; default true. Simulations
+    /// disable it, to verify that they detect the resulting loss.
     pub judges: bool,
 }
 
 impl Settings {
-    /// The defaults, with what the cluster's configuration says.
+    /// Derives the settings from the cluster's configuration, with defaults for the rest.
     pub fn new(config: &Config) -> Settings {
         Settings {
             retention: config.broadcast_retention,

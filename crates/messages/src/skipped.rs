@@ -1,12 +1,14 @@
-//! Messages that were filtered out for a member. It later gets one SKIPPED frame with the topics of many chunks, and checks by itself
-//! whether it needs any. A sender's outdated view of its topics therefore costs time or traffic, but loses nothing.
+//! Tracks the messages that were filtered out for a peer (`M21`).
+//!
+//! The peer later gets one SKIPPED frame with the topics of many chunks, and requests any that it needs. A
+//! stale view of its subscriptions therefore costs time or traffic, but loses no message.
 
 use std::collections::BTreeSet;
 
 use crate::chunk::Chunk;
 use crate::ring::Span;
 
-/// Most topics listed in SKIPPED. With more, the frame lists none, and any topic may be among them.
+/// Maximum topics listed in SKIPPED. With more, the frame lists none, and any topic may be among them.
 pub const SKIPPED_MAX: usize = 8_192;
 
 /// Messages of one sender that a peer was not sent.
@@ -15,9 +17,9 @@ pub struct Skipped {
     /// Number of the first message, and the number after the last one.
     pub base: u64,
     pub until: u64,
-    /// Hashes of their topics. `None`: too many.
+    /// Hashes of their topics; `None` if there are too many to list.
     pub topics: Option<BTreeSet<u32>>,
-    /// The part of the ring to which the peer must forward this.
+    /// The part of the ring to which the peer must forward the notice.
     pub span: Option<Span>,
 }
 
@@ -27,7 +29,8 @@ impl Skipped {
         Skipped { base: chunk.name.first, until: chunk.name.end(), topics, span }
     }
 
-    /// Adds what was skipped next. Returns it if it does not follow without a gap.
+    /// Merges `next` into this range. Returns it unchanged if the two are not contiguous or have different
+    /// spans.
     pub fn join(&mut self, next: Skipped) -> Option<Skipped> {
         if next.span != self.span || next.base > self.until || self.base > next.until {
             return Some(next);

@@ -1,4 +1,5 @@
-//! This member's subscriptions, and the dispatch of their messages: queries to the exchange, all others to the application.
+//! This member's subscriptions, and the dispatch of their messages: queries to the exchange, all others to
+//! the application.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,11 +11,11 @@ use crate::chunk::{ChunkMessage, topic_hash};
 use crate::context::{CONTEXT_TOPIC, bounded, longer};
 use crate::host::Sink;
 
-/// Topic by which queries are broadcast. No user can have one of this form.
+/// The reserved topic on which queries are broadcast. User topics cannot have this form.
 pub const QUERIES: &str = "\0hearsay/query\0";
-/// Most topics subscribed to: 1,000,000 of the user, and the one of queries.
+/// Maximum subscriptions: 1,000,000 user topics, plus [`QUERIES`].
 pub const TOPICS_MAX: usize = 1_000_001;
-/// Most bytes of received queries that wait for the next tick; more are dropped.
+/// Maximum bytes of received queries buffered until the next tick. Further queries are dropped.
 const QUERY_BYTES_MAX: usize = 32 << 20;
 
 pub fn check_topic(topic: &str) -> Result<(), CallError> {
@@ -29,14 +30,15 @@ pub struct Subscriptions {
     hashes: BTreeMap<u32, u32>,
     /// Sequence number of the newest subscription, by which its acks are matched.
     pub turn: u32,
-    /// Received queries with their trace contexts, until the next tick handles them; their bytes, and how many were dropped.
+    /// Received queries with their trace contexts, buffered until the next tick.
     queries: Vec<(Vec<u8>, Vec<u8>)>,
     query_bytes: usize,
     pub queries_dropped: u64,
 }
 
 impl Subscriptions {
-    /// Adds a topic. Returns its hash if senders do not know it yet: another topic may have the same one.
+    /// Adds a topic. Returns its hash if senders must be notified, which is not the case if the hash is
+    /// already subscribed.
     ///
     /// # Errors
     /// [`CallError::Topic`], [`CallError::TooMany`].
@@ -56,7 +58,8 @@ impl Subscriptions {
         Ok((*same == 1).then_some(hash))
     }
 
-    /// Removes a topic. Returns its hash if no other topic has the same one, whose messages are still wanted.
+    /// Removes a topic. Returns its hash if senders must be notified, which is not the case if another topic
+    /// shares the hash.
     pub fn remove(&mut self, topic: &str) -> Option<u32> {
         let hash = self.topics.remove(topic).then(|| topic_hash(topic))?;
         let same = self.hashes.get_mut(&hash)?;
@@ -82,8 +85,8 @@ impl Subscriptions {
         self.turn
     }
 
-    /// Delivers a sender's messages of subscribed topics, from the number `since` on. `is_due` filters by number and topic hash. Returns
-    /// how many were delivered.
+    /// Delivers a sender's messages of subscribed topics, from the number `since` on. `is_due` filters by
+    /// number and topic hash. Returns how many were delivered.
     pub fn deliver(
         &mut self,
         (from, messages): (&str, &[ChunkMessage<'_>]),

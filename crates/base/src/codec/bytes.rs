@@ -1,13 +1,14 @@
-//! Reading and writing bytes: a reader that checks every read against the end, and a sink that keeps the bytes or only counts them.
+//! Byte-level primitives: a bounds-checked reader, and sinks that store or count bytes.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::error::DecodeError;
 
-/// Longest topic of a message in bytes.
+/// Maximum length of a message's topic in bytes.
 pub const TOPIC_BYTES_MAX: usize = 256;
 
-/// Where encoded bytes go. The same code writes a message and counts its bytes, so that the two cannot differ.
+/// A destination for encoded bytes. The same code encodes a message and measures it, so the two cannot
+/// disagree.
 pub trait Sink {
     fn put(&mut self, bytes: &[u8]);
 
@@ -49,7 +50,7 @@ pub trait Sink {
         self.u8(text.len() as u8);
         self.put(text.as_bytes());
     }
-    /// Writes the length as u16 and then the topic, which callers have checked.
+    /// Writes the length as u16 and then the topic. Callers must check it against [`TOPIC_BYTES_MAX`].
     fn topic(&mut self, topic: &str) {
         self.u16(topic.len() as u16);
         self.put(topic.as_bytes());
@@ -181,12 +182,12 @@ impl<'a> Reader<'a> {
     pub fn text(bytes: &'a [u8]) -> Result<&'a str, DecodeError> {
         std::str::from_utf8(bytes).map_err(|_| DecodeError::Utf8)
     }
-    /// Reads a text whose length is a u8.
+    /// Reads a string with a u8 length prefix.
     pub fn short_text(&mut self) -> Result<&'a str, DecodeError> {
         let length = usize::from(self.u8()?);
         Reader::text(self.take(length)?)
     }
-    /// Reads a topic whose length is a u16.
+    /// Reads a topic with a u16 length prefix.
     pub fn topic(&mut self) -> Result<&'a str, DecodeError> {
         let length = usize::from(self.u16()?);
         if length > TOPIC_BYTES_MAX {

@@ -1,10 +1,11 @@
-//! The reasons for which datagrams and frames are refused.
+//! Decoding errors.
 
 use std::fmt;
 
 macro_rules! errors {
     ($($(#[$doc:meta])* $variant:ident = $name:literal,)*) => {
-        /// Why a datagram or frame was refused as a whole: always the sender's fault, or damage on the way.
+        /// Why a datagram or frame was rejected. The cause is always a faulty sender or corruption in
+        /// transit.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
         pub enum DecodeError { $($(#[$doc])* $variant,)* }
 
@@ -25,9 +26,9 @@ errors! {
     Header = "header",
     /// The header names another version of the wire format.
     Version = "version",
-    /// A message, field or count reaches beyond the end of the bytes.
+    /// A message, field or count extends past the end of the input.
     Truncated = "truncated",
-    /// A message has more bytes than its fields take.
+    /// Bytes remain after a message's last field.
     Trailing = "trailing",
     /// A datagram or frame has too many messages.
     Messages = "messages",
@@ -35,7 +36,7 @@ errors! {
     Varint = "varint",
     /// An undefined bit of a message's flags is set.
     Flags = "flags",
-    /// A byte stands for no tree, state, status, record type or boolean.
+    /// A byte is not a valid tree, state, status, record type or boolean.
     Enumeration = "enumeration",
     /// A member id is zero.
     Id = "id",
@@ -43,7 +44,7 @@ errors! {
     Address = "address",
     /// Text is not UTF-8.
     Utf8 = "utf8",
-    /// A list or text is longer than it may be.
+    /// A list or string exceeds its maximum length.
     Length = "length",
     /// A number is out of its range.
     Number = "number",
@@ -57,15 +58,15 @@ errors! {
     Entry = "entry",
     /// A claim has too many or too few accusers for its state, or the same one twice.
     Claim = "claim",
-    /// A member record says that the member is dead, which only a claim may say.
+    /// A member record has the status dead, which only a claim may have.
     Liveness = "liveness",
-    /// A position in a Merkle tree, a range of buckets or a bitmap of children is impossible.
+    /// A position in a Merkle tree, a range of buckets or a bitmap of children is invalid.
     Position = "position",
     /// The records of a LIST or the identities of a CLUSTER are out of order.
     Order = "order",
     /// The padding of a HELLO is not zero, or has the wrong length.
     Padding = "padding",
-    /// A term of locks has no keeper, impossible voters, or a number out of range.
+    /// A lock term has no coordinator, invalid voters, or a number out of range.
     Term = "term",
 }
 

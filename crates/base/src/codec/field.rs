@@ -1,4 +1,5 @@
-//! How single values are written, read and checked ([`Field`]), and the forms in which lists, texts and numbers are sent ([`Form`]).
+//! Traits for encoding, decoding and validating values: [`Field`] for a type's default encoding, and [`Form`]
+//! for alternatives such as length prefixes.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -6,13 +7,13 @@ use std::sync::Arc;
 use super::bytes::{Count, Reader, Sink};
 use super::error::DecodeError;
 
-/// The result of reading a value, or of checking a rule.
+/// The result of decoding or validating a value.
 pub type Decode<T> = Result<T, DecodeError>;
 
-/// Checks a rule.
+/// Turns a condition into a validation result.
 ///
 /// # Errors
-/// The given one, unless the rule holds.
+/// Returns `error` unless `holds` is true.
 pub fn must(holds: bool, error: DecodeError) -> Decode<()> {
     if holds { Ok(()) } else { Err(error) }
 }
@@ -20,24 +21,24 @@ pub fn must(holds: bool, error: DecodeError) -> Decode<()> {
 /// The receiver's limits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
-    /// Longest value or payload in bytes (`limits.valueBytesMax`).
+    /// Maximum size of a value or payload in bytes (`limits.valueBytesMax`).
     pub value_bytes_max: usize,
 }
 
-/// A value that is always sent in the same way. `'a` is the lifetime of the bytes that it is read from.
+/// A type with a default wire encoding. `'a` is the lifetime of the input that it is decoded from.
 pub trait Field<'a>: Sized {
     fn put(&self, out: &mut impl Sink);
 
     /// Reads the value without checking its limits.
     ///
     /// # Errors
-    /// [`DecodeError`] if the bytes stand for no such value.
+    /// [`DecodeError`] if the bytes are not a valid encoding.
     fn read(r: &mut Reader<'a>) -> Decode<Self>;
 
-    /// Checks the limits of the value, for encoder and decoder alike.
+    /// Validates the value against its limits. Both the encoder and the decoder call it.
     ///
     /// # Errors
-    /// [`DecodeError`] if the value breaks one.
+    /// [`DecodeError`] if a limit is exceeded.
     fn check(&self, _limits: &Limits) -> Decode<()> {
         Ok(())
     }
@@ -50,7 +51,7 @@ pub trait Field<'a>: Sized {
     }
 }
 
-/// A way to send values of the type `T`, with the functions of [`Field`].
+/// An alternative encoding for values of type `T`. The methods mirror those of [`Field`].
 pub trait Form<'a, T> {
     fn put(value: &T, out: &mut impl Sink);
     /// # Errors
@@ -63,7 +64,7 @@ pub trait Form<'a, T> {
     }
 }
 
-/// Reads a value that takes all of these bytes, and checks it.
+/// Decodes and validates a value that spans all of `bytes`.
 ///
 /// # Errors
 /// [`DecodeError`] if it is malformed, or if bytes are left.
@@ -75,12 +76,13 @@ pub fn read_whole<'a, T: Field<'a>>(bytes: &'a [u8]) -> Decode<T> {
     Ok(value)
 }
 
-/// What `messages!` and `layout!` make of a list of fields, besides a [`Field`]. The variants of an enum have numbers, which are sent first.
+/// The field list that `messages!` and `layout!` generate alongside a [`Field`] implementation. An enum's
+/// variant number is encoded first.
 pub trait Layout<'a>: Sized {
     /// The list of fields, for the documentation.
     const ROWS: &'static [Row];
 
-    /// The name of this variant for metrics, or an empty one.
+    /// The metrics label of the variant with this number; empty if it has none.
     fn label(number: u8) -> &'static str;
     fn number(&self) -> u8;
     fn put_fields(&self, out: &mut impl Sink);
@@ -99,11 +101,11 @@ pub struct Row {
     pub purpose: &'static str,
 }
 
-/// The form of fields for which none is given: as [`Field`] says.
+/// The default form, which uses the type's [`Field`] implementation.
 pub struct Plain;
 /// A list or text up to the end of the message, of at most `MAX` elements or bytes.
 pub struct Rest<const MAX: usize = { usize::MAX }>;
-/// A byte that has room for flags, then a list or text as in [`Rest`].
+/// A reserved flags byte, then a list or text as in [`Rest`].
 pub struct Flagged<const MAX: usize = { usize::MAX }>;
 /// The length as u8, then at most `MAX` elements or bytes.
 pub struct U8<const MAX: usize = 255>;
@@ -113,13 +115,13 @@ pub struct U16<const MAX: usize = 65_535>;
 pub struct Varint<const MAX: usize = { usize::MAX }>;
 /// Text or bytes up to the end of the message, no longer than the receiver's limit for values.
 pub struct Payload;
-/// An `Option` that is there if exactly so many bytes are left of the message.
+/// A trailing `Option`, which is present if exactly `BYTES` bytes of the message remain.
 pub struct Last<const BYTES: usize>;
-/// An `Option`: a byte that is 1 if it is there, then the value in the form `F`.
+/// An `Option`: a presence byte, then the value in the form `F` if it is present.
 pub struct Maybe<F = Plain>(F);
 /// A number of at most `MAX`, as u64.
 pub struct Max<const MAX: u64>;
-/// The lower 48 bits of a number that has no others.
+/// A number below 2^48, in six bytes.
 pub struct U48;
 
 impl<'a, T: Field<'a>> Form<'a, T> for Plain {
@@ -134,11 +136,11 @@ impl<'a, T: Field<'a>> Form<'a, T> for Plain {
     }
 }
 
-/// Forms that say how long a list or text is.
+/// A form that encodes the length of a list or text.
 pub trait Length {
     const MAX: usize;
     fn put_length(length: usize, out: &mut impl Sink);
-    /// Returns None if everything up to the end belongs to the list.
+    /// Returns `None` if the list extends to the end of the input.
     ///
     /// # Errors
     /// [`DecodeError`] if the length is missing or malformed.
@@ -185,7 +187,8 @@ impl<'a, T: Field<'a>, L: Length> Form<'a, Vec<T>> for L {
             let before = r.left();
             let element = T::read(r)?;
             if list.len() == list.capacity() {
-                // Memory is taken for as many elements as there are bytes for, whatever the length says.
+                // Reserve only as many elements as the remaining input can hold, because the declared length
+                // is untrusted.
                 let fit = 1 + r.left() / (before - r.left()).max(1);
                 list.reserve_exact(length.map_or(fit, |length| fit.min(length - list.len())));
             }
@@ -199,11 +202,11 @@ impl<'a, T: Field<'a>, L: Length> Form<'a, Vec<T>> for L {
     }
 }
 
-/// Text and bytes.
+/// A string or byte slice, which is encoded as its raw bytes.
 pub trait Run<'a>: Sized {
     fn run(&self) -> &[u8];
     /// # Errors
-    /// [`DecodeError::Utf8`] if it is no text.
+    /// [`DecodeError::Utf8`] if a string is not valid UTF-8.
     fn from_run(bytes: &'a [u8]) -> Decode<Self>;
 }
 
@@ -313,7 +316,7 @@ impl<'a, T, F: Form<'a, T>> Form<'a, Option<T>> for Maybe<F> {
     }
 }
 
-/// Values without limits of their own.
+/// Implements [`Field`] for types that need no validation.
 macro_rules! simple {
     ($($Type:ty: $value:ident, $out:ident => $put:expr, $r:ident => $read:expr;)*) => {
         $(impl Field<'_> for $Type {
@@ -379,7 +382,7 @@ impl<'a, A, B, F: Form<'a, A>, G: Form<'a, B>> Form<'a, (A, B)> for (F, G) {
     }
 }
 
-/// Pointers to values.
+/// Implements [`Field`] for smart pointers, which are encoded like their contents.
 macro_rules! pointers {
     ($($Pointer:ident)*) => {
         $(impl<'a, T: Field<'a>> Field<'a> for $Pointer<T> {

@@ -1,5 +1,5 @@
-//! The macros that say how values are sent. From one list of fields follow the encoder, the decoder, the limits ([`Layout`](super::Layout)),
-//! and the tables in `docs/protocol/wire-format.md`.
+//! Macros that declare wire layouts. One field list generates the encoder, the decoder, the validation
+//! ([`Layout`](super::Layout)) and the tables in `docs/protocol/wire-format.md`.
 //!
 //! `messages!` declares an enum of messages together with its layout:
 //!
@@ -7,19 +7,19 @@
 //! messages! {
 //!     pub enum Message {
 //!         /// What the message is for.
-//!         7 "name for metrics" Example {       7 is the first byte
-//!             (urgent, ?wait_ms),              a byte of flags, the lowest bit first; `?wait_ms` says whether that field is there
-//!             from: MemberId,                  a field, sent as `impl Field for MemberId` says
-//!             ids: Vec<RumorId> as U8<16>,     in a form of `field.rs`: its length as u8, then at most 16 elements
-//!             [wait_ms]: u32,                  an `Option<u32>`; with `!wait_ms` in place of `?wait_ms`, the flag says that it is missing
-//!         } if !ids.is_empty() => Length,      a rule for encoder and decoder, and the error if it is broken
+//!         7 "metrics label" Example {       7 is the first byte
+//!             (urgent, ?wait_ms),           a flags byte, lowest bit first; `?` marks a field as present
+//!             from: MemberId,               a field in the default encoding of its type
+//!             ids: Vec<RumorId> as U8<16>,  a form from `field.rs`: a u8 length, then up to 16 elements
+//!             [wait_ms]: u32,               an `Option<u32>`; a `!wait_ms` flag would mark it as absent
+//!         } if !ids.is_empty() => Length,   a validation rule, and the error if it fails
 //!     }
 //! }
 //! ```
 //!
 //! `layout!` gives a layout to structs and enums that are declared elsewhere.
 
-/// Declares an enum and how it is sent. See the beginning of this file.
+/// Declares an enum together with its wire layout. The module documentation explains the syntax.
 #[macro_export]
 macro_rules! messages {
     ($(#[$meta:meta])* $vis:vis enum $Name:ident $(<$life:lifetime>)? { $($rows:tt)* }) => {
@@ -52,7 +52,7 @@ macro_rules! messages {
     };
 }
 
-/// Says how structs and enums are sent that are declared elsewhere. See the beginning of this file.
+/// Declares the wire layout of existing structs and enums. The module documentation explains the syntax.
 #[macro_export]
 macro_rules! layout {
     () => {};
@@ -192,7 +192,7 @@ macro_rules! layout {
     };
 }
 
-/// The form in which a field is sent; without one, the usual form of its type.
+/// Expands to the given form, or to `Plain` if there is none.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! form {

@@ -1,4 +1,4 @@
-//! How values become bytes, in messages between members and on disk. `layout.rs` shows how they are declared.
+//! The binary encoding of network messages and stored data. `layout.rs` explains how to declare a layout.
 
 mod bytes;
 mod error;

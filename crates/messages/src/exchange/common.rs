@@ -14,17 +14,19 @@ use hearsay_proto::wire::Message;
 use super::events::DeferredEvent;
 use crate::settings::Settings;
 
-/// Kinds of direct message on a stream. An answer has [`ANSWER`] plus its status, and 255 is a message encoded as in a datagram.
+/// Kinds of direct message on a stream. An answer's kind is [`ANSWER`] plus its status, and 255 marks a
+/// message in datagram encoding.
 pub const REQUEST: u8 = 1;
-/// All requests with lower numbers are settled: their answers need not be cached.
+/// The requester has finished all requests with lower numbers, so their cached answers can be evicted.
 pub const SETTLED: u8 = 2;
 /// The sender is leaving, but will still answer this request; the payload says within how many milliseconds.
 pub const STILL_RUNNING: u8 = 3;
 pub const ANSWER: u8 = 16;
 
-/// Each run numbers its requests from a random multiple of this, so that an answer for an earlier run matches no request of the next.
+/// Each instance numbers its requests from a random multiple of this, so that a late answer to its
+/// predecessor matches none of them.
 pub const NUMBERS_PER_RUN: u64 = 1 << 32;
-/// How long one request or answer is retried by mail before others get their turn.
+/// How long one request or answer is retried as a reliable message before it yields its slot to others.
 pub const MAIL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long answers are cached for retried requests.
 pub const ANSWER_TTL: Duration = Duration::from_secs(30);
@@ -38,7 +40,8 @@ pub type Request = (u64, u64);
 pub enum Action {
     /// Send a direct message over the stream to this member.
     Direct(Direct),
-    /// Send this message over the stream if it can be written within `waits`, or else through the engine.
+    /// Send this message over the stream, where it expires after `waits`. Without `waits`, or if the stream's
+    /// queue rejects it, send it through the engine.
     Send {
         to: MemberId,
         message: Message,
@@ -78,8 +81,8 @@ impl Common {
     }
 }
 
-/// Extra time to allow for a message of this length at this rate limit: twice its transfer time at half the limit. An earlier retry would
-/// only add to the congestion.
+/// Extra retry delay for a large message: twice its transfer time at half of `bytes_per_second`. An earlier
+/// retry would only add to the congestion.
 pub fn extra_time(bytes: usize, bytes_per_second: u64) -> Duration {
     Duration::from_secs_f64(bytes as f64 * 4.0 / bytes_per_second.max(1) as f64)
 }

@@ -1,5 +1,8 @@
-//! Deduplication of received mail. A duplicate can be minutes late: TCP delivers what a blocked connection held, even after the sender has
-//! retried by datagram. A forgotten number therefore leaves a low-water mark, below which all mail is rejected.
+//! Deduplicates received reliable messages by their number.
+//!
+//! A duplicate can be minutes late, because a stalled TCP connection still delivers its data after the sender
+//! has retried by datagram. Forgetting a number therefore raises a low-water mark, below which all messages
+//! are rejected.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -8,23 +11,25 @@ use hearsay_base::tables::make_room;
 use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
-/// How long a number is remembered, and the minimum when the table is full. Mail that first arrives after later mail of its sender was
-/// forgotten is rejected, and its sender sees it as unconfirmed.
+/// How long a number is remembered, and the minimum when the table is full. A message that first arrives
+/// after a later one has been forgotten is rejected, and its sender sees it as unacknowledged.
 const NUMBER_TTL: Duration = Duration::from_secs(60);
 const NUMBER_TTL_MIN: Duration = Duration::from_secs(5);
-/// Most numbers remembered. While all of them are recent, new mail is neither delivered nor acknowledged.
+/// Maximum numbers remembered. While all of them are recent, new messages are neither delivered nor
+/// acknowledged.
 const NUMBERS_MAX: usize = 65_536;
-/// Most senders whose low-water marks are remembered. Beyond it, the least recently seen is evicted.
+/// Maximum senders whose low-water marks are remembered. Beyond it, the least recently seen is evicted.
 const SENDERS_MAX: usize = 16_384;
 
-/// What to do with received mail.
+/// What to do with a received reliable message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
     /// Deliver and acknowledge it.
     New,
     /// It was delivered before: acknowledge it again.
     Duplicate,
-    /// It may have been delivered before, or the table is full. It is not acknowledged, so its sender retries.
+    /// It may have been delivered before, or the table is full. It is not acknowledged, so its sender
+    /// retries.
     Rejected,
 }
 
@@ -44,7 +49,7 @@ pub struct Dedup {
     forgets: bool,
 }
 
-/// Whether a number was issued before another one. Mail numbers have 31 bits and wrap around.
+/// Whether `number` was issued before `other`. Message numbers have 31 bits and wrap around.
 fn is_before(number: u32, other: u32) -> bool {
     ((number << 1).wrapping_sub(other << 1) as i32) < 0
 }
@@ -54,7 +59,7 @@ impl Dedup {
         Dedup { forgets, ..Dedup::default() }
     }
 
-    /// Classifies received mail, and records its number if it is new.
+    /// Classifies a received message, and records its number if it is new.
     pub fn check(&mut self, now: Mono, from: MemberId, number: u32) -> Verdict {
         self.forget_old(now);
         make_room(&mut self.senders, &from, SENDERS_MAX, |sender| sender.received_at);
@@ -95,8 +100,8 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn a_copy_is_known_for_a_minute_and_refused_ever_after() {
-        // The last two numbers, and the first one after them.
+    fn duplicate_is_recognized_for_a_minute_and_rejected_afterwards() {
+        // The two numbers before the wraparound, and the first after it.
         let (mut dedup, a, b) = (Dedup::default(), MemberId(1), MemberId(2));
         let numbers = [u32::MAX - 1, u32::MAX, 1 << 31];
         for (second, number) in (0..).zip(numbers) {
@@ -109,11 +114,11 @@ mod tests {
         }
         let now = Mono(0) + SECOND * 86_400;
         assert_eq!(dedup.check(now, a, (1 << 31) + 1), Verdict::New);
-        assert_eq!(dedup.check(now, b, u32::MAX), Verdict::New, "each run of a member has its own numbers");
+        assert_eq!(dedup.check(now, b, u32::MAX), Verdict::New, "each instance has its own numbers");
     }
 
     #[test]
-    fn mail_that_others_overtake_is_taken_as_long_as_these_are_remembered() {
+    fn reordered_message_is_accepted_until_a_later_number_is_forgotten() {
         let (mut dedup, a) = (Dedup::default(), MemberId(1));
         assert_eq!(dedup.check(Mono(0), a, 9), Verdict::New);
         assert_eq!(dedup.check(Mono(0) + SECOND * 50, a, 7), Verdict::New);
@@ -122,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_table_takes_nothing_new_until_its_numbers_are_old_enough() {
+    fn full_table_rejects_new_messages_until_entries_reach_the_minimum_ttl() {
         let (mut dedup, a) = (Dedup::default(), MemberId(1));
         for number in 0..NUMBERS_MAX as u32 {
             assert_eq!(dedup.check(Mono(0), a, number), Verdict::New);
@@ -130,6 +135,6 @@ mod tests {
         let next = NUMBERS_MAX as u32;
         assert_eq!(dedup.check(Mono(0) + SECOND * 4, a, next), Verdict::Rejected);
         assert_eq!(dedup.check(Mono(0) + SECOND * 5, a, next), Verdict::New);
-        assert_eq!(dedup.check(Mono(0) + SECOND * 5, a, 0), Verdict::Rejected, "it made room");
+        assert_eq!(dedup.check(Mono(0) + SECOND * 5, a, 0), Verdict::Rejected, "it was evicted");
     }
 }

@@ -20,12 +20,13 @@ pub mod status {
     pub const LEFT: u8 = 5;
 }
 
-/// Why a request failed without an answer. The caller may still check for an answer that has arrived but was not read.
+/// Why a request failed without an answer. The caller may still check for an answer that has arrived but was
+/// not read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ended {
     /// The timeout has passed.
     TimedOut,
-    /// The target has died, left or been replaced by a newer run.
+    /// The target has died, left or been replaced by a new instance.
     MemberGone,
     /// The target was gone before the request could be sent, so the request has not run.
     Unsent,
@@ -34,19 +35,20 @@ pub enum Ended {
 /// An event about an inbound or outbound request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ExchangeEvent<'a> {
-    /// Run the responder of this topic, then call [`Messenger::answer_request`](crate::Messenger::answer_request) with the `ticket`.
+    /// Run the responder of this topic, then call
+    /// [`Messenger::answer_request`](crate::Messenger::answer_request) with the `ticket`.
     Request { ticket: u64, from: &'a str, topic: &'a str, payload: &'a [u8] },
     /// The request with this number was answered, and is finished.
     Answered {
         number: u64,
-        /// One of [`status`], or one that a newer version knows.
+        /// One of [`status`], or a value defined by a newer release.
         status: u8,
         /// How many other requests the responder has.
         load: u32,
         payload: &'a [u8],
     },
-    /// Requests are due for a retry. The application first reads all that has arrived, and then calls
-    /// [`Messenger::repeat_requests`](crate::Messenger::repeat_requests).
+    /// Requests are due for a retry. The application must first read all pending input, which may contain the
+    /// answers, and then call [`Messenger::repeat_requests`](crate::Messenger::repeat_requests).
     RetryDue,
     /// The request with this number has failed. It stays registered until the caller removes it by
     /// [`Messenger::end_request`](crate::Messenger::end_request).
@@ -55,7 +57,7 @@ pub enum ExchangeEvent<'a> {
 
 /// An [`ExchangeEvent`] that arose while no sink was available. The next tick delivers it.
 pub enum DeferredEvent {
-    /// A request or an answer that arrived by mail.
+    /// A request or an answer that arrived as a reliable message.
     Mail {
         from: Arc<str>,
         mail: Arc<[u8]>,

@@ -1,4 +1,4 @@
-//! The encoding of queries, and of requests and answers that are sent by mail.
+//! The encoding of queries, and of requests and answers that are sent as reliable messages.
 //!
 //! A query is encoded as an entry of the shared state, but never stored.
 //!
@@ -13,12 +13,13 @@ use hearsay_proto::entry::{Entry, RESERVED};
 use hearsay_proto::member::{MemberId, Tags};
 use hearsay_proto::wire::{Reader, Sink};
 
-/// The topic under which requests and answers are retried by mail. No user topic can have this form.
+/// The reserved topic for requests and answers sent as reliable messages. User topics cannot have this form.
 pub const REQUEST_TOPIC: &str = "\0hearsay/request";
 /// Numbers have 53 bits, because they travel as f64.
 const NUMBER_MAX: f64 = 9_007_199_254_740_991.0;
 
-/// The topic of an answer carries the responder's load: its number of other requests follows [`REQUEST_TOPIC`] and a zero byte.
+/// Builds the topic of an answer, which carries the responder's load: [`REQUEST_TOPIC`], a zero byte, and its
+/// number of other requests.
 pub fn load_topic(load: u32) -> String {
     if load == 0 { REQUEST_TOPIC.to_owned() } else { format!("{REQUEST_TOPIC}\0{load}") }
 }
@@ -29,7 +30,7 @@ pub fn load(topic: &str) -> u32 {
     load.and_then(|load| load.parse().ok()).unwrap_or(0)
 }
 
-/// A request or an answer as mail carries it.
+/// A request or an answer as the payload of a reliable message.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct RequestMail<'a> {
     pub kind: u8,
@@ -48,7 +49,7 @@ impl RequestMail<'_> {
         out
     }
 
-    /// Decodes mail; `None` unless all of it is well-formed.
+    /// Decodes the payload; `None` if it is malformed.
     pub fn decode(mail: &[u8]) -> Option<RequestMail<'_>> {
         let mut r = Reader::new(mail);
         let (kind, number) = (r.u8().ok()?, f64::from_le_bytes(r.array().ok()?));
@@ -61,7 +62,7 @@ impl RequestMail<'_> {
 /// Second byte of the key of a query.
 const LETTER: u8 = b'q';
 
-/// Key of a query.
+/// Encodes the key of a query.
 pub fn query_key(requester: MemberId, number: u32) -> Vec<u8> {
     let mut key = vec![RESERVED, LETTER];
     key.u64(requester.0);
@@ -69,7 +70,8 @@ pub fn query_key(requester: MemberId, number: u32) -> Vec<u8> {
     key
 }
 
-/// The number of a query; none if the key is malformed or does not name the writer.
+/// Extracts the number of a query; `None` if the key is malformed or names a member other than the entry's
+/// writer.
 pub fn query_number(entry: &Entry) -> Option<u32> {
     let number = entry.key.last_chunk().map(|number| u32::from_le_bytes(*number))?;
     (*entry.key == *query_key(entry.version.writer, number) && !entry.tombstone).then_some(number)
@@ -89,7 +91,7 @@ pub struct Query<'a> {
     pub payload_at: usize,
 }
 
-/// Value of a query. Name, topic and tags are within their limits.
+/// Encodes the value of a query. The caller must have checked the lengths of name, topic and tags.
 pub fn query(name: &str, topic: &str, timeout_ms: u32, filter: &Tags, payload: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(64 + name.len() + topic.len() + payload.len());
     out.short_text(name);
@@ -125,7 +127,7 @@ mod tests {
     use hearsay_proto::entry::Version;
 
     #[test]
-    fn values_come_back_whole_and_cut_ones_not_at_all() {
+    fn query_round_trips_and_truncated_queries_are_rejected() {
         let filter = Tags::from([("role".into(), "db".into()), ("zone".into(), "é".into())]);
         let bytes = query("asker", "disk", 2_000, &filter, b"payload");
         let parsed = parse_query(&bytes).unwrap();
@@ -138,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_names_the_writer_of_its_entry() {
+    fn query_number_requires_the_key_to_name_the_writer() {
         let entry = |writer| Entry {
             key: Arc::from(query_key(MemberId(5), 9)),
             value: Arc::default(),

@@ -1,5 +1,5 @@
-//! Inbound requests. Each runs at most once, however often it is retried: its number is remembered from its arrival, even if it is
-//! rejected, and its answer is cached for a while.
+//! Inbound requests. Each runs at most once, however often it is retried: its number is remembered from its
+//! arrival, even if it is rejected, and its answer is cached for a while.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,23 +16,25 @@ use super::events::status;
 use super::format::{REQUEST_TOPIC, RequestMail, load_topic};
 use super::mail::{Mail, Purpose};
 
-/// Most inbound requests that are running or queued for their responder.
+/// Maximum inbound requests that are running or queued for their responder.
 const RUNNING_MAX: usize = 65_536;
-/// Most answers cached for retries, and their most bytes.
+/// Maximum number and total bytes of answers cached for retries.
 const CACHE_MAX: usize = 65_536;
 const CACHE_BYTES_MAX: usize = 64 << 20;
-/// Most messages that wait for room on a stream, and their most bytes. Further ones are dropped: their requests are retried, and then
-/// answered, by mail.
+/// Maximum number and total bytes of messages waiting for a full stream. Further messages are dropped; the
+/// requester then retries, and gets the answer as a reliable message.
 const UNSENT_MAX: usize = 65_536;
 const UNSENT_BYTES_MAX: usize = 256 << 20;
-/// Most request numbers remembered after their answers were evicted, and for how long after the answer.
+/// Maximum request numbers remembered after their answers were evicted, and their TTL counted from the
+/// answer.
 const NUMBERS_MAX: usize = 262_144;
 const NUMBER_TTL: Duration = Duration::from_secs(60);
-/// Most requesters that are remembered.
+/// Maximum requesters that are remembered.
 const REQUESTERS_MAX: usize = 16_384;
-/// How long a requester's numbers stay valid after its last request. No duplicate is that late: TCP gives up within 20 minutes.
+/// How long a requester's numbers stay valid after its last request. No duplicate is that late: TCP gives up
+/// within 20 minutes.
 const REQUESTER_TTL: Duration = Duration::from_secs(3_600);
-/// Delay before resending an answer for which the stream had no room.
+/// Delay before resending an answer that a full stream rejected.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Interval at which expired answers are evicted.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(15);
@@ -52,7 +54,7 @@ impl Reply {
 }
 
 enum State {
-    /// Its responder has the request.
+    /// The responder is still handling the request.
     Running,
     /// The answer is cached. The number is its key in `Inbound::cache`.
     Cached(Reply, u64),
@@ -61,12 +63,13 @@ enum State {
 }
 
 struct InboundRequest {
-    /// The request arrived by mail, so the answer is sent by mail too: streams may not be working.
+    /// The request arrived as a reliable message, so the answer is sent as one too, because streams may be
+    /// broken.
     by_mail: bool,
     state: State,
 }
 
-/// One run of a member that sends requests.
+/// One process instance that sends requests to this member.
 struct Requester {
     name: Arc<str>,
     run: u64,
@@ -80,7 +83,7 @@ struct Requester {
 
 #[derive(Default)]
 pub struct Inbound {
-    /// The local ids of the requesters, by name and then by run.
+    /// The local IDs of the requesters, by member name and then by instance.
     names: BTreeMap<Arc<str>, BTreeMap<u64, u64>>,
     requesters: BTreeMap<u64, Requester>,
     running: BTreeMap<u64, Request>,
@@ -92,7 +95,7 @@ pub struct Inbound {
     /// The last id issued. Requesters, tickets and cache keys share this counter.
     last_id: u64,
     sweep_at: Option<Mono>,
-    /// Messages for which the streams to their members had no room, their bytes, and when they are sent again.
+    /// Messages that a full stream rejected. They are resent at `retry_at`.
     unsent: Vec<Direct>,
     unsent_bytes: usize,
     retry_at: Option<Mono>,
@@ -108,7 +111,7 @@ impl Inbound {
         [self.sweep_at, self.retry_at].into_iter().flatten().min().unwrap_or(Mono::FAR)
     }
 
-    /// Whether messages wait for room on a stream, or for a member that is not known yet.
+    /// Whether any message is waiting for a full stream, or for a member that is not known yet.
     pub fn has_unsent(&self) -> bool {
         !self.unsent.is_empty()
     }
@@ -129,13 +132,14 @@ impl Inbound {
         self.last_id
     }
 
-    /// Finds or registers the requester to whose range this request number belongs.
+    /// Finds or registers the requester, identified by its name and the range that `number` belongs to.
     fn requester_id(&mut self, now: Mono, id: MemberId, name: &str, number: u64) -> u64 {
         let run = number / NUMBERS_PER_RUN;
         if let Some(&requester) = self.names.get(name).and_then(|runs| runs.get(&run)) {
             if let Some(known) = self.requesters.get_mut(&requester) {
                 if known.requests.is_empty() && known.last_request_at + REQUESTER_TTL <= now {
-                    // A run has only 20 random bits, so this may be a new run that restarts the same range.
+                    // Ranges have only 20 random bits, so this may be a new instance that picked the same
+                    // range.
                     known.settled_below = 0;
                 }
                 (known.id, known.last_request_at) = (id, now);
@@ -143,7 +147,8 @@ impl Inbound {
             return requester;
         }
         if self.requesters.len() >= REQUESTERS_MAX {
-            // Evicts the least recently seen requester without entries. A duplicate of its requests would now run again.
+            // Evict the least recently seen requester that has no entries. A late duplicate from it would run
+            // again.
             let idle = self.requesters.iter().filter(|(_, requester)| requester.requests.is_empty());
             let idle =
                 idle.min_by_key(|(_, requester)| requester.last_request_at).map(|(requester, _)| *requester);
@@ -235,7 +240,8 @@ impl Inbound {
         self.sweep_at = (!self.cache.is_empty() || !self.evicted.is_empty()).then(|| now + SWEEP_INTERVAL);
     }
 
-    /// Handles a request. Returns the ticket with which its responder answers; `None` if it is a duplicate or is rejected.
+    /// Handles a request. Returns the ticket with which its responder answers; `None` if it is a duplicate or
+    /// is rejected.
     pub fn handle_request(
         &mut self,
         now: Mono,
@@ -319,17 +325,18 @@ impl Inbound {
                     .send(now, common, to, REQUEST_TOPIC, payload, MAIL_TIMEOUT, Purpose::Answer(request))
                     .is_err()
                 {
-                    // Too much mail is in flight, or the answer is too long for mail.
+                    // Too many reliable messages are in flight, or the answer is too large for one.
                     send_by_stream(now, common, (to, number), reply);
                 }
             }
             State::Cached(reply, _) => send_by_stream(now, common, (to, number), reply),
-            // This uses the stream so that it follows the answer itself, which may still be queued there.
+            // Send LOST over the stream, so that it cannot overtake the real answer, which may still be
+            // queued there.
             State::Evicted(_) => send_by_stream(now, common, (to, number), &Reply::lost()),
         }
     }
 
-    /// Queues a message for a later retry, because the stream to its member has no room.
+    /// Queues a message for a later retry, because the stream to its recipient is full.
     pub fn retry_later(&mut self, now: Mono, direct: Direct) {
         let bytes = self.unsent_bytes + direct.payload.len();
         if direct.until > now && self.unsent.len() < UNSENT_MAX && bytes <= UNSENT_BYTES_MAX {
@@ -339,7 +346,7 @@ impl Inbound {
         }
     }
 
-    /// Evicts expired answers, and retries the messages that had no room.
+    /// Evicts expired answers, and retries the messages that a full stream rejected.
     pub fn handle_timeout(&mut self, now: Mono, common: &mut Common) {
         if self.sweep_at.is_some_and(|at| at <= now) {
             self.sweep(now);

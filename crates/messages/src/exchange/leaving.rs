@@ -1,7 +1,7 @@
-//! Graceful leaves: those of peers, which may still answer what they have accepted, and this member's own.
+//! Tracks graceful leaves, during which a member still answers the work that it has accepted.
 //!
-//! All waits for a member fail when it dies. A leaving member is waited for as long as it announces that it will still answer: by LEAVING
-//! every 250 ms for queries, and once for each request.
+//! When a member dies, all calls to it fail. When it leaves, callers keep waiting as long as it announces
+//! that it will still answer: with LEAVING every 250 ms for queries, and with one notice per request.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,14 +13,16 @@ use super::common::LEAVE_GRACE_DELAY;
 
 /// How long peers wait for a member after its last LEAVING. Seven in a row may be lost.
 const LEAVING_TTL: Duration = Duration::from_secs(2);
-/// If a timer is later than this, the process was paused, and messages that arrived meanwhile are still unread.
+/// If a timer fires this late, the process was paused, and messages that arrived meanwhile may still be
+/// unread.
 const PAUSE_THRESHOLD: Duration = Duration::from_millis(50);
 /// Interval at which LEAVING is sent to the members that wait for answers.
 const LEAVING_INTERVAL: Duration = Duration::from_millis(250);
-/// Interval at which a leaving member checks for work in flight. It is done after two idle checks in a row, so that the last answer can be
-/// written.
+/// Interval at which a leaving member checks for work in flight. It is done after two idle checks in a row,
+/// so that the last answer can be written.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
-/// This long before the engine's leave times out, the members that still wait are notified that no answer will come.
+/// This long before the engine's leave times out, the members that still wait are notified that no answer
+/// will come.
 const FINAL_NOTICE_MARGIN: Duration = Duration::from_millis(20);
 
 /// The state of this member's own leave.
@@ -84,7 +86,8 @@ impl Leaving {
         self.me.is_some()
     }
 
-    /// Starts this member's leave, to finish within `timeout`. Returns whether it may be busy, which the caller reports to the engine.
+    /// Starts this member's leave, to finish within `timeout`. Returns whether it may be busy, which the
+    /// caller reports to the engine.
     pub fn leave(&mut self, now: Mono, timeout: Duration, is_busy: bool) -> bool {
         if let Some(me) = &mut self.me {
             me.reported_busy |= is_busy;

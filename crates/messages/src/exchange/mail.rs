@@ -1,5 +1,8 @@
-//! Mail: acknowledged direct messages. Each is retried until its receiver acknowledges it by DONE, and is deduplicated there. Mail carries
-//! `cluster.send`, answers to queries, and the requests and answers that may have been lost with a stream.
+//! Reliable messages: direct messages that are retried until the receiver acknowledges them with DONE, and
+//! that the receiver deduplicates.
+//!
+//! They carry `cluster.send`, answers to queries, and requests and answers that a broken stream may have
+//! lost.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,21 +16,21 @@ use hearsay_proto::wire::{Message, message_bytes};
 use super::common::{Action, Common, Request, extra_time};
 use super::dedup::{Dedup, Verdict};
 
-/// Set in the numbers of DIRECTs and not in those of queries, because DONE acknowledges both.
+/// Distinguishes the numbers of DIRECT messages from those of queries, because DONE acknowledges both.
 pub const DIRECT_BIT: u32 = 1 << 31;
-/// Most mail in flight, and its most bytes. Answers to queries may use twice as much.
+/// Maximum number and total bytes of messages in flight. Answers to queries may use twice as much.
 const IN_FLIGHT_MAX: usize = 4_096;
 const BYTES_MAX: usize = 64 << 20;
-/// Number of quick tries: the first waits for W (`View::wait`), and each further one twice as long. After that, mail is retried every
+/// Number of attempts with exponential backoff, starting at `View::wait`. Later retries follow every
 /// [`SLOW_RETRY_INTERVAL`].
 const QUICK_TRIES: u32 = 3;
 const SLOW_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Least time for which a short message waits for a stream to open.
+/// Minimum time that a short message waits for a stream to open.
 const STREAM_TIMEOUT_MIN: Duration = Duration::from_millis(500);
-/// Delay before retrying mail that the engine could not send.
+/// Delay before retrying a message that the engine could not send.
 const FAILED_RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// What a mail carries, which decides who gets its result.
+/// What a reliable message carries, which determines where its result is reported.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Purpose {
     /// A message of `cluster.send`; the application gets the result.
@@ -40,7 +43,7 @@ pub enum Purpose {
     Answer(Request),
 }
 
-/// The result of a mail.
+/// The result of sending a reliable message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MailEnd {
     Delivered,
@@ -50,7 +53,8 @@ pub enum MailEnd {
     Gone,
 }
 
-/// The receiver and the number. The number of a DIRECT is unique by itself, so its key has [`MemberId::NONE`] as receiver.
+/// The receiver and the number. The number of a DIRECT is unique by itself, so its key has [`MemberId::NONE`]
+/// as receiver.
 type Key = (MemberId, u32);
 
 fn key(to: MemberId, number: u32) -> Key {
@@ -66,12 +70,12 @@ struct Item {
     until: Mono,
 }
 
-/// Outbound mail in flight, and the deduplication of inbound mail.
+/// The outbound reliable messages in flight, and the deduplication of inbound ones.
 pub struct Mail {
     last: u32,
     in_flight: Timed<Key, Item>,
     bytes: usize,
-    /// W: how long an answer may take.
+    /// The expected time for an ack: the longest round-trip time plus a margin.
     pub wait: Duration,
     dedup: Dedup,
 }
@@ -99,13 +103,13 @@ impl Mail {
         self.remove(key(MemberId::NONE, number));
     }
 
-    /// Makes all mail due now whose first try was delayed.
+    /// Makes all messages due immediately whose first attempt was delayed.
     pub fn send_delayed_now(&mut self, now: Mono) {
         let later = self.in_flight.iter().filter(|(_, item)| item.tries == 0).map(|(key, _)| *key);
         later.collect::<Vec<Key>>().into_iter().for_each(|key| self.in_flight.set_due(key, now));
     }
 
-    /// The receiver and the number of each mail in flight.
+    /// The receiver and the number of each message in flight.
     pub fn receivers(&self) -> impl Iterator<Item = (MemberId, u32)> + '_ {
         self.in_flight.iter().map(|((_, number), item)| (item.to, *number))
     }
@@ -121,7 +125,7 @@ impl Mail {
     /// Sends a DIRECT, and returns its number.
     ///
     /// # Errors
-    /// [`CallError`]: too much mail in flight, or the payload is too large.
+    /// [`CallError`]: too many messages in flight, or the payload is too large.
     pub fn send(
         &mut self,
         now: Mono,
@@ -137,13 +141,15 @@ impl Mail {
             return Err(CallError::Payload { bytes, bytes_max });
         }
         let seq = self.next_number();
-        // DIRECT names no receiver: a stream leads to one run, and for a datagram the engine adds the run's id.
+        // DIRECT names no receiver: a stream is tied to one instance, and for a datagram the engine adds the
+        // instance's ID.
         let message = Message::Direct { seq, topic: Arc::from(topic), payload };
         self.put(now, common, (to, seq), message, (now, now + timeout), purpose)?;
         Ok(seq)
     }
 
-    /// Sends mail first at `at`, and retries it until it is acknowledged or `until` has passed.
+    /// Schedules a message's first attempt for `at`, and retries it until it is acknowledged or `until` has
+    /// passed.
     pub fn put(
         &mut self,
         now: Mono,
@@ -169,8 +175,8 @@ impl Mail {
         Ok(())
     }
 
-    /// The delay after try number `tries`: W, 2 W, 4 W, then a second each. Mail that is too long for a datagram gets a second plus its
-    /// transfer time.
+    /// The delay after attempt number `tries`: 1, 2 and 4 times `wait`, then at least a second. A message too
+    /// large for a datagram waits a second plus its transfer time.
     fn retry_delay(&self, common: &Common, tries: u32, bytes: usize) -> Duration {
         if bytes > common.settings.datagram_bytes {
             return SLOW_RETRY_INTERVAL + extra_time(bytes, common.settings.engine_bytes_per_second);
@@ -181,7 +187,7 @@ impl Mail {
         }
     }
 
-    /// Sends one try. Only the first uses the messenger's stream; retries go through the engine.
+    /// Makes one attempt. Only the first uses the messenger's stream; retries go through the engine.
     fn transmit(&mut self, now: Mono, common: &mut Common, key: Key) {
         let Some(item) = self.in_flight.get_mut(&key) else { return };
         item.tries += 1;
@@ -198,7 +204,8 @@ impl Mail {
         common.act(Action::Send { to, message, waits });
     }
 
-    /// Retries the mail that is due, and stops at the first one that has timed out. Returns its number and purpose.
+    /// Retries the messages that are due, until it finds one that has timed out. Removes that message, and
+    /// returns its number and purpose.
     pub fn next_timed_out(&mut self, now: Mono, common: &mut Common) -> Option<(u32, Purpose)> {
         loop {
             let key = self.in_flight.next_due(now)?;
@@ -209,14 +216,14 @@ impl Mail {
         }
     }
 
-    /// Handles DONE. Returns the purpose of the mail that it acknowledges.
+    /// Handles DONE. Returns the purpose of the acknowledged message.
     pub fn confirm(&mut self, from: MemberId, number: u32) -> Option<Purpose> {
         let key = key(from, number);
         self.in_flight.get(&key).filter(|item| item.to == from)?;
         self.remove(key).map(|item| item.purpose)
     }
 
-    /// Cancels all mail to a member that is gone. Returns each number with its purpose.
+    /// Cancels all messages to a member that is gone. Returns each number with its purpose.
     pub fn end_to(&mut self, to: MemberId) -> Vec<(u32, Purpose)> {
         let numbers: Vec<u32> =
             self.receivers().filter(|(receiver, _)| *receiver == to).map(|(_, number)| number).collect();

@@ -1,17 +1,12 @@
-//! Point-to-point messaging: `cluster.send`, requests with their answers (RPC), and the answers to queries. `docs/protocol/queries.md` has
-//! the rules.
+//! Point-to-point messaging: `cluster.send`, requests with their answers (RPC), and the answers to queries.
+//! `docs/protocol/queries.md` has the rules.
 //!
-//! A request is written to the stream at most once. If no answer arrives soon, it is retried by mail under the same number. The target
-//! deduplicates by number, so no responder runs twice for one request.
+//! A request is written to the stream at most once. If no answer arrives soon, it is retried as a reliable
+//! message under the same number. The target deduplicates by number, so no responder runs twice for one
+//! request.
 //!
-//! - `outbound.rs`: this member's requests, with their timeouts and retries
-//! - `inbound.rs`: requests from peers, and the cache of their answers
-//! - `mail.rs`, `dedup.rs`: acknowledged direct messages with retries, and their deduplication
-//! - `queries.rs`: scatter-gather queries, which are broadcast through the log
-//! - `leaving.rs`: how long to wait for a member that leaves
-//! - `events.rs`, `format.rs`, `common.rs`: events for the application, encodings, and shared state
-//!
-//! [`Exchange`] routes each input to one of these. The [`Messenger`](crate::Messenger) carries out the actions.
+//! [`Exchange`] routes each input to one of its components. The [`Messenger`](crate::Messenger) carries out
+//! the resulting actions.
 
 mod common;
 mod dedup;
@@ -51,10 +46,12 @@ use outbound::Outbound;
 pub use outbound::REQUESTS_MAX;
 use queries::Queries;
 
-/// How long a DONE may wait for a stream. After that, the mail is retried by datagram and acknowledged the same way.
+/// How long a DONE may wait for a stream. If it expires, the sender retries by datagram and is acknowledged
+/// by datagram.
 const DONE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// All point-to-point messages from and to this member. Calls that concern only one part go directly to that field.
+/// All point-to-point messages from and to this member. Calls that concern only one part go directly to that
+/// field.
 pub struct Exchange {
     pub common: Common,
     pub mail: Mail,
@@ -67,7 +64,8 @@ pub struct Exchange {
 impl Exchange {
     pub fn new(settings: Settings, me: MemberId, name: Arc<str>, mut rng: Rng) -> Exchange {
         let outbound = Outbound::new(&mut rng);
-        // Consecutive runs start far apart, so that a late DONE or ANSWER for one matches nothing of the next.
+        // Random starting numbers keep a late DONE or ANSWER for a previous instance from matching this one's
+        // messages.
         let [query, mail] = [(); 2].map(|()| rng.u32());
         let (actions, metrics) = (VecDeque::new(), MessagingMetrics::default());
         Exchange {
@@ -111,10 +109,11 @@ impl Exchange {
         self.tick_leaving(now);
     }
 
-    /// Sends the application's mail, and returns its number. [`Event::DirectEnded`] follows.
+    /// Sends a reliable message for the application, and returns its number. [`Event::DirectEnded`] reports
+    /// the result.
     ///
     /// # Errors
-    /// [`CallError`]: too much mail in flight, or the payload is too large.
+    /// [`CallError`]: too many messages in flight, or the payload is too large.
     pub fn send(
         &mut self,
         now: Mono,
@@ -152,7 +151,7 @@ impl Exchange {
         }
     }
 
-    /// The counts of mail in flight, of outbound queries, and of inbound queries.
+    /// The numbers of reliable messages in flight, outbound queries and inbound queries.
     #[cfg(test)]
     fn counts(&self) -> [usize; 3] {
         let [outbound, open] = self.queries.counts();
@@ -230,7 +229,8 @@ impl Exchange {
         let common = &mut self.common;
         let seq = match message {
             Message::DirectTo { to, .. } if to != common.me => {
-                // It is for an earlier run at this address. Without a DONE, its sender retries until it learns that the run has exited.
+                // The message is for an earlier instance at this address. Send no DONE, so that the sender
+                // retries until it learns of that instance's exit.
                 common.metrics.mail_stray += 1;
                 return;
             }
@@ -265,7 +265,7 @@ impl Exchange {
         self.common.act(Action::Send { to: from, message: Message::Done { seq }, waits });
     }
 
-    /// Handles a request, or an answer to one, that came by mail.
+    /// Handles a request or an answer that arrived as a reliable message.
     fn handle_request_mail(&mut self, now: Mono, (from, name): (MemberId, &str), payload: &Arc<[u8]>) {
         let Some(mail) = format::RequestMail::decode(payload) else { return };
         let about = (mail.kind, mail.number);
@@ -287,7 +287,8 @@ impl Exchange {
         }
     }
 
-    /// Handles a request, an answer or a control message, from a stream or from mail. The caller passes the payload to the application.
+    /// Handles a request, an answer or a control message, from a stream or a reliable message. The caller
+    /// passes the payload to the application.
     pub fn handle_direct(
         &mut self,
         now: Mono,
@@ -326,7 +327,8 @@ impl Exchange {
         Outcome::Nothing
     }
 
-    /// A run has died, was replaced or, with `left`, has left. A run that has left may still answer for a while.
+    /// Handles an instance that has died, was replaced or, with `left`, has left gracefully. After a leave it
+    /// may still answer for a while.
     pub fn handle_member_gone(&mut self, now: Mono, id: MemberId, left: bool) {
         let waits = || {
             let has_mail = self.mail.receivers().any(|(to, _)| to == id);
@@ -351,7 +353,7 @@ impl Exchange {
         }
     }
 
-    /// Handles a LEAVING: the member still answers these queries, and no others.
+    /// Handles LEAVING, which lists the only queries that the leaving member will still answer.
     fn handle_leaving(&mut self, now: Mono, id: MemberId, will_answer: &[u32]) {
         if will_answer.is_empty() {
             return self.end_waits(now, id, Mono::FAR);
@@ -364,8 +366,9 @@ impl Exchange {
         }
     }
 
-    /// Starts this member's leave, to finish within `timeout`. Accepted requests may finish and their requesters are notified; later ones
-    /// are rejected. Returns whether work is in flight, and reports that to the engine, which does not stop until the work is done.
+    /// Starts this member's leave, to finish within `timeout`. Accepted requests may finish and their
+    /// requesters are notified; later ones are rejected. Returns whether work is in flight, and reports that
+    /// to the engine, which does not stop until the work is done.
     pub fn leave(&mut self, now: Mono, timeout: Duration) -> bool {
         let is_busy = self.is_busy();
         if !self.leaving.is_local() {
@@ -408,7 +411,7 @@ impl Exchange {
         }
         let Some(will_answer) = step.will_answer else { return };
         for (to, queries) in self.query_senders() {
-            // An empty list says that no answer will come any more.
+            // An empty list means that no further answers will come.
             let queries = queries.into_iter().take(if will_answer { LEAVING_MAX } else { 0 }).collect();
             self.common.act(Action::Send { to, message: Message::Leaving(queries), waits: None });
         }

@@ -1,4 +1,4 @@
-//! Outbound requests: their timeouts, and their retries by mail.
+//! Outbound requests: their timeouts, and their retries as reliable messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,23 +17,24 @@ use super::events::{DeferredEvent, Ended};
 use super::format::{REQUEST_TOPIC, RequestMail};
 use super::mail::{Mail, MailEnd, Purpose};
 
-/// Most outbound requests in flight.
+/// Maximum outbound requests in flight.
 pub const REQUESTS_MAX: usize = 65_536;
-/// An unanswered request is retried by mail after this time.
+/// An unanswered request is first retried after this time.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(500);
-/// Delay before retrying a request that was delivered, because its answer may have been lost. It doubles up to the maximum, which is less
-/// than the TTL of cached answers.
+/// Delay before retrying a request that was delivered, because its answer may have been lost. It doubles up
+/// to the maximum, which is less than the TTL of cached answers.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(8);
-/// Most concurrent retries, so that they do not slow a busy member further.
+/// Maximum concurrent retries, so that they do not slow a busy member further.
 const RETRYING_MAX: usize = 256;
-/// After this many answers, or bytes of answers, a peer is sent SETTLED so that it can evict them from its cache.
+/// After this many answers, or bytes of answers, a peer is sent SETTLED so that it can evict them from its
+/// cache.
 const SETTLED_EVERY: usize = 64;
 const SETTLED_BYTES: usize = 1 << 20;
 
 /// An outbound request.
 struct PendingRequest {
-    /// The target. `None`: this member itself, for which only the timeout is tracked.
+    /// The target; `None` for a request to this member itself, for which only the timeout is tracked.
     to: Option<MemberId>,
     name: Arc<str>,
     topic: Arc<str>,
@@ -46,8 +47,9 @@ struct PendingRequest {
     retry_at: Mono,
     /// The delay after the next retry.
     backoff: Duration,
-    /// The number of the mail that is retrying it. `was_mailed`: any mail has carried it.
+    /// The number of the reliable message that is currently retrying the request.
     mail: Option<u32>,
+    /// Whether the request has ever been sent as a reliable message.
     was_mailed: bool,
     /// Whether its failure has been reported to the application.
     has_failed: bool,
@@ -64,11 +66,12 @@ impl PendingRequest {
     }
 }
 
-/// A run to which requests were sent.
+/// An instance to which requests were sent.
 #[derive(Default)]
 struct Peer {
     pending: BTreeSet<u64>,
-    /// Answers received since the last SETTLED. [`SETTLED_BYTES`] of payload count as [`SETTLED_EVERY`] answers.
+    /// Answers received since the last SETTLED. [`SETTLED_BYTES`] of payload count as [`SETTLED_EVERY`]
+    /// answers.
     answered: usize,
     is_gone: bool,
 }
@@ -100,7 +103,7 @@ impl Outbound {
         self.pending.deadline()
     }
 
-    /// Whether a request waits for an answer of the member `id`.
+    /// Whether any request is waiting for an answer from member `id`.
     pub fn waits_for(&self, id: MemberId) -> bool {
         self.peers.get(&id).is_some_and(|peer| !peer.pending.is_empty())
     }
@@ -124,7 +127,8 @@ impl Outbound {
         (self.pending.len() < REQUESTS_MAX).then_some(self.next)
     }
 
-    /// Registers the request that was sent under [`Outbound::next_number`]. `to` is `None` if the target is this member itself.
+    /// Registers the request that was sent under [`Outbound::next_number`]. `to` is `None` if the target is
+    /// this member itself.
     pub fn register(
         &mut self,
         now: Mono,
@@ -205,14 +209,15 @@ impl Outbound {
         true
     }
 
-    /// The target is leaving, but will still answer this request within `time`.
+    /// Handles STILL_RUNNING: the target is leaving, but will answer this request within `time`.
     pub fn handle_still_running(&mut self, now: Mono, name: &str, number: u64, time: Duration) {
         if let Some(request) = self.pending.get_mut(&number).filter(|request| &*request.name == name) {
             request.draining_until = now + time + LEAVE_GRACE_DELAY;
         }
     }
 
-    /// Fails all requests to a run that is gone, except those that it will still answer after `from`. Returns the latest deadline of those.
+    /// Fails all requests to an instance that is gone, except those that it promised to answer after `from`.
+    /// Returns the latest such deadline.
     pub fn handle_member_gone(&mut self, common: &mut Common, id: MemberId, from: Mono) -> Option<Mono> {
         let peer = self.peers.get_mut(&id)?;
         peer.is_gone = true;
@@ -230,7 +235,8 @@ impl Outbound {
         draining_until.into_iter().map(|(until, _)| until).max()
     }
 
-    /// Fails requests that were still queued for the stream when their target was gone, unless mail has carried them.
+    /// Fails requests that were still queued for the stream when their target went away, unless they were
+    /// also sent as reliable messages.
     pub fn fail_unsent(&mut self, common: &mut Common, numbers: Vec<u64>) {
         for number in numbers {
             if self.pending.get(&number).is_some_and(|request| !request.was_mailed) {
@@ -262,8 +268,8 @@ impl Outbound {
         self.announce_retries(common);
     }
 
-    /// Emits `RetryDue`, so that the application first reads the answers that have arrived. A busy process reads them late, and retries
-    /// would only add to its load.
+    /// Emits `RetryDue`, so that the application first reads the answers that have arrived. A busy process
+    /// reads them late, and retries would only add to its load.
     fn announce_retries(&mut self, common: &mut Common) {
         if !self.is_retry_announced && !self.retry_queue.is_empty() && self.retrying < RETRYING_MAX {
             self.is_retry_announced = true;
@@ -285,8 +291,9 @@ impl Outbound {
         }
     }
 
-    /// Sends a request by mail now, because this member is leaving. Peers close their streams to it, and answer by mail only what arrived
-    /// by mail. Returns false as [`Outbound::send_by_mail`] does.
+    /// Sends a request as a reliable message immediately, because this member is leaving. Peers close their
+    /// streams to it, and answer without a stream only if the request arrived this way. Returns false as
+    /// [`Outbound::send_by_mail`] does.
     pub fn mail_early(&mut self, now: Mono, common: &mut Common, mail: &mut Mail, number: u64) -> bool {
         let is_mailed = self.send_by_mail(now, common, mail, number);
         if is_mailed {
@@ -298,7 +305,7 @@ impl Outbound {
         is_mailed
     }
 
-    /// Calls [`Outbound::mail_early`] for all requests that no mail has carried yet.
+    /// Calls [`Outbound::mail_early`] for all requests that have never been sent as a reliable message.
     pub fn mail_all(&mut self, now: Mono, common: &mut Common, mail: &mut Mail) {
         let unmailed =
             self.pending.iter().filter(|(_, request)| !request.was_mailed).map(|(number, _)| *number);
@@ -307,8 +314,8 @@ impl Outbound {
         }
     }
 
-    /// Sends a request by mail. False if it has failed or timed out, is for this member itself or is too long for mail, or if too much mail
-    /// is in flight.
+    /// Sends a request as a reliable message. Returns false if the request has failed or timed out, targets
+    /// this member or is too large, or if too many messages are in flight.
     fn send_by_mail(&mut self, now: Mono, common: &mut Common, mail: &mut Mail, number: u64) -> bool {
         let request =
             self.pending.get(&number).filter(|request| request.timeout_at > now && !request.has_failed);
@@ -324,7 +331,7 @@ impl Outbound {
         true
     }
 
-    /// Handles the result of the mail that retried a request.
+    /// Handles the result of the reliable message that retried a request.
     pub fn handle_mail_ended(&mut self, now: Mono, common: &mut Common, number: u64, how: MailEnd) {
         self.retrying -= 1;
         let mut needs_retry = false;

@@ -1,4 +1,5 @@
-//! Scatter-gather queries: outbound ones with the members that have not answered yet, and inbound ones that wait for a responder.
+//! Scatter-gather queries: outbound ones with the members that have not answered yet, and inbound ones that
+//! wait for a responder.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,12 +19,12 @@ use super::format;
 use super::mail::{DIRECT_BIT, Mail, Purpose};
 use crate::context::{CONTEXT_TOPIC, envelope};
 
-/// Most outbound queries in flight; further calls are rejected.
+/// Maximum outbound queries in flight; further calls are rejected.
 const OUTBOUND_MAX: usize = 1_024;
-/// Most inbound queries that wait for a responder; further ones are answered with an error.
+/// Maximum inbound queries that wait for a responder; further ones are answered with an error.
 const INBOUND_MAX: usize = 4_096;
-/// A member without a responder answers 'none' after a random delay, so that not all answer at the same time. The delay is at most this per
-/// member, or a quarter of the timeout.
+/// A member without a responder answers 'none' after a random delay, to avoid a burst of answers. The delay
+/// is at most this times the cluster size, and at most a quarter of the timeout.
 const NONE_DELAY: Duration = Duration::from_millis(1);
 /// A query is still passed to a responder this long after its timeout, to allow for clock skew.
 const SLACK_MS: u64 = 5_000;
@@ -45,7 +46,7 @@ pub struct Queries {
     /// This member's tags, and the number of live members.
     tags: Tags,
     live_count: u32,
-    /// Wall clock when the monotonic clock showed 0, in ms.
+    /// The wall clock, in milliseconds, at the origin of the monotonic clock.
     epoch_ms: u64,
     rng: Rng,
     /// Topics to which this member responds.
@@ -86,7 +87,7 @@ impl Queries {
         self.outbound.deadline().min(self.inbound.deadline())
     }
 
-    /// Whether a query waits for an answer of the member `id`.
+    /// Whether any query is waiting for an answer from member `id`.
     pub fn waits_for(&self, id: MemberId) -> bool {
         self.outbound.iter().any(|(_, outbound)| outbound.waiting.contains_key(&id))
     }
@@ -166,7 +167,7 @@ impl Queries {
         Ok((number, query))
     }
 
-    /// Ends a query without an event, because its caller no longer reads the answers.
+    /// Cancels a query without an event, because its caller has stopped reading the answers.
     pub fn cancel(&mut self, number: u32) {
         self.outbound.remove(&number);
     }
@@ -207,7 +208,8 @@ impl Queries {
         self.end_if_complete(common, number);
     }
 
-    /// Handles a query, which may be this member's own. A leaving member answers those of its peers with 'none'.
+    /// Handles a query, which may be this member's own. A leaving member answers those of its peers with
+    /// 'none'.
     pub fn handle_query(
         &mut self,
         now: Mono,
@@ -265,7 +267,7 @@ impl Queries {
         true
     }
 
-    /// Sends an answer by mail, for the first time at `at`.
+    /// Sends an answer as a reliable message, with the first attempt at `at`.
     fn send(
         &mut self,
         now: Mono,
@@ -294,7 +296,7 @@ impl Queries {
         }
     }
 
-    /// The member `id` will answer no more queries of this one, except those in `will_answer`.
+    /// Stops waiting for answers from member `id`, except to the queries in `will_answer`.
     pub fn handle_member_gone(&mut self, common: &mut Common, id: MemberId, will_answer: &[u32]) {
         let numbers: Vec<u32> = self.outbound.iter().map(|(number, _)| *number).collect();
         for number in numbers.into_iter().filter(|number| !will_answer.contains(number)) {

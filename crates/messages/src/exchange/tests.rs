@@ -12,10 +12,10 @@ use hearsay_proto::member::has_tags;
 use hearsay_proto::wire::AnswerStatus;
 
 const SECOND: Duration = Duration::from_secs(1);
-/// A member that leaves looks more often than this whether anything is under way.
+/// Longer than the interval at which a leaving member checks for work in flight.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// What an exchange wants done, in order.
+/// The actions that an exchange has produced, in order.
 #[derive(Default)]
 struct Wanted {
     directs: Vec<(u8, u64, Arc<[u8]>)>,
@@ -34,14 +34,14 @@ fn poll(exchange: &mut Exchange) -> Wanted {
             Action::Engine(ToEngine::Busy(busy)) => wanted.busy = Some(busy),
             Action::Defer(DeferredEvent::Failed(number, why)) => wanted.ended.push((number, why)),
             Action::Defer(DeferredEvent::RetryDue) => wanted.silent = true,
-            _ => panic!("nothing else is under way"),
+            _ => panic!("unexpected action"),
         }
     }
     wanted
 }
 
 fn numbered(n: u64) -> Exchange {
-    // Nothing is long at this rate.
+    // At this rate, no retry is delayed because of a message's size.
     let settings = Settings { network_bytes_per_second: u64::MAX, ..Settings::new(&Config::lan()) };
     Exchange::new(settings, MemberId(n), Arc::from(format!("m{n}")), Rng::from_number(n))
 }
@@ -50,16 +50,17 @@ fn exchange() -> Exchange {
     numbered(1)
 }
 
-/// A member has confirmed mail.
+/// Delivers a DONE from member `from`.
 fn confirm(exchange: &mut Exchange, now: Mono, from: u64, seq: u32) {
     let (from, name) = (MemberId(from), Arc::from("b"));
     exchange.handle_engine(now, FromEngine::Received { from, name, message: Message::Done { seq } });
 }
 
-/// The mails by which requests are repeated once the user has read all that has come.
+/// Plays the application's response to `RetryDue`. Returns the numbers of the reliable messages that retry
+/// requests.
 fn repeated(exchange: &mut Exchange, now: Mono) -> Vec<u32> {
     let wanted = poll(exchange);
-    assert_eq!(wanted.mails, [], "the user is told first");
+    assert_eq!(wanted.mails, [], "RetryDue comes before any retry");
     if !wanted.silent {
         return Vec::new();
     }
@@ -72,7 +73,7 @@ fn repeat(exchange: &mut Exchange, now: Mono) {
     asked.retry(now, common, mail);
 }
 
-/// The responder that runs under this number has ended.
+/// Answers the request with this ticket.
 fn answer(exchange: &mut Exchange, now: Mono, run: u64, how: (u8, u32), payload: &[u8]) {
     let Exchange { common, mail, inbound: answers, .. } = exchange;
     answers.answer(now, (common, mail), run, how, payload);
@@ -99,13 +100,13 @@ fn take(exchange: &mut Exchange, now: Mono, number: u64) -> Option<u64> {
     }
 }
 
-/// The statuses of the answers that are sent now, by the numbers of their requests.
+/// Takes the answers sent since the last call, as request number and status.
 fn messages(exchange: &mut Exchange) -> Vec<(u64, u8)> {
     poll(exchange).directs.into_iter().map(|(kind, number, _)| (number, kind - ANSWER)).collect()
 }
 
 #[test]
-fn a_number_that_was_refused_or_is_settled_never_runs() {
+fn rejected_or_settled_request_never_runs() {
     let (mut b, now) = (exchange(), Mono(0));
     let run = take(&mut b, now, 5).unwrap();
     assert_eq!(take(&mut b, now, 5), None);
@@ -124,9 +125,9 @@ fn a_number_that_was_refused_or_is_settled_never_runs() {
     assert_eq!(b.metrics().requests_received, 1);
 }
 
-/// Two runs of a name number from the same random beginning.
+/// Two instances with the same name pick the same random range of request numbers.
 #[test]
-fn a_later_run_of_a_name_is_answered_though_its_numbers_were_used_before() {
+fn request_numbers_can_be_reused_after_the_requester_expires() {
     let (mut b, now) = (exchange(), Mono(0));
     b.inbound.settle(now, MemberId(1), "a", 9);
     assert_eq!(take(&mut b, now + SECOND * 1_200, 5), None, "this may be a late copy");
@@ -134,11 +135,11 @@ fn a_later_run_of_a_name_is_answered_though_its_numbers_were_used_before() {
 }
 
 #[test]
-fn answers_are_kept_for_half_a_minute_and_numbers_for_a_whole_one() {
+fn answers_are_cached_for_30_s_and_request_numbers_for_60_s() {
     let (mut b, mut now) = (exchange(), Mono(0));
     let run = take(&mut b, now, 5).unwrap();
     answer(&mut b, now, run, (status::OK, 0), b"x");
-    // This one is still running when the number of the later one is forgotten.
+    // Request 3 is still running when the number of request 5 is forgotten.
     let slow = take(&mut b, now, 3).unwrap();
     let mut kept = BTreeMap::new();
     for second in 1..100 {
@@ -158,7 +159,7 @@ fn answers_are_kept_for_half_a_minute_and_numbers_for_a_whole_one() {
 }
 
 #[test]
-fn the_oldest_answers_go_when_there_are_too_many() {
+fn full_cache_evicts_the_oldest_answers() {
     let (mut b, now) = (exchange(), Mono(0));
     let megabyte = vec![0; 1 << 20];
     for number in 0..65 {
@@ -173,7 +174,7 @@ fn the_oldest_answers_go_when_there_are_too_many() {
 }
 
 #[test]
-fn an_unanswered_request_is_repeated_after_growing_pauses_until_it_ends() {
+fn unanswered_request_is_retried_with_backoff_until_it_times_out() {
     let (mut a, start) = (exchange(), Mono(0));
     let number = ask(&mut a, start, 2, SECOND * 30);
     let mut sent = Vec::new();
@@ -193,7 +194,7 @@ fn an_unanswered_request_is_repeated_after_growing_pauses_until_it_ends() {
 }
 
 #[test]
-fn a_request_that_nobody_waits_for_is_not_repeated_any_more() {
+fn cancelled_request_is_not_retried() {
     let (mut a, start) = (exchange(), Mono(0));
     let numbers = [ask(&mut a, start, 2, SECOND * 30), ask(&mut a, start, 2, SECOND * 30)];
     a.outbound.end(numbers[0], &mut a.mail);
@@ -206,7 +207,7 @@ fn a_request_that_nobody_waits_for_is_not_repeated_any_more() {
 }
 
 #[test]
-fn few_requests_are_repeated_at_a_time_and_the_others_follow() {
+fn concurrent_retries_are_limited_and_the_rest_are_queued() {
     let (mut a, start) = (exchange(), Mono(0));
     for _ in 0..1_000 {
         ask(&mut a, start, 2, SECOND * 30);
@@ -225,7 +226,7 @@ fn few_requests_are_repeated_at_a_time_and_the_others_follow() {
 }
 
 #[test]
-fn there_is_an_end_to_requests_under_way() {
+fn pending_requests_are_limited() {
     let mut a = exchange();
     for _ in 0..REQUESTS_MAX {
         ask(&mut a, Mono(0), 2, SECOND);
@@ -237,7 +238,7 @@ fn there_is_an_end_to_requests_under_way() {
 }
 
 #[test]
-fn a_member_that_dies_answers_nothing_more_and_one_that_leaves_what_it_says() {
+fn requests_fail_immediately_on_death_and_after_the_announced_time_on_leave() {
     let (mut a, start) = (exchange(), Mono(0));
     let [dead, left, goes_on] = [2, 3, 3].map(|to| ask(&mut a, start, to, SECOND * 60));
     let ms = 5_000_u32.to_le_bytes();
@@ -257,7 +258,7 @@ fn a_member_that_dies_answers_nothing_more_and_one_that_leaves_what_it_says() {
 }
 
 #[test]
-fn a_leave_waits_for_the_last_responder_and_tells_who_waits() {
+fn leave_notifies_requesters_and_waits_for_running_responders() {
     let (mut b, now) = (exchange(), Mono(0));
     let runs = [4, 6].map(|number| take(&mut b, now, number).unwrap());
     assert!(b.leave(now, SECOND * 2));
@@ -268,18 +269,19 @@ fn a_leave_waits_for_the_last_responder_and_tells_who_waits() {
     assert!(poll(&mut b).busy.is_none() && b.leave(now, SECOND));
     answer(&mut b, now + SECOND, runs[1], (status::OK, 0), b"");
     b.handle_timeout(b.deadline());
-    assert_ne!(poll(&mut b).busy, Some(false), "the answer leaves first");
+    assert_ne!(poll(&mut b).busy, Some(false), "the answer must be written first");
     b.handle_timeout(b.deadline());
     assert!(poll(&mut b).busy == Some(false) && !b.leave(now, SECOND));
 }
 
 #[test]
-fn the_engine_learns_of_the_end_also_of_what_began_after_the_leave() {
+fn leave_reports_completion_of_messages_sent_after_it_began() {
     let (mut a, mut now) = (exchange(), Mono(0));
     assert!(!a.leave(now, SECOND));
     a.handle_timeout(now);
     assert_eq!(poll(&mut a).busy, Some(false));
-    // A second call follows the first one when the runtime has a thread for it. Users may send until then.
+    // The runtime calls `leave` again once it has a thread for it, and the application may send messages in
+    // between.
     let mail =
         a.mail.send(now, &mut a.common, MemberId(2), "t", Arc::default(), SECOND, Purpose::Query).unwrap();
     assert!(a.leave(now, SECOND));
@@ -293,7 +295,7 @@ fn the_engine_learns_of_the_end_also_of_what_began_after_the_leave() {
 }
 
 #[test]
-fn messages_without_room_are_sent_later_up_to_a_limit_and_for_a_while() {
+fn messages_rejected_by_a_full_stream_are_retried_within_size_and_time_limits() {
     let (mut b, now, payload) = (exchange(), Mono(0), Arc::from(vec![0; 1 << 20]));
     let direct = |number| {
         let (topic, payload, until) = (String::new(), Arc::clone(&payload), now + SECOND * 30);
@@ -304,13 +306,13 @@ fn messages_without_room_are_sent_later_up_to_a_limit_and_for_a_while() {
     assert_eq!(messages(&mut b), (0..256).map(|number| (number, status::OK)).collect::<Vec<_>>());
     b.inbound.retry_later(now + SECOND, direct(0));
     b.handle_timeout(now + SECOND * 2);
-    assert_eq!(messages(&mut b).len(), 1, "there is room again");
+    assert_eq!(messages(&mut b).len(), 1, "the queue has capacity again");
     b.inbound.retry_later(now + SECOND * 30, direct(0));
-    assert_eq!(b.deadline(), Mono::FAR, "its time is over");
+    assert_eq!(b.deadline(), Mono::FAR, "the message has expired");
 }
 
 #[test]
-fn after_many_answers_the_member_learns_which_ones_it_may_forget() {
+fn requester_sends_settled_after_many_answers() {
     let (mut a, mut b, now) = (exchange(), exchange(), Mono(0));
     let open = ask(&mut a, now, 2, SECOND);
     for _ in 0..64 {
@@ -333,7 +335,7 @@ fn after_many_answers_the_member_learns_which_ones_it_may_forget() {
     assert_eq!(b.inbound.cache_size(), (0, 0));
 }
 
-/// Members are counted from 0 on, and their ids from 1 on.
+/// The ID of the member with index `n`.
 fn id(n: usize) -> MemberId {
     MemberId(n as u64 + 1)
 }
@@ -348,7 +350,8 @@ enum Parcel {
     Query(Vec<u8>),
 }
 
-/// Members between which streams and datagrams lose messages, datagrams come twice, and each query reaches all.
+/// A simulated cluster whose streams and datagrams lose messages. Datagrams are also duplicated, and queries
+/// always arrive.
 struct Net {
     now: Mono,
     members: Vec<Exchange>,
@@ -358,7 +361,7 @@ struct Net {
     queue: BTreeMap<(Mono, u64), (usize, usize, Parcel)>,
     last: u64,
     events: Vec<Vec<Event>>,
-    /// Payloads of the requests that ran at each member, and of the answers that came to it.
+    /// Payloads of the requests that each member ran, and of the answers that it received.
     ran: Vec<Vec<Vec<u8>>>,
     answered: Vec<Vec<Vec<u8>>>,
 }
@@ -389,7 +392,7 @@ impl Net {
         net
     }
 
-    /// Asks these members.
+    /// Starts a query from member `from` that waits for the members `to`.
     fn query(&mut self, from: usize, to: &[usize], filter: &Tags, timeout: Duration) -> u32 {
         let to = to.iter().map(|n| (id(*n), Arc::from(format!("m{n}")))).collect();
         let (number, plain) =
@@ -431,7 +434,7 @@ impl Net {
                 answer(&mut self.members[n], self.now, run, (status::OK, 0), payload);
             }
             ExchangeEvent::Answered { payload, .. } => self.answered[n].push(payload.to_vec()),
-            ExchangeEvent::Failed { .. } | ExchangeEvent::RetryDue => panic!("the time is not over"),
+            ExchangeEvent::Failed { .. } | ExchangeEvent::RetryDue => panic!("unexpected timeout"),
         }
     }
 
@@ -486,7 +489,7 @@ impl Net {
         }
     }
 
-    /// Answers every query that waits at a member, and returns how many these were.
+    /// Answers all pending queries at member `n`, and returns their count.
     fn respond(&mut self, n: usize, status: AnswerStatus) -> usize {
         let is_query = |event: &Event| matches!(event, Event::QueryReceived { .. });
         let (asked, rest) = std::mem::take(&mut self.events[n]).into_iter().partition(is_query);
@@ -513,7 +516,7 @@ impl Net {
         names.into_iter().filter(|name| came.iter().any(|came| came == name.as_bytes())).collect()
     }
 
-    /// How a query has ended: how many members were silent, and how many are gone.
+    /// The result of a finished query: the numbers of silent and of departed members.
     fn ended(&self, n: usize, wanted: u32) -> Option<(usize, usize)> {
         self.events[n].iter().find_map(|event| match event {
             Event::QueryEnded { query, silent, gone } if *query == wanted => Some((silent.len(), gone.len())),
@@ -521,7 +524,7 @@ impl Net {
         })
     }
 
-    /// How mail has ended: whether it was delivered, and whether its receiver is gone.
+    /// The result of a reliable message: whether it was delivered, and whether its receiver is gone.
     fn sent(&self, n: usize, wanted: u32) -> Option<(bool, bool)> {
         self.events[n].iter().find_map(|event| match event {
             Event::DirectEnded { number, delivered, gone } if *number == wanted => Some((*delivered, *gone)),
@@ -531,7 +534,7 @@ impl Net {
 }
 
 #[test]
-fn whatever_is_lost_requests_run_once_and_mail_and_answers_come_once() {
+fn requests_messages_and_answers_are_delivered_exactly_once_under_loss() {
     for seed in 0..3 {
         let mut net = Net::new(3, 0.4, seed);
         let (mut mails, mut queries) = (Vec::new(), Vec::new());
@@ -567,7 +570,7 @@ fn whatever_is_lost_requests_run_once_and_mail_and_answers_come_once() {
 }
 
 #[test]
-fn a_query_asks_who_has_its_tags_and_ends_when_all_have_answered() {
+fn query_reaches_members_with_matching_tags_and_finishes_when_all_answer() {
     let mut net = Net::new(3, 0.0, 1);
     let only = Tags::from([("n".into(), "2".into())]);
     let query = net.query(0, &[2], &only, SECOND * 2);
@@ -576,16 +579,16 @@ fn a_query_asks_who_has_its_tags_and_ends_when_all_have_answered() {
     net.run(SECOND / 10);
     assert_eq!((net.answers(0, query), net.ended(0, query)), (vec!["m2"], Some((0, 0))));
 
-    // m0 has no responder and is left out; m2 says nothing in time.
+    // m0 has no responder, and m2 does not answer in time.
     net.members[0].queries.unrespond("q");
     let query = net.query(0, &[0, 1, 2], &Tags::new(), SECOND * 2);
     net.run(SECOND / 10);
     assert_eq!((net.respond(1, AnswerStatus::Ok), net.ended(0, query)), (1, None));
     net.run(SECOND * 2);
     assert_eq!((net.answers(0, query), net.ended(0, query)), (vec!["m1"], Some((1, 0))));
-    assert_eq!(net.respond(2, AnswerStatus::Ok), 1, "told, but too late to answer");
+    assert_eq!(net.respond(2, AnswerStatus::Ok), 1, "received, but answered too late");
 
-    // A query that matches nobody ends at once, and one that nobody reads leaves nothing behind.
+    // A query that matches no member finishes immediately, and a cancelled query leaves no state behind.
     let nobody = net.query(0, &[], &Tags::from([("n".into(), "9".into())]), SECOND * 2);
     let unread = net.query(0, &[2], &only, SECOND * 2);
     net.members[0].queries.cancel(unread);
@@ -597,7 +600,7 @@ fn a_query_asks_who_has_its_tags_and_ends_when_all_have_answered() {
 }
 
 #[test]
-fn the_longest_query_arrives() {
+fn query_of_maximum_size_is_accepted() {
     let [mut a, mut b] = [1, 2].map(numbered);
     let (topic, payload) = ("t".repeat(256), vec![0; 1 << 20]);
     let filter = Tags::from([("k".repeat(255), "v".repeat(255))]);
@@ -615,7 +618,7 @@ fn the_longest_query_arrives() {
 }
 
 #[test]
-fn each_wanted_tag_must_be_there() {
+fn tag_filter_requires_every_tag_to_match() {
     let tags = |pairs: &[(&str, &str)]| -> Tags {
         pairs.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
     };
@@ -625,7 +628,7 @@ fn each_wanted_tag_must_be_there() {
 }
 
 #[test]
-fn mail_reaches_the_own_user_no_other_run_and_ends_in_time() {
+fn send_delivers_locally_skips_other_instances_and_reports_failures() {
     let mut net = Net::new(2, 0.0, 1);
     let send = |net: &mut Net, to, timeout| {
         net.members[0].send(net.now, id(to), "t", Arc::default(), timeout).unwrap()
@@ -656,7 +659,7 @@ fn mail_reaches_the_own_user_no_other_run_and_ends_in_time() {
 }
 
 #[test]
-fn there_is_an_end_to_mail_under_way() {
+fn send_limits_payload_size_and_messages_in_flight() {
     let mut a = exchange();
     let mut send = |bytes: usize| a.send(Mono(0), id(1), "t", vec![0; bytes].into(), SECOND);
     let too_long = CallError::Payload { bytes: (1 << 20) + 1, bytes_max: 1 << 20 };
@@ -666,7 +669,7 @@ fn there_is_an_end_to_mail_under_way() {
 }
 
 #[test]
-fn who_leaves_answers_the_queries_that_it_has_accepted_and_no_others() {
+fn leaving_member_answers_only_the_queries_it_has_accepted() {
     for loss in [0.0, 0.2] {
         let mut net = Net::new(3, loss, 4);
         let accepted = net.query(0, &[2], &Tags::from([("n".into(), "2".into())]), SECOND * 60);
@@ -677,7 +680,7 @@ fn who_leaves_answers_the_queries_that_it_has_accepted_and_no_others() {
         }
         let later = net.query(1, &[0, 1, 2], &Tags::new(), SECOND * 60);
         net.run(SECOND * 5);
-        assert_eq!(net.ended(0, accepted), None, "it works on, and says so");
+        assert_eq!(net.ended(0, accepted), None, "LEAVING extends the wait");
         assert_eq!([0, 1, 2].map(|n| net.respond(n, AnswerStatus::Ok)), [1, 1, 1]);
         net.run(SECOND * 5);
         assert_eq!((net.answers(0, accepted), net.ended(0, accepted)), (vec!["m2"], Some((0, 0))));
@@ -686,7 +689,7 @@ fn who_leaves_answers_the_queries_that_it_has_accepted_and_no_others() {
 }
 
 #[test]
-fn who_left_is_not_waited_for_longer_than_it_says() {
+fn query_waits_for_a_leaving_member_only_while_it_sends_leaving() {
     for crashes in [true, false] {
         let mut net = Net::new(2, 0.0, 4);
         let query = net.query(0, &[1], &Tags::new(), SECOND * 60);

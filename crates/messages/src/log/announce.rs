@@ -1,8 +1,8 @@
-//! Anti-entropy for logs: decides which peers are notified that a log has grown, so that no member misses a message only because its sender
-//! has exited.
+//! Anti-entropy for logs (`M13`). Members announce their positions to a few peers, so that a gap is detected
+//! even if the log's sender has exited.
 //!
-//! Each log is announced four times, at four distances on the ring. The distances are the same for all members, so no member is left out by
-//! chance. After that, the log is announced every ten seconds.
+//! Each log is announced four times, at four distances on the ring. The distances are the same for all
+//! members, so no member is left out by chance. After that, the log is announced every ten seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -19,14 +19,15 @@ use crate::ring::Ring;
 const ANNOUNCE_ROUNDS: u8 = 4;
 /// Interval between announcements.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval at which every log with retained chunks is announced, for members that were partitioned when it grew.
+/// Interval at which every log with retained chunks is announced, for members that were partitioned when it
+/// grew.
 const REMIND_INTERVAL: Duration = Duration::from_secs(10);
-/// The average number of members that send a newcomer a catch-up.
+/// The average number of members that send a catch-up to a joining or returning member.
 const CATCH_UP_SENDERS: f64 = 8.0;
-/// Delays after which the catch-up is resent. The newcomer ignores the first one if it does not know this member yet.
+/// Delays after which a catch-up is resent, because the recipient ignores it until it knows this member.
 const CATCH_UP_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(4)];
 
-/// The announcement of logs to a member that has joined or returned.
+/// An announcement of log positions to a member that has joined or returned.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CatchUp {
     pub to: MemberId,
@@ -41,8 +42,9 @@ pub struct CatchUp {
 pub struct Announcer {
     /// Logs that grew, each with its number of remaining announcements.
     changed: BTreeMap<MemberId, u8>,
-    /// When the next announcement is due, and when the next reminder of all retained logs.
+    /// When the next announcement is due.
     announce_at: Mono,
+    /// When all retained logs are next announced.
     pub remind_at: Mono,
     /// The last sender in the previous announcement. The next one continues after it.
     last: MemberId,
@@ -64,7 +66,7 @@ impl Announcer {
         }
     }
 
-    /// Schedules announcements of a log that has grown, or of which this may be the last copy.
+    /// Schedules announcements of a log, because it has grown or this member may have its last copy.
     pub fn grew(&mut self, sender: MemberId) {
         self.changed.insert(sender, ANNOUNCE_ROUNDS);
     }
@@ -73,7 +75,7 @@ impl Announcer {
         self.changed.is_empty() && self.catch_ups.is_empty()
     }
 
-    /// Decides at random whether this member is one of those that send a newcomer a catch-up of all logs.
+    /// Decides at random whether this member sends a joining or returning member a catch-up of all logs.
     pub fn should_catch_up(ring: &Ring, rng: &mut Rng) -> bool {
         rng.chance(CATCH_UP_SENDERS / ring.len() as f64)
     }
@@ -89,7 +91,7 @@ impl Announcer {
         self.catch_ups.pop_first().map(|(_, catch_up)| catch_up)
     }
 
-    /// The senders whose logs are announced now. `retained`: all senders of whom this member retains chunks.
+    /// The senders whose logs are due to be announced. `retained` lists all senders with retained chunks.
     pub fn due(&mut self, now: Mono, retained: impl Iterator<Item = MemberId>) -> Vec<MemberId> {
         if self.remind_at <= now {
             self.remind_at = now + REMIND_INTERVAL;

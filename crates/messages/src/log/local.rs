@@ -9,7 +9,7 @@ use super::Retained;
 use crate::chunk::{Chunk, Open, Seal};
 use crate::context::{CONTEXT_TOPIC, is_sendable, shortened};
 
-/// A chunk is closed before the next flush when its text reaches this many bytes.
+/// A chunk that reaches this size is closed without waiting for the next flush.
 const CHUNK_BYTES: usize = 64 << 10;
 
 #[derive(Default)]
@@ -24,7 +24,8 @@ pub struct LocalLog {
 }
 
 impl LocalLog {
-    /// Adds a message, after its trace context unless that is empty (`O3`). Returns its number, and whether its chunk is full.
+    /// Adds a message, after its trace context unless that is empty (`O3`). Returns its number, and whether
+    /// its chunk is full.
     pub fn add(&mut self, name: &str, topic: &str, payload: &[u8], context: &[u8]) -> (u64, bool) {
         if is_sendable(context) {
             self.next += 1;
@@ -42,7 +43,8 @@ impl LocalLog {
         (number, self.open.len() >= CHUNK_BYTES)
     }
 
-    /// Closes and retains the open chunk, if it has any message. Over `bytes_max`, the oldest chunks are evicted.
+    /// Closes and retains the open chunk, if it has any message. Over `bytes_max`, the oldest chunks are
+    /// evicted.
     pub fn close(
         &mut self,
         me: MemberId,
@@ -91,7 +93,8 @@ impl LocalLog {
         self.open.count > 0 || !self.retained.is_empty()
     }
 
-    /// Starts a new log, with the open chunk as its first. Returns the end of the old log, and its retained chunks.
+    /// Starts a new log, keeping the unflushed messages as its first chunk. Returns the old log's end and its
+    /// retained chunks.
     pub fn renew(&mut self) -> (u64, Retained) {
         let end = self.end();
         (self.next, self.bytes) = (u64::from(self.open.count), 0);

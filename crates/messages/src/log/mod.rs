@@ -1,10 +1,5 @@
-//! The broadcast logs. Each member numbers its broadcasts in a log of its own, and every member retains recent chunks of each log, so that
-//! it can fill the gaps of others.
-//!
-//! - `local.rs`: this member's log
-//! - `remote.rs`: the logs of other members, with their gaps
-//! - `retained.rs`: the retained chunks of one log
-//! - `announce.rs`: which peers are notified that a log has grown
+//! The broadcast logs. Each member numbers its broadcasts in a log of its own, and every member retains
+//! recent chunks of each log, so that it can fill the gaps of others.
 
 mod announce;
 mod local;

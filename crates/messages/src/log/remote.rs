@@ -1,5 +1,5 @@
-//! The logs of other senders: for each, the next number to deliver, the chunks retained for repairs, and the *early* chunks that arrived
-//! out of order.
+//! The logs of other senders: for each, the next number to deliver, the chunks retained for repairs, and the
+//! *early* chunks that arrived out of order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,19 +12,20 @@ use super::Retained;
 use crate::chunk::{Chunk, ChunkName};
 use crate::ring::Ring;
 
-/// Most senders remembered. Beyond it, the least recently seen is evicted.
+/// Maximum senders remembered. Beyond it, the least recently seen is evicted.
 const SENDERS_MAX: usize = 16_384;
-/// Most bytes of early chunks, over all senders. Beyond it, a sender's gap is skipped immediately.
+/// Maximum bytes of early chunks, over all senders. Beyond it, a sender's gap is skipped immediately.
 const EARLY_BYTES_MAX: usize = 32 << 20;
 /// Delay before the first request for missing messages, and between further requests.
 const REPAIR_DELAY: Duration = Duration::from_millis(20);
 pub const REPAIR_RETRY_DELAY: Duration = Duration::from_millis(300);
 /// A gap is skipped after this time, if enough members have responded that they lack the messages too.
 const GAP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Number of such negative responses that are needed.
+/// Negative responses needed before a gap may be skipped.
 const REFUSALS: usize = 8;
 
-/// Missing messages of one sender: later chunks have arrived, or another member has more.
+/// The repair state for missing messages of one sender. A gap is detected when later chunks arrive, or a peer
+/// announces a higher position.
 #[derive(Clone, Copy, Debug)]
 struct Gap {
     request_at: Mono,
@@ -55,8 +56,9 @@ impl Gap {
         }
     }
 
-    /// The member to query next: first the backups of the sender's log, then one known to have more, the sender itself, and any other.
-    /// `begins`: the request is for where the log starts. The sender knows that best, so in direct mode it is queried first.
+    /// The member to send the next repair request to: first the backup replicas, then a member known to have
+    /// more, the sender, and finally any other. If `begins` is set, the request is for the log's starting
+    /// point. The sender knows that best, so in direct mode it goes first.
     fn next_source(&self, sender: MemberId, ring: &Ring, begins: bool) -> Option<MemberId> {
         let first = (begins && ring.is_direct()).then_some(sender).into_iter();
         let mut known =
@@ -72,36 +74,38 @@ fn order_key(chunk: &Chunk) -> (Mono, MemberId, u64) {
     (chunk.created_at, chunk.name.sender, chunk.name.first)
 }
 
-/// What this member has of one sender's log.
+/// This member's copy of one sender's log.
 #[derive(Default)]
 pub struct RemoteLog {
-    /// Number of the next message to deliver. `None`: nothing of this sender is known, and peers are queried for where to start.
+    /// Number of the next message to deliver; `None` until this member has learned its starting point.
     pub next: Option<u64>,
     /// Whether the log is known from its first message on.
     pub whole: bool,
     pub retained: Retained,
     /// Chunks that arrived out of order, by first number, each with its base (see `ChunkHead`).
     early: BTreeMap<u64, (u64, Arc<Chunk>)>,
-    /// Number up to which some other member holds the log.
+    /// The highest position that a peer has announced for this log.
     advertised_end: u64,
-    /// The end that peers advertised while the sender's stream was still delivering. It counts only once that stream closes, because a slow
-    /// reader would otherwise request repairs constantly.
+    /// The highest position announced while the sender's stream was still delivering. It takes effect only
+    /// when that stream closes, because a slow reader would otherwise request repairs constantly.
     pub overheard: u64,
     /// Number of chunks that arrived after later ones.
     pub late: u64,
     gap: Option<Gap>,
-    /// Whether the sender has left, and how many of its missing messages were already reported as lost.
+    /// Whether the sender has left.
     pub has_left: bool,
+    /// How many missing messages were already reported as lost.
     reported: u64,
     /// The end of the log, if the sender reported it after its leave while nothing else of the log was known.
     last: u64,
     /// When data of this log last arrived.
     pub received_at: Mono,
-    /// While the log is read again for new topics: `read` is the number up to which it was read before, and `again` has the number from
-    /// which each of these topics is wanted.
+    /// During a reread for new topics (`M10`): the position reached before the reread.
     read: u64,
+    /// The topics being reread, each with its starting number.
     again: BTreeMap<u32, u64>,
-    /// Topics that the sender replayed during a gap, each with the number up to which all its messages were delivered.
+    /// Topics that the sender replayed during a gap, each with the number up to which all its messages were
+    /// delivered.
     ahead: BTreeMap<u32, u64>,
 }
 
@@ -111,8 +115,8 @@ impl RemoteLog {
         self.retained.iter().chain(self.early.values().map(|(_, chunk)| chunk))
     }
 
-    /// Records the arrival of data that starts at `first`. Every log starts at 0, so data that starts there also gives this member its
-    /// starting point. Returns the next number to deliver.
+    /// Records the arrival of data that starts at `first`. Every log starts at 0, so data that starts there
+    /// also gives this member its starting point. Returns the next number to deliver.
     pub fn record_received(&mut self, now: Mono, first: u64) -> Option<u64> {
         self.received_at = now;
         if self.next.is_none() && first == 0 {
@@ -126,12 +130,12 @@ impl RemoteLog {
         self.received_at + time > now
     }
 
-    /// Another member holds the log up to this number.
+    /// Records that a peer has the log up to `until`.
     pub fn record_advertised(&mut self, until: u64) {
         self.advertised_end = self.advertised_end.max(until);
     }
 
-    /// Messages before this number are delivered, not for this member, or lost.
+    /// Advances the position. All earlier messages were delivered, filtered out or lost.
     pub fn advance_to(&mut self, next: u64) {
         self.next = self.next.max(Some(next));
     }
@@ -141,7 +145,7 @@ impl RemoteLog {
         self.ahead.get(&topic).copied().unwrap_or(0).max(self.known())
     }
 
-    /// The number before which everything has been read once.
+    /// The highest position reached so far, even if a reread has moved `next` back.
     fn known(&self) -> u64 {
         self.next.unwrap_or(0).max(self.read)
     }
@@ -151,18 +155,18 @@ impl RemoteLog {
         !self.retained.is_empty() || !self.early.is_empty()
     }
 
-    /// Whether a chunk from before this number waits for earlier ones.
+    /// Whether an out-of-order chunk that starts before `until` is buffered.
     pub fn has_early(&self, until: u64) -> bool {
         self.early.first_key_value().is_some_and(|(first, _)| *first < until)
     }
 
-    /// The number up to which this member holds chunks, also some that wait for earlier ones.
+    /// The end of the newest chunk that this member has, including out-of-order chunks.
     pub fn end(&self) -> Option<u64> {
         let early = self.early.last_key_value().map(|(_, (_, chunk))| chunk.name.end());
         early.max(self.next)
     }
 
-    /// How many messages others hold that this member does not, as far as it knows where the log begins.
+    /// How many announced messages this member lacks; 0 while its starting point is unknown.
     pub fn missing(&self) -> u64 {
         let early = self.early.values().map(|(_, chunk)| u64::from(chunk.name.count)).sum();
         self.next.map_or(0, |next| self.advertised_end.saturating_sub(next).saturating_sub(early))
@@ -177,13 +181,14 @@ impl RemoteLog {
         }
     }
 
-    /// Whether a message must still be delivered. It must not if it was delivered when the log was read for the first time.
+    /// Whether a message has yet to be delivered. False if an earlier read or a replay already delivered it.
     pub fn is_new(&self, number: u64, topic: u32) -> bool {
         let is_first = number >= self.read || self.again.get(&topic).is_some_and(|since| *since <= number);
         is_first && self.ahead.get(&topic).is_none_or(|until| *until <= number)
     }
 
-    /// Starts reading at this number: earlier messages predate this member. False if reading has already started.
+    /// Starts reading at this number: earlier messages predate this member. False if reading has already
+    /// started.
     pub fn begin(&mut self, next: u64) -> bool {
         let begins = self.next.is_none();
         if begins {
@@ -193,12 +198,13 @@ impl RemoteLog {
         begins
     }
 
-    /// Whether a chunk before the next number was skipped as not for this member: it is neither retained nor expired.
+    /// Whether an already passed chunk was filtered out for this member, rather than retained or expired.
     pub fn lacks(&self, name: &ChunkName) -> bool {
         !self.early.contains_key(&name.first) && self.retained.lacks(name.first)
     }
 
-    /// Records a negative response to a repair request. `denied`: it is from the sender itself. Each member is queried once without delay.
+    /// Records a negative response to a repair request. `denied` is true if it came from the sender. The next
+    /// request is immediate until all `others` have been tried.
     pub fn refuse(&mut self, now: Mono, denied: bool, others: usize) {
         if let Some(gap) = &mut self.gap {
             gap.refused += 1;
@@ -209,12 +215,14 @@ impl RemoteLog {
         }
     }
 
-    /// The sender has left, and only now reports that it has a log. All of it counts as lost unless a member reports where to start.
+    /// Records the end of a log that its sender first reported after leaving. The whole log counts as lost
+    /// unless a peer supplies a starting point.
     pub fn record_final_end(&mut self, end: u64) {
         (self.has_left, self.last) = (true, end);
     }
 
-    /// Counts the last messages of a member that has left as lost, if they have not arrived within `pause`. Returns their number.
+    /// If the sender has left and its log has not advanced for `pause`, counts the missing messages as lost.
+    /// Returns their number, once.
     pub fn report(&mut self, now: Mono, pause: Duration) -> u64 {
         if self.has_left && self.reported == 0 && self.gap.is_some_and(|gap| gap.progress_at + pause <= now) {
             self.reported = if self.next.is_some() { self.missing() } else { self.last };
@@ -223,8 +231,8 @@ impl RemoteLog {
         0
     }
 
-    /// Skips the gap before the first early chunk or, without one, up to the advertised end. Returns the number of lost messages that were
-    /// not reported before.
+    /// Skips the gap before the first early chunk or, without one, up to the advertised end. Returns the
+    /// number of lost messages that were not reported before.
     pub fn skip(&mut self) -> u64 {
         let early = self.early.first_key_value().map(|(first, _)| *first);
         let until = early.or(self.next.map(|next| next.max(self.advertised_end)));
@@ -238,7 +246,7 @@ impl RemoteLog {
         lost - reported
     }
 
-    /// Whether nothing is missing before the earliest early chunk any more.
+    /// Whether the first out-of-order chunk can now be delivered.
     fn has_next(&self) -> bool {
         let early = self.early.first_key_value();
         self.next.is_some_and(|next| early.is_some_and(|(first, (base, _))| *first.min(base) <= next))
@@ -277,7 +285,7 @@ impl RemoteLogs {
         self.get(sender)?.next
     }
 
-    /// All logs with their senders, by id from this one on.
+    /// Iterates over all logs by sender ID, starting at `first` and wrapping around.
     pub fn from(&self, first: MemberId) -> impl Iterator<Item = (MemberId, &RemoteLog)> {
         self.logs.range(first..).chain(self.logs.range(..first)).map(|(id, log)| (*id, log))
     }
@@ -291,7 +299,7 @@ impl RemoteLogs {
         self.gaps.iter().copied().collect()
     }
 
-    /// Since when something of this sender has been missing.
+    /// When the current gap in this sender's log was detected.
     pub fn gap_since(&self, sender: MemberId) -> Option<Mono> {
         Some(self.get(sender)?.gap?.opened_at)
     }
@@ -320,15 +328,16 @@ impl RemoteLogs {
         chunks.into_iter().for_each(|chunk| self.retain(chunk, bytes_max));
     }
 
-    /// Rereads a log for these topics, each from its number on. Its retained chunks become early chunks until nothing is missing before
-    /// them.
+    /// Rereads a log for these topics, each from its own starting number. Retained chunks are moved back to
+    /// the out-of-order buffer until the gaps between them are filled.
     pub fn read_again(&mut self, now: Mono, sender: MemberId, topics: Vec<(u32, u64)>) {
         // The sender may already have replayed messages after a gap.
         let known = self.log(now, sender);
         topics.iter().for_each(|(topic, since)| known.repeated(*topic, *since));
         let Some(log) = self.logs.get_mut(&sender) else { return };
         let Some(next) = log.next else { return };
-        // Messages before an early chunk were skipped because of the topics wanted at that time. Some of them may have a new topic.
+        // Messages before a buffered chunk were filtered by the old subscriptions, so they may contain a new
+        // topic.
         log.early.iter_mut().for_each(|(first, (base, _))| *base = *first);
         if next >= log.read {
             log.again.clear();
@@ -349,14 +358,15 @@ impl RemoteLogs {
         self.record_gap(now, sender, sender, read, Duration::ZERO);
     }
 
-    /// Stops reading logs again for this topic, because this member no longer subscribes to it.
+    /// Cancels the rereads for a topic after this member has unsubscribed.
     pub fn forget_topic(&mut self, topic: u32) {
         for log in self.logs.values_mut() {
             log.again.remove(&topic);
         }
     }
 
-    /// Records a gap in the log of `sender` that `holder` can fill, perhaps up to `until`. The first repair request follows after `wait`.
+    /// Records a gap in the log of `sender` that `holder` can fill, perhaps up to `until`. The first repair
+    /// request follows after `wait`.
     pub fn record_gap(&mut self, now: Mono, sender: MemberId, holder: MemberId, until: u64, wait: Duration) {
         if let Some(log) = self.logs.get_mut(&sender) {
             log.record_advertised(until);
@@ -367,7 +377,8 @@ impl RemoteLogs {
         }
     }
 
-    /// Restarts the repair of all gaps, because `holder` has joined or returned and may have what no other member had.
+    /// Restarts the repair of all gaps, because `holder` has joined or returned and may have what no other
+    /// member had.
     pub fn retry_gaps(&mut self, now: Mono, holder: MemberId) {
         for sender in &self.gaps {
             if let Some(gap) = self.logs.get_mut(sender).and_then(|log| log.gap.as_mut()) {
@@ -401,9 +412,11 @@ impl RemoteLogs {
         Some((gap.next_source(sender, ring, log.next.is_none())?, log.next))
     }
 
-    /// Returns the senders whose first early chunk can now be delivered, and those whose gaps no member will fill. An isolated member waits
-    /// for the partition to heal. Messages that a live sender itself lacks are lost permanently. If the sender is not alive, a heal may
-    /// still bring them.
+    /// Returns the senders whose first buffered chunk can now be delivered, and the senders whose gaps should
+    /// be skipped.
+    ///
+    /// Messages that a live sender itself lacks are lost permanently. If the sender is unreachable or this
+    /// member is isolated, they may still arrive when the partition heals.
     pub fn settled(&self, now: Mono, retention: Duration, ring: &Ring) -> (Vec<MemberId>, Vec<MemberId>) {
         let enough = REFUSALS.min(ring.others().len()).max(1);
         let is_over = |id: &MemberId, log: &RemoteLog| {
@@ -411,7 +424,8 @@ impl RemoteLogs {
             let first =
                 log.early.first_key_value().map_or(gap.progress_at, |(_, (_, chunk))| chunk.created_at);
             let is_old = first + retention <= now;
-            // The last member to remain has no peer to query.
+            // A loss that was already reported needs no refusals, because the last remaining member has no
+            // peer to query.
             let is_reported = is_old && log.reported > 0;
             is_reported || gap.refused >= enough && (is_old || gap.denied && ring.has(*id))
         };
@@ -432,7 +446,7 @@ impl RemoteLogs {
         }
     }
 
-    /// The earliest early chunk of this sender, if nothing is missing before it any more.
+    /// Takes this sender's first buffered chunk, if no gap precedes it.
     pub fn pop_early(&mut self, sender: MemberId) -> Option<Arc<Chunk>> {
         let log = self.logs.get_mut(&sender).filter(|log| log.has_next())?;
         let (_, (_, chunk)) = log.early.pop_first()?;
@@ -440,8 +454,8 @@ impl RemoteLogs {
         Some(chunk)
     }
 
-    /// Retains a chunk for repairs, after its messages were delivered or found not wanted. Over `bytes_max`, the oldest chunks of all logs
-    /// are evicted.
+    /// Retains a chunk for repairs, after its messages were delivered or found not wanted. Over `bytes_max`,
+    /// the oldest chunks of all logs are evicted.
     pub fn retain(&mut self, chunk: Arc<Chunk>, bytes_max: usize) {
         let (order_key, bytes) = (order_key(&chunk), chunk.sealed.len());
         let Some(log) = self.logs.get_mut(&chunk.name.sender) else { return };
@@ -471,14 +485,16 @@ impl RemoteLogs {
         self.order.first().map(|(created_at, ..)| *created_at)
     }
 
-    /// Buffers a chunk that arrived out of order. True if the buffer is over its limit, so that the gap must be skipped.
+    /// Buffers a chunk that arrived out of order. True if the buffer is over its limit, so that the gap must
+    /// be skipped.
     pub fn put_early(&mut self, base: u64, chunk: Arc<Chunk>) -> bool {
         let Some(log) = self.logs.get_mut(&chunk.name.sender) else { return false };
         let first = chunk.name.first;
         log.late += u64::from(log.early.last_key_value().is_some_and(|(last, _)| first < *last));
         let known = log.early.remove(&first).map(|(_, known)| known);
         self.early_bytes -= known.as_ref().map_or(0, |known| known.sealed.len());
-        // A copy that was long in flight appears younger than it is, and members may exchange copies for as long as they have gaps.
+        // Keep the copy with the older timestamp. Time in flight makes a copy look younger, and members could
+        // otherwise keep a chunk alive by exchanging it.
         let chunk = known.filter(|known| known.created_at <= chunk.created_at).unwrap_or(chunk);
         self.early_bytes += chunk.sealed.len();
         log.early.insert(first, (base, chunk));

@@ -8,7 +8,8 @@ use hearsay_base::time::Mono;
 
 use crate::chunk::Chunk;
 
-/// Least time between two marks. Older ones may be as far apart as their age divided by [`MARKS`].
+/// Minimum time between two marks. Older marks are thinned out to a spacing of at most their age divided by
+/// [`MARKS`].
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
 const MARKS: u32 = 8;
 
@@ -23,7 +24,8 @@ pub struct Retained {
     first: u64,
     /// The last evicted chunk.
     dropped: Mark,
-    /// A sample of earlier evicted chunks, from which a member returning from a long partition learns how much it lost.
+    /// A sample of earlier evicted chunks, from which a member returning from a long partition learns how
+    /// much it lost.
     marks: Vec<Mark>,
     /// When this member last skipped messages that it never had, and the number after them.
     passed: Mark,
@@ -53,7 +55,8 @@ impl Retained {
         self.chunks.range(self.chunks.partition_point(|chunk| chunk.name.end() <= number)..)
     }
 
-    /// The first number that may have been sent since then. Messages between two retained chunks may be as recent as the later chunk.
+    /// The first number that may have been sent at or after `since`. Messages between two retained chunks are
+    /// assumed to be as recent as the later chunk.
     pub fn first_since(&self, since: Mono) -> u64 {
         let retained = self.chunks.iter().take_while(|chunk| chunk.created_at < since).last();
         let gone = || self.marks.iter().chain([&self.dropped]).rfind(|(created_at, _)| *created_at < since);
@@ -62,7 +65,8 @@ impl Retained {
         if passed_at < since { held.max(passed) } else { held }
     }
 
-    /// Records that the messages before this number were not for this member, or are lost. They predate any member that starts later.
+    /// Records that the messages before `next` were filtered out or lost. They predate any member that starts
+    /// after `now`.
     pub fn record_skipped(&mut self, now: Mono, next: u64) {
         if next > self.passed.1 {
             self.passed = (now, next);
@@ -109,13 +113,13 @@ impl Retained {
         Some(is_late)
     }
 
-    /// Takes the last chunk back, if it ends after this number.
+    /// Removes and returns the last chunk, if it ends after `number`.
     pub fn pop_since(&mut self, number: u64) -> Option<Arc<Chunk>> {
         let ends_after = self.chunks.back().is_some_and(|chunk| chunk.name.end() > number);
         ends_after.then(|| self.chunks.pop_back()).flatten()
     }
 
-    /// Drops the chunk that begins here, and returns its length in bytes.
+    /// Evicts the chunk that starts at `first`, and returns its length in bytes.
     pub fn drop(&mut self, first: u64) -> usize {
         let Some(gone) = self.index_of(first).ok().and_then(|at| self.chunks.remove(at)) else { return 0 };
         if gone.name.end() > self.dropped.1 {
@@ -125,7 +129,7 @@ impl Retained {
         gone.sealed.len()
     }
 
-    /// Takes out all chunks.
+    /// Removes and returns all chunks.
     pub fn take(&mut self) -> VecDeque<Arc<Chunk>> {
         std::mem::take(&mut self.chunks)
     }
@@ -139,7 +143,7 @@ mod tests {
     use crate::chunk::ChunkName;
 
     #[test]
-    fn what_was_dropped_long_ago_is_still_counted() {
+    fn first_since_estimates_positions_of_long_evicted_chunks() {
         let mut retained = Retained::default();
         let at = |second: u64| Mono(second * 1_000_000_000);
         // Ten messages a second for a day.

@@ -1,5 +1,5 @@
-//! The calls for direct messages, requests and queries, and the glue between the [`Exchange`](crate::exchange) and the streams, the engine
-//! and the application.
+//! The calls for direct messages, requests and queries, and the glue between the
+//! [`Exchange`](crate::exchange) and the streams, the engine and the application.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,13 +20,14 @@ use crate::host::{MessengerAction, Sink};
 use crate::incoming::Incoming;
 use crate::subscriptions::{QUERIES, TOPICS_MAX, check_topic};
 
-/// `kind` of a message to one member that is encoded as in a datagram.
+/// The `kind` of a direct message whose payload is in datagram encoding.
 const PLAIN: u8 = 255;
-/// Most messages queued for the engine. Further ones are dropped; those that matter are retried.
+/// Maximum messages queued for the engine. Further ones are dropped; those that matter are retried.
 const FOR_ENGINE_MAX: usize = 65_536;
 
 impl Messenger {
-    /// Sends a message to the run `to` of a member, and returns its number. [`Event::DirectEnded`] follows, at the latest after `timeout`.
+    /// Sends a reliable message to the instance `to`, and returns its number. [`Event::DirectEnded`] reports
+    /// the result, at the latest after `timeout`.
     ///
     /// # Errors
     /// [`CallError`]: invalid topic, too large payload, unknown member, too many messages in flight, or this member has left.
@@ -47,18 +48,19 @@ impl Messenger {
         number
     }
 
-    /// The payload that carries a message with its trace context to one member, under [`CONTEXT_TOPIC`](crate::CONTEXT_TOPIC) (`O2`). `None`:
-    /// send the message without the context.
+    /// Wraps a direct message and its trace context in one payload, to send under
+    /// [`CONTEXT_TOPIC`](crate::CONTEXT_TOPIC) (`O2`). If this returns `None`, send the message without the
+    /// context.
     pub fn wrap(&self, context: &[u8], topic: &str, payload: &[u8]) -> Option<Vec<u8>> {
         context::wrap(context, topic, payload, self.settings.payload_bytes_max)
     }
 
-    /// The run that waits for the answer to the `ExchangeEvent::Request` with this ticket.
+    /// The instance that sent the `ExchangeEvent::Request` with this ticket.
     pub fn request_sender(&self, ticket: u64) -> Option<MemberId> {
         self.exchange.inbound.requester_of(ticket)
     }
 
-    /// The run of the member that waits for the answer to [`Event::QueryReceived`] with this number.
+    /// The instance that sent the [`Event::QueryReceived`] with this number.
     pub fn query_sender(&self, query: u64) -> Option<MemberId> {
         self.exchange.queries.sender_of(query)
     }
@@ -68,7 +70,7 @@ impl Messenger {
         self.exchange.mail.cancel(number);
     }
 
-    /// Emits queries of this topic as events from now on. Those of other topics are answered with 'none'.
+    /// Starts emitting queries of this topic as events. Queries of other topics are answered with 'none'.
     ///
     /// # Errors
     /// [`CallError::Topic`], [`CallError::TooMany`]: 1,000,000 topics.
@@ -81,8 +83,9 @@ impl Messenger {
         self.exchange.queries.unrespond(topic);
     }
 
-    /// Queries the members `to`, whose tags match `filter`, and returns the number of the query. [`Event::AnswerReceived`] for each answer
-    /// and [`Event::QueryEnded`] follow, at the latest after `timeout`.
+    /// Queries the members `to`, whose tags match `filter`, and returns the number of the query.
+    /// [`Event::AnswerReceived`] for each answer and [`Event::QueryEnded`] follow, at the latest after
+    /// `timeout`.
     ///
     /// # Errors
     /// [`CallError`]: invalid topic, too large payload, too many queries in flight, or this member has left.
@@ -99,7 +102,8 @@ impl Messenger {
         self.query_traced(now, to, topic, (payload, &[]), filter, timeout, seal)
     }
 
-    /// As [`Messenger::query`], with a trace context. Responders get the query in an envelope, under [`CONTEXT_TOPIC`](crate::CONTEXT_TOPIC).
+    /// As [`Messenger::query`], with a trace context. Responders get the query in an envelope, under
+    /// [`CONTEXT_TOPIC`](crate::CONTEXT_TOPIC).
     ///
     /// # Errors
     /// As [`Messenger::query`].
@@ -118,7 +122,8 @@ impl Messenger {
         let is_gone = |id: &&MemberId| **id != self.me && !self.ring.has(**id);
         let gone: Vec<MemberId> = to.keys().filter(is_gone).copied().collect();
         let (number, plain) = self.exchange.query(now, to, topic, (payload, context), filter, timeout)?;
-        // These members were gone by the time of this call, so no later notification would end the wait for them.
+        // These members were gone by the time of this call, so no later notification would end the wait for
+        // them.
         gone.into_iter().for_each(|id| self.exchange.handle_member_gone(now, id, true));
         self.append(now, QUERIES, (&plain, context), seal);
         self.flush(now, seal);
@@ -126,7 +131,7 @@ impl Messenger {
         Ok(number)
     }
 
-    /// Ends a query without an event, because its caller no longer reads the answers.
+    /// Cancels a query without an event, because its caller has stopped reading the answers.
     pub fn cancel_query(&mut self, number: u32) {
         self.exchange.queries.cancel(number);
     }
@@ -149,9 +154,10 @@ impl Messenger {
         Ok(is_awaited)
     }
 
-    /// Queues a request to the run `to` of the member `name`, and returns its number. [`ExchangeEvent::Answered`] or
-    /// [`ExchangeEvent::Failed`] with this number follows, unless [`Messenger::end_request`] comes first. If `to` is this member, the
-    /// caller runs the responder itself and then calls `end_request`; only `ExchangeEvent::Failed` may follow.
+    /// Queues a request to the instance `to` of the member `name`, and returns its number.
+    /// [`ExchangeEvent::Answered`] or [`ExchangeEvent::Failed`] with this number follows, unless
+    /// [`Messenger::end_request`] comes first. If `to` is this member, the caller runs the responder itself
+    /// and then calls `end_request`; only `ExchangeEvent::Failed` may follow.
     ///
     /// # Errors
     /// [`CallError`]: invalid topic, too large payload, unknown member, full queue to that member, too many requests in flight, or this
@@ -199,11 +205,12 @@ impl Messenger {
         self.run_exchange_actions(now);
     }
 
-    /// Answers the `ExchangeEvent::Request` with this ticket. `status` is one of [`status`], and `load` is the responder's number of other
-    /// requests.
+    /// Answers the `ExchangeEvent::Request` with this ticket. `status` is one of [`status`], and `load` is
+    /// the responder's number of other requests.
     ///
     /// # Errors
-    /// [`CallError::Payload`]: the responder still has to answer.
+    /// [`CallError::Payload`] if the payload is too large. The request stays open, and must still be
+    /// answered.
     pub fn answer_request(
         &mut self,
         now: Mono,
@@ -212,7 +219,7 @@ impl Messenger {
         load: u32,
         payload: &[u8],
     ) -> Result<(), CallError> {
-        // Error texts are short, and must pass whatever the limit is.
+        // Error texts are short, and must get through even with a tiny payload limit.
         if status == status::OK {
             self.check_payload(payload)?;
         }
@@ -296,8 +303,8 @@ impl Messenger {
                 Action::Direct(direct) => {
                     let (about, topic) = ((direct.kind, direct.number), &direct.topic);
                     let sent = self.send_direct(now, direct.to, about, topic, &direct.payload, direct.until);
-                    // A member that has just started may send a request before this one knows it. After any other error the member is gone,
-                    // and no longer waits.
+                    // A member that has just started may send a request before this member knows it, so retry
+                    // in that case. Any other error means that the requester is gone.
                     let is_new = || self.incoming.get(&direct.to).is_some_and(Incoming::is_open);
                     match sent {
                         Err(CallError::TooMany { .. }) => self.exchange.inbound.retry_later(now, direct),

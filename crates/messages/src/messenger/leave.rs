@@ -1,4 +1,5 @@
-//! Graceful leaves: draining this member's own messages, and reporting the lost messages of peers that have left.
+//! Graceful leaves: draining this member's own messages, and reporting the lost messages of peers that have
+//! left.
 
 use std::time::Duration;
 
@@ -13,18 +14,22 @@ use crate::frames::DatagramMessage;
 use crate::incoming::Incoming;
 use crate::link::Link;
 
-/// This long after the last progress in the log of a member that has left, its missing messages count as lost.
+/// This long after the last progress in the log of a member that has left, its missing messages count as
+/// lost.
 const LOST_TIMEOUT: Duration = Duration::from_secs(2);
-/// The same while a stream of that member is still open: it may hold more that this process has not read.
+/// Replaces [`LOST_TIMEOUT`] while that member's stream is still open, because the stream may hold unread
+/// messages.
 const LOST_OPEN_STREAM_TIMEOUT: Duration = Duration::from_secs(15);
 /// A member that sent a request within this time may have another one in flight.
 const RECENT_REQUEST_TTL: Duration = Duration::from_secs(1);
-/// Most departed members with unknown logs whose datagrams are still accepted. Beyond it, the oldest is evicted.
+/// Maximum departed members to remember whose logs this member never saw. Their datagrams are still accepted.
+/// Beyond this, the oldest is evicted.
 const LEFT_MAX: usize = 1_024;
 
 impl Messenger {
-    /// Starts this member's leave, to finish within `timeout`. Running requests may finish; later ones are rejected. Returns whether
-    /// answers or messages are in flight. The engine must get the resulting [`Messenger::take_for_engine`] before it leaves.
+    /// Starts this member's leave, to finish within `timeout`. Running requests may finish; later ones are
+    /// rejected. Returns whether answers or messages are in flight. The engine must get the resulting
+    /// [`Messenger::take_for_engine`] before it leaves.
     pub fn leave(&mut self, now: Mono, timeout: Duration) -> bool {
         if self.drain.is_none() {
             let is_draining = !self.ring.is_alone() && self.local.has_any();
@@ -54,8 +59,8 @@ impl Messenger {
         }
         self.for_engine.extend(step.is_over.then_some(ToEngine::Draining(false)));
         let waits = |(id, link): (&MemberId, &Link)| self.ring.is_awaited(*id) && link.has_unwritten();
-        // A requester closes its stream when it learns of the leave. Requests sent until then must be rejected explicitly, or they count as
-        // possibly run.
+        // A requester closes its stream when it learns of the leave. Requests sent until then must be
+        // rejected explicitly, or they count as possibly run.
         let may_send_request = |(id, incoming): (&MemberId, &Incoming)| {
             self.ring.is_awaited(*id)
                 && incoming.last_request_at.is_some_and(|at| now < at + RECENT_REQUEST_TTL)
@@ -76,8 +81,8 @@ impl Messenger {
         }
     }
 
-    /// Reports the last messages of departed members as lost if no member has them. If they arrive when a partition heals, they are still
-    /// delivered.
+    /// Reports the last messages of departed members as lost if no member has them. If they arrive when a
+    /// partition heals, they are still delivered.
     pub(super) fn report_lost(&mut self, now: Mono) {
         let mut gaps = self.remote.gaps();
         gaps.retain(|sender| !self.ring.has(*sender));

@@ -1,5 +1,5 @@
-//! [`Messenger`], the state machine for all messages of a member. It routes each input to a component, and collects the actions for the
-//! host.
+//! [`Messenger`], the state machine for all messages of a member. It routes each input to a component, and
+//! collects the actions for the host.
 
 mod calls;
 mod leave;
@@ -36,10 +36,12 @@ use crate::ring::Ring;
 use crate::settings::Settings;
 use crate::subscriptions::{QUERIES, Subscriptions};
 
-/// Interval of [`Messenger::tick`] while work is pending, and the shorter one during a delivery wait or throttling.
+/// Interval of [`Messenger::tick`] while work is pending, and the shorter one during a delivery wait or
+/// throttling.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
 const SHORT_TICK_INTERVAL: Duration = Duration::from_millis(20);
-/// Time for a live sender to deliver a message itself, before it is requested from members that already have it.
+/// Time for a live sender to deliver a message itself, before it is requested from members that already have
+/// it.
 const SENDER_GRACE_DELAY: Duration = Duration::from_secs(1);
 
 /// All messaging of one member: its own log, the logs of its peers, and the point-to-point exchange.
@@ -48,13 +50,14 @@ pub struct Messenger {
     me: MemberId,
     name: Arc<str>,
     started_at: Mono,
-    /// Whether this member's log has ended.
+    /// Whether this member's log is closed to new messages.
     closed: bool,
     rng: Rng,
     ring: Ring,
     local: LocalLog,
     remote: RemoteLogs,
-    /// Recently departed members whose logs were unknown when they left. A responder there may still broadcast.
+    /// Recently departed members whose logs were unknown when they left. Their request handlers may still
+    /// broadcast.
     left: VecDeque<MemberId>,
     /// The outgoing and the incoming streams. `streams` is the number of the newest.
     links: BTreeMap<MemberId, Link>,
@@ -63,7 +66,8 @@ pub struct Messenger {
     /// Members with queued frames, until the host takes this list.
     ready: Vec<MemberId>,
     bucket: Bucket,
-    /// Whether streams are held back by the rate limit. The next tick with budget wakes them.
+    /// Whether streams are paused by the rate limit. They resume at the first tick after the bucket has
+    /// refilled.
     throttled: bool,
     backlogged: bool,
     topics: Subscriptions,
@@ -101,7 +105,7 @@ impl Messenger {
             incoming: BTreeMap::new(),
             streams: 0,
             ready: Vec::new(),
-            // One frame may overdraw it.
+            // A single frame may overdraw the bucket.
             bucket: Bucket::new(rate, rate / 4.0, now),
             throttled: false,
             backlogged: false,
@@ -121,7 +125,7 @@ impl Messenger {
             name,
             rng,
         };
-        // This is the first topic, so there is room for it.
+        // The first subscription cannot exceed the limit.
         let _ = messenger.subscribe(QUERIES);
         messenger
     }
@@ -130,7 +134,8 @@ impl Messenger {
         self.me
     }
 
-    /// Whether the cluster is small enough for direct mode, in which each member sends its chunks to all others itself.
+    /// Whether the cluster is small enough for direct mode, in which each member sends its chunks to all
+    /// others itself.
     pub fn is_direct(&self) -> bool {
         self.ring.is_direct()
     }
@@ -165,7 +170,7 @@ impl Messenger {
         self.update_backlog();
     }
 
-    /// A member has died or left.
+    /// Cleans up after a member that has died or left.
     fn handle_member_gone(&mut self, now: Mono, id: MemberId) {
         self.delivery_acks.gone(id);
         // Requests that are still queued for its stream were never sent.
@@ -183,7 +188,8 @@ impl Messenger {
         }
     }
 
-    /// Starts a new run under a new id, with new numbers. The old run's log is retained like that of another sender.
+    /// Continues as a new instance with a new ID and an empty log. The old log is retained like that of any
+    /// other sender.
     fn renew(&mut self, now: Mono, me: MemberId) {
         let old = std::mem::replace(&mut self.me, me);
         let (end, retained) = self.local.renew();
@@ -207,7 +213,8 @@ impl Messenger {
         self.next_tick_at
     }
 
-    /// Whether [`Messenger::tick`] is due sooner than [`Messenger::deadline`] said, or has something for the host to do.
+    /// Whether [`Messenger::tick`] is due sooner than [`Messenger::deadline`] said, or has something for the
+    /// host to do.
     pub fn needs_tick(&self, now: Mono) -> bool {
         self.is_urgent()
             || !self.deferred_events.is_empty()
@@ -216,7 +223,7 @@ impl Messenger {
             || (self.next_tick_at > now + TICK_INTERVAL && self.is_busy())
     }
 
-    /// Whether [`Messenger::tick`] is due now, which [`Messenger::next_frame`] can cause.
+    /// Whether [`Messenger::tick`] is due immediately. Check it after [`Messenger::next_frame`].
     pub fn is_urgent(&self) -> bool {
         self.urgent || !self.actions.is_empty()
     }
@@ -232,7 +239,8 @@ impl Messenger {
             || self.incoming.values().any(|incoming| incoming.is_pending() || incoming.can_send_topics())
     }
 
-    /// Runs the timers, and returns the actions for the host. Gaps are skipped here, so messages may be delivered.
+    /// Runs the timers, and returns the actions for the host. Gaps are skipped here, so messages may be
+    /// delivered.
     pub fn tick(&mut self, now: Mono, seal: &dyn Seal, sink: &mut dyn Sink) -> Vec<MessengerAction> {
         self.tick_drain(now, seal);
         self.urgent = false;
@@ -287,8 +295,8 @@ impl Messenger {
         }
     }
 
-    /// Waits until all live members have the message with this number in this member's log. [`Event::Confirmed`] with the returned number
-    /// follows, at the latest after `timeout`. `None`: there are too many waits.
+    /// Waits until all live members have message `number` of this member's log. Returns the ID of the wait,
+    /// which [`Event::Confirmed`] reports at the latest after `timeout`; `None` if there are too many waits.
     pub fn wait_for_delivery(&mut self, now: Mono, number: u64, timeout: Duration) -> Option<u64> {
         if self.delivery_acks.len() >= WAITS_MAX {
             return None;
@@ -300,12 +308,12 @@ impl Messenger {
         Some(wait)
     }
 
-    /// Ends a wait of [`Messenger::wait_for_delivery`] without an event.
+    /// Cancels a wait started by [`Messenger::wait_for_delivery`], without an event.
     pub fn cancel_delivery_wait(&mut self, wait: u64) {
         self.delivery_acks.cancel(wait);
     }
 
-    /// Polls peers for how far they have this member's log, and reports finished waits.
+    /// Polls peers for their position in this member's log, and reports finished waits.
     fn tick_delivery_acks(&mut self, now: Mono) {
         for id in self.delivery_acks.due_polls(now) {
             self.send_datagram(id, &DatagramMessage::AskHeld);

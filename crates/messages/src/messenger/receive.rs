@@ -1,5 +1,5 @@
-//! The receiving side: accepts streams, and handles their frames and chunks. Each sender's next number decides which messages are new, and
-//! these are delivered in order.
+//! The receiving side: accepts streams, handles their frames and chunks, and delivers each sender's new
+//! messages in order.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -16,13 +16,14 @@ use crate::host::{Delivery, MessengerAction, Sink};
 use crate::incoming::Incoming;
 use crate::skipped::Skipped;
 
-/// Bytes that a chunk may have beside a payload of the greatest length: the messages before that one, topic, name and seal.
+/// Maximum bytes in a chunk beyond the largest payload: preceding messages, topic, sender name and tag.
 const CHUNK_ROOM: usize = 128 << 10;
-/// Bytes that a frame may have beside a payload of the greatest length.
+/// Maximum bytes in a frame beyond the largest payload.
 const FRAME_ROOM: usize = 64 << 10;
 
 impl Messenger {
-    /// Accepts a stream that a peer opened, given its first frame. Returns the number of the stream, and the WELCOME to send.
+    /// Accepts a stream that a peer opened, given its first frame. Returns the number of the stream, and the
+    /// WELCOME to send.
     ///
     /// # Errors
     /// [`Malformed`]: close the stream.
@@ -47,19 +48,20 @@ impl Messenger {
         self.incoming.get_mut(&from)?.next_reverse_frame(stream)
     }
 
-    /// An accepted stream has closed.
+    /// Handles the close of an accepted stream.
     pub fn handle_incoming_closed(&mut self, now: Mono, from: MemberId, stream: u64) {
         if self.incoming.get_mut(&from).is_some_and(|incoming| incoming.end(stream)) {
             self.read_again(now, from);
             self.miss_rest(now, from);
             let older = self.incoming.remove(&from).map_or(Vec::new(), |incoming| incoming.older);
-            // The opener may have abandoned the newest stream and kept an older one, on which it would receive no new subscriptions.
+            // The opener may have abandoned the newest stream and kept an older one, on which it would
+            // receive no new subscriptions.
             self.actions
                 .extend(older.into_iter().map(|stream| MessengerAction::CloseIncoming { from, stream }));
         }
     }
 
-    /// Longest plain frame on a stream.
+    /// Maximum size of a plaintext frame.
     pub fn frame_bytes_max(&self) -> usize {
         self.settings.payload_bytes_max + FRAME_ROOM
     }
@@ -93,8 +95,9 @@ impl Messenger {
             Head::Lost { sender, until, mut lost } if sender == from => {
                 let next = self.remote.log(now, sender).next;
                 let is_new = until > 0 && next.is_none_or(|next| next < until);
-                // Early chunks are delivered. It is unknown whether the lost messages lie in the gap, so everything missing counts as lost,
-                // unless only the sender knows where its log starts for this member.
+                // Deliver the buffered chunks first. The sender's count may not include the gaps between
+                // them, so count everything missing as lost. Use the sender's count only if this member has
+                // no starting point yet.
                 while is_new && self.remote.get(sender).is_some_and(|log| log.has_early(until)) {
                     self.skip_gap(sender, to)?;
                     let missing = until.saturating_sub(self.remote.next(sender).unwrap_or(0));
@@ -208,7 +211,8 @@ impl Messenger {
             return Ok(());
         }
         self.metrics.chunks_received += 1;
-        // Messages between the base and the chunk are not for this member, unless the sender does not know all its topics.
+        // Messages between the base and the chunk are not for this member, unless the sender does not know
+        // all its topics.
         let is_unsure = self.incoming.get(&from).is_some_and(Incoming::is_unsure);
         let base = if is_unsure { name.first } else { announced.head.base.min(name.first) };
         let next = next.filter(|next| base <= *next);
@@ -246,7 +250,8 @@ impl Messenger {
         }
     }
 
-    /// Retains a chunk that was not for this member, which has since become a backup of its sender.
+    /// Retains a chunk that was filtered out earlier, because this member has since become a backup replica
+    /// of its sender.
     fn retain_skipped(&mut self, chunk: Arc<Chunk>) {
         self.remote.retain(chunk, self.settings.log_bytes_max);
         // It may be the only retained chunk, and [`Messenger::tick`] must evict it in time.
@@ -289,7 +294,8 @@ impl Messenger {
         }
     }
 
-    /// The sender has replayed a new topic up to `since`. Delivers the later messages, which were held back until now.
+    /// Delivers a new topic's messages from `since` on, which were held back while the sender replayed the
+    /// earlier ones.
     fn deliver_held_back(
         &mut self,
         sender: MemberId,
@@ -306,7 +312,7 @@ impl Messenger {
         Ok(())
     }
 
-    /// Advances a sender's log: all messages before this number are delivered, lost or not for this member.
+    /// Advances the position in a sender's log, and delivers the buffered chunks that are now in order.
     pub(super) fn advance_to(
         &mut self,
         sender: MemberId,
@@ -362,7 +368,8 @@ impl Messenger {
         u64::try_from(now.since(self.started_at).as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Whether the member `id` is delivering its log itself: its stream to this member carried a frame within the last three seconds.
+    /// Whether the member `id` is delivering its log itself: its stream to this member carried a frame within
+    /// the last three seconds.
     pub(super) fn is_streaming_from(&self, now: Mono, id: MemberId) -> bool {
         self.is_direct() && self.incoming.get(&id).is_some_and(|incoming| incoming.is_fresh(now))
     }

@@ -1,5 +1,5 @@
-//! Relayed broadcasts, in clusters too large for direct mode. A chunk goes only to the members and blocks that want it. The others later
-//! get one SKIPPED frame for many chunks, which lists the topics.
+//! Relayed broadcasts, in clusters too large for direct mode. A chunk goes only to the members and blocks
+//! that want it. The others later get one SKIPPED frame for many chunks, which lists the topics.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,8 +16,8 @@ use crate::link::Link;
 use crate::ring::Span;
 use crate::skipped::Skipped;
 
-/// SKIPPED is delayed by this much per member of the cluster, within the range below. A member then receives at most 1,000 such frames a
-/// second when all others are sending.
+/// SKIPPED is delayed by this much per member of the cluster, within the range below. A member then receives
+/// at most 1,000 such frames a second when all others are sending.
 const SKIPPED_DELAY_PER_MEMBER: Duration = Duration::from_millis(1);
 const SKIPPED_DELAY_RANGE: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(500)];
 
@@ -28,7 +28,8 @@ impl Messenger {
         (SKIPPED_DELAY_PER_MEMBER * u32::try_from(self.ring.len()).unwrap_or(u32::MAX)).clamp(least, most)
     }
 
-    /// Sends a chunk to a member that wants it, or that relays to members of `span` that do. False if it was skipped.
+    /// Sends a chunk to a member that wants it, or that relays to members of `span` that do. False if it was
+    /// skipped.
     pub(super) fn forward(
         &mut self,
         now: Mono,
@@ -39,7 +40,7 @@ impl Messenger {
         if !self.ring.has(to) {
             return false;
         }
-        // A member knows the topics of its own block only.
+        // A relay knows only its own block's topics, so a longer span gets every chunk.
         let must = !self.settings.interest
             || (chunk.name.sender == self.me && self.is_backup(to))
             || span.is_some_and(|span| self.ring.is_long(span));
@@ -65,7 +66,8 @@ impl Messenger {
         }
     }
 
-    /// Reports skips immediately, because a delivery wait needs every member to know that it has all it wants of this log.
+    /// Reports skips immediately. A delivery wait completes only once every member knows that the skipped
+    /// messages were not for it.
     pub(super) fn flush_skipped(&mut self) {
         if self.is_direct() {
             return;
@@ -82,8 +84,8 @@ impl Messenger {
         }
     }
 
-    /// Handles SKIPPED: this member, and those of the span, were not sent some messages of a sender. If this member subscribes to one of
-    /// their topics, it requests them.
+    /// Handles SKIPPED: messages of `sender` were filtered out for this member and its span. Forwards the
+    /// notice, and requests the messages if this member subscribes to one of their topics.
     ///
     /// # Errors
     /// [`Malformed`]: close the stream.

@@ -1,4 +1,5 @@
-//! Log repair: members announce how far they have each log (HELD), and request the messages that they lack (REPEAT).
+//! Log repair (`M13`): members announce their positions in each log (HELD), and request the messages that
+//! they lack (REPEAT).
 
 use std::cmp::Reverse;
 use std::net::SocketAddr;
@@ -15,11 +16,13 @@ use crate::incoming::SILENCE_TIMEOUT;
 use crate::link::Link;
 use crate::log::{Announcer, CatchUp, REPAIR_RETRY_DELAY, RemoteLog};
 
-/// Time for the stream of a departed member to deliver missing messages, before they are requested from others.
+/// Time for the stream of a departed member to deliver missing messages, before they are requested from
+/// others.
 const LEFT_STREAM_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Messenger {
-    /// A member of this age has joined or returned: it gets this member's log, and an announcement of other logs that it may lack.
+    /// Catches up a member that has joined or returned, and has been running for `age`. It gets this member's
+    /// log, and the positions of other logs that it may lack.
     pub(super) fn catch_up_member(&mut self, now: Mono, id: MemberId, age: Duration) {
         if self.is_direct() && (self.has_grown(now, age) || !self.local.retained.is_empty()) {
             self.links.entry(id).or_insert_with(|| Link::new(now));
@@ -34,14 +37,14 @@ impl Messenger {
         }
     }
 
-    /// Whether this member's log has grown in the lifetime of a member of this age.
+    /// Whether this member's log has grown within the last `age`.
     fn has_grown(&self, now: Mono, age: Duration) -> bool {
         let started_at = Mono(now.0.saturating_sub(u64::try_from(age.as_nanos()).unwrap_or(u64::MAX)));
         self.local.retained.first_since(started_at) < self.local.end()
     }
 
-    /// Whether this member's log grew in that lifetime, but so long ago that its announcements will soon stop. It may be unknown to all
-    /// other members.
+    /// Whether this member's log grew within the last `age`, but so long ago that its announcements have
+    /// stopped or soon will. No other member may know of it.
     fn is_fading(&self, now: Mono, age: Duration) -> bool {
         self.has_grown(now, age)
             && self.local.newest().is_none_or(|created_at| created_at + self.settings.retention / 2 <= now)
@@ -75,8 +78,8 @@ impl Messenger {
         let own = has_own.then(|| (self.me, self.local.end()));
         // If there are more logs than fit one message, each member starts at a random one.
         let all = self.remote.from(MemberId(self.rng.u64()));
-        // The newcomer must also learn of logs that ended recently: if no member retains what it lacks, it reports the loss. A sender that
-        // counts as alive may have just died, so its log is included too.
+        // Include logs that ended recently, so that the recipient can report a loss if no member retains
+        // them. Include logs of live senders too, because they may have just died.
         let recent = all.filter(|(id, log)| *id != to && log.is_recent(now, self.settings.retention * 2));
         let theirs = recent.filter_map(|(id, log)| Some((id, log.next?)));
         let held: Vec<(MemberId, u64)> = own.into_iter().chain(theirs).take(HELD_MAX).collect();
@@ -85,8 +88,8 @@ impl Messenger {
         }
     }
 
-    /// Announces the logs that have long been idle but grew in the member's lifetime, the most recent first. It may have been partitioned
-    /// since, and must report what it missed.
+    /// Announces the logs that have long been idle but grew since the recipient started, most recent first.
+    /// The recipient may have been partitioned since then, and must report what it missed.
     fn announce_old_logs(&mut self, now: Mono, to: MemberId, age: Duration) {
         let lately = self.settings.retention * 2;
         let is_old = |log: &RemoteLog| !log.is_recent(now, lately) && log.is_recent(now, age);
@@ -100,7 +103,7 @@ impl Messenger {
         }
     }
 
-    /// Announces the logs that grew to two members.
+    /// Announces the logs that have grown, to two peers.
     pub(super) fn tick_announcements(&mut self, now: Mono) {
         let retained = self.remote.from(MemberId::NONE).filter(|(_, log)| log.has_chunks()).map(|(id, _)| id);
         let own = (!self.local.retained.is_empty()).then_some(self.me);
@@ -108,8 +111,8 @@ impl Messenger {
         if turn.is_empty() {
             return;
         }
-        // If a sender is gone, early chunks may be all that is left of its log. A live sender may be waiting for an ack, which must be
-        // exact.
+        // If a sender is gone, announce out-of-order chunks too, because they may be the last copies. For a
+        // live sender the position must be exact, because it serves as an ack.
         let end = |id: MemberId| {
             let log = self.remote.get(id).filter(|_| id != self.me)?;
             Some((id, if self.ring.has(id) { log.next? } else { log.end()? }))
@@ -124,7 +127,8 @@ impl Messenger {
         }
     }
 
-    /// Handles a datagram from the address `source`. Malformed ones, and those of unknown senders, are dropped.
+    /// Handles a datagram from the address `source`. Malformed ones, and those of unknown senders, are
+    /// dropped.
     pub fn handle_datagram(&mut self, now: Mono, (from, source): (MemberId, SocketAddr), message: &[u8]) {
         let datagram = match DatagramMessage::decode(message) {
             Some(datagram) if self.ring.has(from) => datagram,
@@ -162,7 +166,7 @@ impl Messenger {
         }
     }
 
-    /// The sender has left, and its leave overtook this HELD. The end of its own log still counts.
+    /// Handles a HELD that was overtaken by its sender's leave. Only the end of the sender's own log is used.
     fn handle_held_after_leave(&mut self, now: Mono, from: MemberId, logs: &[(MemberId, u64)]) {
         let last = logs.iter().find(|(sender, _)| *sender == from).map(|(_, next)| *next);
         if let Some(last) = last.filter(|last| self.remote.next(from).unwrap_or(0) < *last) {
@@ -173,7 +177,8 @@ impl Messenger {
         }
     }
 
-    /// The sender has left, and a responder there waits for the delivery of its broadcast. The ring no longer has its address.
+    /// Responds to a poll from a member that has left, whose request handler is waiting for a broadcast's
+    /// delivery. Uses the datagram's source address, because the ring has dropped the member.
     fn send_held_after_leave(&mut self, from: MemberId, to: SocketAddr) {
         let held = DatagramMessage::Held(vec![(from, self.remote.next(from).unwrap_or(0))]);
         self.metrics.notes_sent += 1;
@@ -189,7 +194,7 @@ impl Messenger {
         }
         let is_streaming = self.is_streaming_from(now, sender);
         let log = self.remote.log(now, sender);
-        // Frames that are not part of the log may keep a stream fresh for minutes.
+        // Check the log too, because unrelated frames can keep a stream active for minutes.
         if is_streaming && self.ring.has(sender) && log.is_recent(now, SILENCE_TIMEOUT) {
             // The sender will deliver the rest itself, unless it leaves or its stream breaks first.
             if sender == from {
@@ -202,7 +207,8 @@ impl Messenger {
         if log.next.is_none_or(|known| known < next) {
             let brings = sender != from && self.ring.has(sender);
             let wait = match self.is_direct() {
-                // The chunk may have been skipped for this member. SKIPPED then arrives after one delay at the sender and one at the relay.
+                // The chunk may have been skipped for this member. SKIPPED then arrives after one delay at
+                // the sender and one at the relay.
                 false => REPAIR_RETRY_DELAY + self.skipped_delay() * 2,
                 true if brings => SENDER_GRACE_DELAY,
                 true => REPAIR_RETRY_DELAY,
@@ -211,7 +217,8 @@ impl Messenger {
         }
     }
 
-    /// The sender or its stream is gone. Its advertised messages are requested from others, unless a stream still delivers them.
+    /// Starts repairing the announced tail of a log after its sender or its stream is gone, unless another
+    /// stream still delivers it.
     pub(super) fn miss_rest(&mut self, now: Mono, sender: MemberId) {
         let Some(log) = self.remote.get_mut(sender) else { return };
         log.record_advertised(log.overheard);
@@ -220,20 +227,21 @@ impl Messenger {
         }
     }
 
-    /// Handles REPEAT: retransmits this member's log, or its copy of another log, from `next` on. `next` is `None` if the requester knows
-    /// nothing of the sender.
+    /// Handles REPEAT: retransmits this member's log, or its copy of another log, from `next` on. `next` is
+    /// `None` if the requester knows nothing of the sender.
     pub(super) fn repeat(&mut self, now: Mono, to: MemberId, sender: MemberId, next: Option<u64>) {
         let theirs = self.remote.get(sender).filter(|log| sender != self.me && log.next.is_some());
         if self.links.get(&to).is_some_and(Link::is_behind) || theirs.is_none() && sender != self.me {
             return;
         }
         let link = self.links.entry(to).or_insert_with(|| Link::new(now));
-        // A requester that knows nothing of the sender needs a starting point. Only a member that has the whole log, or is older than the
-        // requester, can supply it. Any other sends what it has, and the requester buffers that until a member supplies one or none can.
+        // A requester that knows nothing of the sender needs a starting point. Only a member that has the
+        // whole log, or is older than the requester, can supply it. Other members send what they have, which
+        // the requester buffers until it gets a starting point or gives up.
         let mut first = 0;
         if next.is_none() {
-            // An age in the request would date from when it was sent. If it was in flight for seconds, the messages of those seconds would
-            // be lost. The bound from the stream's handshake has no such error.
+            // Take the requester's start time from the stream's handshake. An uptime in the request could be
+            // seconds stale, and the messages of those seconds would be lost.
             let Some(started_at) = link.started_at(sender) else { return self.wake(to) };
             if theirs.is_none_or(|log| log.whole) || self.started_at <= started_at {
                 first = theirs.map_or(&self.local.retained, |log| &log.retained).first_since(started_at);

@@ -28,7 +28,7 @@ impl Messenger {
         self.publish_traced(now, topic, (payload, &[]), seal)
     }
 
-    /// As [`Messenger::publish`], with a trace context. An empty one stands for none.
+    /// Like [`Messenger::publish`], with a trace context. An empty context is not sent.
     ///
     /// # Errors
     /// As [`Messenger::publish`].
@@ -43,7 +43,7 @@ impl Messenger {
         Ok(self.append(now, topic, (payload, context), seal))
     }
 
-    /// As [`Messenger::publish`], for a topic and payload that are checked already.
+    /// Like [`Messenger::publish`], for a topic and payload that are already validated.
     pub(super) fn append(
         &mut self,
         now: Mono,
@@ -94,7 +94,8 @@ impl Messenger {
             }
         }
         if !self.delivery_acks.is_empty() {
-            // A wait of [`Messenger::wait_for_delivery`] can only end once members know that a skipped chunk was not for them.
+            // A wait of [`Messenger::wait_for_delivery`] can only end once members know that a skipped chunk
+            // was not for them.
             self.mark();
             self.flush_skipped();
         }
@@ -115,7 +116,7 @@ impl Messenger {
         !self.settings.interest || self.ring.backups(self.me).any(|backup| backup == id)
     }
 
-    /// Sends a new backup the chunks that were skipped for it, so that it has the whole log; with `until`, only those before that number.
+    /// Sends a new backup replica the chunks that were skipped for it, optionally only those before `until`.
     pub(super) fn backfill(&mut self, to: MemberId, until: Option<u64>) {
         if !self.is_backup(to) {
             return;
@@ -127,8 +128,8 @@ impl Messenger {
         }
     }
 
-    /// Queues a direct message, ahead of all broadcasts for that member. It arrives at most once: it is lost if the stream breaks while it
-    /// is in flight, or if it is not written before `until`.
+    /// Queues a direct message, ahead of all broadcasts for that member. It arrives at most once: it is lost
+    /// if the stream breaks while it is in flight, or if it is not written before `until`.
     ///
     /// # Errors
     /// [`CallError`]: unknown member, or its queue is full.
@@ -167,8 +168,8 @@ impl Messenger {
         ready
     }
 
-    /// The next frame to write on this stream. `None`: the queue is empty, the rate limit is reached, or a newer stream has replaced this
-    /// one. The host then checks [`Messenger::is_urgent`].
+    /// The next frame to write on this stream. `None` if the queue is empty, the rate limit is reached, or a
+    /// newer stream has replaced this one. The host must then check [`Messenger::is_urgent`].
     pub fn next_frame(&mut self, now: Mono, to: MemberId, stream: u64) -> Option<Frame> {
         let link = self.links.get_mut(&to)?;
         if link.stream != stream || !link.is_open() || link.queue.is_empty() {

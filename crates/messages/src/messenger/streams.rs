@@ -11,8 +11,8 @@ use crate::link::{Due, Link};
 use crate::subscriptions::TOPICS_MAX;
 
 impl Messenger {
-    /// The end of this member's log, in direct mode. A peer that only lacks evicted messages needs a stream too, to learn how much it has
-    /// lost.
+    /// The end of this member's log in direct mode; `None` otherwise. A peer that is behind it needs a stream
+    /// even if the messages were evicted, to learn how many it lost.
     pub(super) fn direct_end(&self) -> Option<u64> {
         self.is_direct().then(|| self.local.end())
     }
@@ -47,7 +47,7 @@ impl Messenger {
         marked.collect::<Vec<_>>().into_iter().for_each(|id| self.wake(id));
     }
 
-    /// Handles the WELCOME on a new stream: resumes this member's log from the number up to which the receiver has it.
+    /// Handles the WELCOME on a new stream, and resumes this member's log from the receiver's position.
     ///
     /// # Errors
     /// [`Malformed`]: close the stream.
@@ -80,7 +80,8 @@ impl Messenger {
         Ok(())
     }
 
-    /// Handles a reverse frame on a stream that this member opened. Such frames carry the receiver's subscriptions.
+    /// Handles a reverse frame on a stream that this member opened. Such frames carry the receiver's
+    /// subscriptions.
     ///
     /// # Errors
     /// [`Malformed`]: close the stream.
@@ -98,7 +99,7 @@ impl Messenger {
         if let Head::Interest { scope, words } = head {
             if scope != Scope::Unknown {
                 link.peer_topics.learn(scope, &words);
-                // Some of what was skipped may be wanted there.
+                // The block may want some of the skipped messages.
                 link.send_skipped();
                 self.wake(from);
             }
@@ -126,7 +127,7 @@ impl Messenger {
         }
     }
 
-    /// A stream that this member opened has closed, or could not be opened.
+    /// Handles the close of an outgoing stream, or a failure to open it.
     pub fn handle_closed(&mut self, now: Mono, to: MemberId, stream: u64) {
         let link = self.links.get_mut(&to).filter(|link| link.stream == stream);
         if link.is_some_and(|link| link.handle_closed(now, self.me)) {

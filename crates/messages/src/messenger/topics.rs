@@ -28,9 +28,9 @@ impl Messenger {
         }
     }
 
-    /// Notifies all senders of a subscribe or unsubscribe. For a new topic they replay their retained chunks, from the number up to which
-    /// this member has read their log. Until a sender has done so, this member ignores the topic in other chunks, because the replay
-    /// includes those messages (`M10`).
+    /// Notifies all senders of a subscribe or unsubscribe. For a new topic, each sender replays its retained
+    /// chunks from this member's position. Until the replay is complete, this member ignores the topic in
+    /// other chunks, to avoid duplicates (`M10`).
     fn send_topic(&mut self, topic: u32, wanted: bool) {
         let (turn, repeats) = (self.topics.turn, self.is_direct() && self.settings.interest);
         for (&from, incoming) in self.incoming.iter_mut().filter(|(_, incoming)| incoming.is_open()) {
@@ -48,8 +48,8 @@ impl Messenger {
         }
     }
 
-    /// A member's stream has closed or is silent while subscriptions are unacknowledged: rereads its log from where this member subscribed
-    /// (`M10`).
+    /// Rereads a sender's log from where the unacknowledged subscriptions began. Called when its stream
+    /// closes or goes silent (`M10`).
     pub(super) fn read_again(&mut self, now: Mono, from: MemberId) {
         let pending = self.incoming.get_mut(&from).map(|incoming| incoming.give_up()).unwrap_or_default();
         if !pending.is_empty() {

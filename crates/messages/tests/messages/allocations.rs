@@ -1,4 +1,4 @@
-//! Allocations for each request and its answer, in the messengers of both members.
+//! Counts heap allocations per request and answer, across both members' messengers.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ const BUDGET: f64 = 10.0;
 
 #[derive(Default)]
 struct Events {
-    /// The request that is to be answered.
+    /// The ticket of the pending request.
     ticket: Option<u64>,
     answers: u64,
 }
@@ -40,7 +40,7 @@ struct Node {
     id: MemberId,
     messenger: Messenger,
     events: Events,
-    /// The stream to the other member, as this member and as the other one names it.
+    /// The stream to the other member: its number here, and its number there.
     stream: Option<(u64, u64)>,
 }
 

@@ -1,4 +1,4 @@
-//! What callers are told while more waits for a member than should.
+//! Backpressure on broadcasts (`M5`).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -31,7 +31,8 @@ fn member(id: u64, other: u64) -> Messenger {
     messenger
 }
 
-/// Broadcasts 5 MB. Returns the stream that is to be opened, and whether the last caller was told to wait.
+/// Broadcasts 5 MB. Returns the stream that the host is asked to open, and whether the last call reported a
+/// backlog.
 fn say_much(messenger: &mut Messenger) -> (u64, bool) {
     let (mut stream, mut backlogged) = (None, false);
     for _ in 0..50 {
@@ -51,7 +52,7 @@ fn is_drained(messenger: &mut Messenger) -> bool {
 }
 
 #[test]
-fn what_waits_for_a_stream_that_is_being_opened_counts() {
+fn bytes_waiting_for_a_connecting_stream_count_as_backlog() {
     let (mut messenger, mut other) = (member(1, 2), member(2, 1));
     other.subscribe("t").unwrap();
     let (stream, backlogged) = say_much(&mut messenger);
@@ -64,7 +65,7 @@ fn what_waits_for_a_stream_that_is_being_opened_counts() {
 }
 
 #[test]
-fn nobody_waits_for_a_member_to_which_no_stream_opens() {
+fn failed_connect_ends_the_backpressure() {
     let mut messenger = member(1, 2);
     let (stream, backlogged) = say_much(&mut messenger);
     assert!(backlogged);

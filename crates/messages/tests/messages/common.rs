@@ -1,8 +1,8 @@
-//! What the tests of this folder share.
+//! Shared test fixtures.
 
 use hearsay_messages::{ChunkName, Seal};
 
-/// Leaves chunks as they are.
+/// A [`Seal`] that does not encrypt.
 pub struct Plain;
 
 impl Seal for Plain {

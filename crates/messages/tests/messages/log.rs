@@ -1,4 +1,4 @@
-//! Messenger of messages where a sender ends before it has told others all that they need.
+//! Broadcast delivery, repair and loss reporting during crashes, leaves, partitions and stalled streams.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -14,7 +14,7 @@ use hearsay_proto::output::Event;
 use hearsay_proto::rng::Rng;
 use hearsay_proto::time::{Mono, Now, Wall};
 
-/// The broadcasts that a member has heard, the statuses of the answers that it got, and the requests that it has to answer.
+/// What a member has received: broadcast payloads, answer statuses, and tickets of inbound requests.
 #[derive(Default)]
 struct Heard(Vec<String>, Vec<u8>, Vec<u64>);
 
@@ -31,27 +31,28 @@ impl Sink for Heard {
     }
 }
 
-/// Members with the ids 1, 2 and so on, which see each other unless they have ended. Frames and datagrams arrive at once.
+/// A simulated cluster with IDs from 1 and no network delay. Members 2 and 3 follow member 1 on the ring, so
+/// they are its backup replicas.
 struct Net {
     now: Mono,
     members: BTreeMap<u64, (Messenger, Heard)>,
     /// When each member started, in ms.
     started: BTreeMap<u64, u64>,
-    /// Opener, acceptor, and the stream's name at both.
+    /// Opener, acceptor, and the stream's number at each of them.
     streams: Vec<(u64, u64, u64, u64)>,
-    /// What these members say back on streams does not arrive.
+    /// Members whose reverse frames are held back.
     mute: BTreeSet<u64>,
-    /// Streams of this opener and acceptor carry nothing.
+    /// Stalled streams, by opener and acceptor.
     still: BTreeSet<(u64, u64)>,
     lagged: u64,
     fanout: usize,
-    /// Bytes a second that a member may send.
+    /// Each member's rate limit in bytes per second.
     rate: u64,
-    /// They have ended, and the others have not noticed yet.
+    /// Members that are gone but still count as alive.
     ghosts: BTreeSet<u64>,
-    /// Waits that ended, each with how many members hold the message.
+    /// For each finished delivery wait, the number of members that have the message.
     confirmed: Vec<u64>,
-    /// Datagrams of this member are held up, and wait here.
+    /// A member whose datagrams are held back in `late`.
     slow: Option<u64>,
     late: Vec<MessengerAction>,
 }
@@ -102,14 +103,14 @@ impl Net {
         self.carry();
     }
 
-    /// It ends without a word, and the others see that at once.
+    /// Crashes a member. The others notice immediately.
     fn end(&mut self, id: u64) {
         self.members.remove(&id);
         self.break_streams(id);
         self.see();
     }
 
-    /// The streams of a member break.
+    /// Breaks all streams from and to a member.
     fn break_streams(&mut self, id: u64) {
         let now = self.now;
         for (from, to, out, inn) in std::mem::take(&mut self.streams) {
@@ -141,7 +142,7 @@ impl Net {
         }
     }
 
-    /// Writes and reads all streams until nothing waits.
+    /// Delivers all queued frames on all streams.
     fn carry(&mut self) {
         let now = self.now;
         for (from, to, out, inn) in self.streams.clone() {
@@ -156,7 +157,7 @@ impl Net {
         }
     }
 
-    /// Writes and reads the next frame of a stream. False if none waits.
+    /// Delivers the next frame of a stream. Returns false if there is none.
     fn carry_one(&mut self, from: u64, to: u64, stream: u64) -> bool {
         let now = self.now;
         let Some(frame) = self.messenger(from).next_frame(now, MemberId(to), stream) else { return false };
@@ -177,7 +178,7 @@ impl Net {
         }
     }
 
-    /// Everybody does what is due.
+    /// Ticks every member, carries out its actions and delivers its frames.
     fn tick(&mut self) {
         let (now, mut actions) = (self.now, Vec::new());
         for (id, (messenger, heard)) in &mut self.members {
@@ -216,9 +217,8 @@ impl Net {
 const SHORT: Duration = Duration::from_millis(500);
 const LONG: Duration = Duration::from_secs(10);
 
-/// The next two members of the ring, 2 and 3, keep all that member 1 says.
 #[test]
-fn earlier_streams_end_with_the_newest() {
+fn closing_the_newest_stream_closes_the_older_ones() {
     let mut net = Net::new(2);
     let now = net.now;
     let [first, second] = [(); 2].map(|()| net.messenger(1).accept(now, MemberId(2), &hello()).unwrap().0);
@@ -230,7 +230,7 @@ fn earlier_streams_end_with_the_newest() {
     );
 }
 
-/// Member 1, which sees these others but has no stream to them, and holds 10,000 bytes for each.
+/// Member 1 with these peers, no open streams, and a queue limit of 10,000 bytes per peer.
 fn alone(others: &[u64]) -> Messenger {
     let (now, id) = (Now { mono: Mono(0), wall: Wall(0) }, MemberId(1));
     let settings = Settings { queue_bytes_max: 10_000, ..Settings::new(&Config::lan()) };
@@ -245,7 +245,7 @@ fn alone(others: &[u64]) -> Messenger {
 }
 
 #[test]
-fn old_requests_leave_room_for_new_ones_although_no_stream_opens() {
+fn expired_requests_free_queue_capacity_while_no_stream_is_open() {
     let mut messenger = alone(&[2]);
     let mut ask =
         |now: Mono| messenger.request(now, (MemberId(2), Arc::from("m2")), "t", &[0; 6_000], LONG).is_ok();
@@ -254,7 +254,7 @@ fn old_requests_leave_room_for_new_ones_although_no_stream_opens() {
 }
 
 #[test]
-fn a_query_does_not_wait_for_a_member_that_ended_just_before_it() {
+fn query_does_not_wait_for_a_member_that_is_already_gone() {
     let mut messenger = alone(&[2]);
     let to = BTreeMap::from([(MemberId(3), Arc::from("m3"))]);
     messenger.query(Mono(0), to, "t", b"", &Tags::new(), LONG, &Plain).unwrap();
@@ -266,7 +266,7 @@ fn a_query_does_not_wait_for_a_member_that_ended_just_before_it() {
 }
 
 #[test]
-fn a_new_topic_is_heard_though_its_sender_ends_before_it_knows_of_it() {
+fn new_topic_is_delivered_if_the_sender_crashes_before_learning_of_it() {
     for subscriber in [2, 4] {
         let mut net = Net::new(4);
         net.messenger(subscriber).subscribe("old").unwrap();
@@ -286,7 +286,7 @@ fn a_new_topic_is_heard_though_its_sender_ends_before_it_knows_of_it() {
     }
 }
 
-/// The stream from 1 to 4 stands still while 4 subscribes to another topic and gives up waiting for the answer.
+/// The stream from 1 to 4 stalls. Member 4 subscribes to another topic, and times out waiting for the ack.
 fn held_up() -> Net {
     let mut net = Net::new(4);
     net.messenger(4).subscribe("old").unwrap();
@@ -300,7 +300,7 @@ fn held_up() -> Net {
 }
 
 #[test]
-fn an_answer_that_comes_late_hides_nothing_that_was_skipped_before_it() {
+fn late_subscription_ack_does_not_hide_skipped_messages() {
     let mut net = held_up();
     net.still.clear();
     net.carry();
@@ -310,7 +310,7 @@ fn an_answer_that_comes_late_hides_nothing_that_was_skipped_before_it() {
 }
 
 #[test]
-fn a_topic_subscribed_to_while_something_is_missing_is_heard_once() {
+fn subscribing_during_a_gap_delivers_each_message_once() {
     let mut net = held_up();
     let now = net.now;
     net.messenger(1).publish(now, "old", b"third", &Plain).unwrap();
@@ -326,7 +326,7 @@ fn a_topic_subscribed_to_while_something_is_missing_is_heard_once() {
 }
 
 #[test]
-fn a_topic_given_up_while_its_messages_are_repeated_is_heard_once() {
+fn resubscribing_during_a_replay_delivers_each_message_once() {
     let mut net = held_up();
     net.say(1, "newer", "third");
     net.still.clear();
@@ -337,7 +337,7 @@ fn a_topic_given_up_while_its_messages_are_repeated_is_heard_once() {
     while !net.heard(4).contains(&"third") {
         assert!(net.carry_one(1, 4, stream));
     }
-    // The answer is still under way.
+    // The subscription ack is still in flight.
     net.messenger(4).unsubscribe("newer");
     net.messenger(4).subscribe("newer").unwrap();
     net.run(LONG);
@@ -346,9 +346,9 @@ fn a_topic_given_up_while_its_messages_are_repeated_is_heard_once() {
     assert_eq!((heard, net.lagged), (vec!["first", "second", "third"], 0));
 }
 
-/// Member 4 reads the log again for a new topic, and its stream breaks once more while something is missing in the middle.
+/// Member 4 rereads the log for a new topic, and its stream breaks again while the reread still has a gap.
 #[test]
-fn a_log_that_is_read_again_twice_is_heard_once() {
+fn interrupted_reread_delivers_each_message_once() {
     let mut net = Net::new(4);
     net.messenger(4).subscribe("old").unwrap();
     net.say(1, "old", "first");
@@ -374,9 +374,9 @@ fn a_log_that_is_read_again_twice_is_heard_once() {
     assert_eq!((net.heard(4), net.lagged), (vec!["first", "second", "fifth", "third", "fourth"], 0));
 }
 
-/// Members 2 and 3 keep what member 1 says. When they are gone, 4 does.
+/// Members 2 and 3 are the backup replicas of member 1. When they crash, member 4 takes over.
 #[test]
-fn a_new_keeper_gets_what_it_did_not_subscribe_to() {
+fn new_backup_replica_receives_topics_it_does_not_subscribe_to() {
     let mut net = Net::new(5);
     net.messenger(4).subscribe("b").unwrap();
     net.messenger(5).subscribe("a").unwrap();
@@ -401,9 +401,9 @@ fn a_new_keeper_gets_what_it_did_not_subscribe_to() {
     );
 }
 
-/// Member 4 subscribes to what was skipped for it before it knew of the topic, and its stream breaks while it gets the rest.
+/// Member 4 subscribes to a topic that was skipped for it earlier, and its stream breaks during the backfill.
 #[test]
-fn a_new_keeper_that_was_cut_off_gets_the_whole_log() {
+fn backfill_resumes_after_the_stream_breaks() {
     let mut net = Net::new(5);
     net.messenger(5).subscribe("a").unwrap();
     let five = net.members.remove(&5).unwrap();
@@ -427,7 +427,7 @@ fn a_new_keeper_that_was_cut_off_gets_the_whole_log() {
 }
 
 #[test]
-fn what_is_not_sent_yet_survives_a_new_id() {
+fn unflushed_messages_survive_a_change_of_member_id() {
     let mut net = Net::new(2);
     net.messenger(2).subscribe("a").unwrap();
     net.say(1, "a", "first");
@@ -444,7 +444,7 @@ fn what_is_not_sent_yet_survives_a_new_id() {
 }
 
 #[test]
-fn streams_that_nobody_uses_are_closed_in_every_mode() {
+fn idle_streams_are_closed_in_direct_and_relayed_mode() {
     for fanout in [33, 2] {
         let mut net = Net::new(0);
         net.fanout = fanout;
@@ -461,7 +461,7 @@ fn streams_that_nobody_uses_are_closed_in_every_mode() {
     }
 }
 
-/// Member 5 is none of member 1's keepers, so it gets what it subscribes to and nothing else.
+/// Member 5 is not a backup replica of member 1, so it receives only its subscribed topics.
 #[test]
 fn slow_a_member_may_subscribe_to_100_000_topics() {
     for is_late in [false, true] {
@@ -494,9 +494,9 @@ fn slow_a_member_may_subscribe_to_100_000_topics() {
     }
 }
 
-/// Time stands still: no question is asked twice.
+/// The clock does not advance, so no poll is retried.
 #[test]
-fn who_waits_is_told_as_soon_as_all_members_hold_a_message() {
+fn delivery_wait_completes_as_soon_as_all_members_have_the_message() {
     let mut net = Net::new(5);
     net.messenger(5).subscribe("a").unwrap();
     net.say(1, "a", "first");
@@ -510,9 +510,10 @@ fn who_waits_is_told_as_soon_as_all_members_hold_a_message() {
     assert_eq!(net.confirmed, [5]);
 }
 
-/// Member 5 is cut off while member 1 speaks and ends. It is back before the others notice that end, or long after they told each other.
+/// Member 5 is partitioned while member 1 broadcasts and crashes. It returns either before the others notice
+/// the crash, or long after their announcements.
 #[test]
-fn who_was_cut_off_hears_a_sender_that_has_ended() {
+fn partitioned_member_recovers_the_messages_of_a_crashed_sender() {
     for (noticed_after, silence) in [(Duration::ZERO, SHORT), (LONG, SHORT), (LONG, LONG * 3)] {
         let mut net = Net::new(5);
         net.messenger(5).subscribe("a").unwrap();
@@ -536,9 +537,10 @@ fn who_was_cut_off_hears_a_sender_that_has_ended() {
     }
 }
 
-/// Member 5 is cut off while member 1 speaks, and for five minutes after that. Member 6 is younger than all that was said.
+/// Member 5 is partitioned while member 1 broadcasts, and for five more minutes. Member 6 starts after all
+/// broadcasts.
 #[test]
-fn slow_who_was_cut_off_for_long_is_told_how_much_it_has_missed() {
+fn slow_member_reports_its_losses_after_a_long_partition() {
     for (fanout, knows_sender, sender_ends) in [33, 3]
         .into_iter()
         .flat_map(|f| [(f, true, true), (f, false, true), (f, true, false), (f, false, false)])
@@ -570,9 +572,10 @@ fn slow_who_was_cut_off_for_long_is_told_how_much_it_has_missed() {
     }
 }
 
-/// Member 1 speaks while it is cut off from all, so nobody else knows of it. It is back just before, or long after, it drops what it said.
+/// Member 1 broadcasts while isolated, so no other member knows its log. It returns just before, or long
+/// after, the message expires.
 #[test]
-fn slow_what_a_member_said_while_it_was_cut_off_for_long_is_not_lost_silently() {
+fn slow_broadcast_during_a_long_isolation_is_delivered_or_reported_lost() {
     for (members, fanout) in [(2, 33), (30, 33), (30, 3)] {
         for away in [Duration::from_secs(55), LONG * 30] {
             let mut net = Net::new(0);
@@ -584,7 +587,7 @@ fn slow_what_a_member_said_while_it_was_cut_off_for_long_is_not_lost_silently() 
             net.see();
             net.say(1, "a", "missed");
             net.run(away);
-            // The first one is back while the sender still serves all members itself.
+            // The first peer returns while the sender is still in direct mode.
             net.members.extend(others.pop_first());
             net.see();
             net.members.append(&mut others);
@@ -596,9 +599,10 @@ fn slow_what_a_member_said_while_it_was_cut_off_for_long_is_not_lost_silently() 
     }
 }
 
-/// Member 3 holds the others dead while member 1 speaks and ends, but member 2 never misses it.
+/// Member 3 considers the others dead while member 1 broadcasts and crashes, but member 2 never considers
+/// member 3 dead.
 #[test]
-fn who_alone_has_missed_the_others_asks_them_what_was_said() {
+fn member_requests_a_catch_up_after_a_one_way_partition() {
     let mut net = Net::new(3);
     net.run(SHORT);
     let mut three = net.members.remove(&3).unwrap();
@@ -622,9 +626,10 @@ fn who_alone_has_missed_the_others_asks_them_what_was_said() {
     assert_eq!(net.lagged, 1);
 }
 
-/// The stream loses a message, and breaks when nobody keeps that any more. No datagram tells of it meanwhile.
+/// The stream stalls with a message in it, and breaks after that message has expired. No datagram announces
+/// the message meanwhile.
 #[test]
-fn a_stream_that_breaks_after_the_retention_is_opened_again_to_report_the_loss() {
+fn stream_that_breaks_after_the_retention_time_reconnects_to_report_the_loss() {
     let mut net = Net::new(2);
     net.messenger(2).subscribe("a").unwrap();
     net.say(1, "a", "first");
@@ -637,7 +642,7 @@ fn a_stream_that_breaks_after_the_retention_is_opened_again_to_report_the_loss()
     net.still.clear();
     net.run(SHORT);
     assert_eq!((net.heard(2), net.lagged), (vec!["first"], 1));
-    // A proxy that ends idle streams does not make the sender connect for ever.
+    // A proxy that closes idle streams must not make the sender reconnect forever.
     for _ in 0..2 {
         net.break_streams(1);
         net.run(SHORT);
@@ -645,9 +650,10 @@ fn a_stream_that_breaks_after_the_retention_is_opened_again_to_report_the_loss()
     assert_eq!((net.messenger(1).metrics().streams_open, net.lagged), (0, 1));
 }
 
-/// Members 2 and 3 were cut off while member 1 spoke. Member 4 starts just before the heal, long after that.
+/// Members 2 and 3 are partitioned while member 1 broadcasts. Member 4 starts much later, just before the
+/// partition heals.
 #[test]
-fn a_newcomer_has_not_missed_what_others_report_as_lost() {
+fn new_member_does_not_report_messages_from_before_its_start() {
     let mut net = Net::new(3);
     net.run(SHORT);
     let mut others = net.members.split_off(&2);
@@ -662,9 +668,9 @@ fn a_newcomer_has_not_missed_what_others_report_as_lost() {
     assert_eq!(net.lagged, 2);
 }
 
-/// The stream of member 1 stands still, while an earlier one still brings frames without messages.
+/// The stream from member 1 stalls, while an older one still delivers control frames.
 #[test]
-fn frames_without_messages_do_not_keep_a_member_from_asking_others() {
+fn control_frames_do_not_delay_a_repair_from_other_members() {
     let mut net = Net::new(3);
     net.messenger(3).subscribe("a").unwrap();
     net.say(1, "a", "first");
@@ -680,9 +686,9 @@ fn frames_without_messages_do_not_keep_a_member_from_asking_others() {
     assert_eq!(net.heard(3), ["first", "second"]);
 }
 
-/// Member 2, which is asked first, has given up what member 1 said. Member 6 starts soon after that.
+/// Member 2, the first repair source, has given up on member 1's messages. Member 6 starts soon afterwards.
 #[test]
-fn a_newcomer_has_not_missed_what_another_member_has_given_up() {
+fn new_member_does_not_report_messages_that_its_repair_source_lost_earlier() {
     let mut net = Net::new(5);
     let two = net.members.remove(&2).unwrap();
     net.see();
@@ -699,16 +705,17 @@ fn a_newcomer_has_not_missed_what_another_member_has_given_up() {
     assert_eq!(net.lagged, 3);
 }
 
-/// Member 4 was not sent what it did not subscribe to, and must not let a member begin behind that.
+/// Member 4 lacks the topic that it does not subscribe to, and must not give member 5 a starting point after
+/// that message.
 #[test]
-fn who_knows_nothing_of_a_sender_misses_nothing_silently() {
+fn starting_point_from_a_partial_copy_hides_no_loss() {
     for topics in [["a", "b"], ["b", "a"]] {
         let mut net = Net::new(4);
         net.messenger(4).subscribe("b").unwrap();
         net.start(5);
         net.messenger(5).subscribe("a").unwrap();
         net.messenger(5).subscribe("b").unwrap();
-        // Member 5 is out of reach of all but member 4.
+        // Member 5 will only ever reach member 4.
         let five = net.members.remove(&5).unwrap();
         net.see();
         topics.into_iter().for_each(|topic| net.say(1, topic, topic));
@@ -722,9 +729,9 @@ fn who_knows_nothing_of_a_sender_misses_nothing_silently() {
     }
 }
 
-/// Member 5 was alone from the start, and only a member that is younger than itself holds what member 1 said last.
+/// Member 5 is isolated from its start, and only a younger member has member 1's last messages.
 #[test]
-fn who_is_older_than_all_holders_gets_what_they_have() {
+fn member_older_than_all_repair_sources_receives_what_they_have() {
     let mut net = Net::new(0);
     net.start(5);
     net.messenger(5).subscribe("a").unwrap();
@@ -743,9 +750,9 @@ fn who_is_older_than_all_holders_gets_what_they_have() {
     assert_eq!((net.heard(5), net.lagged), (vec!["second", "third"], 1));
 }
 
-/// The only member left has every other message of a sender that has ended.
+/// The only remaining repair source has every second message of a crashed sender.
 #[test]
-fn many_gaps_are_given_up_together() {
+fn expired_gaps_are_skipped_together() {
     let mut net = Net::new(5);
     net.messenger(4).subscribe("b").unwrap();
     ["a", "b"].into_iter().for_each(|topic| net.messenger(5).subscribe(topic).unwrap());
@@ -763,20 +770,20 @@ fn many_gaps_are_given_up_together() {
     net.see();
     net.run(Duration::from_secs(70));
     assert_eq!((net.heard(5).len(), net.lagged), (11, 10));
-    // Member 5 has asked dozens of times.
+    // Each chunk was retransmitted once, although member 5 sent dozens of requests.
     assert_eq!(net.messenger(4).metrics().chunks_repeated, 10);
 }
 
-/// The question of member 5 where the log of member 1 begins for it arrives two seconds late.
+/// Member 5's request for its starting point in member 1's log arrives two seconds late.
 #[test]
-fn a_late_question_does_not_make_the_asker_younger() {
+fn delayed_repair_request_does_not_move_the_starting_point() {
     let mut net = Net::new(2);
     net.say(1, "a", "before");
     net.run(SHORT);
     net.still.insert((1, 5));
     net.start(5);
     net.messenger(5).subscribe("a").unwrap();
-    // Member 2 has a stream to member 5, so that its first answer counts.
+    // Open a stream from member 2 to member 5, so that member 2 can respond to the first request.
     net.say(2, "a", "hello");
     net.run(SHORT);
     net.say(1, "a", "after");
@@ -791,7 +798,7 @@ fn a_late_question_does_not_make_the_asker_younger() {
     assert_eq!((net.heard(5), net.lagged), (vec!["hello", "after"], 0));
 }
 
-/// Member 2 lacks the second of five messages when it hears that it was too slow for the last but one.
+/// Member 2 lacks message 1 when a LOST frame reports that message 4 was dropped.
 #[test]
 fn messages_behind_a_gap_are_delivered_when_later_ones_are_lost() {
     let mut net = Net::new(2);
@@ -819,7 +826,8 @@ fn messages_behind_a_gap_are_delivered_when_later_ones_are_lost() {
     assert_eq!((net.heard(2), net.lagged), (vec!["0", "2", "3", "5"], 2));
 }
 
-/// Whether this member still keeps the others from hearing of its leave; none if it has not said so since the last call.
+/// The draining state that this member last reported to its engine; `None` if it reported none since the last
+/// call.
 fn is_saying(net: &mut Net, id: u64) -> Option<bool> {
     let last =
         |wanted: ToEngine| if let ToEngine::Draining(is_saying) = wanted { Some(is_saying) } else { None };
@@ -827,7 +835,7 @@ fn is_saying(net: &mut Net, id: u64) -> Option<bool> {
 }
 
 #[test]
-fn who_leaves_waits_until_the_others_have_what_it_said() {
+fn leave_waits_until_peers_have_all_broadcasts() {
     let mut net = Net::new(3);
     net.messenger(3).subscribe("a").unwrap();
     net.say(1, "a", "first");
@@ -844,7 +852,7 @@ fn who_leaves_waits_until_the_others_have_what_it_said() {
 }
 
 #[test]
-fn who_has_said_nothing_lately_leaves_at_once() {
+fn leave_does_not_wait_without_recent_broadcasts() {
     let mut net = Net::new(3);
     net.say(1, "a", "first");
     net.run(LONG * 7);
@@ -854,7 +862,7 @@ fn who_has_said_nothing_lately_leaves_at_once() {
 }
 
 #[test]
-fn nothing_is_lost_silently_that_a_responder_says_after_the_leave() {
+fn broadcast_after_the_leave_is_delivered_or_reported_lost() {
     for (is_read, said) in [(true, 1), (false, 1), (false, 0)] {
         let mut net = Net::new(2);
         net.messenger(2).subscribe("a").unwrap();
@@ -877,7 +885,7 @@ fn nothing_is_lost_silently_that_a_responder_says_after_the_leave() {
         let now = net.now;
         net.messenger(1).wait_for_delivery(now, 1, LONG).unwrap();
         net.run(SHORT);
-        assert_eq!(net.confirmed, if is_read { vec![2] } else { vec![] }, "who has it says so");
+        assert_eq!(net.confirmed, if is_read { vec![2] } else { vec![] }, "the receiver still acks");
         net.members.remove(&1);
         net.break_streams(1);
         net.run(LONG);
@@ -885,9 +893,9 @@ fn nothing_is_lost_silently_that_a_responder_says_after_the_leave() {
     }
 }
 
-/// The streams of member 1 carry nothing to some others while it says five things and leaves.
+/// Member 1 broadcasts five messages and leaves, while its streams to some peers are stalled.
 #[test]
-fn what_a_member_could_not_say_before_it_left_comes_from_others_or_is_reported() {
+fn undelivered_broadcasts_of_a_leaving_member_are_repaired_or_reported_lost() {
     for (count, stuck) in [(2, vec![2]), (3, vec![2, 3]), (3, vec![3])] {
         let mut net = Net::new(count);
         (2..=count).for_each(|id| net.messenger(id).subscribe("a").unwrap());
@@ -914,7 +922,7 @@ fn what_a_member_could_not_say_before_it_left_comes_from_others_or_is_reported()
     }
 }
 
-/// News of requests.
+/// Collects failed requests.
 #[derive(Default)]
 struct News(Vec<(u64, Ended)>);
 
@@ -928,7 +936,7 @@ impl Sink for News {
 }
 
 #[test]
-fn a_request_that_no_stream_took_has_not_run() {
+fn request_that_was_never_written_fails_as_unsent() {
     for repeated in [false, true] {
         let mut messenger = alone(&[2]);
         let number = messenger.request(Mono(0), (MemberId(2), Arc::from("m2")), "t", b"", LONG).unwrap();
@@ -945,9 +953,9 @@ fn a_request_that_no_stream_took_has_not_run() {
     }
 }
 
-/// Member 1 asks as soon as it has started. Member 2 leaves, and does not know it yet.
+/// Member 1 sends a request right after starting. Member 2 is leaving, and does not know member 1 yet.
 #[test]
-fn a_member_that_leaves_refuses_requests_of_members_that_it_does_not_know_yet() {
+fn leaving_member_rejects_requests_from_members_it_does_not_know_yet() {
     let mut net = Net::new(1);
     net.start(2);
     let (now, wait) = (Now { mono: net.now, wall: Wall(0) }, Duration::ZERO);
@@ -967,7 +975,7 @@ fn a_member_that_leaves_refuses_requests_of_members_that_it_does_not_know_yet() 
         None,
         "another request may be on its way"
     );
-    // Member 1 has heard of the leave.
+    // Member 1 learns of the leave and closes its streams.
     net.break_streams(1);
     net.run(SHORT / 5);
     let last = net.messenger(2).take_for_engine().into_iter().filter_map(busy).next_back();
@@ -975,14 +983,14 @@ fn a_member_that_leaves_refuses_requests_of_members_that_it_does_not_know_yet() 
 }
 
 #[test]
-fn a_stream_that_waits_for_the_rate_is_written_though_another_one_was_first_to_find_some() {
+fn throttled_stream_resumes_even_if_another_stream_refills_the_bucket_first() {
     let mut net = Net::new(0);
     net.rate = 100_000;
     (1..=3).for_each(|id| net.start(id));
     net.run(SHORT);
-    // One of the two gets it, which uses up the rate.
+    // Sending this to one of the two peers exhausts the rate limit.
     net.say(1, "t", &"x".repeat(40_000));
-    assert!(net.messenger(1).is_urgent(), "a turn is due, or nobody would write the other one");
+    assert!(net.messenger(1).is_urgent(), "a tick must be due, or the other stream would never resume");
     net.tick();
     net.messenger(1).take_ready();
     net.now = net.now + Duration::from_secs(1);

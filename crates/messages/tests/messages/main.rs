@@ -1,4 +1,4 @@
-//! The integration tests of the messages, in one program so that they are linked once.
+//! Integration tests for messaging, in one binary so that they are linked only once.
 
 #![allow(clippy::unwrap_used)]
 
