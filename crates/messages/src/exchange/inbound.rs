@@ -14,7 +14,7 @@ use super::common::{
 };
 use super::events::status;
 use super::format::{REQUEST_TOPIC, RequestMail, load_topic};
-use super::mail::{Mail, Purpose};
+use super::reliable::{Mail, Purpose};
 
 /// Maximum inbound requests that are running or queued for their responder.
 const RUNNING_MAX: usize = 65_536;

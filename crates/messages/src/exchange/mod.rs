@@ -14,9 +14,9 @@ mod events;
 mod format;
 mod inbound;
 mod leaving;
-mod mail;
 mod outbound;
 mod queries;
+mod reliable;
 #[cfg(test)]
 mod tests;
 
@@ -41,10 +41,10 @@ pub use events::{DeferredEvent, Ended, ExchangeEvent, Outcome, status};
 pub use format::REQUEST_TOPIC;
 use inbound::Inbound;
 use leaving::Leaving;
-use mail::{DIRECT_BIT, Mail, MailEnd, Purpose};
 use outbound::Outbound;
 pub use outbound::REQUESTS_MAX;
 use queries::Queries;
+use reliable::{DIRECT_BIT, Mail, MailEnd, Purpose};
 
 /// How long a DONE may wait for a stream. If it expires, the sender retries by datagram and is acknowledged
 /// by datagram.

@@ -15,7 +15,7 @@ use super::common::{
 };
 use super::events::{DeferredEvent, Ended};
 use super::format::{REQUEST_TOPIC, RequestMail};
-use super::mail::{Mail, MailEnd, Purpose};
+use super::reliable::{Mail, MailEnd, Purpose};
 
 /// Maximum outbound requests in flight.
 pub const REQUESTS_MAX: usize = 65_536;

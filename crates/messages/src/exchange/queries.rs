@@ -16,7 +16,7 @@ use hearsay_proto::wire::{AnswerStatus, Message};
 
 use super::common::Common;
 use super::format;
-use super::mail::{DIRECT_BIT, Mail, Purpose};
+use super::reliable::{DIRECT_BIT, Mail, Purpose};
 use crate::context::{CONTEXT_TOPIC, envelope};
 
 /// Maximum outbound queries in flight; further calls are rejected.

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::common::Direct;
-use super::mail::DIRECT_BIT;
+use super::reliable::DIRECT_BIT;
 use super::*;
 use hearsay_base::time::{Now, Wall};
 use hearsay_proto::border::Peer;
