@@ -23,10 +23,6 @@ pub const HELD_MAX: usize = 72;
 /// requester's uptime in milliseconds.
 pub const ALL_SENDERS: MemberId = MemberId(u64::MAX);
 
-/// A sender sends ANSWERED with this topic and turn when its stream opens. To members of the last release it
-/// means that the sender accepts any number of topics, and supports SKIPPED.
-pub const MANY: (u32, u32) = (0x796e_616d, u32::MAX);
-
 /// Number of 32-bit words in an `Interest` filter: 128 KiB.
 pub const WORDS: usize = 1 << 15;
 
@@ -105,7 +101,8 @@ messages! {
         5 Lost { sender: MemberId, until: u64, lost: u64 },
         /// The messages in `base..until` of the sender's log were filtered out for the receiver.
         6 Mark { base: u64, until: u64 },
-        /// Acknowledges the TOPIC frame with this turn: its replay is complete.
+        /// Acknowledges the TOPIC frame with this turn: its replay is complete. Older releases also open each
+        /// stream with the reserved turn `u32::MAX` and the topic `0x796e_616d`, which match no subscription.
         7 Answered { topic: u32, turn: u32 },
         /// A message to one member.
         8 Direct {

@@ -23,17 +23,6 @@ const ACK_REPEATS: u8 = 8;
 /// members.
 pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What the sender knows of this member's interest.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Knows {
-    #[default]
-    Nothing,
-    /// That this member checks by itself whether it needs skipped messages.
-    SelfCheck,
-    /// Also the topics of this member's block.
-    Block,
-}
-
 #[derive(Default)]
 pub struct Incoming {
     /// The newest stream; 0 if none is open.
@@ -58,7 +47,8 @@ pub struct Incoming {
     unsent_topics: BTreeSet<u32>,
     /// Whether the sender uses this member as a relay.
     pub relays: bool,
-    knows: Knows,
+    /// Whether the sender has been sent the full topic filter of this member's block.
+    has_block_filter: bool,
     /// How many more times the sender is sent HELD.
     acks_owed: u8,
 }
@@ -240,25 +230,14 @@ impl Incoming {
         !std::mem::replace(&mut self.relays, true)
     }
 
-    /// Queues, once, the notice that this member checks skipped messages itself, which members of the last
-    /// release need. False if it was sent before.
-    pub fn send_self_check(&mut self, frame: impl FnOnce() -> Vec<u8>) -> bool {
-        let is_new = self.knows == Knows::Nothing;
-        if is_new {
-            self.reverse_frames.push_back(frame());
-            self.knows = Knows::SelfCheck;
-        }
-        is_new
-    }
-
     /// Queues the topics of this member's block: `whole` the first time, and `changed` afterwards. False if
     /// there is nothing to send.
     pub fn send_block_interest(&mut self, whole: impl FnOnce() -> Vec<Vec<u8>>, changed: &[Vec<u8>]) -> bool {
-        let frames = if self.knows < Knows::Block { whole() } else { changed.to_vec() };
+        let frames = if self.has_block_filter { changed.to_vec() } else { whole() };
         if frames.is_empty() {
             return false;
         }
-        self.knows = Knows::Block;
+        self.has_block_filter = true;
         self.reverse_frames.extend(frames);
         true
     }

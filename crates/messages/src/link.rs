@@ -9,7 +9,7 @@ use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
 use crate::chunk::{Chunk, Malformed};
-use crate::frames::{self, HELD_MAX, Head, MANY};
+use crate::frames::{self, HELD_MAX, Head};
 use crate::log::{LocalLog, Retained};
 use crate::peer_topics::PeerTopics;
 use crate::queue::{Frame, Queue, QueuedChunk};
@@ -256,10 +256,8 @@ impl Link {
         from
     }
 
-    /// Queues, as the first frame, the notice that this member accepts any number of topics, which members of
-    /// the last release need. Returns the repair requests that waited for the stream.
-    pub fn send_capabilities(&mut self) -> BTreeSet<MemberId> {
-        self.queue.put_first(Some(&Head::Answered { topic: MANY.0, turn: MANY.1 }), Vec::new());
+    /// Takes the senders whose logs the peer requested before the stream was open.
+    pub fn take_deferred_repairs(&mut self) -> BTreeSet<MemberId> {
         std::mem::take(&mut self.deferred_repairs)
     }
 

@@ -10,7 +10,6 @@ use hearsay_proto::member::MemberId;
 
 use super::Messenger;
 use crate::chunk::{Chunk, Malformed};
-use crate::frames::{Head, Scope};
 use crate::host::{Delivery, MessengerAction};
 use crate::link::Link;
 use crate::ring::Span;
@@ -140,15 +139,6 @@ impl Messenger {
         let relays = !self.is_direct() && self.incoming.values().any(|incoming| incoming.relays);
         if !relays && self.block.stop() {
             self.links.values_mut().for_each(|link| link.watched = false);
-        }
-        if self.is_direct() {
-            return;
-        }
-        let judges = || Head::Interest { scope: Scope::Unknown, words: Vec::new() }.encode();
-        for (&from, incoming) in &mut self.incoming {
-            if incoming.send_self_check(judges) {
-                self.actions.push_back(MessengerAction::WriteReverse(from));
-            }
         }
         if relays {
             self.watch_block(now);

@@ -73,8 +73,8 @@ impl Messenger {
         }
         let from = link.resume(self.me, &self.local, next, started_at, direct, is_backup);
         self.backfill(to, Some(from));
-        let questions = self.links.get_mut(&to).map(Link::send_capabilities).unwrap_or_default();
-        questions.into_iter().for_each(|sender| self.repeat(now, to, sender, None));
+        let deferred = self.links.get_mut(&to).map(Link::take_deferred_repairs).unwrap_or_default();
+        deferred.into_iter().for_each(|sender| self.repeat(now, to, sender, None));
         self.wake(to);
         self.update_backlog();
         Ok(())
