@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use hearsay_base::Backoff;
 use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
@@ -11,9 +12,8 @@ use hearsay_proto::member::MemberId;
 pub const WAITS_MAX: usize = 1_024;
 /// Maximum members polled per 20 ms tick, which covers 1,000 members in half a second.
 const POLLS_MAX: usize = 50;
-/// Interval between polls of one member. It doubles up to the maximum.
-const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
-const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
+/// Intervals between polls of one member.
+const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
 /// Wait IDs start here, so that they never collide with those of waits for state keys.
 const FIRST: u64 = 1 << 52;
 
@@ -104,7 +104,7 @@ impl DeliveryAcks {
         for id in missing {
             let (at, gap) = polls.get(&id).copied().unwrap_or((Mono(0), Duration::ZERO));
             if due.len() < POLLS_MAX && (gap.is_zero() || at + gap <= now) {
-                polls.insert(id, (now, (gap * 2).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)));
+                polls.insert(id, (now, POLL_BACKOFF.next(gap)));
                 due.push(id);
             }
         }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hearsay_base::Backoff;
 use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
@@ -27,9 +28,8 @@ const REPEAT_BYTES: usize = 8 << 20;
 const ANSWERS_MAX: usize = 8_192;
 /// Time without a frame after which the sender closes a stream.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(50);
-/// Delay before reconnecting after a failure. It doubles up to the maximum.
-const RETRY_DELAY: Duration = Duration::from_millis(50);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
+/// Delays before reconnecting after a failure.
+const RECONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
@@ -268,11 +268,7 @@ impl Link {
             State::Opening { failures, .. } => failures + 1,
             State::Open => 0,
         };
-        self.close(
-            me,
-            failures,
-            now + RETRY_DELAY.saturating_mul(1 << failures.min(10)).min(RETRY_DELAY_MAX),
-        );
+        self.close(me, failures, now + RECONNECT_BACKOFF.delay(failures));
         true
     }
 

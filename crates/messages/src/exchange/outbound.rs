@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hearsay_base::Backoff;
 use hearsay_base::rng::Rng;
 use hearsay_base::tables::Timed;
 use hearsay_base::time::Mono;
@@ -21,10 +22,10 @@ use super::reliable::{Mail, MailEnd, Purpose};
 pub const REQUESTS_MAX: usize = 65_536;
 /// An unanswered request is first retried after this time.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(500);
-/// Delay before retrying a request that was delivered, because its answer may have been lost. It doubles up
-/// to the maximum, which is less than the TTL of cached answers.
+/// Initial delay before retrying a request that was delivered, in case its answer was lost.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(8);
+/// The maximum is below the TTL of cached answers, so that a retry still finds its answer.
+const RETRY_BACKOFF: Backoff = Backoff::new(FIRST_RETRY_DELAY, Duration::from_secs(8));
 /// Maximum concurrent retries, so that they do not slow a busy member further.
 const RETRYING_MAX: usize = 256;
 /// After this many answers, or bytes of answers, a peer is sent SETTLED so that it can evict them from its
@@ -62,7 +63,7 @@ impl PendingRequest {
 
     fn back_off(&mut self, now: Mono) {
         self.retry_at = now + self.backoff;
-        self.backoff = (self.backoff * 2).min(RETRY_DELAY_MAX);
+        self.backoff = RETRY_BACKOFF.next(self.backoff);
     }
 }
 

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use hearsay_base::Backoff;
 use hearsay_base::tables::Timed;
 use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
@@ -181,10 +182,8 @@ impl Mail {
         if bytes > common.settings.datagram_bytes {
             return SLOW_RETRY_INTERVAL + extra_time(bytes, common.settings.engine_bytes_per_second);
         }
-        match tries {
-            1..=QUICK_TRIES => self.wait * (1 << (tries - 1)),
-            _ => SLOW_RETRY_INTERVAL.max(self.wait * 4),
-        }
+        let delay = Backoff::with_doublings(self.wait, QUICK_TRIES - 1).delay(tries - 1);
+        if tries <= QUICK_TRIES { delay } else { delay.max(SLOW_RETRY_INTERVAL) }
     }
 
     /// Makes one attempt. Only the first uses the messenger's stream; retries go through the engine.

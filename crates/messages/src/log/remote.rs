@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hearsay_base::Backoff;
 use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
@@ -19,6 +20,8 @@ const EARLY_BYTES_MAX: usize = 32 << 20;
 /// Delay before the first request for missing messages, and between further requests.
 const REPAIR_DELAY: Duration = Duration::from_millis(20);
 pub const REPAIR_RETRY_DELAY: Duration = Duration::from_millis(300);
+/// The delay between requests doubles after every eight of them.
+const REPAIR_BACKOFF: Backoff = Backoff::with_doublings(REPAIR_RETRY_DELAY, 4);
 /// A gap is skipped after this time, if enough members have responded that they lack the messages too.
 const GAP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Negative responses needed before a gap may be skipped.
@@ -407,7 +410,7 @@ impl RemoteLogs {
     ) -> Option<(MemberId, Option<u64>)> {
         let log = self.logs.get_mut(&sender)?;
         let gap = log.gap.as_mut()?;
-        gap.request_at = now + REPAIR_RETRY_DELAY * (1 << (gap.requests / 8).min(4));
+        gap.request_at = now + REPAIR_BACKOFF.delay(u32::try_from(gap.requests / 8).unwrap_or(u32::MAX));
         gap.requests += 1;
         Some((gap.next_source(sender, ring, log.next.is_none())?, log.next))
     }
