@@ -127,12 +127,12 @@ impl<K: Ord + Copy, V> Timed<K, V> {
 pub struct Recent<K, V = ()> {
     entries: BTreeMap<K, (Mono, V)>,
     max: usize,
-    keep: Duration,
+    ttl: Duration,
 }
 
 impl<K: Ord + Copy, V> Recent<K, V> {
-    pub fn new(max: usize, keep: Duration) -> Recent<K, V> {
-        Recent { entries: BTreeMap::new(), max, keep }
+    pub fn new(max: usize, ttl: Duration) -> Recent<K, V> {
+        Recent { entries: BTreeMap::new(), max, ttl }
     }
 
     pub fn insert(&mut self, now: Mono, key: K, value: V) {
@@ -162,7 +162,7 @@ impl<K: Ord + Copy, V> Recent<K, V> {
 
     /// Whether an entry that was inserted at `at` has not expired.
     fn is_current(&self, now: Mono, at: Mono) -> bool {
-        at + self.keep > now
+        at + self.ttl > now
     }
 }
 
@@ -257,10 +257,10 @@ mod tests {
 
     #[test]
     fn insert_new_rejects_a_key_until_it_expires() {
-        let mut told = Recent::new(8, Duration::from_secs(10));
-        assert!(told.insert_new(at(1), 'a'));
-        assert!(!told.insert_new(at(10), 'a'), "a rejected insert does not restart the TTL");
-        assert!(told.insert_new(at(11), 'a'));
-        assert!(told.insert_new(at(11), 'b'));
+        let mut recent = Recent::new(8, Duration::from_secs(10));
+        assert!(recent.insert_new(at(1), 'a'));
+        assert!(!recent.insert_new(at(10), 'a'), "a rejected insert does not restart the TTL");
+        assert!(recent.insert_new(at(11), 'a'));
+        assert!(recent.insert_new(at(11), 'b'));
     }
 }

@@ -10,7 +10,7 @@ use hearsay_proto::wire::{Reader, Sink};
 use crate::context::CONTEXT_TOPIC;
 
 /// Bytes reserved for the authentication tag or checksum that sealing appends.
-const SEAL_ROOM: usize = 16;
+const TAG_BYTES: usize = 16;
 
 /// Identifies a chunk. It is authenticated together with the chunk's content, but not encrypted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -63,20 +63,20 @@ pub fn topic_hash(topic: &str) -> u32 {
 
 /// The chunk that is being written.
 #[derive(Default)]
-pub struct Open {
+pub struct ChunkBuilder {
     text: Vec<u8>,
     pub count: u32,
     topics: Vec<u32>,
 }
 
-impl Open {
+impl ChunkBuilder {
     /// Appends a message. The sender's name is written once, before the first message.
     pub fn add(&mut self, name: &str, topic: &str, payload: &[u8]) {
         if self.count == 0 {
             self.text.short_text(name);
         }
         // Reserve space for the tag too, so that sealing does not reallocate a large buffer.
-        self.text.reserve(6 + topic.len() + payload.len() + SEAL_ROOM);
+        self.text.reserve(6 + topic.len() + payload.len() + TAG_BYTES);
         self.text.u32(u32::try_from(payload.len()).unwrap_or(0));
         self.text.topic(topic);
         self.text.put(payload);
@@ -103,7 +103,7 @@ impl Open {
         if self.count == 0 {
             return None;
         }
-        let Open { mut text, count, topics } = std::mem::take(self);
+        let ChunkBuilder { mut text, count, topics } = std::mem::take(self);
         let name = ChunkName { sender, first: next - u64::from(count), count };
         seal.seal(&name, &mut text);
         Some(Arc::new(Chunk { name, sealed: text, created_at, topics }))

@@ -53,14 +53,15 @@ pub fn envelope(context: &[u8], topic: &str, payload: &[u8]) -> Vec<u8> {
 }
 
 /// Bytes added to an envelope when a request is retried as a reliable message: kind, number and topic.
-const MAIL_BYTES: usize = 11 + CONTEXT_TOPIC.len();
+const RETRY_OVERHEAD_BYTES: usize = 11 + CONTEXT_TOPIC.len();
 
 /// Wraps a direct message in an envelope, with the [`shortened`] context if the full one does not fit.
 /// Returns `None` if the envelope would still exceed `bytes_max` or hide an invalid topic, so that tracing
 /// never changes the outcome of a call.
 pub fn wrap(context: &[u8], topic: &str, payload: &[u8], bytes_max: usize) -> Option<Vec<u8>> {
     let is_topic_valid = (1..=TOPIC_BYTES_MAX).contains(&topic.len());
-    let fits = |context: &[u8]| 4 + context.len() + topic.len() + payload.len() + MAIL_BYTES <= bytes_max;
+    let fits =
+        |context: &[u8]| 4 + context.len() + topic.len() + payload.len() + RETRY_OVERHEAD_BYTES <= bytes_max;
     let context = if fits(context) { context } else { shortened(context) };
     (fits(context) && is_sendable(context) && is_topic_valid).then(|| envelope(context, topic, payload))
 }

@@ -15,7 +15,7 @@ const POLLS_MAX: usize = 50;
 /// Intervals between polls of one member.
 const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
 /// Wait IDs start here, so that they never collide with those of waits for state keys.
-const FIRST: u64 = 1 << 52;
+const FIRST_WAIT_ID: u64 = 1 << 52;
 
 struct Wait {
     number: u64,
@@ -26,21 +26,21 @@ struct Wait {
 }
 
 /// A finished wait: its id, how many members have the message, and out of how many.
-pub type Ended = (u64, u64, u64);
+pub type FinishedWait = (u64, u64, u64);
 
 #[derive(Default)]
 pub struct DeliveryAcks {
     waits: BTreeMap<u64, Wait>,
     /// When each member was last polled, and the interval until its next poll.
     polls: BTreeMap<MemberId, (Mono, Duration)>,
-    created_at: u64,
+    last_id: u64,
 }
 
 impl DeliveryAcks {
     /// Starts waiting until `members` have message `number` of this member's log. Returns the wait's ID.
     pub fn wait(&mut self, number: u64, members: BTreeSet<MemberId>, until: Mono) -> u64 {
-        self.created_at += 1;
-        let wait = FIRST + self.created_at;
+        self.last_id += 1;
+        let wait = FIRST_WAIT_ID + self.last_id;
         // The sender itself holds the message.
         let of = members.len() as u64 + 1;
         self.polls.retain(|id, _| !members.contains(id));
@@ -67,17 +67,17 @@ impl DeliveryAcks {
 
     /// Records that a peer has reached position `next` in this member's log. It does not count as having a
     /// message for which `has_missed` is true. Returns true if a wait is complete.
-    pub fn held(&mut self, from: MemberId, next: u64, has_missed: impl Fn(u64) -> bool) -> bool {
-        let mut ends = false;
+    pub fn record_position(&mut self, from: MemberId, next: u64, has_missed: impl Fn(u64) -> bool) -> bool {
+        let mut is_complete = false;
         for wait in self.waits.values_mut().filter(|wait| wait.number < next) {
             wait.counted += u64::from(wait.missing.remove(&from) && !has_missed(wait.number));
-            ends |= wait.missing.is_empty();
+            is_complete |= wait.missing.is_empty();
         }
-        ends
+        is_complete
     }
 
     /// Stops waiting for a member that has died or left.
-    pub fn gone(&mut self, id: MemberId) {
+    pub fn handle_member_gone(&mut self, id: MemberId) {
         for wait in self.waits.values_mut() {
             wait.missing.remove(&id);
         }
@@ -85,15 +85,15 @@ impl DeliveryAcks {
     }
 
     /// Removes and returns the waits that have completed or timed out.
-    pub fn ended(&mut self, now: Mono) -> Vec<Ended> {
+    pub fn take_finished(&mut self, now: Mono) -> Vec<FinishedWait> {
         let is_over = |wait: &Wait| wait.missing.is_empty() || wait.until <= now;
         let over: Vec<u64> = self.waits.iter().filter(|(_, wait)| is_over(wait)).map(|(id, _)| *id).collect();
-        let ended =
+        let finished =
             over.into_iter().filter_map(|id| self.waits.remove(&id).map(|w| (id, w.counted, w.of))).collect();
         if self.waits.is_empty() {
             self.polls.clear();
         }
-        ended
+        finished
     }
 
     pub fn due_polls(&mut self, now: Mono) -> Vec<MemberId> {
@@ -102,9 +102,9 @@ impl DeliveryAcks {
         let polls = &mut self.polls;
         let mut due = Vec::new();
         for id in missing {
-            let (at, gap) = polls.get(&id).copied().unwrap_or((Mono(0), Duration::ZERO));
-            if due.len() < POLLS_MAX && (gap.is_zero() || at + gap <= now) {
-                polls.insert(id, (now, POLL_BACKOFF.next(gap)));
+            let (at, interval) = polls.get(&id).copied().unwrap_or((Mono(0), Duration::ZERO));
+            if due.len() < POLLS_MAX && (interval.is_zero() || at + interval <= now) {
+                polls.insert(id, (now, POLL_BACKOFF.next(interval)));
                 due.push(id);
             }
         }

@@ -42,7 +42,7 @@ pub struct Incoming {
     pending_since: Option<Mono>,
     /// Topic and turn of a subscription. Until the sender acknowledges it, the sender may skip messages that
     /// this member wants.
-    unsure: Option<(u32, u32)>,
+    unacked_topic: Option<(u32, u32)>,
     /// Subscriptions deferred for a batch. Until they are sent, the sender may skip wanted messages.
     unsent_topics: BTreeSet<u32>,
     /// Whether the sender uses this member as a relay.
@@ -64,8 +64,9 @@ impl Incoming {
         topics: impl Iterator<Item = u32> + Clone,
     ) -> (Vec<u32>, bool) {
         let former = std::mem::take(self);
-        let unsure = former.unsure.or_else(|| former.unsent_topics.first().map(|topic| (*topic, turn)));
-        let outdated = unsure.is_some() || (former.outdated && !former.older.is_empty());
+        let unacked_topic =
+            former.unacked_topic.or_else(|| former.unsent_topics.first().map(|topic| (*topic, turn)));
+        let outdated = unacked_topic.is_some() || (former.outdated && !former.older.is_empty());
         let mut older = former.older;
         older.extend((former.stream != 0).then_some(former.stream));
         let named = topics.clone().take(TOPICS_PER_FRAME_MAX).collect();
@@ -74,16 +75,16 @@ impl Incoming {
             older,
             outdated,
             received_at: now,
-            unsure,
+            unacked_topic,
             unsent_topics: topics.skip(TOPICS_PER_FRAME_MAX).collect(),
             ..Incoming::default()
         };
-        if let Some((topic, turn)) = unsure {
+        if let Some((topic, turn)) = unacked_topic {
             // The tail of the previous stream may still arrive.
             self.reverse_frames
                 .push_back(Head::Topic { wanted: true, topic, turn, since: u64::MAX }.encode());
         }
-        (named, unsure.is_some())
+        (named, unacked_topic.is_some())
     }
 
     /// Records that a stream from the sender has closed. Returns true if it was the newest.
@@ -102,24 +103,26 @@ impl Incoming {
     }
 
     /// Whether the stream is open and has carried a frame recently.
-    pub fn is_fresh(&self, now: Mono) -> bool {
+    pub fn is_active(&self, now: Mono) -> bool {
         self.is_open() && self.received_at + SILENCE_TIMEOUT > now
     }
 
     /// Whether the sender may skip messages that this member wants.
-    pub fn is_unsure(&self) -> bool {
-        self.unsure.is_some() || !self.unsent_topics.is_empty() || (self.outdated && !self.older.is_empty())
+    pub fn may_skip_wanted(&self) -> bool {
+        self.unacked_topic.is_some()
+            || !self.unsent_topics.is_empty()
+            || (self.outdated && !self.older.is_empty())
     }
 
     /// Queues a subscribe or unsubscribe frame. `log` is this member's copy of the sender's log. With
-    /// `repeats`, the sender replays its retained chunks of a new topic, starting at this member's position.
+    /// `replays`, the sender replays its retained chunks of a new topic, starting at this member's position.
     /// Returns false if no frame was queued.
     pub fn send_topic(
         &mut self,
         topic: u32,
         wanted: bool,
         turn: u32,
-        repeats: bool,
+        replays: bool,
         log: Option<&mut RemoteLog>,
     ) -> bool {
         if !wanted && self.unsent_topics.remove(&topic) {
@@ -130,18 +133,18 @@ impl Incoming {
             return false;
         }
         self.outdated |= wanted && !self.older.is_empty();
-        let since = log.as_ref().map_or(0, |log| log.known_of(topic));
-        if wanted && repeats {
+        let since = log.as_ref().map_or(0, |log| log.position_of(topic));
+        if wanted && replays {
             self.pending.insert(topic, (turn, since));
         } else {
             if let (Some((_, since)), Some(log)) = (self.pending.remove(&topic), log) {
                 // Remember how far the replay got, so that resubscribing does not deliver those messages
                 // again.
-                log.repeated(topic, since);
+                log.record_replayed(topic, since);
             }
-            self.unsure = if wanted { Some((topic, turn)) } else { self.unsure };
+            self.unacked_topic = if wanted { Some((topic, turn)) } else { self.unacked_topic };
         }
-        let since = if repeats { since } else { u64::MAX };
+        let since = if replays { since } else { u64::MAX };
         self.reverse_frames.push_back(Head::Topic { wanted, topic, turn, since }.encode());
         true
     }
@@ -160,13 +163,13 @@ impl Incoming {
             .extend(topics.chunks(TOPICS_PER_FRAME_MAX).map(|some| Head::Topics(some.to_vec()).encode()));
         self.reverse_frames
             .push_back(Head::Topic { wanted: true, topic: last, turn, since: u64::MAX }.encode());
-        self.unsure = Some((last, turn));
+        self.unacked_topic = Some((last, turn));
     }
 
     /// Handles the ack of a subscription. If the sender replayed the topic, returns the number up to which it
     /// did.
-    pub fn answered(&mut self, topic: u32, turn: u32) -> Option<u64> {
-        self.unsure = self.unsure.filter(|unsure| *unsure != (topic, turn));
+    pub fn handle_ack(&mut self, topic: u32, turn: u32) -> Option<u64> {
+        self.unacked_topic = self.unacked_topic.filter(|unacked_topic| *unacked_topic != (topic, turn));
         match self.pending.entry(topic) {
             Entry::Occupied(pending) if pending.get().0 == turn => Some(pending.remove().1),
             _ => None,
@@ -186,7 +189,7 @@ impl Incoming {
 
     /// Records a replayed chunk of a new topic. Returns the first number still wanted, and saves `end` as the
     /// point to resume from if the stream breaks.
-    pub fn repeated(&mut self, (topic, turn): (u32, u32), end: u64) -> Option<u64> {
+    pub fn record_replayed(&mut self, (topic, turn): (u32, u32), end: u64) -> Option<u64> {
         let (_, since) = self.pending.get_mut(&topic).filter(|pending| pending.0 == turn)?;
         let first = *since;
         *since = end.max(first);
@@ -199,7 +202,7 @@ impl Incoming {
     }
 
     /// Whether the stream has been silent for too long while a subscription is unacknowledged.
-    pub fn is_stuck(&mut self, now: Mono) -> bool {
+    pub fn is_stalled(&mut self, now: Mono) -> bool {
         self.pending_since = self.is_pending().then_some(self.pending_since.unwrap_or(now));
         self.pending_since.is_some_and(|since| since.max(self.received_at) + SILENCE_TIMEOUT <= now)
     }
@@ -209,7 +212,7 @@ impl Incoming {
     pub fn give_up(&mut self) -> Vec<(u32, u64)> {
         let pending = std::mem::take(&mut self.pending);
         let last = pending.iter().max_by_key(|(_, (turn, _))| *turn);
-        self.unsure = last.map(|(&topic, &(turn, _))| (topic, turn)).or(self.unsure);
+        self.unacked_topic = last.map(|(&topic, &(turn, _))| (topic, turn)).or(self.unacked_topic);
         pending.into_iter().map(|(topic, (_, since))| (topic, since)).collect()
     }
 

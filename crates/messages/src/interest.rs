@@ -13,7 +13,7 @@ use crate::frames::{Head, Scope, WORDS};
 /// With more topics than this, the filter would be nearly saturated, so the block receives every chunk.
 const TOPICS_MAX: usize = WORDS * 32;
 /// Maximum words in one frame.
-const NAMED_MAX: usize = 5_000;
+const WORDS_PER_FRAME_MAX: usize = 5_000;
 /// Minimum interval between updates to senders.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(100);
 /// Delays before the set is rebuilt: after a neighbour's stream has opened, and after an unsubscribe.
@@ -47,7 +47,7 @@ impl Interest {
     }
 
     /// Sets words by index; indexes out of range are ignored. With `all`, every topic is in the set.
-    pub fn learn(&mut self, all: bool, words: &[(u16, u32)]) {
+    pub fn apply(&mut self, all: bool, words: &[(u16, u32)]) {
         self.all = all;
         self.words.resize(WORDS, 0);
         for (at, bits) in words {
@@ -110,7 +110,7 @@ impl Block {
     }
 
     /// Schedules a rebuild, because a neighbour has joined or its stream has opened.
-    pub fn renew(&mut self, now: Mono) {
+    pub fn schedule_rebuild(&mut self, now: Mono) {
         self.build_at = self.build_at.min(now + REBUILD_DELAY);
     }
 
@@ -141,7 +141,7 @@ impl Block {
     }
 
     /// Rebuilds the filter from `count` topics. If there are too many, the block receives every chunk.
-    pub fn collect(&mut self, count: usize, topics: impl Iterator<Item = u32>) {
+    pub fn rebuild(&mut self, count: usize, topics: impl Iterator<Item = u32>) {
         let mut wanted = Interest { all: count > TOPICS_MAX, words: Vec::new() };
         if !wanted.all {
             topics.for_each(|topic| {
@@ -169,7 +169,7 @@ impl Block {
     }
 
     /// Encodes the full filter, for senders that do not have it yet.
-    pub fn whole(&self) -> Vec<Vec<u8>> {
+    pub fn full_update(&self) -> Vec<Vec<u8>> {
         self.frames((0..=u16::MAX).take(WORDS).filter(|at| self.wanted.word(*at) != 0))
     }
 
@@ -179,6 +179,9 @@ impl Block {
         if words.is_empty() {
             return vec![Head::Interest { scope, words }.encode()];
         }
-        words.chunks(NAMED_MAX).map(|some| Head::Interest { scope, words: some.to_vec() }.encode()).collect()
+        words
+            .chunks(WORDS_PER_FRAME_MAX)
+            .map(|some| Head::Interest { scope, words: some.to_vec() }.encode())
+            .collect()
     }
 }

@@ -6,8 +6,8 @@
 //! [`hearsay_proto::gossip::Gossip`].
 //!
 //! An *instance* is one process of a member, from start to exit. A *reliable message* is a direct message
-//! that is retried until it is acknowledged; metrics call it `mail`. A member's *position* in a log is the
-//! number of the next message that it expects.
+//! that is retried until it is acknowledged; metrics call it "mail". A member's *position* in a log is
+//! the number of the next message that it expects.
 //!
 //! The host drives it as follows:
 //! - Call [`Messenger::set_view`] before the first message, sent or received, and after each change of the

@@ -23,9 +23,9 @@ use crate::subscriptions::TOPICS_MAX;
 const BUSY_BYTES: usize = 1 << 20;
 const FRAMES_MAX: usize = 1_024;
 /// Maximum bytes per retransmission. A peer that lacks more sends another request.
-const REPEAT_BYTES: usize = 8 << 20;
+const RETRANSMIT_BYTES_MAX: usize = 8 << 20;
 /// Maximum subscription acks that may be queued for a peer.
-const ANSWERS_MAX: usize = 8_192;
+const QUEUED_ACKS_MAX: usize = 8_192;
 /// Time without a frame after which the sender closes a stream.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(50);
 /// Delays before reconnecting after a failure.
@@ -42,7 +42,7 @@ enum State {
 }
 
 /// The last retransmission of a log. Its chunks are not sent again if the peer repeats the request.
-struct Repeated {
+struct Retransmission {
     /// The first number requested, and the number up to which all available chunks were sent.
     next: u64,
     until: u64,
@@ -51,7 +51,7 @@ struct Repeated {
 }
 
 /// An action that is due for a stream.
-pub enum Due {
+pub enum StreamAction {
     Open,
     Close,
 }
@@ -87,7 +87,7 @@ pub struct Link {
     /// For each sender, the skipped messages that are not yet reported to the peer.
     skips: BTreeMap<MemberId, Skipped>,
     /// The last retransmission on this stream, by the sender of the log.
-    repeated: BTreeMap<MemberId, Repeated>,
+    repeated: BTreeMap<MemberId, Retransmission>,
     /// Whether the stream is kept open to receive the peer's topics.
     pub watched: bool,
     /// Whether a stream to the peer has ever been open, so that its topics are known.
@@ -170,9 +170,11 @@ impl Link {
     }
 
     /// Checks whether a stream must be opened, or closes an idle one. Returns the action for the host.
-    pub fn due(&mut self, now: Mono, me: MemberId, end: Option<u64>) -> Option<Due> {
+    pub fn due(&mut self, now: Mono, me: MemberId, end: Option<u64>) -> Option<StreamAction> {
         match self.state {
-            State::Closed { retry_at, .. } if retry_at <= now && self.wants_stream(end) => Some(Due::Open),
+            State::Closed { retry_at, .. } if retry_at <= now && self.wants_stream(end) => {
+                Some(StreamAction::Open)
+            }
             State::Open
                 if self.queue.is_empty()
                     && self.passed <= self.marked
@@ -182,7 +184,7 @@ impl Link {
             {
                 self.close(me, 0, now);
                 self.synced = self.passed;
-                Some(Due::Close)
+                Some(StreamAction::Close)
             }
             _ => None,
         }
@@ -223,12 +225,12 @@ impl Link {
         is_backup: bool,
     ) -> u64 {
         if direct {
-            self.queue.forget_own(me);
+            self.queue.remove_own(me);
         }
         let end = local.end();
         let until = self.queue.first_own(me).unwrap_or(end);
         let from = next.unwrap_or_else(|| local.retained.first_since(started_at)).min(end);
-        self.queue.has_until(from);
+        self.queue.resume_at(from);
         if from == end && local.retained.is_empty() {
             self.settled = end;
         }
@@ -252,7 +254,7 @@ impl Link {
         }
         self.base = direct.then_some(base);
         (self.passed, self.marked) = (end, if direct { base } else { end });
-        self.queue.put_first(next.is_none().then_some(&Head::Begin { sender: me, next: from }), missing);
+        self.queue.push_front(next.is_none().then_some(&Head::Begin { sender: me, next: from }), missing);
         from
     }
 
@@ -277,7 +279,7 @@ impl Link {
     fn close(&mut self, me: MemberId, failures: u32, retry_at: Mono) {
         (self.state, self.unsent) = (State::Closed { retry_at, failures }, 0);
         self.queue.lost = None;
-        self.queue.forget_own(me);
+        self.queue.remove_own(me);
         self.peer_topics.block = None;
         (self.base, self.synced) = (None, self.settled);
         self.repeated.clear();
@@ -308,9 +310,9 @@ impl Link {
     }
 
     /// Whether at most `bytes_max` are queued, after dropping expired direct messages.
-    pub fn has_room(&mut self, now: Mono, bytes_max: usize) -> bool {
+    pub fn has_capacity(&mut self, now: Mono, bytes_max: usize) -> bool {
         if self.queue.bytes > bytes_max {
-            self.queue.drop_late(now);
+            self.queue.drop_expired(now);
         }
         self.queue.bytes <= bytes_max
     }
@@ -365,7 +367,7 @@ impl Link {
 
     /// Backfills a new backup replica with the chunks that were skipped for it, optionally only those before
     /// `until`. Returns the number of chunks queued; `None` if nothing was skipped or no stream is open.
-    pub fn fill(
+    pub fn backfill(
         &mut self,
         me: MemberId,
         local: &Retained,
@@ -384,7 +386,7 @@ impl Link {
         for chunk in skipped.take_while(|chunk| chunk.name.first >= since) {
             if !self.peer_topics.was_sent(chunk) {
                 bytes += chunk.sealed.len();
-                if bytes > REPEAT_BYTES {
+                if bytes > RETRANSMIT_BYTES_MAX {
                     break;
                 }
                 missing.push(QueuedChunk::plain(chunk, chunk.name.first));
@@ -415,20 +417,20 @@ impl Link {
             None => Some(skipped),
         };
         if let Some(skipped) = left.and_then(|skipped| self.skips.insert(sender, skipped))
-            && self.is_free()
+            && self.has_spare_capacity()
         {
             self.queue.push_frame(frames::skipped(sender, skipped));
         }
     }
 
     /// Whether the stream is open and the peer keeps up with it.
-    pub fn is_free(&self) -> bool {
+    pub fn has_spare_capacity(&self) -> bool {
         self.is_open() && self.queue.frames < FRAMES_MAX && self.queue.bytes < BUSY_BYTES
     }
 
     /// The peer's backlog in bytes. A closed link counts as 0, so that a peer that may be gone causes no
     /// backpressure.
-    pub fn behind(&self) -> usize {
+    pub fn backlog_bytes(&self) -> usize {
         match self.state {
             State::Closed { .. } => 0,
             State::Opening { .. } | State::Open => self.queue.bytes + self.unsent,
@@ -473,7 +475,7 @@ impl Link {
     /// Retransmits `chunks` of a sender's log from number `next`. Unless `all` is set, chunks that the peer
     /// does not want are skipped. `late` counts the chunks that arrived out of order. Returns the number of
     /// chunks queued.
-    pub fn repeat<'a>(
+    pub fn retransmit<'a>(
         &mut self,
         me: MemberId,
         (sender, next, late): (MemberId, u64, u64),
@@ -502,12 +504,12 @@ impl Link {
             } else {
                 self.skip(sender, Skipped::new(chunk, None));
             }
-            if bytes > REPEAT_BYTES {
+            if bytes > RETRANSMIT_BYTES_MAX {
                 break;
             }
         }
         self.send_skipped();
-        self.repeated.insert(sender, Repeated { next, until: base, late });
+        self.repeated.insert(sender, Retransmission { next, until: base, late });
         count
     }
 
@@ -522,7 +524,7 @@ impl Link {
         local: &Retained,
         bytes_max: usize,
     ) -> Result<(), Malformed> {
-        if self.peer_topics.len() >= 2 * TOPICS_MAX || self.queue.frames >= ANSWERS_MAX {
+        if self.peer_topics.len() >= 2 * TOPICS_MAX || self.queue.frames >= QUEUED_ACKS_MAX {
             return Err(Malformed);
         }
         self.repeated.clear();

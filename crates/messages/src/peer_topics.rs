@@ -15,7 +15,7 @@ pub struct PeerTopics {
     /// The peer's topic hashes, each with the number before which the peer may lack messages of that topic.
     topics: BTreeMap<u32, u64>,
     /// Hashes of further topics to which the peer subscribes, beyond [`NUMBERED_MAX`].
-    many: BTreeSet<u32>,
+    overflow: BTreeSet<u32>,
     /// The topic filter of the peer's block. While it is `None`, the block gets every chunk.
     pub block: Option<Interest>,
 }
@@ -24,7 +24,7 @@ impl PeerTopics {
     /// Replaces the topics with those in the WELCOME of a new stream. The peer may lack messages of new ones
     /// with numbers below `since`.
     pub fn renew(&mut self, topics: Vec<u32>, since: u64) {
-        self.many = BTreeSet::new();
+        self.overflow = BTreeSet::new();
         let known = std::mem::take(&mut self.topics);
         for topic in topics {
             self.subscribe(topic, known.get(&topic).copied().unwrap_or(since));
@@ -33,41 +33,41 @@ impl PeerTopics {
 
     /// Records a subscription. The peer may lack messages of this topic with numbers below `since`.
     pub fn subscribe(&mut self, topic: u32, since: u64) {
-        self.many.remove(&topic);
+        self.overflow.remove(&topic);
         self.topics.insert(topic, since);
         if self.topics.len() > NUMBERED_MAX {
-            self.many.extend(std::mem::take(&mut self.topics).into_keys());
+            self.overflow.extend(std::mem::take(&mut self.topics).into_keys());
         }
     }
 
     pub fn subscribe_many(&mut self, topics: Vec<u32>) {
-        self.many.extend(topics.into_iter().filter(|topic| !self.topics.contains_key(topic)));
+        self.overflow.extend(topics.into_iter().filter(|topic| !self.topics.contains_key(topic)));
     }
 
     pub fn unsubscribe(&mut self, topic: u32) {
         self.topics.remove(&topic);
-        self.many.remove(&topic);
+        self.overflow.remove(&topic);
     }
 
     /// Hashes of all topics to which the peer subscribes.
     pub fn topics(&self) -> impl Iterator<Item = u32> {
-        self.topics.keys().chain(&self.many).copied()
+        self.topics.keys().chain(&self.overflow).copied()
     }
 
     /// Number of topics to which the peer subscribes.
     pub fn len(&self) -> usize {
-        self.topics.len() + self.many.len()
+        self.topics.len() + self.overflow.len()
     }
 
     /// Whether the peer subscribes to one of these topics.
     pub fn has_any(&self, topics: &[u32]) -> bool {
-        topics.iter().any(|topic| self.topics.contains_key(topic) || self.many.contains(topic))
+        topics.iter().any(|topic| self.topics.contains_key(topic) || self.overflow.contains(topic))
     }
 
     /// Whether the peer may want any of these topics. With `block`, checks the peer's whole block.
     pub fn may_want(&self, topics: &[u32], block: bool) -> bool {
         match &self.block {
-            Some(around) if block => around.has_any(topics),
+            Some(filter) if block => filter.has_any(topics),
             _ => block || self.has_any(topics),
         }
     }
@@ -79,7 +79,7 @@ impl PeerTopics {
     }
 
     /// Applies an INTEREST frame of the peer.
-    pub fn learn(&mut self, scope: Scope, words: &[(u16, u32)]) {
-        self.block.get_or_insert_default().learn(scope == Scope::All, words);
+    pub fn apply(&mut self, scope: Scope, words: &[(u16, u32)]) {
+        self.block.get_or_insert_default().apply(scope == Scope::All, words);
     }
 }

@@ -130,7 +130,7 @@ impl Queue {
     }
 
     /// Puts these chunks at the front of the queue, and the frame before them.
-    pub fn put_first(&mut self, frame: Option<&Head<'_>>, chunks: Vec<QueuedChunk>) {
+    pub fn push_front(&mut self, frame: Option<&Head<'_>>, chunks: Vec<QueuedChunk>) {
         chunks.into_iter().rev().for_each(|queued| self.push(Item::Chunk(queued), true));
         if let Some(frame) = frame {
             self.push(Item::Frame(frame.encode()), true);
@@ -154,7 +154,7 @@ impl Queue {
 
     /// Drops expired direct messages from the front. While no stream can be opened, this is the only way to
     /// free capacity.
-    pub fn drop_late(&mut self, now: Mono) {
+    pub fn drop_expired(&mut self, now: Mono) {
         while self.directs.front().is_some_and(|direct| direct.until <= now) {
             self.bytes -= self.directs.pop_front().map_or(0, |direct| direct.head.len());
         }
@@ -162,7 +162,7 @@ impl Queue {
 
     /// Removes control frames and this member's own chunks. They depend on the peer's position, so a new
     /// stream queues them afresh.
-    pub fn forget_own(&mut self, me: MemberId) {
+    pub fn remove_own(&mut self, me: MemberId) {
         let stays = |item: &Item| matches!(item, Item::Chunk(w) if w.chunk.name.sender != me);
         self.items.retain(stays);
         self.frames = 0;
@@ -192,7 +192,7 @@ impl Queue {
 
     /// Resumes the peer at position `next`. Later messages are resent from the log, so they no longer count
     /// as lost.
-    pub fn has_until(&mut self, next: u64) {
+    pub fn resume_at(&mut self, next: u64) {
         self.lost = None;
         self.missed.retain(|(first, _)| *first < next);
     }

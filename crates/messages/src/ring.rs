@@ -29,13 +29,13 @@ pub struct Ring {
 }
 
 /// The membership changes caused by [`Ring::set`].
-pub struct Turnover {
+pub struct RingChange {
     pub gone: Vec<MemberId>,
-    pub came: Vec<Peer>,
+    pub added: Vec<Peer>,
     /// Whether the set of IDs has changed.
-    pub has_moved: bool,
+    pub ids_changed: bool,
     /// Whether the cluster has switched between direct and relayed mode, in either direction.
-    pub turns_direct: bool,
+    pub mode_changed: bool,
 }
 
 impl Ring {
@@ -50,7 +50,7 @@ impl Ring {
     }
 
     /// Sets the live peers. `None` if they are unchanged.
-    pub fn set(&mut self, others: Vec<Peer>) -> Option<Turnover> {
+    pub fn set(&mut self, others: Vec<Peer>) -> Option<RingChange> {
         let others: BTreeMap<MemberId, Peer> = others.into_iter().map(|peer| (peer.id, peer)).collect();
         if others == self.others {
             return None;
@@ -59,16 +59,16 @@ impl Ring {
         let was = std::mem::replace(&mut self.others, others);
         let mut ids: Vec<u64> = self.others.keys().map(|id| id.0).chain([self.me.0]).collect();
         ids.sort_unstable();
-        let has_moved = ids != self.ids;
-        if has_moved {
+        let ids_changed = ids != self.ids;
+        if ids_changed {
             self.ids = ids;
             self.plan = divide(&self.ids, self.me.0, None, self.fanout).into();
         }
-        Some(Turnover {
+        Some(RingChange {
             gone: was.keys().filter(|id| !self.has(**id)).copied().collect(),
-            came: self.others.values().filter(|peer| !was.contains_key(&peer.id)).copied().collect(),
-            has_moved,
-            turns_direct: was_direct != self.is_direct(),
+            added: self.others.values().filter(|peer| !was.contains_key(&peer.id)).copied().collect(),
+            ids_changed,
+            mode_changed: was_direct != self.is_direct(),
         })
     }
 
@@ -138,7 +138,7 @@ impl Ring {
     }
 
     /// Whether a span has more members than a block.
-    pub fn is_long(&self, (first, last): Span) -> bool {
+    pub fn exceeds_block(&self, (first, last): Span) -> bool {
         let (from, to) =
             (self.ids.partition_point(|id| *id < first), self.ids.partition_point(|id| *id <= last));
         let count = if first <= last { to - from } else { self.len() - from + to };

@@ -203,58 +203,58 @@ impl<'a, T: Field<'a>, L: Length> Form<'a, Vec<T>> for L {
 }
 
 /// A string or byte slice, which is encoded as its raw bytes.
-pub trait Run<'a>: Sized {
-    fn run(&self) -> &[u8];
+pub trait ByteString<'a>: Sized {
+    fn as_wire_bytes(&self) -> &[u8];
     /// # Errors
     /// [`DecodeError::Utf8`] if a string is not valid UTF-8.
-    fn from_run(bytes: &'a [u8]) -> Decode<Self>;
+    fn from_wire_bytes(bytes: &'a [u8]) -> Decode<Self>;
 }
 
-macro_rules! runs {
-    ($($Type:ty: $run:ident => $bytes:expr, $from:ident => $value:expr;)*) => {
-        $(impl<'a> Run<'a> for $Type {
-            fn run(&self) -> &[u8] {
-                let $run = self;
+macro_rules! byte_strings {
+    ($($Type:ty: $this:ident => $bytes:expr, $from:ident => $value:expr;)*) => {
+        $(impl<'a> ByteString<'a> for $Type {
+            fn as_wire_bytes(&self) -> &[u8] {
+                let $this = self;
                 $bytes
             }
-            fn from_run($from: &'a [u8]) -> Decode<Self> {
+            fn from_wire_bytes($from: &'a [u8]) -> Decode<Self> {
                 $value
             }
         })*
     };
 }
 
-runs! {
-    &'a [u8]: run => run, bytes => Ok(bytes);
-    Arc<[u8]>: run => run, bytes => Ok(bytes.into());
-    &'a str: run => run.as_bytes(), bytes => Reader::text(bytes);
-    Arc<str>: run => run.as_bytes(), bytes => Reader::text(bytes).map(Arc::from);
-    String: run => run.as_bytes(), bytes => Reader::text(bytes).map(String::from);
+byte_strings! {
+    &'a [u8]: value => value, bytes => Ok(bytes);
+    Arc<[u8]>: value => value, bytes => Ok(bytes.into());
+    &'a str: value => value.as_bytes(), bytes => Reader::text(bytes);
+    Arc<str>: value => value.as_bytes(), bytes => Reader::text(bytes).map(Arc::from);
+    String: value => value.as_bytes(), bytes => Reader::text(bytes).map(String::from);
 }
 
-impl<'a, T: Run<'a>, L: Length> Form<'a, T> for L {
+impl<'a, T: ByteString<'a>, L: Length> Form<'a, T> for L {
     fn put(value: &T, out: &mut impl Sink) {
-        L::put_length(value.run().len(), out);
-        out.put(value.run());
+        L::put_length(value.as_wire_bytes().len(), out);
+        out.put(value.as_wire_bytes());
     }
     fn read(r: &mut Reader<'a>) -> Decode<T> {
         let length = L::read_length(r)?.unwrap_or(r.left());
-        T::from_run(r.take(length)?)
+        T::from_wire_bytes(r.take(length)?)
     }
     fn check(value: &T, _limits: &Limits) -> Decode<()> {
-        L::check_length(value.run().len())
+        L::check_length(value.as_wire_bytes().len())
     }
 }
 
-impl<'a, T: Run<'a>> Form<'a, T> for Payload {
+impl<'a, T: ByteString<'a>> Form<'a, T> for Payload {
     fn put(value: &T, out: &mut impl Sink) {
-        out.put(value.run());
+        out.put(value.as_wire_bytes());
     }
     fn read(r: &mut Reader<'a>) -> Decode<T> {
-        T::from_run(r.rest())
+        T::from_wire_bytes(r.rest())
     }
     fn check(value: &T, limits: &Limits) -> Decode<()> {
-        must(value.run().len() <= limits.value_bytes_max, DecodeError::Value)
+        must(value.as_wire_bytes().len() <= limits.value_bytes_max, DecodeError::Value)
     }
 }
 

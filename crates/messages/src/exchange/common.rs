@@ -25,9 +25,9 @@ pub const ANSWER: u8 = 16;
 
 /// Each instance numbers its requests from a random multiple of this, so that a late answer to its
 /// predecessor matches none of them.
-pub const NUMBERS_PER_RUN: u64 = 1 << 32;
+pub const NUMBERS_PER_INSTANCE: u64 = 1 << 32;
 /// How long one request or answer is retried as a reliable message before it yields its slot to others.
-pub const MAIL_TIMEOUT: Duration = Duration::from_secs(5);
+pub const RELIABLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long answers are cached for retried requests.
 pub const ANSWER_TTL: Duration = Duration::from_secs(30);
 /// How long a member that has left may still answer, unless it announces that it needs longer.

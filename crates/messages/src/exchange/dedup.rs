@@ -46,7 +46,7 @@ pub struct Dedup {
     /// All remembered numbers, oldest first.
     order: VecDeque<(Mono, MemberId, u32)>,
     /// See `Settings::forgets_mail`.
-    forgets: bool,
+    is_dedup_disabled: bool,
 }
 
 /// Whether `number` was issued before `other`. Message numbers have 31 bits and wrap around.
@@ -55,8 +55,8 @@ fn is_before(number: u32, other: u32) -> bool {
 }
 
 impl Dedup {
-    pub fn new(forgets: bool) -> Dedup {
-        Dedup { forgets, ..Dedup::default() }
+    pub fn new(is_dedup_disabled: bool) -> Dedup {
+        Dedup { is_dedup_disabled, ..Dedup::default() }
     }
 
     /// Classifies a received message, and records its number if it is new.
@@ -86,7 +86,7 @@ impl Dedup {
             self.order.pop_front();
             let Some(sender) = self.senders.get_mut(&from) else { continue };
             sender.numbers.remove(&number);
-            if !self.forgets && sender.below.is_none_or(|below| !is_before(number, below)) {
+            if !self.is_dedup_disabled && sender.below.is_none_or(|below| !is_before(number, below)) {
                 sender.below = Some(number.wrapping_add(1));
             }
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::format::RequestMail;
+use super::format::RequestEnvelope;
 
 /// The status of an answer. The first three are shared with answers to queries.
 pub mod status {
@@ -58,9 +58,9 @@ pub enum ExchangeEvent<'a> {
 /// An [`ExchangeEvent`] that arose while no sink was available. The next tick delivers it.
 pub enum DeferredEvent {
     /// A request or an answer that arrived as a reliable message.
-    Mail {
+    Reliable {
         from: Arc<str>,
-        mail: Arc<[u8]>,
+        encoded: Arc<[u8]>,
         outcome: Outcome,
     },
     Failed(u64, Ended),
@@ -72,9 +72,9 @@ impl DeferredEvent {
         match self {
             DeferredEvent::Failed(number, why) => Some(ExchangeEvent::Failed { number: *number, why: *why }),
             DeferredEvent::RetryDue => Some(ExchangeEvent::RetryDue),
-            DeferredEvent::Mail { from, mail, outcome } => {
-                let mail = RequestMail::decode(mail)?;
-                outcome.exchange_event(from, mail.number, mail.topic, mail.payload)
+            DeferredEvent::Reliable { from, encoded, outcome } => {
+                let envelope = RequestEnvelope::decode(encoded)?;
+                outcome.exchange_event(from, envelope.number, envelope.topic, envelope.payload)
             }
         }
     }

@@ -32,14 +32,14 @@ pub fn load(topic: &str) -> u32 {
 
 /// A request or an answer as the payload of a reliable message.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub struct RequestMail<'a> {
+pub struct RequestEnvelope<'a> {
     pub kind: u8,
     pub number: u64,
     pub topic: &'a str,
     pub payload: &'a [u8],
 }
 
-impl RequestMail<'_> {
+impl RequestEnvelope<'_> {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(11 + self.topic.len() + self.payload.len());
         out.u8(self.kind);
@@ -50,21 +50,21 @@ impl RequestMail<'_> {
     }
 
     /// Decodes the payload; `None` if it is malformed.
-    pub fn decode(mail: &[u8]) -> Option<RequestMail<'_>> {
-        let mut r = Reader::new(mail);
+    pub fn decode(bytes: &[u8]) -> Option<RequestEnvelope<'_>> {
+        let mut r = Reader::new(bytes);
         let (kind, number) = (r.u8().ok()?, f64::from_le_bytes(r.array().ok()?));
         let is_whole = (0.0..=NUMBER_MAX).contains(&number) && number.fract() == 0.0;
         let topic = r.topic().ok().filter(|_| is_whole)?;
-        Some(RequestMail { kind, number: number as u64, topic, payload: r.rest() })
+        Some(RequestEnvelope { kind, number: number as u64, topic, payload: r.rest() })
     }
 }
 
 /// Second byte of the key of a query.
-const LETTER: u8 = b'q';
+const QUERY_KEY_TAG: u8 = b'q';
 
 /// Encodes the key of a query.
 pub fn query_key(requester: MemberId, number: u32) -> Vec<u8> {
-    let mut key = vec![RESERVED, LETTER];
+    let mut key = vec![RESERVED, QUERY_KEY_TAG];
     key.u64(requester.0);
     key.u32(number);
     key

@@ -9,12 +9,12 @@ use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
 use super::common::{
-    ANSWER, ANSWER_TTL, Action, Common, Direct, MAIL_TIMEOUT, NUMBERS_PER_RUN, Request, STILL_RUNNING,
-    extra_time,
+    ANSWER, ANSWER_TTL, Action, Common, Direct, NUMBERS_PER_INSTANCE, RELIABLE_TIMEOUT, Request,
+    STILL_RUNNING, extra_time,
 };
 use super::events::status;
-use super::format::{REQUEST_TOPIC, RequestMail, load_topic};
-use super::reliable::{Mail, Purpose};
+use super::format::{REQUEST_TOPIC, RequestEnvelope, load_topic};
+use super::reliable::{Purpose, ReliableChannel};
 
 /// Maximum inbound requests that are running or queued for their responder.
 const RUNNING_MAX: usize = 65_536;
@@ -65,14 +65,14 @@ enum State {
 struct InboundRequest {
     /// The request arrived as a reliable message, so the answer is sent as one too, because streams may be
     /// broken.
-    by_mail: bool,
+    is_reliable: bool,
     state: State,
 }
 
 /// One process instance that sends requests to this member.
 struct Requester {
     name: Arc<str>,
-    run: u64,
+    instance: u64,
     /// The member id of its last request.
     id: MemberId,
     last_request_at: Mono,
@@ -99,12 +99,12 @@ pub struct Inbound {
     unsent: Vec<Direct>,
     unsent_bytes: usize,
     retry_at: Option<Mono>,
-    forgets: bool,
+    is_dedup_disabled: bool,
 }
 
 impl Inbound {
-    pub fn new(forgets: bool) -> Inbound {
-        Inbound { forgets, ..Inbound::default() }
+    pub fn new(is_dedup_disabled: bool) -> Inbound {
+        Inbound { is_dedup_disabled, ..Inbound::default() }
     }
 
     pub fn deadline(&self) -> Mono {
@@ -134,8 +134,8 @@ impl Inbound {
 
     /// Finds or registers the requester, identified by its name and the range that `number` belongs to.
     fn requester_id(&mut self, now: Mono, id: MemberId, name: &str, number: u64) -> u64 {
-        let run = number / NUMBERS_PER_RUN;
-        if let Some(&requester) = self.names.get(name).and_then(|runs| runs.get(&run)) {
+        let instance = number / NUMBERS_PER_INSTANCE;
+        if let Some(&requester) = self.names.get(name).and_then(|instances| instances.get(&instance)) {
             if let Some(known) = self.requesters.get_mut(&requester) {
                 if known.requests.is_empty() && known.last_request_at + REQUESTER_TTL <= now {
                     // Ranges have only 20 random bits, so this may be a new instance that picked the same
@@ -153,19 +153,26 @@ impl Inbound {
             let idle =
                 idle.min_by_key(|(_, requester)| requester.last_request_at).map(|(requester, _)| *requester);
             if let Some(old) = idle.and_then(|idle| self.requesters.remove(&idle))
-                && let Some(runs) = self.names.get_mut(&old.name)
+                && let Some(instances) = self.names.get_mut(&old.name)
             {
-                runs.remove(&old.run);
-                if runs.is_empty() {
+                instances.remove(&old.instance);
+                if instances.is_empty() {
                     self.names.remove(&old.name);
                 }
             }
         }
         let (requester, name) = (self.next_id(), Arc::<str>::from(name));
-        self.names.entry(Arc::clone(&name)).or_default().insert(run, requester);
+        self.names.entry(Arc::clone(&name)).or_default().insert(instance, requester);
         self.requesters.insert(
             requester,
-            Requester { name, run, id, last_request_at: now, requests: BTreeMap::new(), settled_below: 0 },
+            Requester {
+                name,
+                instance,
+                id,
+                last_request_at: now,
+                requests: BTreeMap::new(),
+                settled_below: 0,
+            },
         );
         requester
     }
@@ -245,18 +252,18 @@ impl Inbound {
     pub fn handle_request(
         &mut self,
         now: Mono,
-        (common, mail): (&mut Common, &mut Mail),
+        (common, reliable): (&mut Common, &mut ReliableChannel),
         (from, name): (MemberId, &str),
         number: u64,
-        by_mail: bool,
+        is_reliable: bool,
         is_leaving: bool,
     ) -> Option<u64> {
         let requester = self.requester_id(now, from, name, number);
-        let (request, forgets) = ((requester, number), self.forgets);
-        if let Some(before) = self.request_mut(request).filter(|_| !forgets) {
-            before.by_mail |= by_mail;
+        let (request, is_dedup_disabled) = ((requester, number), self.is_dedup_disabled);
+        if let Some(before) = self.request_mut(request).filter(|_| !is_dedup_disabled) {
+            before.is_reliable |= is_reliable;
             if !self.is_in_flight(now, common, request) {
-                self.send_reply(now, common, mail, request);
+                self.send_reply(now, common, reliable, request);
             }
             return None;
         }
@@ -267,12 +274,12 @@ impl Inbound {
         let ticket = self.next_id();
         let is_full = self.running.len() >= RUNNING_MAX;
         if let Some(requester) = self.requesters.get_mut(&requester) {
-            requester.requests.insert(number, InboundRequest { by_mail, state: State::Running });
+            requester.requests.insert(number, InboundRequest { is_reliable, state: State::Running });
         }
         if is_leaving || is_full {
             let status = if is_leaving { status::LEFT } else { status::BUSY };
             self.cache_reply(now, request, Reply { status, load: 0, payload: Arc::default() });
-            self.send_reply(now, common, mail, request);
+            self.send_reply(now, common, reliable, request);
             return None;
         }
         self.running.insert(ticket, request);
@@ -284,7 +291,7 @@ impl Inbound {
     pub fn answer(
         &mut self,
         now: Mono,
-        (common, mail): (&mut Common, &mut Mail),
+        (common, reliable): (&mut Common, &mut ReliableChannel),
         ticket: u64,
         (status, load): (u8, u32),
         payload: &[u8],
@@ -293,7 +300,7 @@ impl Inbound {
         // If the number is forgotten, the requester no longer waits.
         if self.request_mut(request).is_some() {
             self.cache_reply(now, request, Reply { status, load, payload: Arc::from(payload) });
-            self.send_reply(now, common, mail, request);
+            self.send_reply(now, common, reliable, request);
         }
     }
 
@@ -306,23 +313,29 @@ impl Inbound {
     fn is_in_flight(&self, now: Mono, common: &Common, (requester, number): Request) -> bool {
         let entry = self.requesters.get(&requester).and_then(|requester| requester.requests.get(&number));
         let Some(InboundRequest { state: State::Cached(reply, position), .. }) = entry else { return false };
-        let given = self.cache.get(position).map_or(now, |(at, _)| *at);
-        given + extra_time(reply.payload.len(), common.settings.network_bytes_per_second) > now
+        let answered_at = self.cache.get(position).map_or(now, |(at, _)| *at);
+        answered_at + extra_time(reply.payload.len(), common.settings.network_bytes_per_second) > now
     }
 
     /// Sends the answer to a request, if there is one.
-    pub fn send_reply(&self, now: Mono, common: &mut Common, mail: &mut Mail, request: Request) {
+    pub fn send_reply(
+        &self,
+        now: Mono,
+        common: &mut Common,
+        reliable: &mut ReliableChannel,
+        request: Request,
+    ) {
         let Some(requester) = self.requesters.get(&request.0) else { return };
         let Some(entry) = requester.requests.get(&request.1) else { return };
         let (to, number) = (requester.id, request.1);
         match &entry.state {
             State::Running => {}
-            State::Cached(reply, _) if entry.by_mail => {
+            State::Cached(reply, _) if entry.is_reliable => {
                 let kind = ANSWER.saturating_add(reply.status);
-                let plain = RequestMail { kind, number, topic: "", payload: &reply.payload };
+                let plain = RequestEnvelope { kind, number, topic: "", payload: &reply.payload };
                 let payload = Arc::from(plain.encode());
-                if mail
-                    .send(now, common, to, REQUEST_TOPIC, payload, MAIL_TIMEOUT, Purpose::Answer(request))
+                if reliable
+                    .send(now, common, to, REQUEST_TOPIC, payload, RELIABLE_TIMEOUT, Purpose::Answer(request))
                     .is_err()
                 {
                     // Too many reliable messages are in flight, or the answer is too large for one.

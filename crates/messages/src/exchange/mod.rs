@@ -44,7 +44,7 @@ use leaving::Leaving;
 use outbound::Outbound;
 pub use outbound::REQUESTS_MAX;
 use queries::Queries;
-use reliable::{DIRECT_BIT, Mail, MailEnd, Purpose};
+use reliable::{DIRECT_BIT, Purpose, ReliableChannel, SendOutcome};
 
 /// How long a DONE may wait for a stream. If it expires, the sender retries by datagram and is acknowledged
 /// by datagram.
@@ -54,7 +54,7 @@ const DONE_TIMEOUT: Duration = Duration::from_millis(500);
 /// field.
 pub struct Exchange {
     pub common: Common,
-    pub mail: Mail,
+    pub reliable: ReliableChannel,
     pub outbound: Outbound,
     pub inbound: Inbound,
     pub queries: Queries,
@@ -66,11 +66,15 @@ impl Exchange {
         let outbound = Outbound::new(&mut rng);
         // Random starting numbers keep a late DONE or ANSWER for a previous instance from matching this one's
         // messages.
-        let [query, mail] = [(); 2].map(|()| rng.u32());
+        let [query, last_seq] = [(); 2].map(|()| rng.u32());
         let (actions, metrics) = (VecDeque::new(), MessagingMetrics::default());
         Exchange {
             common: Common { settings, me, name, actions, metrics },
-            mail: Mail::new(mail, answer_wait(settings.rtt_initial), settings.forgets_mail),
+            reliable: ReliableChannel::new(
+                last_seq,
+                answer_wait(settings.rtt_initial),
+                settings.forgets_mail,
+            ),
             outbound,
             inbound: Inbound::new(settings.forgets_requests),
             queries: Queries::new(query, rng),
@@ -80,7 +84,7 @@ impl Exchange {
 
     pub fn set_view(&mut self, view: &View) {
         self.common.me = view.me;
-        self.mail.wait = view.wait;
+        self.reliable.wait = view.wait;
         self.queries.set_view(view);
     }
 
@@ -95,7 +99,7 @@ impl Exchange {
     /// When [`Exchange::handle_timeout`] is due.
     pub fn deadline(&self) -> Mono {
         let requests = self.outbound.deadline().min(self.inbound.deadline());
-        requests.min(self.queries.deadline()).min(self.mail.deadline()).min(self.leaving.deadline())
+        requests.min(self.queries.deadline()).min(self.reliable.deadline()).min(self.leaving.deadline())
     }
 
     /// Runs the retries and timeouts that are due, and evicts expired answers.
@@ -103,8 +107,8 @@ impl Exchange {
         self.outbound.handle_timeout(now, &mut self.common);
         self.inbound.handle_timeout(now, &mut self.common);
         self.queries.handle_timeout(now, &mut self.common);
-        while let Some((number, purpose)) = self.mail.next_timed_out(now, &mut self.common) {
-            self.mail_ended(now, number, purpose, MailEnd::TimedOut);
+        while let Some((number, purpose)) = self.reliable.next_timed_out(now, &mut self.common) {
+            self.handle_send_outcome(now, number, purpose, SendOutcome::TimedOut);
         }
         self.tick_leaving(now);
     }
@@ -124,9 +128,9 @@ impl Exchange {
     ) -> Result<u32, CallError> {
         let common = &mut self.common;
         if to != common.me {
-            return self.mail.send(now, common, to, topic, payload, timeout, Purpose::User);
+            return self.reliable.send(now, common, to, topic, payload, timeout, Purpose::User);
         }
-        let number = self.mail.next_number();
+        let number = self.reliable.next_number();
         common.metrics.mail_received += 1;
         let (from, topic) = (Arc::clone(&common.name), Arc::from(topic));
         common.emit(Event::DirectReceived { from, topic, payload: Payload::new(payload, 0) });
@@ -134,18 +138,18 @@ impl Exchange {
         Ok(number)
     }
 
-    fn mail_ended(&mut self, now: Mono, number: u32, purpose: Purpose, how: MailEnd) {
+    fn handle_send_outcome(&mut self, now: Mono, number: u32, purpose: Purpose, result: SendOutcome) {
         let common = &mut self.common;
         match purpose {
             Purpose::User => {
-                let (delivered, gone) = (how == MailEnd::Delivered, how == MailEnd::Gone);
+                let (delivered, gone) = (result == SendOutcome::Delivered, result == SendOutcome::Gone);
                 common.metrics.mail_failed += u64::from(!delivered);
                 common.emit(Event::DirectEnded { number, delivered, gone });
             }
             Purpose::Query => {}
-            Purpose::Request(request) => self.outbound.handle_mail_ended(now, common, request, how),
-            Purpose::Answer(request) if how == MailEnd::TimedOut => {
-                self.inbound.send_reply(now, common, &mut self.mail, request);
+            Purpose::Request(request) => self.outbound.handle_send_outcome(now, common, request, result),
+            Purpose::Answer(request) if result == SendOutcome::TimedOut => {
+                self.inbound.send_reply(now, common, &mut self.reliable, request);
             }
             Purpose::Answer(_) => {}
         }
@@ -155,7 +159,7 @@ impl Exchange {
     #[cfg(test)]
     fn counts(&self) -> [usize; 3] {
         let [outbound, open] = self.queries.counts();
-        [self.mail.len(), outbound, open]
+        [self.reliable.len(), outbound, open]
     }
 
     /// Starts a query of the members in `waiting`. Returns its number, and the message to broadcast.
@@ -171,9 +175,9 @@ impl Exchange {
         filter: &Tags,
         timeout: Duration,
     ) -> Result<(u32, Vec<u8>), CallError> {
-        let post = (&mut self.common, &mut self.mail);
+        let channels = (&mut self.common, &mut self.reliable);
         let (number, query) =
-            self.queries.start(now, post, waiting, topic, (payload, context), filter, timeout)?;
+            self.queries.start(now, channels, waiting, topic, (payload, context), filter, timeout)?;
         Ok((number, self.plain(&Message::entry(0, query))))
     }
 
@@ -210,7 +214,7 @@ impl Exchange {
             {
                 self.queries.handle_query(
                     now,
-                    (&mut self.common, &mut self.mail),
+                    (&mut self.common, &mut self.reliable),
                     (&query, context),
                     self.leaving.is_local(),
                 );
@@ -235,9 +239,9 @@ impl Exchange {
                 return;
             }
             Message::Direct { seq, topic, payload } | Message::DirectTo { seq, topic, payload, .. } => {
-                match self.mail.deduplicate(now, common, from, seq) {
+                match self.reliable.deduplicate(now, common, from, seq) {
                     Verdict::New if &*topic == REQUEST_TOPIC => {
-                        self.handle_request_mail(now, (from, name), &payload)
+                        self.handle_reliable_request(now, (from, name), &payload)
                     }
                     Verdict::New => {
                         let payload = Payload::new(payload, 0);
@@ -253,8 +257,8 @@ impl Exchange {
                 query
             }
             Message::Done { seq } => {
-                if let Some(purpose) = self.mail.confirm(from, seq) {
-                    self.mail_ended(now, seq, purpose, MailEnd::Delivered);
+                if let Some(purpose) = self.reliable.confirm(from, seq) {
+                    self.handle_send_outcome(now, seq, purpose, SendOutcome::Delivered);
                 }
                 return;
             }
@@ -266,12 +270,13 @@ impl Exchange {
     }
 
     /// Handles a request or an answer that arrived as a reliable message.
-    fn handle_request_mail(&mut self, now: Mono, (from, name): (MemberId, &str), payload: &Arc<[u8]>) {
-        let Some(mail) = format::RequestMail::decode(payload) else { return };
-        let about = (mail.kind, mail.number);
-        let outcome = self.handle_direct(now, (from, name), about, mail.topic, mail.payload, true);
+    fn handle_reliable_request(&mut self, now: Mono, (from, name): (MemberId, &str), payload: &Arc<[u8]>) {
+        let Some(envelope) = format::RequestEnvelope::decode(payload) else { return };
+        let about = (envelope.kind, envelope.number);
+        let outcome = self.handle_direct(now, (from, name), about, envelope.topic, envelope.payload, true);
         if outcome != Outcome::Nothing {
-            let waiting = DeferredEvent::Mail { from: Arc::from(name), mail: Arc::clone(payload), outcome };
+            let waiting =
+                DeferredEvent::Reliable { from: Arc::from(name), encoded: Arc::clone(payload), outcome };
             self.common.act(Action::Defer(waiting));
         }
     }
@@ -282,7 +287,7 @@ impl Exchange {
             FromEngine::Received { from, name, message } => {
                 self.handle_message(now, (from, &name), message, false)
             }
-            FromEngine::Failed { to, message } => self.mail.failed(now, to, &message),
+            FromEngine::Failed { to, message } => self.reliable.failed(now, to, &message),
             FromEngine::Gone { id, left } => self.handle_member_gone(now, id, left),
         }
     }
@@ -296,18 +301,18 @@ impl Exchange {
         (kind, number): (u8, u64),
         topic: &str,
         payload: &[u8],
-        by_mail: bool,
+        is_reliable: bool,
     ) -> Outcome {
-        let (common, mail) = (&mut self.common, &mut self.mail);
+        let (common, reliable) = (&mut self.common, &mut self.reliable);
         match kind {
             REQUEST => {
                 let is_leaving = self.leaving.is_local();
                 let ticket = self.inbound.handle_request(
                     now,
-                    (common, mail),
+                    (common, reliable),
                     (from, name),
                     number,
-                    by_mail,
+                    is_reliable,
                     is_leaving,
                 );
                 return ticket.map_or(Outcome::Nothing, Outcome::Request);
@@ -319,7 +324,7 @@ impl Exchange {
                     self.outbound.handle_still_running(now, name, number, time);
                 }
             }
-            ANSWER.. if self.outbound.handle_answer(now, common, mail, (name, number), payload.len()) => {
+            ANSWER.. if self.outbound.handle_answer(now, common, reliable, (name, number), payload.len()) => {
                 return Outcome::Answered { status: kind - ANSWER, load: format::load(topic) };
             }
             _ => {}
@@ -331,21 +336,21 @@ impl Exchange {
     /// may still answer for a while.
     pub fn handle_member_gone(&mut self, now: Mono, id: MemberId, left: bool) {
         let waits = || {
-            let has_mail = self.mail.receivers().any(|(to, _)| to == id);
-            has_mail || self.outbound.waits_for(id) || self.queries.waits_for(id)
+            let has_in_flight = self.reliable.receivers().any(|(to, _)| to == id);
+            has_in_flight || self.outbound.waits_for(id) || self.queries.waits_for(id)
         };
         if left && waits() {
             self.leaving.wait(id, now + LEAVE_GRACE_DELAY);
         } else {
-            self.end_waits(now, id, Mono::FAR);
+            self.fail_waits(now, id, Mono::FAR);
         }
     }
 
     /// Fails everything that waits for a member, except the requests that it will still answer after `from`.
-    fn end_waits(&mut self, now: Mono, id: MemberId, from: Mono) {
+    fn fail_waits(&mut self, now: Mono, id: MemberId, from: Mono) {
         self.leaving.forget(id);
-        for (number, purpose) in self.mail.end_to(id) {
-            self.mail_ended(now, number, purpose, MailEnd::Gone);
+        for (number, purpose) in self.reliable.cancel_to(id) {
+            self.handle_send_outcome(now, number, purpose, SendOutcome::Gone);
         }
         self.queries.handle_member_gone(&mut self.common, id, &[]);
         if let Some(until) = self.outbound.handle_member_gone(&mut self.common, id, from) {
@@ -356,7 +361,7 @@ impl Exchange {
     /// Handles LEAVING, which lists the only queries that the leaving member will still answer.
     fn handle_leaving(&mut self, now: Mono, id: MemberId, will_answer: &[u32]) {
         if will_answer.is_empty() {
-            return self.end_waits(now, id, Mono::FAR);
+            return self.fail_waits(now, id, Mono::FAR);
         }
         if will_answer.len() < LEAVING_MAX {
             self.queries.handle_member_gone(&mut self.common, id, will_answer);
@@ -373,10 +378,10 @@ impl Exchange {
         let is_busy = self.is_busy();
         if !self.leaving.is_local() {
             self.inbound.send_still_running(now, &mut self.common, timeout);
-            self.mail.send_delayed_now(now);
+            self.reliable.send_delayed_now(now);
             if is_busy {
                 // Running responders may depend on the answers to this member's own requests.
-                self.outbound.mail_all(now, &mut self.common, &mut self.mail);
+                self.outbound.send_all_reliably(now, &mut self.common, &mut self.reliable);
             }
         }
         let is_busy = self.leaving.leave(now, timeout, is_busy);
@@ -386,13 +391,13 @@ impl Exchange {
 
     /// Whether work is in flight that this member should finish before it leaves.
     fn is_busy(&self) -> bool {
-        self.inbound.are_running() || self.queries.has_inbound() || self.mail.len() > 0
+        self.inbound.are_running() || self.queries.has_inbound() || self.reliable.len() > 0
     }
 
     /// Other members that wait for an answer to a query, each with the numbers of its queries.
     fn query_senders(&self) -> BTreeMap<MemberId, BTreeSet<u32>> {
         let mut requesters: BTreeMap<MemberId, BTreeSet<u32>> = BTreeMap::new();
-        let answers = self.mail.receivers().filter(|(_, number)| number & DIRECT_BIT == 0);
+        let answers = self.reliable.receivers().filter(|(_, number)| number & DIRECT_BIT == 0);
         let all = self.queries.inbound().chain(answers);
         for (requester, number) in all.filter(|(requester, _)| *requester != self.common.me) {
             requesters.entry(requester).or_default().insert(number);
@@ -403,7 +408,7 @@ impl Exchange {
     /// Expires the waits for peers that have left, and reports the progress of this member's own leave.
     fn tick_leaving(&mut self, now: Mono) {
         for id in self.leaving.expired(now) {
-            self.end_waits(now, id, now);
+            self.fail_waits(now, id, now);
         }
         let Some(step) = self.leaving.check(now, self.is_busy()) else { return };
         if let Some(is_busy) = step.busy {

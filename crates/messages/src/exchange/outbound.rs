@@ -11,12 +11,12 @@ use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
 use super::common::{
-    ANSWER_TTL, Action, Common, Direct, LEAVE_GRACE_DELAY, MAIL_TIMEOUT, NUMBERS_PER_RUN, REQUEST, SETTLED,
-    extra_time,
+    ANSWER_TTL, Action, Common, Direct, LEAVE_GRACE_DELAY, NUMBERS_PER_INSTANCE, RELIABLE_TIMEOUT, REQUEST,
+    SETTLED, extra_time,
 };
 use super::events::{DeferredEvent, Ended};
-use super::format::{REQUEST_TOPIC, RequestMail};
-use super::reliable::{Mail, MailEnd, Purpose};
+use super::format::{REQUEST_TOPIC, RequestEnvelope};
+use super::reliable::{Purpose, ReliableChannel, SendOutcome};
 
 /// Maximum outbound requests in flight.
 pub const REQUESTS_MAX: usize = 65_536;
@@ -49,9 +49,9 @@ struct PendingRequest {
     /// The delay after the next retry.
     backoff: Duration,
     /// The number of the reliable message that is currently retrying the request.
-    mail: Option<u32>,
+    retry_seq: Option<u32>,
     /// Whether the request has ever been sent as a reliable message.
-    was_mailed: bool,
+    was_sent_reliably: bool,
     /// Whether its failure has been reported to the application.
     has_failed: bool,
 }
@@ -91,7 +91,7 @@ pub struct Outbound {
 impl Outbound {
     pub fn new(rng: &mut Rng) -> Outbound {
         Outbound {
-            next: NUMBERS_PER_RUN * rng.below(1 << 20) as u64,
+            next: NUMBERS_PER_INSTANCE * rng.below(1 << 20) as u64,
             pending: Timed::default(),
             peers: BTreeMap::new(),
             retry_queue: BTreeSet::new(),
@@ -154,8 +154,8 @@ impl Outbound {
             draining_until: Mono(0),
             retry_at: if to.is_some() && retry_at < until { retry_at } else { Mono::FAR },
             backoff: RETRY_DELAY,
-            mail: None,
-            was_mailed: false,
+            retry_seq: None,
+            was_sent_reliably: false,
             has_failed: false,
         };
         self.pending.insert(number, request.due(), request);
@@ -165,11 +165,11 @@ impl Outbound {
     }
 
     /// Removes a request, and cancels its retry.
-    pub fn end(&mut self, number: u64, mail: &mut Mail) {
+    pub fn end(&mut self, number: u64, reliable: &mut ReliableChannel) {
         let Some(request) = self.pending.remove(&number) else { return };
         self.retry_queue.remove(&number);
-        if let Some(number) = request.mail {
-            mail.cancel(number);
+        if let Some(number) = request.retry_seq {
+            reliable.cancel(number);
             self.retrying -= 1;
         }
         let Some(to) = request.to else { return };
@@ -186,7 +186,7 @@ impl Outbound {
         &mut self,
         now: Mono,
         common: &mut Common,
-        mail: &mut Mail,
+        reliable: &mut ReliableChannel,
         (name, number): (&str, u64),
         bytes: usize,
     ) -> bool {
@@ -194,7 +194,7 @@ impl Outbound {
             return false;
         };
         let Some(to) = request.to else { return false };
-        self.end(number, mail);
+        self.end(number, reliable);
         let next = self.next;
         if let Some(peer) = self.peers.get_mut(&to) {
             peer.answered += 1 + bytes.saturating_mul(SETTLED_EVERY) / SETTLED_BYTES;
@@ -240,7 +240,7 @@ impl Outbound {
     /// also sent as reliable messages.
     pub fn fail_unsent(&mut self, common: &mut Common, numbers: Vec<u64>) {
         for number in numbers {
-            if self.pending.get(&number).is_some_and(|request| !request.was_mailed) {
+            if self.pending.get(&number).is_some_and(|request| !request.was_sent_reliably) {
                 self.fail(common, number, Ended::Unsent);
             }
         }
@@ -279,12 +279,12 @@ impl Outbound {
     }
 
     /// Retries the queued requests, up to [`RETRYING_MAX`] at a time.
-    pub fn retry(&mut self, now: Mono, common: &mut Common, mail: &mut Mail) {
+    pub fn retry(&mut self, now: Mono, common: &mut Common, reliable: &mut ReliableChannel) {
         self.is_retry_announced = false;
         while self.retrying < RETRYING_MAX
             && let Some(number) = self.retry_queue.pop_first()
         {
-            if self.send_by_mail(now, common, mail, number) {
+            if self.send_reliably(now, common, reliable, number) {
                 common.metrics.requests_repeated += 1;
             } else {
                 self.update(number, |request| request.back_off(now));
@@ -294,55 +294,71 @@ impl Outbound {
 
     /// Sends a request as a reliable message immediately, because this member is leaving. Peers close their
     /// streams to it, and answer without a stream only if the request arrived this way. Returns false as
-    /// [`Outbound::send_by_mail`] does.
-    pub fn mail_early(&mut self, now: Mono, common: &mut Common, mail: &mut Mail, number: u64) -> bool {
-        let is_mailed = self.send_by_mail(now, common, mail, number);
-        if is_mailed {
+    /// [`Outbound::send_reliably`] does.
+    pub fn send_reliably_now(
+        &mut self,
+        now: Mono,
+        common: &mut Common,
+        reliable: &mut ReliableChannel,
+        number: u64,
+    ) -> bool {
+        let is_sent = self.send_reliably(now, common, reliable, number);
+        if is_sent {
             self.retry_queue.remove(&number);
             self.update(number, |request| {
                 (request.retry_at, request.backoff) = (Mono::FAR, FIRST_RETRY_DELAY)
             });
         }
-        is_mailed
+        is_sent
     }
 
-    /// Calls [`Outbound::mail_early`] for all requests that have never been sent as a reliable message.
-    pub fn mail_all(&mut self, now: Mono, common: &mut Common, mail: &mut Mail) {
-        let unmailed =
-            self.pending.iter().filter(|(_, request)| !request.was_mailed).map(|(number, _)| *number);
-        for number in unmailed.collect::<Vec<u64>>() {
-            common.metrics.requests_repeated += u64::from(self.mail_early(now, common, mail, number));
+    /// Calls [`Outbound::send_reliably_now`] for all requests that have never been sent as a reliable
+    /// message.
+    pub fn send_all_reliably(&mut self, now: Mono, common: &mut Common, reliable: &mut ReliableChannel) {
+        let unsent =
+            self.pending.iter().filter(|(_, request)| !request.was_sent_reliably).map(|(number, _)| *number);
+        for number in unsent.collect::<Vec<u64>>() {
+            common.metrics.requests_repeated +=
+                u64::from(self.send_reliably_now(now, common, reliable, number));
         }
     }
 
     /// Sends a request as a reliable message. Returns false if the request has failed or timed out, targets
     /// this member or is too large, or if too many messages are in flight.
-    fn send_by_mail(&mut self, now: Mono, common: &mut Common, mail: &mut Mail, number: u64) -> bool {
+    fn send_reliably(
+        &mut self,
+        now: Mono,
+        common: &mut Common,
+        reliable: &mut ReliableChannel,
+        number: u64,
+    ) -> bool {
         let request =
             self.pending.get(&number).filter(|request| request.timeout_at > now && !request.has_failed);
         let Some((request, to)) = request.and_then(|request| Some((request, request.to?))) else {
             return false;
         };
-        let plain = RequestMail { kind: REQUEST, number, topic: &request.topic, payload: &request.payload };
-        let (payload, timeout) = (Arc::from(plain.encode()), request.timeout_at.since(now).min(MAIL_TIMEOUT));
-        let sent = mail.send(now, common, to, REQUEST_TOPIC, payload, timeout, Purpose::Request(number));
-        let Ok(mail) = sent else { return false };
-        self.update(number, |request| (request.mail, request.was_mailed) = (Some(mail), true));
+        let plain =
+            RequestEnvelope { kind: REQUEST, number, topic: &request.topic, payload: &request.payload };
+        let (payload, timeout) =
+            (Arc::from(plain.encode()), request.timeout_at.since(now).min(RELIABLE_TIMEOUT));
+        let sent = reliable.send(now, common, to, REQUEST_TOPIC, payload, timeout, Purpose::Request(number));
+        let Ok(seq) = sent else { return false };
+        self.update(number, |request| (request.retry_seq, request.was_sent_reliably) = (Some(seq), true));
         self.retrying += 1;
         true
     }
 
     /// Handles the result of the reliable message that retried a request.
-    pub fn handle_mail_ended(&mut self, now: Mono, common: &mut Common, number: u64, how: MailEnd) {
+    pub fn handle_send_outcome(&mut self, now: Mono, common: &mut Common, number: u64, outcome: SendOutcome) {
         self.retrying -= 1;
         let mut needs_retry = false;
         self.update(number, |request| {
-            request.mail = None;
-            match how {
+            request.retry_seq = None;
+            match outcome {
                 // The target has the request, but its answer may get lost.
-                MailEnd::Delivered => request.back_off(now),
-                MailEnd::TimedOut => needs_retry = true,
-                MailEnd::Gone => {}
+                SendOutcome::Delivered => request.back_off(now),
+                SendOutcome::TimedOut => needs_retry = true,
+                SendOutcome::Gone => {}
             }
         });
         if needs_retry {

@@ -16,7 +16,7 @@ use hearsay_proto::wire::{AnswerStatus, Message};
 
 use super::common::Common;
 use super::format;
-use super::reliable::{DIRECT_BIT, Mail, Purpose};
+use super::reliable::{DIRECT_BIT, Purpose, ReliableChannel};
 use crate::context::{CONTEXT_TOPIC, envelope};
 
 /// Maximum outbound queries in flight; further calls are rejected.
@@ -25,9 +25,9 @@ const OUTBOUND_MAX: usize = 1_024;
 const INBOUND_MAX: usize = 4_096;
 /// A member without a responder answers 'none' after a random delay, to avoid a burst of answers. The delay
 /// is at most this times the cluster size, and at most a quarter of the timeout.
-const NONE_DELAY: Duration = Duration::from_millis(1);
+const NONE_DELAY_PER_MEMBER: Duration = Duration::from_millis(1);
 /// A query is still passed to a responder this long after its timeout, to allow for clock skew.
-const SLACK_MS: u64 = 5_000;
+const CLOCK_SKEW_MS: u64 = 5_000;
 
 struct OutboundQuery {
     waiting: BTreeMap<MemberId, Arc<str>>,
@@ -135,7 +135,7 @@ impl Queries {
     pub fn start(
         &mut self,
         now: Mono,
-        (common, mail): (&mut Common, &mut Mail),
+        (common, reliable): (&mut Common, &mut ReliableChannel),
         waiting: BTreeMap<MemberId, Arc<str>>,
         topic: &str,
         (payload, context): (&[u8], &[u8]),
@@ -160,9 +160,9 @@ impl Queries {
         let outbound = OutboundQuery { waiting, gone: BTreeMap::new(), answered: BTreeSet::new() };
         self.outbound.insert(number, now + timeout, outbound);
         common.metrics.queries_sent += 1;
-        self.end_if_complete(common, number);
+        self.finish_if_complete(common, number);
         if includes_me {
-            self.handle_query(now, (common, mail), (&query, context), false);
+            self.handle_query(now, (common, reliable), (&query, context), false);
         }
         Ok((number, query))
     }
@@ -172,7 +172,7 @@ impl Queries {
         self.outbound.remove(&number);
     }
 
-    fn end_if_complete(&mut self, common: &mut Common, number: u32) {
+    fn finish_if_complete(&mut self, common: &mut Common, number: u32) {
         if self.outbound.get(&number).is_some_and(|outbound| outbound.waiting.is_empty()) {
             self.end(common, number);
         }
@@ -205,7 +205,7 @@ impl Queries {
             let from = expected.unwrap_or_else(|| Arc::from(name));
             common.emit(Event::AnswerReceived { query: number, from, status, payload });
         }
-        self.end_if_complete(common, number);
+        self.finish_if_complete(common, number);
     }
 
     /// Handles a query, which may be this member's own. A leaving member answers those of its peers with
@@ -213,7 +213,7 @@ impl Queries {
     pub fn handle_query(
         &mut self,
         now: Mono,
-        (common, mail): (&mut Common, &mut Mail),
+        (common, reliable): (&mut Common, &mut ReliableChannel),
         (entry, context): (&Entry, &[u8]),
         is_leaving: bool,
     ) {
@@ -223,7 +223,7 @@ impl Queries {
             return;
         };
         let ends = entry.version.stamp.wall().0.saturating_add(u64::from(query.timeout_ms));
-        if !has_tags(&self.tags, &query.filter) || ends + SLACK_MS < self.wall(now).0 {
+        if !has_tags(&self.tags, &query.filter) || ends + CLOCK_SKEW_MS < self.wall(now).0 {
             return;
         }
         common.metrics.queries_received += 1;
@@ -232,16 +232,16 @@ impl Queries {
         let until = now + timeout;
         let is_refused = is_leaving && from != common.me;
         let Some(topic) = self.topics.get(query.topic).filter(|_| !is_refused).cloned() else {
-            let most = (NONE_DELAY * self.live_count).min(timeout / 4);
-            let at_once = is_refused || from == common.me;
-            let at = if at_once { now } else { now + self.rng.up_to(most) };
+            let max_delay = (NONE_DELAY_PER_MEMBER * self.live_count).min(timeout / 4);
+            let is_immediate = is_refused || from == common.me;
+            let at = if is_immediate { now } else { now + self.rng.up_to(max_delay) };
             let none = (AnswerStatus::None, Arc::default());
-            return self.send(now, (common, mail), (from, number), none, (at, until));
+            return self.send(now, (common, reliable), (from, number), none, (at, until));
         };
         if self.inbound.len() >= INBOUND_MAX {
             common.metrics.queries_refused += 1;
             let error = (AnswerStatus::Error, Arc::from(&b"too many queries at once"[..]));
-            return self.send(now, (common, mail), (from, number), error, (now, until));
+            return self.send(now, (common, reliable), (from, number), error, (now, until));
         }
         let inbound = self.next_inbound;
         self.next_inbound += 1;
@@ -258,12 +258,12 @@ impl Queries {
     pub fn answer(
         &mut self,
         now: Mono,
-        (common, mail): (&mut Common, &mut Mail),
+        (common, reliable): (&mut Common, &mut ReliableChannel),
         query: u64,
         answer: (AnswerStatus, Arc<[u8]>),
     ) -> bool {
         let Some(inbound) = self.inbound.remove(&query) else { return false };
-        self.send(now, (common, mail), (inbound.from, inbound.number), answer, (now, inbound.until));
+        self.send(now, (common, reliable), (inbound.from, inbound.number), answer, (now, inbound.until));
         true
     }
 
@@ -271,7 +271,7 @@ impl Queries {
     fn send(
         &mut self,
         now: Mono,
-        (common, mail): (&mut Common, &mut Mail),
+        (common, reliable): (&mut Common, &mut ReliableChannel),
         (to, number): (MemberId, u32),
         (status, payload): (AnswerStatus, Arc<[u8]>),
         (at, until): (Mono, Mono),
@@ -281,7 +281,7 @@ impl Queries {
             return self.handle_answer(common, (to, &name), number, status, payload);
         }
         let message = Message::Answer { query: number, status, payload };
-        if mail.put(now, common, (to, number), message, (at, until), Purpose::Query).is_err() {
+        if reliable.put(now, common, (to, number), message, (at, until), Purpose::Query).is_err() {
             common.metrics.queries_refused += 1;
         }
     }
@@ -304,7 +304,7 @@ impl Queries {
                 && let Some(name) = outbound.waiting.remove(&id)
             {
                 outbound.gone.insert(id, name);
-                self.end_if_complete(common, number);
+                self.finish_if_complete(common, number);
             }
         }
     }

@@ -46,7 +46,7 @@ pub enum Purpose {
 
 /// The result of sending a reliable message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum MailEnd {
+pub enum SendOutcome {
     Delivered,
     /// It was not acknowledged in time.
     TimedOut,
@@ -72,7 +72,7 @@ struct Item {
 }
 
 /// The outbound reliable messages in flight, and the deduplication of inbound ones.
-pub struct Mail {
+pub struct ReliableChannel {
     last: u32,
     in_flight: Timed<Key, Item>,
     bytes: usize,
@@ -81,10 +81,16 @@ pub struct Mail {
     dedup: Dedup,
 }
 
-impl Mail {
+impl ReliableChannel {
     /// The first DIRECT gets the number after `last`.
-    pub fn new(last: u32, wait: Duration, forgets: bool) -> Mail {
-        Mail { last, in_flight: Timed::default(), bytes: 0, wait, dedup: Dedup::new(forgets) }
+    pub fn new(last: u32, wait: Duration, is_dedup_disabled: bool) -> ReliableChannel {
+        ReliableChannel {
+            last,
+            in_flight: Timed::default(),
+            bytes: 0,
+            wait,
+            dedup: Dedup::new(is_dedup_disabled),
+        }
     }
 
     /// The number of the next DIRECT.
@@ -161,8 +167,8 @@ impl Mail {
         purpose: Purpose,
     ) -> Result<(), CallError> {
         let bytes = message_bytes(&message);
-        let room = if purpose == Purpose::Query { 2 } else { 1 };
-        if self.len() >= IN_FLIGHT_MAX * room || self.bytes + bytes > BYTES_MAX * room {
+        let factor = if purpose == Purpose::Query { 2 } else { 1 };
+        if self.len() >= IN_FLIGHT_MAX * factor || self.bytes + bytes > BYTES_MAX * factor {
             return Err(CallError::TooMany { what: "unacknowledged messages", max: IN_FLIGHT_MAX });
         }
         let key = key(to, number);
@@ -223,7 +229,7 @@ impl Mail {
     }
 
     /// Cancels all messages to a member that is gone. Returns each number with its purpose.
-    pub fn end_to(&mut self, to: MemberId) -> Vec<(u32, Purpose)> {
+    pub fn cancel_to(&mut self, to: MemberId) -> Vec<(u32, Purpose)> {
         let numbers: Vec<u32> =
             self.receivers().filter(|(receiver, _)| *receiver == to).map(|(_, number)| number).collect();
         let end = |number| Some((number, self.remove(key(to, number))?.purpose));

@@ -13,31 +13,31 @@ use hearsay_proto::wire::AnswerStatus;
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Longer than the interval at which a leaving member checks for work in flight.
-const LOOK: Duration = Duration::from_millis(20);
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The actions that an exchange has produced, in order.
 #[derive(Default)]
-struct Wanted {
+struct Actions {
     directs: Vec<(u8, u64, Arc<[u8]>)>,
-    mails: Vec<u32>,
+    seqs: Vec<u32>,
     ended: Vec<(u64, Ended)>,
     busy: Option<bool>,
     silent: bool,
 }
 
-fn poll(exchange: &mut Exchange) -> Wanted {
-    let mut wanted = Wanted::default();
+fn poll(exchange: &mut Exchange) -> Actions {
+    let mut actions = Actions::default();
     while let Some(action) = exchange.poll() {
         match action {
-            Action::Direct(direct) => wanted.directs.push((direct.kind, direct.number, direct.payload)),
-            Action::Send { message: Message::Direct { seq, .. }, .. } => wanted.mails.push(seq),
-            Action::Engine(ToEngine::Busy(busy)) => wanted.busy = Some(busy),
-            Action::Defer(DeferredEvent::Failed(number, why)) => wanted.ended.push((number, why)),
-            Action::Defer(DeferredEvent::RetryDue) => wanted.silent = true,
+            Action::Direct(direct) => actions.directs.push((direct.kind, direct.number, direct.payload)),
+            Action::Send { message: Message::Direct { seq, .. }, .. } => actions.seqs.push(seq),
+            Action::Engine(ToEngine::Busy(busy)) => actions.busy = Some(busy),
+            Action::Defer(DeferredEvent::Failed(number, why)) => actions.ended.push((number, why)),
+            Action::Defer(DeferredEvent::RetryDue) => actions.silent = true,
             _ => panic!("unexpected action"),
         }
     }
-    wanted
+    actions
 }
 
 fn numbered(n: u64) -> Exchange {
@@ -58,28 +58,28 @@ fn confirm(exchange: &mut Exchange, now: Mono, from: u64, seq: u32) {
 
 /// Plays the application's response to `RetryDue`. Returns the numbers of the reliable messages that retry
 /// requests.
-fn repeated(exchange: &mut Exchange, now: Mono) -> Vec<u32> {
-    let wanted = poll(exchange);
-    assert_eq!(wanted.mails, [], "RetryDue comes before any retry");
-    if !wanted.silent {
+fn retried(exchange: &mut Exchange, now: Mono) -> Vec<u32> {
+    let actions = poll(exchange);
+    assert_eq!(actions.seqs, [], "RetryDue comes before any retry");
+    if !actions.silent {
         return Vec::new();
     }
-    repeat(exchange, now);
-    poll(exchange).mails
+    retry(exchange, now);
+    poll(exchange).seqs
 }
 
-fn repeat(exchange: &mut Exchange, now: Mono) {
-    let Exchange { common, mail, outbound: asked, .. } = exchange;
-    asked.retry(now, common, mail);
+fn retry(exchange: &mut Exchange, now: Mono) {
+    let Exchange { common, reliable, outbound, .. } = exchange;
+    outbound.retry(now, common, reliable);
 }
 
 /// Answers the request with this ticket.
-fn answer(exchange: &mut Exchange, now: Mono, run: u64, how: (u8, u32), payload: &[u8]) {
-    let Exchange { common, mail, inbound: answers, .. } = exchange;
-    answers.answer(now, (common, mail), run, how, payload);
+fn answer(exchange: &mut Exchange, now: Mono, ticket: u64, result: (u8, u32), payload: &[u8]) {
+    let Exchange { common, reliable, inbound, .. } = exchange;
+    inbound.answer(now, (common, reliable), ticket, result, payload);
 }
 
-fn ask(exchange: &mut Exchange, now: Mono, to: u64, timeout: Duration) -> u64 {
+fn request(exchange: &mut Exchange, now: Mono, to: u64, timeout: Duration) -> u64 {
     let number = exchange.outbound.next_number().unwrap();
     exchange.outbound.register(
         now,
@@ -93,9 +93,9 @@ fn ask(exchange: &mut Exchange, now: Mono, to: u64, timeout: Duration) -> u64 {
     number
 }
 
-fn take(exchange: &mut Exchange, now: Mono, number: u64) -> Option<u64> {
+fn receive_request(exchange: &mut Exchange, now: Mono, number: u64) -> Option<u64> {
     match exchange.handle_direct(now, (MemberId(1), "a"), (REQUEST, number), "t", b"x", false) {
-        Outcome::Request(run) => Some(run),
+        Outcome::Request(ticket) => Some(ticket),
         _ => None,
     }
 }
@@ -108,19 +108,19 @@ fn messages(exchange: &mut Exchange) -> Vec<(u64, u8)> {
 #[test]
 fn rejected_or_settled_request_never_runs() {
     let (mut b, now) = (exchange(), Mono(0));
-    let run = take(&mut b, now, 5).unwrap();
-    assert_eq!(take(&mut b, now, 5), None);
+    let ticket = receive_request(&mut b, now, 5).unwrap();
+    assert_eq!(receive_request(&mut b, now, 5), None);
     assert_eq!(messages(&mut b), []);
-    answer(&mut b, now, run, (status::OK, 0), b"x");
-    assert_eq!(take(&mut b, now, 5), None);
+    answer(&mut b, now, ticket, (status::OK, 0), b"x");
+    assert_eq!(receive_request(&mut b, now, 5), None);
     assert_eq!(messages(&mut b), [(5, status::OK), (5, status::OK)]);
     b.inbound.settle(now, MemberId(1), "a", 5);
-    assert_eq!((take(&mut b, now, 4), take(&mut b, now, 5)), (None, None));
+    assert_eq!((receive_request(&mut b, now, 4), receive_request(&mut b, now, 5)), (None, None));
     assert_eq!(messages(&mut b), [(4, status::LOST), (5, status::OK)]);
     b.inbound.settle(now, MemberId(1), "a", 6);
-    assert_eq!(take(&mut b, now, 5), None);
+    assert_eq!(receive_request(&mut b, now, 5), None);
     assert!(!b.leave(now, SECOND));
-    assert_eq!((take(&mut b, now, 7), take(&mut b, now, 7)), (None, None));
+    assert_eq!((receive_request(&mut b, now, 7), receive_request(&mut b, now, 7)), (None, None));
     assert_eq!(messages(&mut b), [(5, status::LOST), (7, status::LEFT), (7, status::LEFT)]);
     assert_eq!(b.metrics().requests_received, 1);
 }
@@ -130,25 +130,25 @@ fn rejected_or_settled_request_never_runs() {
 fn request_numbers_can_be_reused_after_the_requester_expires() {
     let (mut b, now) = (exchange(), Mono(0));
     b.inbound.settle(now, MemberId(1), "a", 9);
-    assert_eq!(take(&mut b, now + SECOND * 1_200, 5), None, "this may be a late copy");
-    assert!(take(&mut b, now + SECOND * 5_000, 5).is_some());
+    assert_eq!(receive_request(&mut b, now + SECOND * 1_200, 5), None, "this may be a late copy");
+    assert!(receive_request(&mut b, now + SECOND * 5_000, 5).is_some());
 }
 
 #[test]
 fn answers_are_cached_for_30_s_and_request_numbers_for_60_s() {
     let (mut b, mut now) = (exchange(), Mono(0));
-    let run = take(&mut b, now, 5).unwrap();
-    answer(&mut b, now, run, (status::OK, 0), b"x");
+    let ticket = receive_request(&mut b, now, 5).unwrap();
+    answer(&mut b, now, ticket, (status::OK, 0), b"x");
     // Request 3 is still running when the number of request 5 is forgotten.
-    let slow = take(&mut b, now, 3).unwrap();
+    let slow = receive_request(&mut b, now, 3).unwrap();
     let mut kept = BTreeMap::new();
     for second in 1..100 {
         now = Mono(0) + SECOND * second;
         b.handle_timeout(now);
         messages(&mut b);
-        assert_eq!(take(&mut b, now, 5), None);
+        assert_eq!(receive_request(&mut b, now, 5), None);
         kept.insert(second, messages(&mut b));
-        assert!(take(&mut b, now, 3).is_none() && messages(&mut b).is_empty());
+        assert!(receive_request(&mut b, now, 3).is_none() && messages(&mut b).is_empty());
     }
     let until =
         kept.iter().filter(|(_, messages)| **messages == [(5, status::OK)]).map(|(second, _)| *second).max();
@@ -163,12 +163,12 @@ fn full_cache_evicts_the_oldest_answers() {
     let (mut b, now) = (exchange(), Mono(0));
     let megabyte = vec![0; 1 << 20];
     for number in 0..65 {
-        let run = take(&mut b, now, number).unwrap();
-        answer(&mut b, now, run, (status::OK, 0), &megabyte);
+        let ticket = receive_request(&mut b, now, number).unwrap();
+        answer(&mut b, now, ticket, (status::OK, 0), &megabyte);
     }
     messages(&mut b);
     for number in [0, 1, 64] {
-        assert_eq!(take(&mut b, now, number), None);
+        assert_eq!(receive_request(&mut b, now, number), None);
     }
     assert_eq!(messages(&mut b), [(0, status::LOST), (1, status::OK), (64, status::OK)]);
 }
@@ -176,32 +176,32 @@ fn full_cache_evicts_the_oldest_answers() {
 #[test]
 fn unanswered_request_is_retried_with_backoff_until_it_times_out() {
     let (mut a, start) = (exchange(), Mono(0));
-    let number = ask(&mut a, start, 2, SECOND * 30);
+    let number = request(&mut a, start, 2, SECOND * 30);
     let mut sent = Vec::new();
     while a.deadline() < start + SECOND * 30 {
         let now = a.deadline();
         a.handle_timeout(now);
-        for mail in repeated(&mut a, now) {
+        for seq in retried(&mut a, now) {
             sent.push(now.since(start).as_millis());
-            confirm(&mut a, now, 2, mail);
+            confirm(&mut a, now, 2, seq);
         }
     }
     assert_eq!(sent, [500, 2_500, 6_500, 14_500, 22_500]);
     a.handle_timeout(start + SECOND * 30);
     assert_eq!(poll(&mut a).ended, [(number, Ended::TimedOut)]);
-    a.outbound.end(number, &mut a.mail);
+    a.outbound.end(number, &mut a.reliable);
     assert_eq!(a.deadline(), Mono::FAR);
 }
 
 #[test]
 fn cancelled_request_is_not_retried() {
     let (mut a, start) = (exchange(), Mono(0));
-    let numbers = [ask(&mut a, start, 2, SECOND * 30), ask(&mut a, start, 2, SECOND * 30)];
-    a.outbound.end(numbers[0], &mut a.mail);
+    let numbers = [request(&mut a, start, 2, SECOND * 30), request(&mut a, start, 2, SECOND * 30)];
+    a.outbound.end(numbers[0], &mut a.reliable);
     a.handle_timeout(start + SECOND);
-    let mails = repeated(&mut a, start + SECOND);
-    assert_eq!(mails.len(), 1);
-    a.outbound.end(numbers[1], &mut a.mail);
+    let seqs = retried(&mut a, start + SECOND);
+    assert_eq!(seqs.len(), 1);
+    a.outbound.end(numbers[1], &mut a.reliable);
     assert_eq!(a.counts(), [0; 3]);
     assert_eq!((a.deadline(), a.outbound.first()), (Mono::FAR, None));
 }
@@ -210,17 +210,17 @@ fn cancelled_request_is_not_retried() {
 fn concurrent_retries_are_limited_and_the_rest_are_queued() {
     let (mut a, start) = (exchange(), Mono(0));
     for _ in 0..1_000 {
-        ask(&mut a, start, 2, SECOND * 30);
+        request(&mut a, start, 2, SECOND * 30);
     }
     a.handle_timeout(start + SECOND);
-    let mut mails: VecDeque<u32> = repeated(&mut a, start + SECOND).into();
-    let mut all = mails.len();
+    let mut seqs: VecDeque<u32> = retried(&mut a, start + SECOND).into();
+    let mut all = seqs.len();
     assert_eq!(all, 256);
-    while let Some(mail) = mails.pop_front() {
-        confirm(&mut a, start + SECOND, 2, mail);
-        let next = repeated(&mut a, start + SECOND);
+    while let Some(seq) = seqs.pop_front() {
+        confirm(&mut a, start + SECOND, 2, seq);
+        let next = retried(&mut a, start + SECOND);
         all += next.len();
-        mails.extend(next);
+        seqs.extend(next);
     }
     assert_eq!(all, 1_000);
 }
@@ -229,20 +229,20 @@ fn concurrent_retries_are_limited_and_the_rest_are_queued() {
 fn pending_requests_are_limited() {
     let mut a = exchange();
     for _ in 0..REQUESTS_MAX {
-        ask(&mut a, Mono(0), 2, SECOND);
+        request(&mut a, Mono(0), 2, SECOND);
     }
     assert_eq!(a.outbound.next_number(), None);
     let first = a.outbound.first().unwrap();
-    a.outbound.end(first, &mut a.mail);
+    a.outbound.end(first, &mut a.reliable);
     assert!(a.outbound.next_number().is_some());
 }
 
 #[test]
 fn requests_fail_immediately_on_death_and_after_the_announced_time_on_leave() {
     let (mut a, start) = (exchange(), Mono(0));
-    let [dead, left, goes_on] = [2, 3, 3].map(|to| ask(&mut a, start, to, SECOND * 60));
+    let [dead, left, draining] = [2, 3, 3].map(|to| request(&mut a, start, to, SECOND * 60));
     let ms = 5_000_u32.to_le_bytes();
-    a.handle_direct(start, (MemberId(3), "b"), (STILL_RUNNING, goes_on), "", &ms, false);
+    a.handle_direct(start, (MemberId(3), "b"), (STILL_RUNNING, draining), "", &ms, false);
     for (id, left) in [(2, false), (3, true)] {
         a.handle_engine(start, FromEngine::Gone { id: MemberId(id), left });
     }
@@ -253,14 +253,18 @@ fn requests_fail_immediately_on_death_and_after_the_announced_time_on_leave() {
     }
     assert_eq!(
         ended,
-        [(0, dead, Ended::MemberGone), (1_000, left, Ended::MemberGone), (6_000, goes_on, Ended::MemberGone)]
+        [
+            (0, dead, Ended::MemberGone),
+            (1_000, left, Ended::MemberGone),
+            (6_000, draining, Ended::MemberGone)
+        ]
     );
 }
 
 #[test]
 fn leave_notifies_requesters_and_waits_for_running_responders() {
     let (mut b, now) = (exchange(), Mono(0));
-    let runs = [4, 6].map(|number| take(&mut b, now, number).unwrap());
+    let runs = [4, 6].map(|number| receive_request(&mut b, now, number).unwrap());
     assert!(b.leave(now, SECOND * 2));
     let ms: Arc<[u8]> = Arc::from(&2_000_u32.to_le_bytes()[..]);
     assert_eq!(poll(&mut b).directs, [(STILL_RUNNING, 4, Arc::clone(&ms)), (STILL_RUNNING, 6, ms)]);
@@ -282,13 +286,15 @@ fn leave_reports_completion_of_messages_sent_after_it_began() {
     assert_eq!(poll(&mut a).busy, Some(false));
     // The runtime calls `leave` again once it has a thread for it, and the application may send messages in
     // between.
-    let mail =
-        a.mail.send(now, &mut a.common, MemberId(2), "t", Arc::default(), SECOND, Purpose::Query).unwrap();
+    let seq = a
+        .reliable
+        .send(now, &mut a.common, MemberId(2), "t", Arc::default(), SECOND, Purpose::Query)
+        .unwrap();
     assert!(a.leave(now, SECOND));
     assert_eq!(poll(&mut a).busy, Some(true));
-    confirm(&mut a, now, 2, mail);
+    confirm(&mut a, now, 2, seq);
     while now < Mono(0) + SECOND / 2 {
-        now = now + LOOK;
+        now = now + CHECK_INTERVAL;
         a.handle_timeout(now);
     }
     assert_eq!(poll(&mut a).busy, Some(false));
@@ -314,11 +320,11 @@ fn messages_rejected_by_a_full_stream_are_retried_within_size_and_time_limits() 
 #[test]
 fn requester_sends_settled_after_many_answers() {
     let (mut a, mut b, now) = (exchange(), exchange(), Mono(0));
-    let open = ask(&mut a, now, 2, SECOND);
+    let open = request(&mut a, now, 2, SECOND);
     for _ in 0..64 {
-        let number = ask(&mut a, now, 2, SECOND);
-        let run = take(&mut b, now, number).unwrap();
-        answer(&mut b, now, run, (status::OK, 3), b"y");
+        let number = request(&mut a, now, 2, SECOND);
+        let ticket = receive_request(&mut b, now, number).unwrap();
+        answer(&mut b, now, ticket, (status::OK, 3), b"y");
         let topic = format::load_topic(3);
         let outcome = a.handle_direct(now, (MemberId(2), "b"), (ANSWER, number), &topic, b"y", false);
         assert_eq!(outcome, Outcome::Answered { status: status::OK, load: 3 });
@@ -344,7 +350,7 @@ fn number_of(id: MemberId) -> usize {
     id.0 as usize - 1
 }
 
-enum Parcel {
+enum Packet {
     Direct(Direct),
     Message(Message, bool),
     Query(Vec<u8>),
@@ -358,7 +364,7 @@ struct Net {
     loss: f64,
     cut: Option<usize>,
     rng: Rng,
-    queue: BTreeMap<(Mono, u64), (usize, usize, Parcel)>,
+    queue: BTreeMap<(Mono, u64), (usize, usize, Packet)>,
     last: u64,
     events: Vec<Vec<Event>>,
     /// Payloads of the requests that each member ran, and of the answers that it received.
@@ -398,40 +404,40 @@ impl Net {
         let (number, plain) =
             self.members[from].query(self.now, to, "q", (b"?", &[]), filter, timeout).unwrap();
         for n in (0..self.members.len()).filter(|n| *n != from) {
-            self.put(from, n, Parcel::Query(plain.clone()));
+            self.put(from, n, Packet::Query(plain.clone()));
         }
         number
     }
 
-    fn put(&mut self, from: usize, to: usize, parcel: Parcel) {
+    fn put(&mut self, from: usize, to: usize, packet: Packet) {
         self.last += 1;
         let at = self.now + self.rng.up_to(SECOND / 20);
-        self.queue.insert((at, self.last), (from, to, parcel));
+        self.queue.insert((at, self.last), (from, to, packet));
     }
 
     fn act(&mut self, n: usize, action: Action) {
         let is_cut = |to: MemberId| self.cut.is_some_and(|cut| cut == n || cut == number_of(to));
         match action {
             Action::Direct(direct) if is_cut(direct.to) || self.rng.chance(self.loss) => {}
-            Action::Direct(direct) => self.put(n, number_of(direct.to), Parcel::Direct(direct)),
+            Action::Direct(direct) => self.put(n, number_of(direct.to), Packet::Direct(direct)),
             Action::Send { to, .. } if is_cut(to) || self.rng.chance(self.loss) => {}
             Action::Send { to, message, waits } => {
                 for _ in 0..if waits.is_none() { 2 } else { 1 } {
-                    self.put(n, number_of(to), Parcel::Message(message.clone(), waits.is_some()));
+                    self.put(n, number_of(to), Packet::Message(message.clone(), waits.is_some()));
                 }
             }
             Action::Engine(_) => {}
             Action::Event(event) => self.events[n].push(event),
-            Action::Defer(DeferredEvent::RetryDue) => repeat(&mut self.members[n], self.now),
-            Action::Defer(waiting) => self.told(n, waiting.exchange_event().unwrap()),
+            Action::Defer(DeferredEvent::RetryDue) => retry(&mut self.members[n], self.now),
+            Action::Defer(waiting) => self.handle_event(n, waiting.exchange_event().unwrap()),
         }
     }
 
-    fn told(&mut self, n: usize, event: ExchangeEvent<'_>) {
+    fn handle_event(&mut self, n: usize, event: ExchangeEvent<'_>) {
         match event {
-            ExchangeEvent::Request { ticket: run, payload, .. } => {
+            ExchangeEvent::Request { ticket, payload, .. } => {
                 self.ran[n].push(payload.to_vec());
-                answer(&mut self.members[n], self.now, run, (status::OK, 0), payload);
+                answer(&mut self.members[n], self.now, ticket, (status::OK, 0), payload);
             }
             ExchangeEvent::Answered { payload, .. } => self.answered[n].push(payload.to_vec()),
             ExchangeEvent::Failed { .. } | ExchangeEvent::RetryDue => panic!("unexpected timeout"),
@@ -455,25 +461,25 @@ impl Net {
             self.now = self.now.max(deadline.min(next));
             if next > deadline {
                 self.members.iter_mut().for_each(|member| member.handle_timeout(self.now));
-            } else if let Some((_, (from, to, parcel))) = self.queue.pop_first() {
-                self.deliver(from, to, parcel);
+            } else if let Some((_, (from, to, packet))) = self.queue.pop_first() {
+                self.deliver(from, to, packet);
             }
         }
     }
 
-    fn deliver(&mut self, from: usize, to: usize, parcel: Parcel) {
+    fn deliver(&mut self, from: usize, to: usize, packet: Packet) {
         let (sender, name, now) = (id(from), format!("m{from}"), self.now);
-        match parcel {
-            Parcel::Query(plain) => self.members[to].handle_query(now, &plain, &[]),
-            Parcel::Message(message, true) => {
+        match packet {
+            Packet::Query(plain) => self.members[to].handle_query(now, &plain, &[]),
+            Packet::Message(message, true) => {
                 let plain = self.members[from].plain(&message);
                 self.members[to].handle_plain(now, (sender, &name), &plain);
             }
-            Parcel::Message(message, false) => {
+            Packet::Message(message, false) => {
                 let outcome = FromEngine::Received { from: sender, name: Arc::from(name), message };
                 self.members[to].handle_engine(now, outcome);
             }
-            Parcel::Direct(Direct { kind, number, topic, payload, .. }) => {
+            Packet::Direct(Direct { kind, number, topic, payload, .. }) => {
                 let outcome = self.members[to].handle_direct(
                     now,
                     (sender, &name),
@@ -483,7 +489,7 @@ impl Net {
                     false,
                 );
                 if let Some(event) = outcome.exchange_event(&name, number, &topic, &payload) {
-                    self.told(to, event);
+                    self.handle_event(to, event);
                 }
             }
         }
@@ -492,42 +498,46 @@ impl Net {
     /// Answers all pending queries at member `n`, and returns their count.
     fn respond(&mut self, n: usize, status: AnswerStatus) -> usize {
         let is_query = |event: &Event| matches!(event, Event::QueryReceived { .. });
-        let (asked, rest) = std::mem::take(&mut self.events[n]).into_iter().partition(is_query);
+        let (received, rest) = std::mem::take(&mut self.events[n]).into_iter().partition(is_query);
         self.events[n] = rest;
-        let asked: Vec<Event> = asked;
-        for event in &asked {
+        let received: Vec<Event> = received;
+        for event in &received {
             let Event::QueryReceived { query, .. } = event else { continue };
-            let Exchange { common, mail, queries, .. } = &mut self.members[n];
+            let Exchange { common, reliable, queries, .. } = &mut self.members[n];
             let payload = Arc::from(format!("m{n}").as_bytes());
-            queries.answer(self.now, (common, mail), *query, (status, payload));
+            queries.answer(self.now, (common, reliable), *query, (status, payload));
         }
-        asked.len()
+        received.len()
     }
 
     /// The members that have answered a query, in order.
-    fn answers(&self, n: usize, wanted: u32) -> Vec<&str> {
+    fn answers(&self, n: usize, expected: u32) -> Vec<&str> {
         let from = |event: &'_ Event| match event {
-            Event::AnswerReceived { query, payload, .. } => (*query == wanted).then(|| payload.to_vec()),
+            Event::AnswerReceived { query, payload, .. } => (*query == expected).then(|| payload.to_vec()),
             _ => None,
         };
         let names = ["m0", "m1", "m2"];
-        let came: Vec<Vec<u8>> = self.events[n].iter().filter_map(from).collect();
-        assert!(came.len() <= names.len(), "{came:?}");
-        names.into_iter().filter(|name| came.iter().any(|came| came == name.as_bytes())).collect()
+        let received: Vec<Vec<u8>> = self.events[n].iter().filter_map(from).collect();
+        assert!(received.len() <= names.len(), "{received:?}");
+        names.into_iter().filter(|name| received.iter().any(|received| received == name.as_bytes())).collect()
     }
 
     /// The result of a finished query: the numbers of silent and of departed members.
-    fn ended(&self, n: usize, wanted: u32) -> Option<(usize, usize)> {
+    fn ended(&self, n: usize, expected: u32) -> Option<(usize, usize)> {
         self.events[n].iter().find_map(|event| match event {
-            Event::QueryEnded { query, silent, gone } if *query == wanted => Some((silent.len(), gone.len())),
+            Event::QueryEnded { query, silent, gone } if *query == expected => {
+                Some((silent.len(), gone.len()))
+            }
             _ => None,
         })
     }
 
     /// The result of a reliable message: whether it was delivered, and whether its receiver is gone.
-    fn sent(&self, n: usize, wanted: u32) -> Option<(bool, bool)> {
+    fn sent(&self, n: usize, expected: u32) -> Option<(bool, bool)> {
         self.events[n].iter().find_map(|event| match event {
-            Event::DirectEnded { number, delivered, gone } if *number == wanted => Some((*delivered, *gone)),
+            Event::DirectEnded { number, delivered, gone } if *number == expected => {
+                Some((*delivered, *gone))
+            }
             _ => None,
         })
     }
@@ -537,12 +547,12 @@ impl Net {
 fn requests_messages_and_answers_are_delivered_exactly_once_under_loss() {
     for seed in 0..3 {
         let mut net = Net::new(3, 0.4, seed);
-        let (mut mails, mut queries) = (Vec::new(), Vec::new());
+        let (mut seqs, mut queries) = (Vec::new(), Vec::new());
         for n in 0..200_u32 {
             let payload = n.to_le_bytes();
-            let Exchange { common, outbound: asked, .. } = &mut net.members[0];
-            asked.register(net.now, common, Some(id(1)), "m1".into(), "t", &payload, SECOND * 600);
-            mails.push(net.members[0].send(net.now, id(2), "t", payload.to_vec().into(), SECOND * 600));
+            let Exchange { common, outbound, .. } = &mut net.members[0];
+            outbound.register(net.now, common, Some(id(1)), "m1".into(), "t", &payload, SECOND * 600);
+            seqs.push(net.members[0].send(net.now, id(2), "t", payload.to_vec().into(), SECOND * 600));
             if n % 20 == 0 {
                 queries.push(net.query(0, &[0, 1, 2], &Tags::new(), SECOND * 600));
             }
@@ -553,15 +563,16 @@ fn requests_messages_and_answers_are_delivered_exactly_once_under_loss() {
                 net.respond(n, AnswerStatus::Ok);
             }
         }
-        for came in [&mut net.ran[1], &mut net.answered[0]] {
-            came.sort();
-            came.dedup();
-            assert_eq!(came.len(), 200, "seed {seed}");
+        for received in [&mut net.ran[1], &mut net.answered[0]] {
+            received.sort();
+            received.dedup();
+            assert_eq!(received.len(), 200, "seed {seed}");
         }
         assert_eq!(net.members[1].metrics().requests_received, 200);
-        assert!(mails.into_iter().all(|number| net.sent(0, number.unwrap()) == Some((true, false))));
-        let came = net.events[2].iter().filter(|event| matches!(event, Event::DirectReceived { .. })).count();
-        assert_eq!((came, net.members[2].metrics().mail_known > 0), (200, true));
+        assert!(seqs.into_iter().all(|number| net.sent(0, number.unwrap()) == Some((true, false))));
+        let received =
+            net.events[2].iter().filter(|event| matches!(event, Event::DirectReceived { .. })).count();
+        assert_eq!((received, net.members[2].metrics().mail_known > 0), (200, true));
         for query in queries {
             assert_eq!((net.answers(0, query), net.ended(0, query)), (vec!["m0", "m1", "m2"], Some((0, 0))));
         }
@@ -589,11 +600,11 @@ fn query_reaches_members_with_matching_tags_and_finishes_when_all_answer() {
     assert_eq!(net.respond(2, AnswerStatus::Ok), 1, "received, but answered too late");
 
     // A query that matches no member finishes immediately, and a cancelled query leaves no state behind.
-    let nobody = net.query(0, &[], &Tags::from([("n".into(), "9".into())]), SECOND * 2);
+    let unmatched = net.query(0, &[], &Tags::from([("n".into(), "9".into())]), SECOND * 2);
     let unread = net.query(0, &[2], &only, SECOND * 2);
     net.members[0].queries.cancel(unread);
     net.run(SECOND / 10);
-    assert_eq!((net.ended(0, nobody), net.respond(2, AnswerStatus::Ok)), (Some((0, 0)), 1));
+    assert_eq!((net.ended(0, unmatched), net.respond(2, AnswerStatus::Ok)), (Some((0, 0)), 1));
     net.run(SECOND * 3);
     assert!(net.answers(0, unread).is_empty() && net.ended(0, unread).is_none());
     assert!(net.members.iter().all(|member| member.counts() == [0; 3]));
@@ -640,7 +651,7 @@ fn send_delivers_locally_skips_other_instances_and_reports_failures() {
             Some(to) => Message::DirectTo { to, seq, topic, payload },
             None => Message::Direct { seq, topic, payload },
         };
-        net.put(0, 1, Parcel::Message(message, false));
+        net.put(0, 1, Packet::Message(message, false));
     }
     net.run(SECOND / 10);
     assert_eq!((net.sent(0, own), net.events[1].len()), (Some((true, false)), 2));
@@ -648,7 +659,7 @@ fn send_delivers_locally_skips_other_instances_and_reports_failures() {
 
     net.cut = Some(1);
     let [late, cancelled, gone] = [1, 60, 60].map(|time| send(&mut net, 1, SECOND * time));
-    net.members[0].mail.cancel(cancelled);
+    net.members[0].reliable.cancel(cancelled);
     net.run(SECOND * 9 / 10);
     assert_eq!(net.sent(0, late), None);
     net.run(SECOND / 5);

@@ -67,7 +67,7 @@ impl Announcer {
     }
 
     /// Schedules announcements of a log, because it has grown or this member may have its last copy.
-    pub fn grew(&mut self, sender: MemberId) {
+    pub fn schedule(&mut self, sender: MemberId) {
         self.changed.insert(sender, ANNOUNCE_ROUNDS);
     }
 
@@ -104,13 +104,13 @@ impl Announcer {
         }
         self.announce_at = now + ANNOUNCE_INTERVAL;
         let behind = self.changed.range((Excluded(self.last), Unbounded));
-        let turn = behind.chain(self.changed.range(..=self.last)).map(|(id, _)| *id);
-        let turn: Vec<MemberId> = turn.take(HELD_MAX).collect();
-        self.last = turn.last().copied().unwrap_or(self.last);
-        for id in &turn {
+        let batch = behind.chain(self.changed.range(..=self.last)).map(|(id, _)| *id);
+        let batch: Vec<MemberId> = batch.take(HELD_MAX).collect();
+        self.last = batch.last().copied().unwrap_or(self.last);
+        for id in &batch {
             self.changed.entry(*id).and_modify(|left| *left -= 1);
         }
-        turn
+        batch
     }
 
     /// Whether announcements of this log remain.

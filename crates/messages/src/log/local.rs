@@ -6,18 +6,18 @@ use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
 use super::Retained;
-use crate::chunk::{Chunk, Open, Seal};
+use crate::chunk::{Chunk, ChunkBuilder, Seal};
 use crate::context::{CONTEXT_TOPIC, is_sendable, shortened};
 
 /// A chunk that reaches this size is closed without waiting for the next flush.
-const CHUNK_BYTES: usize = 64 << 10;
+const CHUNK_FLUSH_BYTES: usize = 64 << 10;
 
 #[derive(Default)]
 pub struct LocalLog {
     /// Number of the next message.
     next: u64,
     /// The chunk that is being written.
-    open: Open,
+    open: ChunkBuilder,
     pub retained: Retained,
     /// Bytes of all retained chunks.
     pub bytes: usize,
@@ -40,7 +40,7 @@ impl LocalLog {
         let number = self.next;
         self.next += 1;
         self.open.add(name, topic, payload);
-        (number, self.open.len() >= CHUNK_BYTES)
+        (number, self.open.len() >= CHUNK_FLUSH_BYTES)
     }
 
     /// Closes and retains the open chunk, if it has any message. Over `bytes_max`, the oldest chunks are

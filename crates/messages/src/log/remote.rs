@@ -25,7 +25,7 @@ const REPAIR_BACKOFF: Backoff = Backoff::with_doublings(REPAIR_RETRY_DELAY, 4);
 /// A gap is skipped after this time, if enough members have responded that they lack the messages too.
 const GAP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Negative responses needed before a gap may be skipped.
-const REFUSALS: usize = 8;
+const REFUSALS_NEEDED: usize = 8;
 
 /// The repair state for missing messages of one sender. A gap is detected when later chunks arrive, or a peer
 /// announces a higher position.
@@ -67,8 +67,8 @@ impl Gap {
         let mut known =
             first.chain(ring.backups(sender)).chain([self.holder, sender]).filter(|id| ring.has(*id));
         // The other members are queried in turn.
-        let anybody = (self.progress_at.0 as usize).wrapping_add(self.requests) % ring.others().len().max(1);
-        known.nth(self.requests - 1).or_else(|| ring.others().nth(anybody))
+        let fallback = (self.progress_at.0 as usize).wrapping_add(self.requests) % ring.others().len().max(1);
+        known.nth(self.requests - 1).or_else(|| ring.others().nth(fallback))
     }
 }
 
@@ -91,7 +91,7 @@ pub struct RemoteLog {
     advertised_end: u64,
     /// The highest position announced while the sender's stream was still delivering. It takes effect only
     /// when that stream closes, because a slow reader would otherwise request repairs constantly.
-    pub overheard: u64,
+    pub deferred_end: u64,
     /// Number of chunks that arrived after later ones.
     pub late: u64,
     gap: Option<Gap>,
@@ -144,7 +144,7 @@ impl RemoteLog {
     }
 
     /// The number before which all messages of this topic were delivered, or were not wanted.
-    pub fn known_of(&self, topic: u32) -> u64 {
+    pub fn position_of(&self, topic: u32) -> u64 {
         self.ahead.get(&topic).copied().unwrap_or(0).max(self.known())
     }
 
@@ -176,7 +176,7 @@ impl RemoteLog {
     }
 
     /// Records that the sender has replayed this topic up to `until`.
-    pub fn repeated(&mut self, topic: u32, until: u64) {
+    pub fn record_replayed(&mut self, topic: u32, until: u64) {
         let next = self.next.unwrap_or(0);
         self.ahead.retain(|_, until| *until > next);
         if until > next {
@@ -256,7 +256,7 @@ impl RemoteLog {
     }
 
     /// Whether the first early chunk is so old that no member retains the messages before it.
-    pub fn is_hopeless(&self, now: Mono, retention: Duration) -> bool {
+    pub fn is_gap_expired(&self, now: Mono, retention: Duration) -> bool {
         self.early.first_key_value().is_some_and(|(_, (_, chunk))| chunk.created_at + retention <= now)
     }
 }
@@ -333,10 +333,10 @@ impl RemoteLogs {
 
     /// Rereads a log for these topics, each from its own starting number. Retained chunks are moved back to
     /// the out-of-order buffer until the gaps between them are filled.
-    pub fn read_again(&mut self, now: Mono, sender: MemberId, topics: Vec<(u32, u64)>) {
+    pub fn reread(&mut self, now: Mono, sender: MemberId, topics: Vec<(u32, u64)>) {
         // The sender may already have replayed messages after a gap.
         let known = self.log(now, sender);
-        topics.iter().for_each(|(topic, since)| known.repeated(*topic, *since));
+        topics.iter().for_each(|(topic, since)| known.record_replayed(*topic, *since));
         let Some(log) = self.logs.get_mut(&sender) else { return };
         let Some(next) = log.next else { return };
         // Messages before a buffered chunk were filtered by the old subscriptions, so they may contain a new
@@ -421,7 +421,7 @@ impl RemoteLogs {
     /// Messages that a live sender itself lacks are lost permanently. If the sender is unreachable or this
     /// member is isolated, they may still arrive when the partition heals.
     pub fn settled(&self, now: Mono, retention: Duration, ring: &Ring) -> (Vec<MemberId>, Vec<MemberId>) {
-        let enough = REFUSALS.min(ring.others().len()).max(1);
+        let enough = REFUSALS_NEEDED.min(ring.others().len()).max(1);
         let is_over = |id: &MemberId, log: &RemoteLog| {
             let Some(gap) = log.gap.filter(|gap| gap.skip_at <= now) else { return false };
             let first =

@@ -67,7 +67,7 @@ impl Messenger {
 
     /// Stops retrying this message, because its caller no longer waits for it. No event follows.
     pub fn cancel_send(&mut self, number: u32) {
-        self.exchange.mail.cancel(number);
+        self.exchange.reliable.cancel(number);
     }
 
     /// Starts emitting queries of this topic as events. Queries of other topics are answered with 'none'.
@@ -148,8 +148,8 @@ impl Messenger {
         payload: Arc<[u8]>,
     ) -> Result<bool, CallError> {
         self.check_payload(&payload)?;
-        let Exchange { common, mail, queries, .. } = &mut self.exchange;
-        let is_awaited = queries.answer(now, (common, mail), query, (status, payload));
+        let Exchange { common, reliable, queries, .. } = &mut self.exchange;
+        let is_awaited = queries.answer(now, (common, reliable), query, (status, payload));
         self.run_exchange_actions(now);
         Ok(is_awaited)
     }
@@ -173,19 +173,19 @@ impl Messenger {
         let too_many = CallError::TooMany { what: "pending requests", max: REQUESTS_MAX };
         let number = self.exchange.outbound.next_number().ok_or(too_many)?;
         let to = (to != self.me).then_some(to);
-        let by_mail = to.filter(|to| self.exchange.leaving.is_local() && self.ring.has(*to));
+        let reliable_to = to.filter(|to| self.exchange.leaving.is_local() && self.ring.has(*to));
         let direct =
             |this: &mut Self, to| this.send_direct(now, to, (REQUEST, number), topic, payload, now + timeout);
         if let Some(to) = to {
             self.check(topic, payload)?;
-            if by_mail.is_none() {
+            if reliable_to.is_none() {
                 direct(self, to)?;
             }
         }
-        let Exchange { common, mail, outbound, .. } = &mut self.exchange;
+        let Exchange { common, reliable, outbound, .. } = &mut self.exchange;
         outbound.register(now, common, to, name, topic, payload, timeout);
-        if let Some(to) = by_mail {
-            if !outbound.mail_early(now, common, mail, number) {
+        if let Some(to) = reliable_to {
+            if !outbound.send_reliably_now(now, common, reliable, number) {
                 direct(self, to).inspect_err(|_| self.end_request(number))?;
             }
             self.run_exchange_actions(now);
@@ -195,13 +195,13 @@ impl Messenger {
 
     /// Removes a request for which the caller no longer waits.
     pub fn end_request(&mut self, number: u64) {
-        self.exchange.outbound.end(number, &mut self.exchange.mail);
+        self.exchange.outbound.end(number, &mut self.exchange.reliable);
     }
 
     /// Retries unanswered requests. Call it after `ExchangeEvent::RetryDue`.
     pub fn repeat_requests(&mut self, now: Mono) {
-        let Exchange { common, mail, outbound, .. } = &mut self.exchange;
-        outbound.retry(now, common, mail);
+        let Exchange { common, reliable, outbound, .. } = &mut self.exchange;
+        outbound.retry(now, common, reliable);
         self.run_exchange_actions(now);
     }
 
@@ -223,8 +223,8 @@ impl Messenger {
         if status == status::OK {
             self.check_payload(payload)?;
         }
-        let Exchange { common, mail, inbound, .. } = &mut self.exchange;
-        inbound.answer(now, (common, mail), ticket, (status, load), payload);
+        let Exchange { common, reliable, inbound, .. } = &mut self.exchange;
+        inbound.answer(now, (common, reliable), ticket, (status, load), payload);
         self.run_exchange_actions(now);
         Ok(())
     }

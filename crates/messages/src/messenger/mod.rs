@@ -147,18 +147,18 @@ impl Messenger {
             self.renew(now, view.me);
         }
         self.exchange.set_view(&view);
-        let Some(turnover) = self.ring.set(view.peers) else { return };
-        for id in turnover.gone {
+        let Some(change) = self.ring.set(view.peers) else { return };
+        for id in change.gone {
             self.handle_member_gone(now, id);
         }
-        if turnover.has_moved {
-            self.block.renew(now);
-            if turnover.turns_direct {
+        if change.ids_changed {
+            self.block.schedule_rebuild(now);
+            if change.mode_changed {
                 self.links.values_mut().for_each(Link::forget_base);
             }
             self.ring.others().collect::<Vec<_>>().into_iter().for_each(|id| self.backfill(id, None));
         }
-        for peer in turnover.came {
+        for peer in change.added {
             self.exchange.leaving.forget(peer.id);
             self.remote.retry_gaps(now, peer.id);
             self.catch_up_member(
@@ -172,7 +172,7 @@ impl Messenger {
 
     /// Cleans up after a member that has died or left.
     fn handle_member_gone(&mut self, now: Mono, id: MemberId) {
-        self.delivery_acks.gone(id);
+        self.delivery_acks.handle_member_gone(id);
         // Requests that are still queued for its stream were never sent.
         let unsent = self.links.get(&id).into_iter().flat_map(|link| link.queue.requests()).collect();
         self.exchange.outbound.fail_unsent(&mut self.exchange.common, unsent);
@@ -180,9 +180,9 @@ impl Messenger {
         self.exchange.handle_member_gone(now, id, true);
         if self.remote.get(id).is_some_and(RemoteLog::has_chunks) {
             // The departed member no longer serves its log, so this one announces it.
-            self.announcer.grew(id);
+            self.announcer.schedule(id);
         }
-        self.miss_rest(now, id);
+        self.repair_tail(now, id);
         if let Some(stream) = self.links.remove(&id).and_then(|link| link.live_stream()) {
             self.actions.push_back(MessengerAction::Close { to: id, stream });
         }
@@ -195,7 +195,7 @@ impl Messenger {
         let (end, retained) = self.local.renew();
         if end > 0 {
             self.remote.adopt(now, old, end, retained, self.settings.log_bytes_max);
-            self.announcer.grew(old);
+            self.announcer.schedule(old);
         }
         for (to, link) in std::mem::take(&mut self.links) {
             self.actions.push_back(MessengerAction::Close { to, stream: link.stream });
@@ -248,7 +248,7 @@ impl Messenger {
         let since = Mono(now.0.saturating_sub(retention));
         self.remote.expire(since);
         self.local.expire(since);
-        self.read_stuck_again(now);
+        self.reread_stuck(now);
         self.send_remaining_topics();
         self.tick_block(now);
         self.tick_links(now);
@@ -318,7 +318,7 @@ impl Messenger {
         for id in self.delivery_acks.due_polls(now) {
             self.send_datagram(id, &DatagramMessage::AskHeld);
         }
-        for (waiter, count, of) in self.delivery_acks.ended(now) {
+        for (waiter, count, of) in self.delivery_acks.take_finished(now) {
             self.actions.push_back(MessengerAction::Emit(Event::Confirmed {
                 waiter,
                 count,

@@ -17,9 +17,9 @@ use crate::incoming::Incoming;
 use crate::skipped::Skipped;
 
 /// Maximum bytes in a chunk beyond the largest payload: preceding messages, topic, sender name and tag.
-const CHUNK_ROOM: usize = 128 << 10;
+const CHUNK_OVERHEAD_BYTES: usize = 128 << 10;
 /// Maximum bytes in a frame beyond the largest payload.
-const FRAME_ROOM: usize = 64 << 10;
+const FRAME_OVERHEAD_BYTES: usize = 64 << 10;
 
 impl Messenger {
     /// Accepts a stream that a peer opened, given its first frame. Returns the number of the stream, and the
@@ -31,7 +31,7 @@ impl Messenger {
         if Head::decode(frame) != Some(Head::Hello) || from == self.me {
             return Err(Malformed);
         }
-        self.read_again(now, from);
+        self.reread(now, from);
         self.streams += 1;
         let incoming = self.incoming.entry(from).or_default();
         let (topics, has_more) = incoming.reopen(now, self.streams, self.topics.turn, self.topics.hashes());
@@ -51,8 +51,8 @@ impl Messenger {
     /// Handles the close of an accepted stream.
     pub fn handle_incoming_closed(&mut self, now: Mono, from: MemberId, stream: u64) {
         if self.incoming.get_mut(&from).is_some_and(|incoming| incoming.end(stream)) {
-            self.read_again(now, from);
-            self.miss_rest(now, from);
+            self.reread(now, from);
+            self.repair_tail(now, from);
             let older = self.incoming.remove(&from).map_or(Vec::new(), |incoming| incoming.older);
             // The opener may have abandoned the newest stream and kept an older one, on which it would
             // receive no new subscriptions.
@@ -63,7 +63,7 @@ impl Messenger {
 
     /// Maximum size of a plaintext frame.
     pub fn frame_bytes_max(&self) -> usize {
-        self.settings.payload_bytes_max + FRAME_ROOM
+        self.settings.payload_bytes_max + FRAME_OVERHEAD_BYTES
     }
 
     /// Handles a frame of the stream that the member `from` has opened. `Some`: a chunk follows the frame.
@@ -85,7 +85,7 @@ impl Messenger {
         match Head::decode(frame).ok_or(Malformed)? {
             Head::Chunk(head) => {
                 let bytes = head.bytes as usize;
-                let fits = bytes <= self.settings.payload_bytes_max + CHUNK_ROOM;
+                let fits = bytes <= self.settings.payload_bytes_max + CHUNK_OVERHEAD_BYTES;
                 return if fits { Ok(Some(Announced { bytes, head })) } else { Err(Malformed) };
             }
             Head::Direct { name, kind, number, topic, payload } => {
@@ -115,7 +115,7 @@ impl Messenger {
                 if next.is_none_or(|next| next >= until) {
                     return Ok(None);
                 }
-                if self.incoming.get(&from).is_some_and(Incoming::is_unsure) {
+                if self.incoming.get(&from).is_some_and(Incoming::may_skip_wanted) {
                     self.remote.record_gap(now, from, from, until, Duration::ZERO);
                 } else if next.is_some_and(|next| base <= next) {
                     self.advance_to(from, until, to)?;
@@ -143,9 +143,9 @@ impl Messenger {
             }
             Head::Answered { topic, turn } => {
                 let answered =
-                    self.incoming.get_mut(&from).and_then(|incoming| incoming.answered(topic, turn));
+                    self.incoming.get_mut(&from).and_then(|incoming| incoming.handle_ack(topic, turn));
                 if let Some(since) = answered {
-                    self.remote.log(now, from).repeated(topic, since);
+                    self.remote.log(now, from).record_replayed(topic, since);
                     self.deliver_held_back(from, topic, since, to)?;
                 }
             }
@@ -213,8 +213,8 @@ impl Messenger {
         self.metrics.chunks_received += 1;
         // Messages between the base and the chunk are not for this member, unless the sender does not know
         // all its topics.
-        let is_unsure = self.incoming.get(&from).is_some_and(Incoming::is_unsure);
-        let base = if is_unsure { name.first } else { announced.head.base.min(name.first) };
+        let may_skip_wanted = self.incoming.get(&from).is_some_and(Incoming::may_skip_wanted);
+        let base = if may_skip_wanted { name.first } else { announced.head.base.min(name.first) };
         let next = next.filter(|next| base <= *next);
         let to = &mut Delivery { now, seal, sink };
         if let Some(next) = next {
@@ -226,7 +226,7 @@ impl Messenger {
             return self.buffer_early(from, base, chunk, to);
         }
         self.remote.retain(chunk, self.settings.log_bytes_max);
-        self.announcer.grew(name.sender);
+        self.announcer.schedule(name.sender);
         if self.remote.gaps.contains(&name.sender) {
             self.deliver_buffered(name.sender, to)?;
         }
@@ -244,7 +244,7 @@ impl Messenger {
         sink: &mut dyn Sink,
     ) {
         let incoming = self.incoming.get_mut(&head.name.sender).filter(|_| head.name.sender == from);
-        if let Some(since) = incoming.and_then(|incoming| incoming.repeated(again, head.name.end())) {
+        if let Some(since) = incoming.and_then(|incoming| incoming.record_replayed(again, head.name.end())) {
             let is_due = |_, topic| topic == again.0;
             self.metrics.delivered += self.topics.deliver((sender_name, messages), since, is_due, sink);
         }
@@ -270,7 +270,7 @@ impl Messenger {
         let is_full = self.remote.put_early(base, chunk);
         self.remote.record_gap(to.now, sender, from, 0, Duration::ZERO);
         if !self.ring.has(sender) {
-            self.announcer.grew(sender);
+            self.announcer.schedule(sender);
         }
         if is_full { self.skip_gap(sender, to) } else { Ok(()) }
     }
@@ -371,7 +371,7 @@ impl Messenger {
     /// Whether the member `id` is delivering its log itself: its stream to this member carried a frame within
     /// the last three seconds.
     pub(super) fn is_streaming_from(&self, now: Mono, id: MemberId) -> bool {
-        self.is_direct() && self.incoming.get(&id).is_some_and(|incoming| incoming.is_fresh(now))
+        self.is_direct() && self.incoming.get(&id).is_some_and(|incoming| incoming.is_active(now))
     }
 }
 

@@ -23,8 +23,8 @@ const SKIPPED_DELAY_RANGE: [Duration; 2] = [Duration::from_millis(100), Duration
 impl Messenger {
     /// The delay before skips are reported.
     pub(super) fn skipped_delay(&self) -> Duration {
-        let [least, most] = SKIPPED_DELAY_RANGE;
-        (SKIPPED_DELAY_PER_MEMBER * u32::try_from(self.ring.len()).unwrap_or(u32::MAX)).clamp(least, most)
+        let [min, max] = SKIPPED_DELAY_RANGE;
+        (SKIPPED_DELAY_PER_MEMBER * u32::try_from(self.ring.len()).unwrap_or(u32::MAX)).clamp(min, max)
     }
 
     /// Sends a chunk to a member that wants it, or that relays to members of `span` that do. False if it was
@@ -42,7 +42,7 @@ impl Messenger {
         // A relay knows only its own block's topics, so a longer span gets every chunk.
         let must = !self.settings.interest
             || (chunk.name.sender == self.me && self.is_backup(to))
-            || span.is_some_and(|span| self.ring.is_long(span));
+            || span.is_some_and(|span| self.ring.exceeds_block(span));
         let link = self.links.entry(to).or_insert_with(|| Link::new(now));
         let is_sent = link.forward(self.me, chunk, span, must, self.settings.queue_bytes_max);
         if is_sent {
@@ -59,9 +59,9 @@ impl Messenger {
         let at = if has_skips { self.skipped_at.min(now + self.skipped_delay()) } else { Mono::FAR };
         self.skipped_at = if at <= now { Mono::FAR } else { at };
         if at <= now {
-            let free = self.links.iter_mut().filter(|(_, link)| link.is_free());
-            let event = free.filter_map(|(id, link)| link.send_skipped().then_some(*id));
-            event.collect::<Vec<_>>().into_iter().for_each(|id| self.wake(id));
+            let free = self.links.iter_mut().filter(|(_, link)| link.has_spare_capacity());
+            let flushed = free.filter_map(|(id, link)| link.send_skipped().then_some(*id));
+            flushed.collect::<Vec<_>>().into_iter().for_each(|id| self.wake(id));
         }
     }
 
@@ -74,7 +74,7 @@ impl Messenger {
         let end = self.local.end();
         for &(to, span) in self.ring.plan().iter() {
             let Some(link) = self.links.get_mut(&to) else { continue };
-            if link.is_free() {
+            if link.has_spare_capacity() {
                 // A relay gets this even if nothing was skipped for it, so that it flushes its own skips too.
                 link.skip(self.me, Skipped { base: end, until: end, topics: Some(BTreeSet::new()), span });
                 link.send_skipped();
@@ -103,7 +103,7 @@ impl Messenger {
             for (to, span) in self.ring.divide(span) {
                 if let Some(link) = self.links.get_mut(&to) {
                     link.skip(sender, Skipped { span, ..skipped.clone() });
-                    if link.is_free() {
+                    if link.has_spare_capacity() {
                         link.send_skipped();
                         self.wake(to);
                     }
@@ -122,7 +122,7 @@ impl Messenger {
         }
         if self.remote.gaps.contains(&sender) {
             // Other members may lack it too, and the sender may have exited before it could notify them.
-            self.announcer.grew(sender);
+            self.announcer.schedule(sender);
         }
         self.advance_to(sender, until, to)?;
         self.send_held(sender);
@@ -158,7 +158,7 @@ impl Messenger {
             let count =
                 self.topics.hashes().len() + links().map(|link| link.peer_topics.len()).sum::<usize>();
             let topics = self.topics.hashes().chain(links().flat_map(|link| link.peer_topics.topics()));
-            self.block.collect(count, topics);
+            self.block.rebuild(count, topics);
         }
     }
 
@@ -168,7 +168,7 @@ impl Messenger {
         }
         let changed = self.block.take_updates(now);
         for (&from, incoming) in self.incoming.iter_mut().filter(|(_, incoming)| incoming.relays) {
-            if incoming.send_block_interest(|| self.block.whole(), &changed) {
+            if incoming.send_block_interest(|| self.block.full_update(), &changed) {
                 self.actions.push_back(MessengerAction::WriteReverse(from));
             }
         }

@@ -24,13 +24,13 @@ impl Messenger {
     /// Catches up a member that has joined or returned, and has been running for `age`. It gets this member's
     /// log, and the positions of other logs that it may lack.
     pub(super) fn catch_up_member(&mut self, now: Mono, id: MemberId, age: Duration) {
-        if self.is_direct() && (self.has_grown(now, age) || !self.local.retained.is_empty()) {
+        if self.is_direct() && (self.has_grown_within(now, age) || !self.local.retained.is_empty()) {
             self.links.entry(id).or_insert_with(|| Link::new(now));
         }
         let others = Announcer::should_catch_up(&self.ring, &mut self.rng);
         // The peer may never have considered this member dead, and then sends no catch-up unprompted.
         let wants_reply = others && age.min(now.since(self.started_at)) >= self.settings.retention / 2;
-        let catch_up = CatchUp { to: id, age, own: self.is_fading(now, age), others, wants_reply };
+        let catch_up = CatchUp { to: id, age, own: self.has_unannounced_tail(now, age), others, wants_reply };
         if catch_up.own || catch_up.others {
             self.announcer.schedule_catch_ups(now, catch_up);
             self.send_catch_up(now, catch_up);
@@ -38,15 +38,15 @@ impl Messenger {
     }
 
     /// Whether this member's log has grown within the last `age`.
-    fn has_grown(&self, now: Mono, age: Duration) -> bool {
+    fn has_grown_within(&self, now: Mono, age: Duration) -> bool {
         let started_at = Mono(now.0.saturating_sub(u64::try_from(age.as_nanos()).unwrap_or(u64::MAX)));
         self.local.retained.first_since(started_at) < self.local.end()
     }
 
     /// Whether this member's log grew within the last `age`, but so long ago that its announcements have
     /// stopped or soon will. No other member may know of it.
-    fn is_fading(&self, now: Mono, age: Duration) -> bool {
-        self.has_grown(now, age)
+    fn has_unannounced_tail(&self, now: Mono, age: Duration) -> bool {
+        self.has_grown_within(now, age)
             && self.local.newest().is_none_or(|created_at| created_at + self.settings.retention / 2 <= now)
     }
 
@@ -91,8 +91,8 @@ impl Messenger {
     /// Announces the logs that have long been idle but grew since the recipient started, most recent first.
     /// The recipient may have been partitioned since then, and must report what it missed.
     fn announce_old_logs(&mut self, now: Mono, to: MemberId, age: Duration) {
-        let lately = self.settings.retention * 2;
-        let is_old = |log: &RemoteLog| !log.is_recent(now, lately) && log.is_recent(now, age);
+        let recent_window = self.settings.retention * 2;
+        let is_old = |log: &RemoteLog| !log.is_recent(now, recent_window) && log.is_recent(now, age);
         let mut old: Vec<_> =
             self.remote.from(MemberId::NONE).filter(|(id, log)| *id != to && is_old(log)).collect();
         old.sort_unstable_by_key(|(_, log)| Reverse(log.received_at));
@@ -107,8 +107,8 @@ impl Messenger {
     pub(super) fn tick_announcements(&mut self, now: Mono) {
         let retained = self.remote.from(MemberId::NONE).filter(|(_, log)| log.has_chunks()).map(|(id, _)| id);
         let own = (!self.local.retained.is_empty()).then_some(self.me);
-        let turn = self.announcer.due(now, retained.chain(own));
-        if turn.is_empty() {
+        let senders = self.announcer.due(now, retained.chain(own));
+        if senders.is_empty() {
             return;
         }
         // If a sender is gone, announce out-of-order chunks too, because they may be the last copies. For a
@@ -117,7 +117,7 @@ impl Messenger {
             let log = self.remote.get(id).filter(|_| id != self.me)?;
             Some((id, if self.ring.has(id) { log.next? } else { log.end()? }))
         };
-        let mut held: Vec<(MemberId, u64)> = turn.into_iter().filter_map(end).collect();
+        let mut held: Vec<(MemberId, u64)> = senders.into_iter().filter_map(end).collect();
         if self.announcer.has(self.me) {
             held.truncate(HELD_MAX - 1);
             held.push((self.me, self.local.end()));
@@ -159,10 +159,10 @@ impl Messenger {
             }
             DatagramMessage::Repeat { sender: ALL_SENDERS, next: Some(lived_ms), .. } => {
                 let age = Duration::from_millis(lived_ms);
-                let own = self.is_fading(now, age);
+                let own = self.has_unannounced_tail(now, age);
                 self.send_catch_up(now, CatchUp { to: from, age, own, others: true, wants_reply: false });
             }
-            DatagramMessage::Repeat { sender, next, .. } => self.repeat(now, from, sender, next),
+            DatagramMessage::Repeat { sender, next, .. } => self.handle_repeat(now, from, sender, next),
         }
     }
 
@@ -189,7 +189,7 @@ impl Messenger {
         if sender == self.me {
             let link = self.links.get(&from);
             let has_missed = |number| link.is_some_and(|link| link.queue.has_missed(number));
-            self.urgent |= self.delivery_acks.held(from, next, has_missed);
+            self.urgent |= self.delivery_acks.record_position(from, next, has_missed);
             return;
         }
         let is_streaming = self.is_streaming_from(now, sender);
@@ -200,17 +200,17 @@ impl Messenger {
             if sender == from {
                 log.record_advertised(next);
             } else if log.next.is_some() {
-                log.overheard = log.overheard.max(next);
+                log.deferred_end = log.deferred_end.max(next);
             }
             return;
         }
         if log.next.is_none_or(|known| known < next) {
-            let brings = sender != from && self.ring.has(sender);
+            let sender_may_deliver = sender != from && self.ring.has(sender);
             let wait = match self.is_direct() {
                 // The chunk may have been skipped for this member. SKIPPED then arrives after one delay at
                 // the sender and one at the relay.
                 false => REPAIR_RETRY_DELAY + self.skipped_delay() * 2,
-                true if brings => SENDER_GRACE_DELAY,
+                true if sender_may_deliver => SENDER_GRACE_DELAY,
                 true => REPAIR_RETRY_DELAY,
             };
             self.remote.record_gap(now, sender, from, next, wait);
@@ -219,9 +219,9 @@ impl Messenger {
 
     /// Starts repairing the announced tail of a log after its sender or its stream is gone, unless another
     /// stream still delivers it.
-    pub(super) fn miss_rest(&mut self, now: Mono, sender: MemberId) {
+    pub(super) fn repair_tail(&mut self, now: Mono, sender: MemberId) {
         let Some(log) = self.remote.get_mut(sender) else { return };
-        log.record_advertised(log.overheard);
+        log.record_advertised(log.deferred_end);
         if log.missing() > 0 {
             self.remote.record_gap(now, sender, sender, 0, SENDER_GRACE_DELAY);
         }
@@ -229,7 +229,7 @@ impl Messenger {
 
     /// Handles REPEAT: retransmits this member's log, or its copy of another log, from `next` on. `next` is
     /// `None` if the requester knows nothing of the sender.
-    pub(super) fn repeat(&mut self, now: Mono, to: MemberId, sender: MemberId, next: Option<u64>) {
+    pub(super) fn handle_repeat(&mut self, now: Mono, to: MemberId, sender: MemberId, next: Option<u64>) {
         let theirs = self.remote.get(sender).filter(|log| sender != self.me && log.next.is_some());
         if self.links.get(&to).is_some_and(Link::is_behind) || theirs.is_none() && sender != self.me {
             return;
@@ -252,8 +252,8 @@ impl Messenger {
         let all = self.ring.is_direct() || self.ring.backups(sender).any(|backup| backup == to);
         let (from, max) = (next.unwrap_or(first), self.settings.queue_bytes_max);
         self.metrics.chunks_repeated += match theirs {
-            Some(log) => link.repeat(self.me, (sender, from, log.late), log.chunks(), all, max),
-            None => link.repeat(self.me, (sender, from, 0), self.local.retained.iter(), all, max),
+            Some(log) => link.retransmit(self.me, (sender, from, log.late), log.chunks(), all, max),
+            None => link.retransmit(self.me, (sender, from, 0), self.local.retained.iter(), all, max),
         };
         link.queue.push_frame(Head::End { sender, next: next.unwrap_or(0) }.encode());
         self.wake(to);
@@ -261,11 +261,12 @@ impl Messenger {
 
     /// Sends the repair requests that are due.
     pub(super) fn tick_gaps(&mut self, now: Mono) {
-        let comes = |id: &MemberId| {
+        let may_still_arrive = |id: &MemberId| {
             let is_new = self.remote.gap_since(*id).is_some_and(|since| since + LEFT_STREAM_TIMEOUT > now);
             is_new && !self.ring.has(*id) && self.is_streaming_from(now, *id)
         };
-        let due: Vec<MemberId> = self.remote.due_gaps(now).filter(|id| !comes(id)).take(HELD_MAX).collect();
+        let due: Vec<MemberId> =
+            self.remote.due_gaps(now).filter(|id| !may_still_arrive(id)).take(HELD_MAX).collect();
         for sender in due {
             if let Some((to, next)) = self.remote.request_repair(now, sender, &self.ring) {
                 self.metrics.asked += 1;
@@ -291,7 +292,7 @@ impl Messenger {
             self.skip_gap(sender, to)?;
             // Messages missing before a chunk are older than the chunk, so no member retains them longer.
             let retention = self.settings.retention;
-            if !self.remote.get(sender).is_some_and(|log| log.is_hopeless(to.now, retention)) {
+            if !self.remote.get(sender).is_some_and(|log| log.is_gap_expired(to.now, retention)) {
                 return Ok(());
             }
         }

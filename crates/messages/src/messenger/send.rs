@@ -77,7 +77,7 @@ impl Messenger {
         if self.ring.is_alone() {
             return;
         }
-        self.announcer.grew(self.me);
+        self.announcer.schedule(self.me);
         if self.is_direct() {
             for id in self.ring.others().collect::<Vec<_>>() {
                 let (is_backup, bytes_max) = (self.is_backup(id), self.settings.queue_bytes_max);
@@ -122,7 +122,9 @@ impl Messenger {
             return;
         }
         let Some(link) = self.links.get_mut(&to) else { return };
-        if let Some(count) = link.fill(self.me, &self.local.retained, until, self.settings.queue_bytes_max) {
+        if let Some(count) =
+            link.backfill(self.me, &self.local.retained, until, self.settings.queue_bytes_max)
+        {
             self.metrics.chunks_repeated += count as u64;
             self.wake(to);
         }
@@ -147,7 +149,7 @@ impl Messenger {
         }
         let max = self.settings.queue_bytes_max;
         let link = self.links.entry(to).or_insert_with(|| Link::new(now));
-        if !link.has_room(now, max) {
+        if !link.has_capacity(now, max) {
             return Err(CallError::TooMany { what: "bytes queued for a member", max });
         }
         let head = Head::Direct { name: &self.name, kind, number, topic, payload }.encode();
@@ -192,7 +194,7 @@ impl Messenger {
     /// Updates `backlogged` from the queue of the slowest member that is not suspect.
     pub(super) fn update_backlog(&mut self) {
         let awaited = self.links.iter().filter(|(id, _)| self.ring.is_awaited(**id));
-        let behind = awaited.map(|(_, link)| link.behind()).max().unwrap_or(0);
+        let behind = awaited.map(|(_, link)| link.backlog_bytes()).max().unwrap_or(0);
         let (was, max) = (self.backlogged, self.settings.backlog_bytes);
         self.backlogged = behind > if was { max / 2 } else { max };
         if was && !self.backlogged {

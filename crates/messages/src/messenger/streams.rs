@@ -7,7 +7,7 @@ use super::Messenger;
 use crate::chunk::Malformed;
 use crate::frames::{Head, Scope};
 use crate::host::MessengerAction;
-use crate::link::{Due, Link};
+use crate::link::{Link, StreamAction};
 use crate::subscriptions::TOPICS_MAX;
 
 impl Messenger {
@@ -24,13 +24,13 @@ impl Messenger {
         let (end, mut wake) = (self.direct_end(), Vec::new());
         for (&id, link) in &mut self.links {
             match link.due(now, self.me, end) {
-                Some(Due::Open) => {
+                Some(StreamAction::Open) => {
                     let Some(peer) = self.ring.get(id) else { continue };
                     self.streams += 1;
                     link.connect(now, self.streams);
                     self.actions.push_back(MessengerAction::Open { peer, stream: self.streams });
                 }
-                Some(Due::Close) => {
+                Some(StreamAction::Close) => {
                     self.actions.push_back(MessengerAction::Close { to: id, stream: link.stream });
                 }
                 None if is_freed && link.is_open() && !link.queue.is_empty() => wake.push(id),
@@ -69,12 +69,12 @@ impl Messenger {
         let started_at = link.open(now, lived_ms, next, topics);
         if link.watched {
             self.urgent |= self.block.add(&link.peer_topics.topics().collect::<Vec<_>>());
-            self.block.renew(now);
+            self.block.schedule_rebuild(now);
         }
         let from = link.resume(self.me, &self.local, next, started_at, direct, is_backup);
         self.backfill(to, Some(from));
         let deferred = self.links.get_mut(&to).map(Link::take_deferred_repairs).unwrap_or_default();
-        deferred.into_iter().for_each(|sender| self.repeat(now, to, sender, None));
+        deferred.into_iter().for_each(|sender| self.handle_repeat(now, to, sender, None));
         self.wake(to);
         self.update_backlog();
         Ok(())
@@ -98,7 +98,7 @@ impl Messenger {
         };
         if let Head::Interest { scope, words } = head {
             if scope != Scope::Unknown {
-                link.peer_topics.learn(scope, &words);
+                link.peer_topics.apply(scope, &words);
                 // The block may want some of the skipped messages.
                 link.send_skipped();
                 self.wake(from);

@@ -32,9 +32,9 @@ impl Messenger {
     /// chunks from this member's position. Until the replay is complete, this member ignores the topic in
     /// other chunks, to avoid duplicates (`M10`).
     fn send_topic(&mut self, topic: u32, wanted: bool) {
-        let (turn, repeats) = (self.topics.turn, self.is_direct() && self.settings.interest);
+        let (turn, replays) = (self.topics.turn, self.is_direct() && self.settings.interest);
         for (&from, incoming) in self.incoming.iter_mut().filter(|(_, incoming)| incoming.is_open()) {
-            if incoming.send_topic(topic, wanted, turn, repeats, self.remote.get_mut(from)) {
+            if incoming.send_topic(topic, wanted, turn, replays, self.remote.get_mut(from)) {
                 self.actions.push_back(MessengerAction::WriteReverse(from));
             }
         }
@@ -50,17 +50,17 @@ impl Messenger {
 
     /// Rereads a sender's log from where the unacknowledged subscriptions began. Called when its stream
     /// closes or goes silent (`M10`).
-    pub(super) fn read_again(&mut self, now: Mono, from: MemberId) {
+    pub(super) fn reread(&mut self, now: Mono, from: MemberId) {
         let pending = self.incoming.get_mut(&from).map(|incoming| incoming.give_up()).unwrap_or_default();
         if !pending.is_empty() {
-            self.remote.read_again(now, from, pending);
+            self.remote.reread(now, from, pending);
         }
     }
 
-    /// Calls [`Messenger::read_again`] for all members whose streams are stuck.
-    pub(super) fn read_stuck_again(&mut self, now: Mono) {
+    /// Calls [`Messenger::reread`] for all members whose streams are stuck.
+    pub(super) fn reread_stuck(&mut self, now: Mono) {
         let stuck =
-            self.incoming.iter_mut().filter_map(|(id, incoming)| incoming.is_stuck(now).then_some(*id));
-        stuck.collect::<Vec<_>>().into_iter().for_each(|id| self.read_again(now, id));
+            self.incoming.iter_mut().filter_map(|(id, incoming)| incoming.is_stalled(now).then_some(*id));
+        stuck.collect::<Vec<_>>().into_iter().for_each(|id| self.reread(now, id));
     }
 }

@@ -12,9 +12,9 @@ use hearsay_proto::member::{MemberId, Tags};
 use hearsay_proto::rng::Rng;
 use hearsay_proto::time::{Mono, Now, Wall};
 
-struct Deaf;
+struct NullSink;
 
-impl Sink for Deaf {
+impl Sink for NullSink {
     fn message(&mut self, _: &str, _: &str, _: &[u8]) {}
     fn exchange_event(&mut self, _: ExchangeEvent<'_>) {}
 }
@@ -33,12 +33,12 @@ fn member(id: u64, other: u64) -> Messenger {
 
 /// Broadcasts 5 MB. Returns the stream that the host is asked to open, and whether the last call reported a
 /// backlog.
-fn say_much(messenger: &mut Messenger) -> (u64, bool) {
+fn broadcast_5_mb(messenger: &mut Messenger) -> (u64, bool) {
     let (mut stream, mut backlogged) = (None, false);
     for _ in 0..50 {
         backlogged = messenger.publish(NOW, "t", &[0; 100_000], &Plain).unwrap().backlogged;
         messenger.flush(NOW, &Plain);
-        for action in messenger.tick(NOW, &Plain, &mut Deaf) {
+        for action in messenger.tick(NOW, &Plain, &mut NullSink) {
             if let MessengerAction::Open { stream: opened, .. } = action {
                 stream = Some(opened);
             }
@@ -48,14 +48,14 @@ fn say_much(messenger: &mut Messenger) -> (u64, bool) {
 }
 
 fn is_drained(messenger: &mut Messenger) -> bool {
-    messenger.tick(NOW, &Plain, &mut Deaf).contains(&MessengerAction::Drained)
+    messenger.tick(NOW, &Plain, &mut NullSink).contains(&MessengerAction::Drained)
 }
 
 #[test]
 fn bytes_waiting_for_a_connecting_stream_count_as_backlog() {
     let (mut messenger, mut other) = (member(1, 2), member(2, 1));
     other.subscribe("t").unwrap();
-    let (stream, backlogged) = say_much(&mut messenger);
+    let (stream, backlogged) = broadcast_5_mb(&mut messenger);
     assert!(backlogged);
     let (_, answer) = other.accept(NOW, MemberId(1), &hello()).unwrap();
     messenger.handle_opened(NOW, MemberId(2), stream, &answer).unwrap();
@@ -67,7 +67,7 @@ fn bytes_waiting_for_a_connecting_stream_count_as_backlog() {
 #[test]
 fn failed_connect_ends_the_backpressure() {
     let mut messenger = member(1, 2);
-    let (stream, backlogged) = say_much(&mut messenger);
+    let (stream, backlogged) = broadcast_5_mb(&mut messenger);
     assert!(backlogged);
     messenger.handle_closed(NOW, MemberId(2), stream);
     assert!(is_drained(&mut messenger));

@@ -16,16 +16,16 @@ use hearsay_proto::time::{Mono, Now, Wall};
 
 /// What a member has received: broadcast payloads, answer statuses, and tickets of inbound requests.
 #[derive(Default)]
-struct Heard(Vec<String>, Vec<u8>, Vec<u64>);
+struct Received(Vec<String>, Vec<u8>, Vec<u64>);
 
-impl Sink for Heard {
+impl Sink for Received {
     fn message(&mut self, _: &str, _: &str, payload: &[u8]) {
         self.0.push(String::from_utf8(payload.to_vec()).unwrap());
     }
-    fn exchange_event(&mut self, told: ExchangeEvent<'_>) {
-        match told {
+    fn exchange_event(&mut self, event: ExchangeEvent<'_>) {
+        match event {
             ExchangeEvent::Answered { status, .. } => self.1.push(status),
-            ExchangeEvent::Request { ticket: run, .. } => self.2.push(run),
+            ExchangeEvent::Request { ticket, .. } => self.2.push(ticket),
             _ => {}
         }
     }
@@ -35,7 +35,7 @@ impl Sink for Heard {
 /// they are its backup replicas.
 struct Net {
     now: Mono,
-    members: BTreeMap<u64, (Messenger, Heard)>,
+    members: BTreeMap<u64, (Messenger, Received)>,
     /// When each member started, in ms.
     started: BTreeMap<u64, u64>,
     /// Opener, acceptor, and the stream's number at each of them.
@@ -43,13 +43,13 @@ struct Net {
     /// Members whose reverse frames are held back.
     mute: BTreeSet<u64>,
     /// Stalled streams, by opener and acceptor.
-    still: BTreeSet<(u64, u64)>,
+    stalled: BTreeSet<(u64, u64)>,
     lagged: u64,
     fanout: usize,
     /// Each member's rate limit in bytes per second.
     rate: u64,
     /// Members that are gone but still count as alive.
-    ghosts: BTreeSet<u64>,
+    undetected: BTreeSet<u64>,
     /// For each finished delivery wait, the number of members that have the message.
     confirmed: Vec<u64>,
     /// A member whose datagrams are held back in `late`.
@@ -65,11 +65,11 @@ impl Net {
             started: BTreeMap::new(),
             streams: Vec::new(),
             mute: BTreeSet::new(),
-            still: BTreeSet::new(),
+            stalled: BTreeSet::new(),
             lagged: 0,
             fanout: 33,
             rate: 1 << 30,
-            ghosts: BTreeSet::new(),
+            undetected: BTreeSet::new(),
             confirmed: Vec::new(),
             slow: None,
             late: Vec::new(),
@@ -84,42 +84,42 @@ impl Net {
         let rng = Rng::from_number(id);
         let messenger = Messenger::new(settings, MemberId(id), Arc::from(format!("m{id}")), self.now, rng);
         self.started.insert(id, self.now.0 / 1_000_000);
-        self.members.insert(id, (messenger, Heard::default()));
-        self.see();
+        self.members.insert(id, (messenger, Received::default()));
+        self.update_views();
     }
 
     fn messenger(&mut self, id: u64) -> &mut Messenger {
         &mut self.members.get_mut(&id).unwrap().0
     }
 
-    fn heard(&self, id: u64) -> Vec<&str> {
+    fn received(&self, id: u64) -> Vec<&str> {
         self.members[&id].1.0.iter().map(String::as_str).collect()
     }
 
-    fn say(&mut self, id: u64, topic: &str, text: &str) {
+    fn broadcast(&mut self, id: u64, topic: &str, text: &str) {
         let now = self.now;
         self.messenger(id).publish(now, topic, text.as_bytes(), &Plain).unwrap();
         self.messenger(id).flush(now, &Plain);
-        self.carry();
+        self.deliver_frames();
     }
 
     /// Crashes a member. The others notice immediately.
-    fn end(&mut self, id: u64) {
+    fn crash(&mut self, id: u64) {
         self.members.remove(&id);
         self.break_streams(id);
-        self.see();
+        self.update_views();
     }
 
     /// Breaks all streams from and to a member.
     fn break_streams(&mut self, id: u64) {
         let now = self.now;
-        for (from, to, out, inn) in std::mem::take(&mut self.streams) {
+        for (from, to, out, accepted) in std::mem::take(&mut self.streams) {
             if from != id && to != id {
-                self.streams.push((from, to, out, inn));
+                self.streams.push((from, to, out, accepted));
                 continue;
             }
             if let Some((messenger, _)) = self.members.get_mut(&to) {
-                messenger.handle_incoming_closed(now, MemberId(from), inn);
+                messenger.handle_incoming_closed(now, MemberId(from), accepted);
             }
             if let Some((messenger, _)) = self.members.get_mut(&from) {
                 messenger.handle_closed(now, MemberId(to), out);
@@ -127,14 +127,14 @@ impl Net {
         }
     }
 
-    fn see(&mut self) {
+    fn update_views(&mut self) {
         let peer = |id: &u64| Peer {
             id: MemberId(*id),
             address: SocketAddr::from(([127, 0, 0, 1], *id as u16)),
             suspect: false,
             started: Wall(self.started.get(id).copied().unwrap_or(0)),
         };
-        let all: Vec<Peer> = self.members.keys().chain(&self.ghosts).map(peer).collect();
+        let all: Vec<Peer> = self.members.keys().chain(&self.undetected).map(peer).collect();
         for (id, (messenger, _)) in &mut self.members {
             let peers = all.iter().filter(|peer| peer.id.0 != *id).copied().collect();
             let (now, wait) = (Now { mono: self.now, wall: Wall(self.now.0 / 1_000_000) }, Duration::ZERO);
@@ -143,29 +143,31 @@ impl Net {
     }
 
     /// Delivers all queued frames on all streams.
-    fn carry(&mut self) {
+    fn deliver_frames(&mut self) {
         let now = self.now;
-        for (from, to, out, inn) in self.streams.clone() {
-            if self.still.contains(&(from, to)) {
+        for (from, to, out, accepted) in self.streams.clone() {
+            if self.stalled.contains(&(from, to)) {
                 continue;
             }
-            while self.carry_one(from, to, out) {}
+            while self.deliver_frame(from, to, out) {}
             while !self.mute.contains(&to) {
-                let Some(back) = self.messenger(to).next_reverse_frame(MemberId(from), inn) else { break };
+                let Some(back) = self.messenger(to).next_reverse_frame(MemberId(from), accepted) else {
+                    break;
+                };
                 self.messenger(from).handle_reverse_frame(now, MemberId(to), out, &back).unwrap();
             }
         }
     }
 
     /// Delivers the next frame of a stream. Returns false if there is none.
-    fn carry_one(&mut self, from: u64, to: u64, stream: u64) -> bool {
+    fn deliver_frame(&mut self, from: u64, to: u64, stream: u64) -> bool {
         let now = self.now;
         let Some(frame) = self.messenger(from).next_frame(now, MemberId(to), stream) else { return false };
-        let (messenger, heard) = self.members.get_mut(&to).unwrap();
-        let announced = messenger.handle_frame(now, MemberId(from), &frame.head, &Plain, heard).unwrap();
+        let (messenger, received) = self.members.get_mut(&to).unwrap();
+        let announced = messenger.handle_frame(now, MemberId(from), &frame.head, &Plain, received).unwrap();
         if let Some(announced) = announced {
             let sealed = &frame.chunk.unwrap().sealed;
-            messenger.handle_chunk(now, MemberId(from), &announced, sealed, &Plain, heard).unwrap();
+            messenger.handle_chunk(now, MemberId(from), &announced, sealed, &Plain, received).unwrap();
         }
         true
     }
@@ -181,26 +183,26 @@ impl Net {
     /// Ticks every member, carries out its actions and delivers its frames.
     fn tick(&mut self) {
         let (now, mut actions) = (self.now, Vec::new());
-        for (id, (messenger, heard)) in &mut self.members {
-            actions.extend(messenger.tick(now, &Plain, heard).into_iter().map(|action| (*id, action)));
+        for (id, (messenger, received)) in &mut self.members {
+            actions.extend(messenger.tick(now, &Plain, received).into_iter().map(|action| (*id, action)));
         }
         for (id, action) in actions {
             self.act(id, action);
         }
-        self.carry();
+        self.deliver_frames();
     }
 
     fn act(&mut self, id: u64, action: MessengerAction) {
         let now = self.now;
         match action {
-            MessengerAction::Open { peer, stream } if self.ghosts.contains(&peer.id.0) => {
+            MessengerAction::Open { peer, stream } if self.undetected.contains(&peer.id.0) => {
                 self.messenger(id).handle_closed(now, peer.id, stream);
             }
             MessengerAction::Open { peer, stream } => {
                 let to = peer.id.0;
-                let (inn, answer) = self.messenger(to).accept(now, MemberId(id), &hello()).unwrap();
+                let (accepted, answer) = self.messenger(to).accept(now, MemberId(id), &hello()).unwrap();
                 self.messenger(id).handle_opened(now, peer.id, stream, &answer).unwrap();
-                self.streams.push((id, to, stream, inn));
+                self.streams.push((id, to, stream, accepted));
             }
             MessengerAction::Send { .. } if self.slow == Some(id) => self.late.push(action),
             MessengerAction::Send { to, message } if self.members.contains_key(&u64::from(to.port())) => {
@@ -223,7 +225,7 @@ fn closing_the_newest_stream_closes_the_older_ones() {
     let now = net.now;
     let [first, second] = [(); 2].map(|()| net.messenger(1).accept(now, MemberId(2), &hello()).unwrap().0);
     net.messenger(1).handle_incoming_closed(now, MemberId(2), second);
-    let actions = net.messenger(1).tick(now, &Plain, &mut Heard::default());
+    let actions = net.messenger(1).tick(now, &Plain, &mut Received::default());
     assert!(
         actions.contains(&MessengerAction::CloseIncoming { from: MemberId(2), stream: first }),
         "{actions:?}"
@@ -247,10 +249,10 @@ fn alone(others: &[u64]) -> Messenger {
 #[test]
 fn expired_requests_free_queue_capacity_while_no_stream_is_open() {
     let mut messenger = alone(&[2]);
-    let mut ask =
+    let mut request =
         |now: Mono| messenger.request(now, (MemberId(2), Arc::from("m2")), "t", &[0; 6_000], LONG).is_ok();
-    assert_eq!([(); 3].map(|()| ask(Mono(0))), [true, true, false]);
-    assert!(ask(Mono(0) + LONG));
+    assert_eq!([(); 3].map(|()| request(Mono(0))), [true, true, false]);
+    assert!(request(Mono(0) + LONG));
 }
 
 #[test]
@@ -258,8 +260,10 @@ fn query_does_not_wait_for_a_member_that_is_already_gone() {
     let mut messenger = alone(&[2]);
     let to = BTreeMap::from([(MemberId(3), Arc::from("m3"))]);
     messenger.query(Mono(0), to, "t", b"", &Tags::new(), LONG, &Plain).unwrap();
-    let mut ended =
-        messenger.tick(Mono(0) + LONG / 10, &Plain, &mut Heard::default()).into_iter().filter_map(|action| {
+    let mut ended = messenger
+        .tick(Mono(0) + LONG / 10, &Plain, &mut Received::default())
+        .into_iter()
+        .filter_map(|action| {
             if let MessengerAction::Emit(Event::QueryEnded { gone, .. }) = action { Some(gone) } else { None }
         });
     assert_eq!(ended.next(), Some(vec![Arc::from("m3")]));
@@ -270,80 +274,80 @@ fn new_topic_is_delivered_if_the_sender_crashes_before_learning_of_it() {
     for subscriber in [2, 4] {
         let mut net = Net::new(4);
         net.messenger(subscriber).subscribe("old").unwrap();
-        net.say(1, "old", "first");
+        net.broadcast(1, "old", "first");
         net.run(SHORT);
-        assert_eq!(net.heard(subscriber), ["first"]);
+        assert_eq!(net.received(subscriber), ["first"]);
         net.mute.insert(subscriber);
         net.messenger(subscriber).subscribe("new").unwrap();
-        net.say(1, "new", "second");
-        net.say(1, "old", "third");
-        net.end(1);
+        net.broadcast(1, "new", "second");
+        net.broadcast(1, "old", "third");
+        net.crash(1);
         net.run(LONG);
-        let mut heard = net.heard(subscriber);
-        heard.sort_unstable();
-        assert_eq!(heard, ["first", "second", "third"], "member {subscriber}");
+        let mut received = net.received(subscriber);
+        received.sort_unstable();
+        assert_eq!(received, ["first", "second", "third"], "member {subscriber}");
         assert_eq!(net.lagged, 0);
     }
 }
 
 /// The stream from 1 to 4 stalls. Member 4 subscribes to another topic, and times out waiting for the ack.
-fn held_up() -> Net {
+fn stalled_subscription() -> Net {
     let mut net = Net::new(4);
     net.messenger(4).subscribe("old").unwrap();
-    net.say(1, "old", "first");
+    net.broadcast(1, "old", "first");
     net.run(SHORT);
-    net.still.insert((1, 4));
+    net.stalled.insert((1, 4));
     net.messenger(4).subscribe("new").unwrap();
     net.run(LONG);
-    net.say(1, "new", "second");
+    net.broadcast(1, "new", "second");
     net
 }
 
 #[test]
 fn late_subscription_ack_does_not_hide_skipped_messages() {
-    let mut net = held_up();
-    net.still.clear();
-    net.carry();
-    net.say(1, "old", "third");
+    let mut net = stalled_subscription();
+    net.stalled.clear();
+    net.deliver_frames();
+    net.broadcast(1, "old", "third");
     net.run(LONG);
-    assert_eq!((net.heard(4), net.lagged), (vec!["first", "second", "third"], 0));
+    assert_eq!((net.received(4), net.lagged), (vec!["first", "second", "third"], 0));
 }
 
 #[test]
 fn subscribing_during_a_gap_delivers_each_message_once() {
-    let mut net = held_up();
+    let mut net = stalled_subscription();
     let now = net.now;
     net.messenger(1).publish(now, "old", b"third", &Plain).unwrap();
-    net.say(1, "newer", "fourth");
-    net.still.clear();
-    net.carry();
-    assert_eq!(net.heard(4), ["first"]);
+    net.broadcast(1, "newer", "fourth");
+    net.stalled.clear();
+    net.deliver_frames();
+    assert_eq!(net.received(4), ["first"]);
     net.messenger(4).subscribe("newer").unwrap();
     net.run(LONG);
-    let mut heard = net.heard(4);
-    heard.sort_unstable();
-    assert_eq!((heard, net.lagged), (vec!["first", "fourth", "second", "third"], 0));
+    let mut received = net.received(4);
+    received.sort_unstable();
+    assert_eq!((received, net.lagged), (vec!["first", "fourth", "second", "third"], 0));
 }
 
 #[test]
 fn resubscribing_during_a_replay_delivers_each_message_once() {
-    let mut net = held_up();
-    net.say(1, "newer", "third");
-    net.still.clear();
-    net.carry();
+    let mut net = stalled_subscription();
+    net.broadcast(1, "newer", "third");
+    net.stalled.clear();
+    net.deliver_frames();
     net.messenger(4).subscribe("newer").unwrap();
-    net.carry();
+    net.deliver_frames();
     let stream = net.streams.iter().find(|(from, to, ..)| (*from, *to) == (1, 4)).unwrap().2;
-    while !net.heard(4).contains(&"third") {
-        assert!(net.carry_one(1, 4, stream));
+    while !net.received(4).contains(&"third") {
+        assert!(net.deliver_frame(1, 4, stream));
     }
     // The subscription ack is still in flight.
     net.messenger(4).unsubscribe("newer");
     net.messenger(4).subscribe("newer").unwrap();
     net.run(LONG);
-    let mut heard = net.heard(4);
-    heard.sort_unstable();
-    assert_eq!((heard, net.lagged), (vec!["first", "second", "third"], 0));
+    let mut received = net.received(4);
+    received.sort_unstable();
+    assert_eq!((received, net.lagged), (vec!["first", "second", "third"], 0));
 }
 
 /// Member 4 rereads the log for a new topic, and its stream breaks again while the reread still has a gap.
@@ -351,27 +355,27 @@ fn resubscribing_during_a_replay_delivers_each_message_once() {
 fn interrupted_reread_delivers_each_message_once() {
     let mut net = Net::new(4);
     net.messenger(4).subscribe("old").unwrap();
-    net.say(1, "old", "first");
+    net.broadcast(1, "old", "first");
     net.run(SHORT);
     net.mute.insert(4);
     net.messenger(4).subscribe("new").unwrap();
     let now = net.now;
     net.messenger(1).publish(now, "old", b"second", &Plain).unwrap();
-    net.say(1, "new", "third");
-    net.say(1, "new", "fourth");
-    net.say(1, "old", "fifth");
-    assert_eq!(net.heard(4), ["first", "second", "fifth"]);
-    net.still.extend([(1, 4), (2, 4), (3, 4)]);
+    net.broadcast(1, "new", "third");
+    net.broadcast(1, "new", "fourth");
+    net.broadcast(1, "old", "fifth");
+    assert_eq!(net.received(4), ["first", "second", "fifth"]);
+    net.stalled.extend([(1, 4), (2, 4), (3, 4)]);
     for topic in ["newer", "newest"] {
         net.break_streams(1);
         net.run(SHORT);
-        assert_eq!(net.heard(4), ["first", "second", "fifth", "third"]);
+        assert_eq!(net.received(4), ["first", "second", "fifth", "third"]);
         net.messenger(4).subscribe(topic).unwrap();
     }
     net.mute.clear();
-    net.still.clear();
+    net.stalled.clear();
     net.run(LONG);
-    assert_eq!((net.heard(4), net.lagged), (vec!["first", "second", "fifth", "third", "fourth"], 0));
+    assert_eq!((net.received(4), net.lagged), (vec!["first", "second", "fifth", "third", "fourth"], 0));
 }
 
 /// Members 2 and 3 are the backup replicas of member 1. When they crash, member 4 takes over.
@@ -381,22 +385,22 @@ fn new_backup_replica_receives_topics_it_does_not_subscribe_to() {
     net.messenger(4).subscribe("b").unwrap();
     net.messenger(5).subscribe("a").unwrap();
     let five = net.members.remove(&5).unwrap();
-    net.see();
+    net.update_views();
     for (topic, text) in [("b", "first"), ("a", "second"), ("b", "third"), ("a", "fourth")] {
-        net.say(1, topic, text);
+        net.broadcast(1, topic, text);
     }
     net.run(SHORT);
     for id in [2, 3] {
-        net.end(id);
+        net.crash(id);
         net.run(SHORT);
     }
     assert_eq!(net.messenger(4).metrics().chunks_received, 4);
-    net.end(1);
+    net.crash(1);
     net.members.insert(5, five);
-    net.see();
+    net.update_views();
     net.run(LONG);
     assert_eq!(
-        (net.heard(4), net.heard(5), net.lagged),
+        (net.received(4), net.received(5), net.lagged),
         (vec!["first", "third"], vec!["second", "fourth"], 0)
     );
 }
@@ -407,40 +411,40 @@ fn backfill_resumes_after_the_stream_breaks() {
     let mut net = Net::new(5);
     net.messenger(5).subscribe("a").unwrap();
     let five = net.members.remove(&5).unwrap();
-    net.see();
-    net.say(1, "a", "first");
-    net.say(1, "b", "second");
+    net.update_views();
+    net.broadcast(1, "a", "first");
+    net.broadcast(1, "b", "second");
     net.run(SHORT);
     net.messenger(4).subscribe("a").unwrap();
     net.run(SHORT);
-    net.still.insert((1, 4));
-    [2, 3].into_iter().for_each(|id| net.end(id));
+    net.stalled.insert((1, 4));
+    [2, 3].into_iter().for_each(|id| net.crash(id));
     net.run(SHORT);
     net.break_streams(4);
-    net.still.clear();
+    net.stalled.clear();
     net.run(SHORT);
-    net.end(1);
+    net.crash(1);
     net.members.insert(5, five);
-    net.see();
+    net.update_views();
     net.run(LONG);
-    assert_eq!((net.heard(5), net.lagged), (vec!["first"], 0));
+    assert_eq!((net.received(5), net.lagged), (vec!["first"], 0));
 }
 
 #[test]
 fn unflushed_messages_survive_a_change_of_member_id() {
     let mut net = Net::new(2);
     net.messenger(2).subscribe("a").unwrap();
-    net.say(1, "a", "first");
+    net.broadcast(1, "a", "first");
     net.run(SHORT);
     let now = net.now;
     net.messenger(1).publish(now, "a", b"second", &Plain).unwrap();
     let one = net.members.remove(&1).unwrap();
-    net.end(1);
+    net.crash(1);
     net.members.insert(3, one);
-    net.see();
-    net.say(3, "a", "third");
+    net.update_views();
+    net.broadcast(3, "a", "third");
     net.run(SHORT);
-    assert_eq!((net.heard(2), net.lagged), (vec!["first", "second", "third"], 0));
+    assert_eq!((net.received(2), net.lagged), (vec!["first", "second", "third"], 0));
 }
 
 #[test]
@@ -452,9 +456,9 @@ fn idle_streams_are_closed_in_direct_and_relayed_mode() {
         for id in 1..=5 {
             net.messenger(id).subscribe("a").unwrap();
         }
-        net.say(1, "a", "first");
+        net.broadcast(1, "a", "first");
         net.run(SHORT);
-        assert_eq!(net.heard(5), ["first"]);
+        assert_eq!(net.received(5), ["first"]);
         assert!(net.messenger(1).metrics().streams_open > 0);
         net.run(Duration::from_secs(70));
         assert!((1..=5).all(|id| net.messenger(id).metrics().streams_open == 0), "fanout {fanout}");
@@ -467,30 +471,30 @@ fn slow_a_member_may_subscribe_to_100_000_topics() {
     for is_late in [false, true] {
         let mut net = Net::new(5);
         if is_late {
-            net.say(1, "other", "before");
+            net.broadcast(1, "other", "before");
             net.run(SHORT);
         }
         for topic in 0..100_000 {
             net.messenger(5).subscribe(&format!("user/{topic}")).unwrap();
         }
         for topic in [0, 7_999, 99_999] {
-            net.say(1, &format!("user/{topic}"), "early");
-            net.say(1, "other", "early");
+            net.broadcast(1, &format!("user/{topic}"), "early");
+            net.broadcast(1, "other", "early");
         }
         net.run(LONG);
         let skipped = net.messenger(1).metrics().chunks_skipped;
-        net.say(1, "other", "late");
+        net.broadcast(1, "other", "late");
         assert_eq!(net.messenger(1).metrics().chunks_skipped, skipped + 2, "members 4 and 5 do not want it");
-        net.say(1, "user/50000", "late");
+        net.broadcast(1, "user/50000", "late");
         net.run(LONG);
-        assert_eq!((net.heard(5), net.lagged), (vec!["early", "early", "early", "late"], 0));
+        assert_eq!((net.received(5), net.lagged), (vec!["early", "early", "early", "late"], 0));
         for topic in 0..100_000 {
             net.messenger(5).unsubscribe(&format!("user/{topic}"));
         }
         net.run(SHORT);
-        net.say(1, "user/50000", "last");
+        net.broadcast(1, "user/50000", "last");
         net.run(SHORT);
-        assert_eq!(net.heard(5).len(), 4);
+        assert_eq!(net.received(5).len(), 4);
     }
 }
 
@@ -499,7 +503,7 @@ fn slow_a_member_may_subscribe_to_100_000_topics() {
 fn delivery_wait_completes_as_soon_as_all_members_have_the_message() {
     let mut net = Net::new(5);
     net.messenger(5).subscribe("a").unwrap();
-    net.say(1, "a", "first");
+    net.broadcast(1, "a", "first");
     net.run(SHORT);
     let now = net.now;
     let number = net.messenger(1).publish(now, "a", b"second", &Plain).unwrap().number;
@@ -517,23 +521,27 @@ fn partitioned_member_recovers_the_messages_of_a_crashed_sender() {
     for (noticed_after, silence) in [(Duration::ZERO, SHORT), (LONG, SHORT), (LONG, LONG * 3)] {
         let mut net = Net::new(5);
         net.messenger(5).subscribe("a").unwrap();
-        net.say(1, "a", "first");
+        net.broadcast(1, "a", "first");
         net.run(SHORT);
         let five = net.members.remove(&5).unwrap();
         net.break_streams(5);
-        net.see();
-        net.say(1, "a", "second");
+        net.update_views();
+        net.broadcast(1, "a", "second");
         net.run(SHORT);
-        net.ghosts.insert(1);
-        net.end(1);
+        net.undetected.insert(1);
+        net.crash(1);
         net.run(silence);
         net.members.insert(5, five);
-        net.see();
+        net.update_views();
         net.run(noticed_after);
-        net.ghosts.clear();
-        net.see();
+        net.undetected.clear();
+        net.update_views();
         net.run(LONG);
-        assert_eq!((net.heard(5), net.lagged), (vec!["first", "second"], 0), "{noticed_after:?} {silence:?}");
+        assert_eq!(
+            (net.received(5), net.lagged),
+            (vec!["first", "second"], 0),
+            "{noticed_after:?} {silence:?}"
+        );
     }
 }
 
@@ -550,16 +558,16 @@ fn slow_member_reports_its_losses_after_a_long_partition() {
         (1..=5).for_each(|id| net.start(id));
         net.messenger(5).subscribe("a").unwrap();
         if knows_sender {
-            net.say(1, "a", "first");
+            net.broadcast(1, "a", "first");
         }
         net.run(LONG);
         let five = net.members.remove(&5).unwrap();
         net.break_streams(5);
-        net.see();
-        (0..3).for_each(|_| net.say(1, "a", "missed"));
+        net.update_views();
+        (0..3).for_each(|_| net.broadcast(1, "a", "missed"));
         net.run(LONG);
         if sender_ends {
-            net.end(1);
+            net.crash(1);
         }
         net.run(LONG * 30);
         net.members.insert(5, five);
@@ -584,17 +592,17 @@ fn slow_broadcast_during_a_long_isolation_is_delivered_or_reported_lost() {
             (2..=members).for_each(|id| net.messenger(id).subscribe("a").unwrap());
             net.run(SHORT);
             let mut others = net.members.split_off(&2);
-            net.see();
-            net.say(1, "a", "missed");
+            net.update_views();
+            net.broadcast(1, "a", "missed");
             net.run(away);
             // The first peer returns while the sender is still in direct mode.
             net.members.extend(others.pop_first());
-            net.see();
+            net.update_views();
             net.members.append(&mut others);
-            net.see();
+            net.update_views();
             net.run(LONG * 8);
-            let heard = (2..=members).map(|id| net.heard(id).len() as u64).sum::<u64>();
-            assert_eq!(heard + net.lagged, members - 1, "{members} members, fanout {fanout}, {away:?}");
+            let received = (2..=members).map(|id| net.received(id).len() as u64).sum::<u64>();
+            assert_eq!(received + net.lagged, members - 1, "{members} members, fanout {fanout}, {away:?}");
         }
     }
 }
@@ -606,7 +614,7 @@ fn member_requests_a_catch_up_after_a_one_way_partition() {
     let mut net = Net::new(3);
     net.run(SHORT);
     let mut three = net.members.remove(&3).unwrap();
-    net.ghosts.insert(3);
+    net.undetected.insert(3);
     let now = Now { mono: net.now, wall: Wall(net.now.0 / 1_000_000) };
     three.0.set_view(View {
         now,
@@ -615,13 +623,13 @@ fn member_requests_a_catch_up_after_a_one_way_partition() {
         peers: Vec::new(),
         wait: Duration::ZERO,
     });
-    net.say(1, "a", "missed");
+    net.broadcast(1, "a", "missed");
     net.run(LONG);
-    net.end(1);
+    net.crash(1);
     net.run(LONG * 30);
-    net.ghosts.clear();
+    net.undetected.clear();
     net.members.insert(3, three);
-    net.see();
+    net.update_views();
     net.run(LONG * 8);
     assert_eq!(net.lagged, 1);
 }
@@ -632,16 +640,16 @@ fn member_requests_a_catch_up_after_a_one_way_partition() {
 fn stream_that_breaks_after_the_retention_time_reconnects_to_report_the_loss() {
     let mut net = Net::new(2);
     net.messenger(2).subscribe("a").unwrap();
-    net.say(1, "a", "first");
+    net.broadcast(1, "a", "first");
     net.run(SHORT);
     net.slow = Some(1);
-    net.still.insert((1, 2));
-    net.say(1, "a", "missed");
+    net.stalled.insert((1, 2));
+    net.broadcast(1, "a", "missed");
     net.run(LONG * 9);
     net.break_streams(1);
-    net.still.clear();
+    net.stalled.clear();
     net.run(SHORT);
-    assert_eq!((net.heard(2), net.lagged), (vec!["first"], 1));
+    assert_eq!((net.received(2), net.lagged), (vec!["first"], 1));
     // A proxy that closes idle streams must not make the sender reconnect forever.
     for _ in 0..2 {
         net.break_streams(1);
@@ -657,13 +665,13 @@ fn new_member_does_not_report_messages_from_before_its_start() {
     let mut net = Net::new(3);
     net.run(SHORT);
     let mut others = net.members.split_off(&2);
-    net.see();
-    net.say(1, "a", "missed");
+    net.update_views();
+    net.broadcast(1, "a", "missed");
     net.run(LONG * 30);
     net.start(4);
     net.run(SHORT);
     net.members.append(&mut others);
-    net.see();
+    net.update_views();
     net.run(LONG * 9);
     assert_eq!(net.lagged, 2);
 }
@@ -673,17 +681,17 @@ fn new_member_does_not_report_messages_from_before_its_start() {
 fn control_frames_do_not_delay_a_repair_from_other_members() {
     let mut net = Net::new(3);
     net.messenger(3).subscribe("a").unwrap();
-    net.say(1, "a", "first");
+    net.broadcast(1, "a", "first");
     net.run(LONG);
-    net.still.insert((1, 3));
-    net.say(1, "a", "second");
+    net.stalled.insert((1, 3));
+    net.broadcast(1, "a", "second");
     let mark = [&[6][..], &[0; 16]].concat();
     for _ in 0..30 {
-        let (now, (messenger, heard)) = (net.now, net.members.get_mut(&3).unwrap());
-        messenger.handle_frame(now, MemberId(1), &mark, &Plain, heard).unwrap();
+        let (now, (messenger, received)) = (net.now, net.members.get_mut(&3).unwrap());
+        messenger.handle_frame(now, MemberId(1), &mark, &Plain, received).unwrap();
         net.run(SHORT);
     }
-    assert_eq!(net.heard(3), ["first", "second"]);
+    assert_eq!(net.received(3), ["first", "second"]);
 }
 
 /// Member 2, the first repair source, has given up on member 1's messages. Member 6 starts soon afterwards.
@@ -691,13 +699,13 @@ fn control_frames_do_not_delay_a_repair_from_other_members() {
 fn new_member_does_not_report_messages_that_its_repair_source_lost_earlier() {
     let mut net = Net::new(5);
     let two = net.members.remove(&2).unwrap();
-    net.see();
-    (0..3).for_each(|_| net.say(1, "a", "missed"));
+    net.update_views();
+    (0..3).for_each(|_| net.broadcast(1, "a", "missed"));
     net.run(LONG);
-    net.end(1);
+    net.crash(1);
     net.run(LONG * 30);
     net.members.insert(2, two);
-    net.see();
+    net.update_views();
     net.run(LONG * 9);
     assert_eq!(net.lagged, 3);
     net.start(6);
@@ -717,15 +725,15 @@ fn starting_point_from_a_partial_copy_hides_no_loss() {
         net.messenger(5).subscribe("b").unwrap();
         // Member 5 will only ever reach member 4.
         let five = net.members.remove(&5).unwrap();
-        net.see();
-        topics.into_iter().for_each(|topic| net.say(1, topic, topic));
+        net.update_views();
+        topics.into_iter().for_each(|topic| net.broadcast(1, topic, topic));
         net.run(SHORT);
-        assert_eq!(net.heard(4), ["b"]);
-        (1..=3).for_each(|id| net.end(id));
+        assert_eq!(net.received(4), ["b"]);
+        (1..=3).for_each(|id| net.crash(id));
         net.members.insert(5, five);
-        net.see();
+        net.update_views();
         net.run(Duration::from_secs(70));
-        assert_eq!((net.heard(5), net.lagged), (vec!["b"], 1), "{topics:?}");
+        assert_eq!((net.received(5), net.lagged), (vec!["b"], 1), "{topics:?}");
     }
 }
 
@@ -738,16 +746,16 @@ fn member_older_than_all_repair_sources_receives_what_they_have() {
     let five = net.members.remove(&5).unwrap();
     net.run(SHORT);
     net.start(1);
-    net.say(1, "a", "first");
+    net.broadcast(1, "a", "first");
     net.run(SHORT);
     net.start(4);
     net.run(SHORT);
-    ["second", "third"].into_iter().for_each(|text| net.say(1, "a", text));
-    net.end(1);
+    ["second", "third"].into_iter().for_each(|text| net.broadcast(1, "a", text));
+    net.crash(1);
     net.members.insert(5, five);
-    net.see();
+    net.update_views();
     net.run(Duration::from_secs(70));
-    assert_eq!((net.heard(5), net.lagged), (vec!["second", "third"], 1));
+    assert_eq!((net.received(5), net.lagged), (vec!["second", "third"], 1));
 }
 
 /// The only remaining repair source has every second message of a crashed sender.
@@ -756,20 +764,20 @@ fn expired_gaps_are_skipped_together() {
     let mut net = Net::new(5);
     net.messenger(4).subscribe("b").unwrap();
     ["a", "b"].into_iter().for_each(|topic| net.messenger(5).subscribe(topic).unwrap());
-    net.say(1, "b", "first");
+    net.broadcast(1, "b", "first");
     net.run(SHORT);
     let five = net.members.remove(&5).unwrap();
     net.break_streams(5);
-    net.see();
+    net.update_views();
     for _ in 0..10 {
-        ["a", "b"].into_iter().for_each(|topic| net.say(1, topic, topic));
+        ["a", "b"].into_iter().for_each(|topic| net.broadcast(1, topic, topic));
     }
     net.run(SHORT);
-    (1..=3).for_each(|id| net.end(id));
+    (1..=3).for_each(|id| net.crash(id));
     net.members.insert(5, five);
-    net.see();
+    net.update_views();
     net.run(Duration::from_secs(70));
-    assert_eq!((net.heard(5).len(), net.lagged), (11, 10));
+    assert_eq!((net.received(5).len(), net.lagged), (11, 10));
     // Each chunk was retransmitted once, although member 5 sent dozens of requests.
     assert_eq!(net.messenger(4).metrics().chunks_repeated, 10);
 }
@@ -778,24 +786,24 @@ fn expired_gaps_are_skipped_together() {
 #[test]
 fn delayed_repair_request_does_not_move_the_starting_point() {
     let mut net = Net::new(2);
-    net.say(1, "a", "before");
+    net.broadcast(1, "a", "before");
     net.run(SHORT);
-    net.still.insert((1, 5));
+    net.stalled.insert((1, 5));
     net.start(5);
     net.messenger(5).subscribe("a").unwrap();
     // Open a stream from member 2 to member 5, so that member 2 can respond to the first request.
-    net.say(2, "a", "hello");
+    net.broadcast(2, "a", "hello");
     net.run(SHORT);
-    net.say(1, "a", "after");
+    net.broadcast(1, "a", "after");
     net.slow = Some(5);
-    net.end(1);
+    net.crash(1);
     net.run(SHORT * 4);
     net.slow = None;
     let late = std::mem::take(&mut net.late);
     assert!(!late.is_empty());
     late.into_iter().for_each(|action| net.act(5, action));
     net.run(LONG);
-    assert_eq!((net.heard(5), net.lagged), (vec!["hello", "after"], 0));
+    assert_eq!((net.received(5), net.lagged), (vec!["hello", "after"], 0));
 }
 
 /// Member 2 lacks message 1 when a LOST frame reports that message 4 was dropped.
@@ -803,7 +811,7 @@ fn delayed_repair_request_does_not_move_the_starting_point() {
 fn messages_behind_a_gap_are_delivered_when_later_ones_are_lost() {
     let mut net = Net::new(2);
     net.messenger(2).subscribe("a").unwrap();
-    net.say(1, "a", "0");
+    net.broadcast(1, "a", "0");
     net.run(SHORT);
     let now = net.now;
     let (.., stream, _) = net.streams.iter().copied().find(|(from, ..)| *from == 1).unwrap();
@@ -816,21 +824,22 @@ fn messages_behind_a_gap_are_delivered_when_later_ones_are_lost() {
             if text == "5" {
                 let lost: Vec<u8> =
                     [5].into_iter().chain([1, 5, 1_u64].map(u64::to_le_bytes).concat()).collect();
-                let (messenger, heard) = net.members.get_mut(&2).unwrap();
-                assert!(messenger.handle_frame(now, MemberId(1), &lost, &Plain, heard).unwrap().is_none());
+                let (messenger, received) = net.members.get_mut(&2).unwrap();
+                assert!(messenger.handle_frame(now, MemberId(1), &lost, &Plain, received).unwrap().is_none());
             }
-            net.carry_one(1, 2, stream);
+            net.deliver_frame(1, 2, stream);
         }
     }
     net.run(SHORT);
-    assert_eq!((net.heard(2), net.lagged), (vec!["0", "2", "3", "5"], 2));
+    assert_eq!((net.received(2), net.lagged), (vec!["0", "2", "3", "5"], 2));
 }
 
 /// The draining state that this member last reported to its engine; `None` if it reported none since the last
 /// call.
-fn is_saying(net: &mut Net, id: u64) -> Option<bool> {
-    let last =
-        |wanted: ToEngine| if let ToEngine::Draining(is_saying) = wanted { Some(is_saying) } else { None };
+fn is_draining(net: &mut Net, id: u64) -> Option<bool> {
+    let last = |wanted: ToEngine| {
+        if let ToEngine::Draining(is_draining) = wanted { Some(is_draining) } else { None }
+    };
     net.messenger(id).take_for_engine().into_iter().filter_map(last).next_back()
 }
 
@@ -838,50 +847,50 @@ fn is_saying(net: &mut Net, id: u64) -> Option<bool> {
 fn leave_waits_until_peers_have_all_broadcasts() {
     let mut net = Net::new(3);
     net.messenger(3).subscribe("a").unwrap();
-    net.say(1, "a", "first");
+    net.broadcast(1, "a", "first");
     net.run(SHORT);
-    net.still.insert((1, 3));
+    net.stalled.insert((1, 3));
     let now = net.now;
     net.messenger(1).publish(now, "a", b"second", &Plain).unwrap();
     assert!(!net.messenger(1).leave(now, LONG), "no answers are in flight");
     net.run(SHORT);
-    assert_eq!(is_saying(&mut net, 1), Some(true));
-    net.still.clear();
+    assert_eq!(is_draining(&mut net, 1), Some(true));
+    net.stalled.clear();
     net.run(SHORT);
-    assert_eq!((is_saying(&mut net, 1), net.heard(3)), (Some(false), vec!["first", "second"]));
+    assert_eq!((is_draining(&mut net, 1), net.received(3)), (Some(false), vec!["first", "second"]));
 }
 
 #[test]
 fn leave_does_not_wait_without_recent_broadcasts() {
     let mut net = Net::new(3);
-    net.say(1, "a", "first");
+    net.broadcast(1, "a", "first");
     net.run(LONG * 7);
     let now = net.now;
     assert!(!net.messenger(1).leave(now, LONG));
-    assert_eq!(is_saying(&mut net, 1), Some(false));
+    assert_eq!(is_draining(&mut net, 1), Some(false));
 }
 
 #[test]
 fn broadcast_after_the_leave_is_delivered_or_reported_lost() {
-    for (is_read, said) in [(true, 1), (false, 1), (false, 0)] {
+    for (is_read, sent) in [(true, 1), (false, 1), (false, 0)] {
         let mut net = Net::new(2);
         net.messenger(2).subscribe("a").unwrap();
         let now = net.now;
         net.messenger(2).request(now, (MemberId(1), Arc::from("m1")), "t", b"", LONG).unwrap();
-        (0..said).for_each(|_| net.say(1, "a", "first"));
+        (0..sent).for_each(|_| net.broadcast(1, "a", "first"));
         net.run(SHORT);
         let now = net.now;
         assert!(net.messenger(1).leave(now, LONG));
         net.run(SHORT);
-        assert_eq!(is_saying(&mut net, 1), Some(false));
+        assert_eq!(is_draining(&mut net, 1), Some(false));
         net.messenger(2).handle_engine(now, FromEngine::Gone { id: MemberId(1), left: true });
         let view = Now { mono: net.now, wall: Wall(0) };
         let (tags, wait) = (Tags::new(), Duration::ZERO);
         net.messenger(2).set_view(View { now: view, me: MemberId(2), tags, peers: Vec::new(), wait });
         if !is_read {
-            net.still.insert((1, 2));
+            net.stalled.insert((1, 2));
         }
-        net.say(1, "a", "last");
+        net.broadcast(1, "a", "last");
         let now = net.now;
         net.messenger(1).wait_for_delivery(now, 1, LONG).unwrap();
         net.run(SHORT);
@@ -889,7 +898,7 @@ fn broadcast_after_the_leave_is_delivered_or_reported_lost() {
         net.members.remove(&1);
         net.break_streams(1);
         net.run(LONG);
-        assert_eq!((net.heard(2).len(), net.lagged), if is_read { (2, 0) } else { (said, 1) });
+        assert_eq!((net.received(2).len(), net.lagged), if is_read { (2, 0) } else { (sent, 1) });
     }
 }
 
@@ -899,15 +908,15 @@ fn undelivered_broadcasts_of_a_leaving_member_are_repaired_or_reported_lost() {
     for (count, stuck) in [(2, vec![2]), (3, vec![2, 3]), (3, vec![3])] {
         let mut net = Net::new(count);
         (2..=count).for_each(|id| net.messenger(id).subscribe("a").unwrap());
-        net.say(1, "a", "first");
+        net.broadcast(1, "a", "first");
         net.run(SHORT);
-        net.still = stuck.iter().map(|id| (1, *id)).collect();
-        (0..5).for_each(|_| net.say(1, "a", "more"));
+        net.stalled = stuck.iter().map(|id| (1, *id)).collect();
+        (0..5).for_each(|_| net.broadcast(1, "a", "more"));
         let now = net.now;
         net.messenger(1).leave(now, LONG / 5);
         net.run(LONG / 5);
-        assert_eq!(is_saying(&mut net, 1), Some(false), "it does not wait forever");
-        net.end(1);
+        assert_eq!(is_draining(&mut net, 1), Some(false), "it does not wait forever");
+        net.crash(1);
         let now = net.now;
         (2..=count).for_each(|id| {
             net.messenger(id).handle_engine(now, FromEngine::Gone { id: MemberId(1), left: true });
@@ -915,8 +924,8 @@ fn undelivered_broadcasts_of_a_leaving_member_are_repaired_or_reported_lost() {
         net.run(LONG * 2 / 5);
         let lost = if stuck.len() as u64 == count - 1 { 5 * (count - 1) } else { 0 };
         assert_eq!(net.lagged, lost, "{count} members, {stuck:?} hear nothing");
-        let heard: usize = (2..=count).map(|id| net.heard(id).len() - 1).sum();
-        assert_eq!(heard as u64 + lost, 5 * (count - 1));
+        let received: usize = (2..=count).map(|id| net.received(id).len() - 1).sum();
+        assert_eq!(received as u64 + lost, 5 * (count - 1));
         net.run(LONG * 10);
         assert_eq!(net.lagged, lost, "nothing is reported twice");
     }
@@ -924,12 +933,12 @@ fn undelivered_broadcasts_of_a_leaving_member_are_repaired_or_reported_lost() {
 
 /// Collects failed requests.
 #[derive(Default)]
-struct News(Vec<(u64, Ended)>);
+struct Failures(Vec<(u64, Ended)>);
 
-impl Sink for News {
+impl Sink for Failures {
     fn message(&mut self, _: &str, _: &str, _: &[u8]) {}
-    fn exchange_event(&mut self, told: ExchangeEvent<'_>) {
-        if let ExchangeEvent::Failed { number, why } = told {
+    fn exchange_event(&mut self, event: ExchangeEvent<'_>) {
+        if let ExchangeEvent::Failed { number, why } = event {
             self.0.push((number, why));
         }
     }
@@ -940,16 +949,16 @@ fn request_that_was_never_written_fails_as_unsent() {
     for repeated in [false, true] {
         let mut messenger = alone(&[2]);
         let number = messenger.request(Mono(0), (MemberId(2), Arc::from("m2")), "t", b"", LONG).unwrap();
-        let (mut now, mut news) = (Mono(0), News::default());
+        let (mut now, mut failures) = (Mono(0), Failures::default());
         if repeated {
             now = now + LONG / 10;
-            messenger.tick(now, &Plain, &mut news);
+            messenger.tick(now, &Plain, &mut failures);
             messenger.repeat_requests(now);
         }
         let (view, wait) = (Now { mono: now, wall: Wall(0) }, Duration::ZERO);
         messenger.set_view(View { now: view, me: MemberId(1), tags: Tags::new(), peers: Vec::new(), wait });
-        messenger.tick(now + LONG / 10, &Plain, &mut news);
-        assert_eq!(news.0, [(number, if repeated { Ended::MemberGone } else { Ended::Unsent })]);
+        messenger.tick(now + LONG / 10, &Plain, &mut failures);
+        assert_eq!(failures.0, [(number, if repeated { Ended::MemberGone } else { Ended::Unsent })]);
     }
 }
 
@@ -968,7 +977,7 @@ fn leaving_member_rejects_requests_from_members_it_does_not_know_yet() {
     let busy = |wanted: ToEngine| if let ToEngine::Busy(is_busy) = wanted { Some(is_busy) } else { None };
     let last = net.messenger(2).take_for_engine().into_iter().filter_map(busy).next_back();
     assert_eq!(last, Some(true), "it has to answer");
-    net.see();
+    net.update_views();
     net.run(SHORT);
     assert_eq!(
         net.messenger(2).take_for_engine().into_iter().find_map(busy),
@@ -989,7 +998,7 @@ fn throttled_stream_resumes_even_if_another_stream_refills_the_bucket_first() {
     (1..=3).for_each(|id| net.start(id));
     net.run(SHORT);
     // Sending this to one of the two peers exhausts the rate limit.
-    net.say(1, "t", &"x".repeat(40_000));
+    net.broadcast(1, "t", &"x".repeat(40_000));
     assert!(net.messenger(1).is_urgent(), "a tick must be due, or the other stream would never resume");
     net.tick();
     net.messenger(1).take_ready();
@@ -998,8 +1007,8 @@ fn throttled_stream_resumes_even_if_another_stream_refills_the_bucket_first() {
     let mut streams = net.streams.clone().into_iter().filter(|(from, ..)| *from == 1);
     let [(_, first, stream, _), (_, second, ..)] = [(); 2].map(|()| streams.next().unwrap());
     net.messenger(1).send(now, MemberId(first), "t", Arc::from(*b"short"), LONG).unwrap();
-    while net.carry_one(1, first, stream) {}
+    while net.deliver_frame(1, first, stream) {}
     net.messenger(1).take_ready();
-    net.messenger(1).tick(now, &Plain, &mut Heard::default());
+    net.messenger(1).tick(now, &Plain, &mut Received::default());
     assert_eq!(net.messenger(1).take_ready(), [MemberId(second)]);
 }
