@@ -30,7 +30,8 @@ impl Messenger {
     /// the result, at the latest after `timeout`.
     ///
     /// # Errors
-    /// [`CallError`]: invalid topic, too large payload, unknown member, too many messages in flight, or this member has left.
+    /// [`CallError`]: invalid topic, too large payload, unknown member, too many messages in flight, or this
+    /// member has left.
     pub fn send(
         &mut self,
         now: Mono,
@@ -160,8 +161,8 @@ impl Messenger {
     /// and then calls `end_request`; only `ExchangeEvent::Failed` may follow.
     ///
     /// # Errors
-    /// [`CallError`]: invalid topic, too large payload, unknown member, full queue to that member, too many requests in flight, or this
-    /// member has left.
+    /// [`CallError`]: invalid topic, too large payload, unknown member, full queue to that member, too many
+    /// requests in flight, or this member has left.
     pub fn request(
         &mut self,
         now: Mono,
