@@ -1,21 +1,21 @@
-//! Delivery acknowledgements for broadcasts. Peers are polled for how far they have this member's log, until all have the message or the
-//! wait times out.
+//! Delivery acknowledgements for broadcasts (`M17`). Peers are polled for their position in this member's
+//! log, until all have the message or the wait times out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use hearsay_base::Backoff;
 use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
-/// Most concurrent waits; further ones are rejected.
+/// Maximum concurrent waits; further ones are rejected.
 pub const WAITS_MAX: usize = 1_024;
-/// Most members polled in one tick of 20 ms, enough for 1,000 within half a second.
+/// Maximum members polled per 20 ms tick, which covers 1,000 members in half a second.
 const POLLS_MAX: usize = 50;
-/// Interval between polls of one member. It doubles up to the maximum.
-const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
-const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
-/// Wait ids start here, above those of waits for state keys.
-const FIRST: u64 = 1 << 52;
+/// Intervals between polls of one member.
+const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
+/// Wait IDs start here, so that they never collide with those of waits for state keys.
+const FIRST_WAIT_ID: u64 = 1 << 52;
 
 struct Wait {
     number: u64,
@@ -26,21 +26,21 @@ struct Wait {
 }
 
 /// A finished wait: its id, how many members have the message, and out of how many.
-pub type Ended = (u64, u64, u64);
+pub type FinishedWait = (u64, u64, u64);
 
 #[derive(Default)]
 pub struct DeliveryAcks {
     waits: BTreeMap<u64, Wait>,
     /// When each member was last polled, and the interval until its next poll.
     polls: BTreeMap<MemberId, (Mono, Duration)>,
-    created_at: u64,
+    last_id: u64,
 }
 
 impl DeliveryAcks {
-    /// Starts a wait until `members` have the message with this number in this member's log.
+    /// Starts waiting until `members` have message `number` of this member's log. Returns the wait's ID.
     pub fn wait(&mut self, number: u64, members: BTreeSet<MemberId>, until: Mono) -> u64 {
-        self.created_at += 1;
-        let wait = FIRST + self.created_at;
+        self.last_id += 1;
+        let wait = FIRST_WAIT_ID + self.last_id;
         // The sender itself holds the message.
         let of = members.len() as u64 + 1;
         self.polls.retain(|id, _| !members.contains(id));
@@ -48,7 +48,7 @@ impl DeliveryAcks {
         wait
     }
 
-    /// The members that are not known to hold the message of this wait.
+    /// The members that have not acknowledged this wait's message yet.
     pub fn missing(&self, wait: u64) -> impl Iterator<Item = MemberId> + '_ {
         self.waits.get(&wait).into_iter().flat_map(|wait| wait.missing.iter().copied())
     }
@@ -65,19 +65,19 @@ impl DeliveryAcks {
         self.waits.is_empty()
     }
 
-    /// Records that a member has this member's log up to `next`, except for messages that it lost by lagging. True if that completes a
-    /// wait.
-    pub fn held(&mut self, from: MemberId, next: u64, has_missed: impl Fn(u64) -> bool) -> bool {
-        let mut ends = false;
+    /// Records that a peer has reached position `next` in this member's log. It does not count as having a
+    /// message for which `has_missed` is true. Returns true if a wait is complete.
+    pub fn record_position(&mut self, from: MemberId, next: u64, has_missed: impl Fn(u64) -> bool) -> bool {
+        let mut is_complete = false;
         for wait in self.waits.values_mut().filter(|wait| wait.number < next) {
             wait.counted += u64::from(wait.missing.remove(&from) && !has_missed(wait.number));
-            ends |= wait.missing.is_empty();
+            is_complete |= wait.missing.is_empty();
         }
-        ends
+        is_complete
     }
 
     /// Stops waiting for a member that has died or left.
-    pub fn gone(&mut self, id: MemberId) {
+    pub fn handle_member_gone(&mut self, id: MemberId) {
         for wait in self.waits.values_mut() {
             wait.missing.remove(&id);
         }
@@ -85,15 +85,15 @@ impl DeliveryAcks {
     }
 
     /// Removes and returns the waits that have completed or timed out.
-    pub fn ended(&mut self, now: Mono) -> Vec<Ended> {
+    pub fn take_finished(&mut self, now: Mono) -> Vec<FinishedWait> {
         let is_over = |wait: &Wait| wait.missing.is_empty() || wait.until <= now;
         let over: Vec<u64> = self.waits.iter().filter(|(_, wait)| is_over(wait)).map(|(id, _)| *id).collect();
-        let ended =
+        let finished =
             over.into_iter().filter_map(|id| self.waits.remove(&id).map(|w| (id, w.counted, w.of))).collect();
         if self.waits.is_empty() {
             self.polls.clear();
         }
-        ended
+        finished
     }
 
     pub fn due_polls(&mut self, now: Mono) -> Vec<MemberId> {
@@ -102,9 +102,9 @@ impl DeliveryAcks {
         let polls = &mut self.polls;
         let mut due = Vec::new();
         for id in missing {
-            let (at, gap) = polls.get(&id).copied().unwrap_or((Mono(0), Duration::ZERO));
-            if due.len() < POLLS_MAX && (gap.is_zero() || at + gap <= now) {
-                polls.insert(id, (now, (gap * 2).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)));
+            let (at, interval) = polls.get(&id).copied().unwrap_or((Mono(0), Duration::ZERO));
+            if due.len() < POLLS_MAX && (interval.is_zero() || at + interval <= now) {
+                polls.insert(id, (now, POLL_BACKOFF.next(interval)));
                 due.push(id);
             }
         }

@@ -1,10 +1,10 @@
-//! The hash by which the model checker identifies the state of a member.
+//! Hashes a member's state, so that the model checker can recognize states it has already visited.
 
 use std::hash::{Hash, Hasher};
 
 use super::Locks;
 
-/// Not derived, because the random generator has no hash. Its next number stands for its state.
+/// Implemented by hand because `Rng` is not `Hash`. The generator's next output represents its state.
 impl Hash for Locks {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Locks {
@@ -12,7 +12,7 @@ impl Hash for Locks {
             config,
             rng,
             now,
-            ticked_at: worked,
+            ticked_at,
             wall_ms,
             peers,
             eligibility,
@@ -23,18 +23,18 @@ impl Hash for Locks {
             proposal,
             keeper,
             client,
-            founding,
-            saved_votes: former,
-            leave_by: leaving,
+            bootstrap,
+            saved_votes,
+            leave_by,
             has_left,
             handover,
             inbox,
-            outbox: out,
+            outbox,
             events,
             keys_visited: _,
         } = self;
-        (id, config, rng.clone().u64(), now, worked, wall_ms, peers, eligibility).hash(state);
-        (term, vote, promise, campaign, proposal, keeper, client, founding, former).hash(state);
-        (leaving, has_left, handover, inbox, out, events).hash(state);
+        (id, config, rng.clone().u64(), now, ticked_at, wall_ms, peers, eligibility).hash(state);
+        (term, vote, promise, campaign, proposal, keeper, client, bootstrap, saved_votes).hash(state);
+        (leave_by, has_left, handover, inbox, outbox, events).hash(state);
     }
 }

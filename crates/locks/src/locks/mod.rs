@@ -1,10 +1,10 @@
 //! [`Locks`], the lock state of one member, and the dispatch of its inputs.
 
+mod bootstrap;
 mod campaign;
 mod client;
 #[cfg(feature = "explore")]
 mod explore;
-mod founding;
 mod leave;
 mod merge;
 mod peers;
@@ -21,34 +21,35 @@ use std::collections::{BTreeMap, VecDeque};
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
 
+use crate::coordinator::{Context, Coordinator};
 use crate::eligibility::Eligibility;
-use crate::keeper::{Context, Keeper};
 use crate::message::{Body, LockMessage};
 use crate::peer::Peer;
 use crate::types::*;
+use bootstrap::Bootstrap;
+pub use bootstrap::Joined;
 use campaign::{Campaign, Proposal};
 use client::Client;
-use founding::Founding;
-pub use founding::Joined;
 use leave::Handover;
 use revival::HeirPromise;
 use saved_votes::SavedVotes;
 pub use state::{LocksState, VoterState};
 use voter::Vote;
 
-/// Most members to which a new term is announced directly. The others learn it from heartbeats.
+/// Maximum members that receive a new term directly. The others learn it from heartbeats.
 const ANNOUNCED_MAX: usize = 64;
-/// Rounds of messages from a member to itself within one input; only a bug could need more.
+/// Maximum rounds of loopback messages per input. Only a bug could reach this limit.
 const ROUNDS_MAX: u32 = 10_000;
 
-/// The locks of one member: what it holds, and what it does as voter and keeper.
+/// The lock state machine of one member, covering its roles as client, voter and coordinator.
 #[cfg_attr(feature = "explore", derive(Clone))]
 pub struct Locks {
     id: MemberId,
     config: LocksConfig,
     rng: Rng,
     now: Time,
-    /// When this member last ran its ticks. Inputs that run none, such as [`Locks::attend`], must not postpone the next deadline.
+    /// When this member last ran its ticks. Inputs that run none, such as [`Locks::attend`], must not
+    /// postpone the next deadline.
     ticked_at: Time,
     wall_ms: u64,
     peers: BTreeMap<MemberId, Peer>,
@@ -58,13 +59,13 @@ pub struct Locks {
     promise: Option<HeirPromise>,
     campaign: Option<Campaign>,
     proposal: Option<Proposal>,
-    keeper: Option<Keeper>,
+    keeper: Option<Coordinator>,
     client: Client,
-    founding: Founding,
+    bootstrap: Bootstrap,
     saved_votes: SavedVotes,
     /// The deadline of this member's leave; `None` if it is not leaving.
     leave_by: Option<Time>,
-    /// This member has released its locks, and never becomes keeper again.
+    /// This member has released its locks, and never becomes coordinator again.
     has_left: bool,
     handover: Option<Handover>,
     inbox: VecDeque<(MemberId, LockMessage)>,
@@ -91,7 +92,7 @@ impl Locks {
             proposal: None,
             keeper: None,
             client: Client::new(1),
-            founding: Founding::default(),
+            bootstrap: Bootstrap::default(),
             saved_votes: SavedVotes::default(),
             leave_by: None,
             has_left: false,
@@ -103,8 +104,8 @@ impl Locks {
         }
     }
 
-    /// Continues this process under a new id. Its peers consider the old id exited, so it loses its locks and its vote (`L14`). Waiting
-    /// requests are rejected.
+    /// Restarts the state machine under a new member ID. Peers consider the old ID exited, so the member
+    /// loses its locks and its vote (`L14`). Waiting requests are rejected.
     pub fn renew(&mut self, now: Time, id: MemberId) {
         self.begin_input(now);
         self.lose_own_locks();
@@ -118,12 +119,13 @@ impl Locks {
         self.client = Client::new(before.client.next);
         self.peers = before.peers;
         self.eligibility = before.eligibility;
-        self.founding.joined = before.founding.joined;
+        self.bootstrap.joined = before.bootstrap.joined;
         self.inherit_saved_votes(before.saved_votes);
         self.events = before.events;
     }
 
-    /// Handles a message from another member. Call [`Locks::poll_message`] and [`Locks::poll_event`] after each input.
+    /// Handles a message from another member. Call [`Locks::poll_message`] and [`Locks::poll_event`] after
+    /// each input.
     pub fn handle(&mut self, now: Time, from: MemberId, message: LockMessage) {
         self.begin_input(now);
         self.inbox.push_back((from, message));
@@ -133,19 +135,20 @@ impl Locks {
     /// Runs the timers. Call it at [`Locks::deadline`] or later.
     pub fn handle_timeout(&mut self, now: Time) {
         self.begin_input(now);
-        self.presume_ended();
+        self.presume_dead_exited();
         self.process();
     }
 
-    /// Sets the wall clock in milliseconds, from which group numbers and first tokens are derived (`L11`).
+    /// Sets the wall clock in milliseconds. Group IDs and first tokens are derived from it (`L11`).
     pub fn set_wall(&mut self, ms: u64) {
         self.wall_ms = ms;
     }
 
-    /// `strangers` is the number of seeds at which an unknown process may be running.
-    pub fn set_joined(&mut self, joined: Joined, strangers: usize) {
-        self.founding.joined = joined;
-        self.founding.strangers = strangers;
+    /// Reports the progress of the join. `unknown_seeds` is the number of seeds at which an unknown process
+    /// may be running.
+    pub fn set_joined(&mut self, joined: Joined, unknown_seeds: usize) {
+        self.bootstrap.joined = joined;
+        self.bootstrap.unknown_seeds = unknown_seeds;
     }
 
     pub fn holds_any(&self) -> bool {
@@ -165,7 +168,7 @@ impl Locks {
         self.events.pop_front()
     }
 
-    /// Number of keys that this member has examined as keeper. Tests use it as a measure of work.
+    /// Number of keys that this member has examined as coordinator. Tests use it as a measure of work.
     pub fn keys_visited(&self) -> u64 {
         self.keys_visited
     }
@@ -190,9 +193,9 @@ impl Locks {
             }
             self.tick_saved_votes();
             self.tick_revival();
-            self.tick_founding();
+            self.tick_bootstrap();
             self.tick_client();
-            self.tick_keeper();
+            self.tick_coordinator();
             self.tick_probation();
             self.tick_election();
             self.tick_leave();
@@ -203,13 +206,13 @@ impl Locks {
         self.expire_own_locks();
     }
 
-    /// The next time at which something is due.
+    /// When to call [`Locks::handle_timeout`] next.
     pub fn deadline(&self) -> Time {
         if self.is_idle() {
             return Time::MAX;
         }
         [
-            self.founding_deadline(),
+            self.bootstrap_deadline(),
             self.probation_deadline(),
             self.client_deadline(),
             self.keeper.as_ref().map_or(Time::MAX, |keeper| keeper.deadline(self.ticked_at)),
@@ -239,15 +242,15 @@ impl Locks {
         to.into_iter().for_each(|id| self.send(id, body.clone()));
     }
 
-    /// A random time from `low` up to `high`.
+    /// A random duration in `low..high`.
     fn random_between(&mut self, low: Time, high: Time) -> Time {
         low + self.rng.below((high - low) as usize) as Time
     }
 
     fn dispatch(&mut self, from: MemberId, message: LockMessage) {
         let LockMessage { group, term, body } = message;
-        self.record_probation_answer(from, group);
-        self.record_poll_answer(from, group, term);
+        self.record_probation_response(from, group);
+        self.record_poll_response(from, group, term);
         match body {
             Body::Known => return self.handle_known(from, group, term),
             Body::Former(vote) => return self.handle_former(vote),
@@ -259,11 +262,11 @@ impl Locks {
             }
             Body::Ask { urgent, founds } => return self.handle_ask(from, (group, term), urgent, founds),
             Body::Nothing { agrees } => return self.handle_nothing(from, agrees),
-            Body::Withdraw { asked } => return self.founding.handle_withdraw(from, asked),
+            Body::Withdraw { asked } => return self.bootstrap.handle_withdraw(from, asked),
             Body::Term(term) => return self.learn_term(from, group, term, None),
             Body::Handover(term, holders) => return self.learn_term(from, group, term, Some(holders)),
             Body::Absorb { above } => return self.handle_absorb(from, above),
-            Body::Absorbed(term) => return self.with_keeper(|keeper, _| keeper.handle_absorbed(term)),
+            Body::Absorbed(term) => return self.with_coordinator(|keeper, _| keeper.handle_absorbed(term)),
             _ => {}
         }
         let Some(mine) = &self.term else {
@@ -280,7 +283,7 @@ impl Locks {
         }
         match body {
             body @ Body::Renew { .. } => self.handle_renew(from, body),
-            Body::Renewed { sent, at, steady, list } => self.with_keeper(|keeper, context| {
+            Body::Renewed { sent, at, steady, list } => self.with_coordinator(|keeper, context| {
                 keeper.handle_renewed(context.now, from, (sent, at), steady, list);
             }),
             Body::Prepare { ballot, gone } => self.handle_prepare(from, ballot, &gone),
@@ -298,14 +301,15 @@ impl Locks {
             | Body::Queued { .. }
             | Body::Ended { .. }
             | Body::Full { .. }
-            | Body::Call { .. } => self.handle_keeper_message(from, &body),
-            body => self.with_keeper(|keeper, context| keeper.handle(context, from, body)),
+            | Body::Call { .. } => self.handle_coordinator_message(from, &body),
+            body => self.with_coordinator(|keeper, context| keeper.handle(context, from, body)),
         }
     }
 
-    /// Calls `work` with the keeper, if this member is the keeper, and sends the resulting messages.
-    fn with_keeper(&mut self, work: impl FnOnce(&mut Keeper, &mut Context<'_>)) {
-        let is_held_back = self.is_held_back();
+    /// Runs `work` on the coordinator state and sends the resulting messages. Does nothing unless this member
+    /// is the coordinator.
+    fn with_coordinator(&mut self, work: impl FnOnce(&mut Coordinator, &mut Context<'_>)) {
+        let is_blocked_by_probation = self.is_blocked_by_probation();
         let (Some(keeper), Some(term)) = (&mut self.keeper, &self.term) else { return };
         let mut context = Context {
             me: self.id,
@@ -315,9 +319,9 @@ impl Locks {
             peers: &self.peers,
             eligibility: &self.eligibility,
             is_proposing: self.proposal.is_some(),
-            is_ending_group: self.proposal.as_ref().is_some_and(|p| p.term.heir.is_some()),
+            is_dissolving: self.proposal.as_ref().is_some_and(|p| p.term.heir.is_some()),
             is_leaving: self.leave_by.is_some(),
-            is_held_back,
+            is_blocked_by_probation,
             outbox: Vec::new(),
             keys_visited: 0,
         };
@@ -329,7 +333,7 @@ impl Locks {
         }
     }
 
-    /// Until when this member may grant as keeper.
+    /// When this member's coordinator lease expires; 0 if it is not the coordinator.
     fn lease_until(&self) -> Time {
         match (&self.keeper, &self.term) {
             (Some(keeper), Some(term)) => keeper.lease_until(self.id, term, &self.config),

@@ -1,13 +1,13 @@
-//! The integration tests of the locks, in one program so that they are linked once.
+//! Integration tests for the locks, in one binary so that they are linked only once.
 
 #![allow(clippy::unwrap_used)]
 
-mod answers;
+mod bootstrap;
 mod burst;
 mod certainty;
 mod common;
-mod founding;
 mod idle;
+mod late_acks;
 mod network;
 mod presumed;
 mod succession;

@@ -1,4 +1,5 @@
-//! A voter that has only lost its address may still run, so its presumed exit shortens no lease and no certainty (`L13`, `L14`).
+//! A voter whose address was taken over may still be running, so its presumed exit shortens neither its
+//! leases nor its certainty (`L13`, `L14`).
 
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
@@ -7,15 +8,16 @@ use hearsay_locks::{Body, LockMessage, Locks};
 
 use crate::network::{Net, SECOND};
 
-/// The first member takes a lock, which makes it keeper. Then the second one is partitioned, and another instance answers at its address.
+/// The first member takes a lock, which makes it coordinator. Then the second one is partitioned, and another
+/// instance answers at its address.
 fn displace_second(net: &mut Net) {
     net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
     net.run(SECOND);
-    // This lock gives the voters a list of holders.
+    // This lock makes the coordinator send the voters a holder list.
     net.members[1].lock(net.now, 2, 60 * SECOND).unwrap();
     net.run(2 * SECOND);
     assert_eq!(voters(net).len(), net.members.len());
-    net.passes = |from, to, _| from != 1 && to != 1;
+    net.delivers = |from, to, _| from != 1 && to != 1;
     let since = net.now;
     net.run(5_250 * MS);
     net.members[0].presume_exit(net.now, MemberId(2), since);
@@ -26,7 +28,7 @@ fn voters(net: &Net) -> &[MemberId] {
 }
 
 #[test]
-fn a_voter_that_lost_its_address_is_replaced_only_when_its_certainty_has_expired() {
+fn voter_presumed_exited_is_replaced_only_after_its_certainty_expires() {
     let mut net = Net::new();
     displace_second(&mut net);
     net.run(8 * SECOND);
@@ -36,20 +38,20 @@ fn a_voter_that_lost_its_address_is_replaced_only_when_its_certainty_has_expired
 }
 
 #[test]
-fn the_second_of_two_voters_that_lost_its_address_misses_no_holder() {
+fn no_holder_is_added_without_the_second_of_two_voters_if_its_exit_is_only_presumed() {
     let mut net = Net::new();
     net.members.truncate(2);
     net.members.iter_mut().for_each(|member| member.handle_peer(net.now, MemberId(3), Presence::Ended));
     displace_second(&mut net);
-    let mut newcomer = Locks::new(MemberId(3), LocksConfig::lan(), Rng::from_number(3));
-    newcomer.handle_peer(net.now, MemberId(1), Presence::Alive);
-    newcomer.lock(net.now, 5, 60 * SECOND).unwrap();
-    net.members.push(newcomer);
+    let mut joiner = Locks::new(MemberId(3), LocksConfig::lan(), Rng::from_number(3));
+    joiner.handle_peer(net.now, MemberId(1), Presence::Alive);
+    joiner.lock(net.now, 5, 60 * SECOND).unwrap();
+    net.members.push(joiner);
     net.members[0].handle_peer(net.now, MemberId(3), Presence::Alive);
     net.run(2 * SECOND);
 
-    // The keeper crashes. The second voter learns of that, and trusts its own list of holders.
-    net.still = Some(0);
+    // The coordinator crashes. The second voter learns of that, and trusts its own list of holders.
+    net.paused = Some(0);
     net.members[1].set_wall(1_800_000_000_000);
     net.members[1].handle_peer(net.now, MemberId(1), Presence::Ended);
     net.members[1].lock(net.now, 5, 60 * SECOND).unwrap();
@@ -58,7 +60,7 @@ fn the_second_of_two_voters_that_lost_its_address_misses_no_holder() {
 }
 
 #[test]
-fn a_revival_waits_for_the_lease_of_a_keeper_without_evidence_of_its_exit() {
+fn revival_waits_for_the_coordinator_lease_unless_its_exit_is_proven() {
     const START: Time = 60 * SECOND;
     let promises = |after: Time, keeper: Presence| {
         let voters = (1..=5).map(MemberId).collect();
@@ -74,7 +76,7 @@ fn a_revival_waits_for_the_lease_of_a_keeper_without_evidence_of_its_exit() {
         let candidate = MemberId(4);
         let prepare = Body::Prepare { ballot: Ballot(9, candidate), gone: (1..=3).map(MemberId).collect() };
         voter.handle(START + after, candidate, message(prepare));
-        std::iter::from_fn(|| voter.poll_message()).any(|(_, said)| matches!(said.body, Body::Promise { .. }))
+        std::iter::from_fn(|| voter.poll_message()).any(|(_, sent)| matches!(sent.body, Body::Promise { .. }))
     };
     assert!(!promises(SECOND, Presence::Alive), "the candidate may only presume the exit");
     assert!(promises(3 * SECOND, Presence::Alive));

@@ -1,5 +1,5 @@
-//! Inbound requests. Each runs at most once, however often it is retried: its number is remembered from its arrival, even if it is
-//! rejected, and its answer is cached for a while.
+//! Inbound requests. Each runs at most once, however often it is retried: its number is remembered from its
+//! arrival, even if it is rejected, and its answer is cached for a while.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,30 +9,32 @@ use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
 use super::common::{
-    ANSWER, ANSWER_TTL, Action, Common, Direct, MAIL_TIMEOUT, NUMBERS_PER_RUN, Request, STILL_RUNNING,
-    extra_time,
+    ANSWER, ANSWER_TTL, Action, Common, Direct, NUMBERS_PER_INSTANCE, RELIABLE_TIMEOUT, Request,
+    STILL_RUNNING, extra_time,
 };
 use super::events::status;
-use super::format::{REQUEST_TOPIC, RequestMail, load_topic};
-use super::mail::{Mail, Purpose};
+use super::format::{REQUEST_TOPIC, RequestEnvelope, load_topic};
+use super::reliable::{Purpose, ReliableChannel};
 
-/// Most inbound requests that are running or queued for their responder.
+/// Maximum inbound requests that are running or queued for their responder.
 const RUNNING_MAX: usize = 65_536;
-/// Most answers cached for retries, and their most bytes.
+/// Maximum number and total bytes of answers cached for retries.
 const CACHE_MAX: usize = 65_536;
 const CACHE_BYTES_MAX: usize = 64 << 20;
-/// Most messages that wait for room on a stream, and their most bytes. Further ones are dropped: their requests are retried, and then
-/// answered, by mail.
+/// Maximum number and total bytes of messages waiting for a full stream. Further messages are dropped; the
+/// requester then retries, and gets the answer as a reliable message.
 const UNSENT_MAX: usize = 65_536;
 const UNSENT_BYTES_MAX: usize = 256 << 20;
-/// Most request numbers remembered after their answers were evicted, and for how long after the answer.
+/// Maximum request numbers remembered after their answers were evicted, and their TTL counted from the
+/// answer.
 const NUMBERS_MAX: usize = 262_144;
 const NUMBER_TTL: Duration = Duration::from_secs(60);
-/// Most requesters that are remembered.
+/// Maximum requesters that are remembered.
 const REQUESTERS_MAX: usize = 16_384;
-/// How long a requester's numbers stay valid after its last request. No duplicate is that late: TCP gives up within 20 minutes.
+/// How long a requester's numbers stay valid after its last request. No duplicate is that late: TCP gives up
+/// within 20 minutes.
 const REQUESTER_TTL: Duration = Duration::from_secs(3_600);
-/// Delay before resending an answer for which the stream had no room.
+/// Delay before resending an answer that a full stream rejected.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Interval at which expired answers are evicted.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(15);
@@ -52,7 +54,7 @@ impl Reply {
 }
 
 enum State {
-    /// Its responder has the request.
+    /// The responder is still handling the request.
     Running,
     /// The answer is cached. The number is its key in `Inbound::cache`.
     Cached(Reply, u64),
@@ -61,15 +63,16 @@ enum State {
 }
 
 struct InboundRequest {
-    /// The request arrived by mail, so the answer is sent by mail too: streams may not be working.
-    by_mail: bool,
+    /// The request arrived as a reliable message, so the answer is sent as one too, because streams may be
+    /// broken.
+    is_reliable: bool,
     state: State,
 }
 
-/// One run of a member that sends requests.
+/// One process instance that sends requests to this member.
 struct Requester {
     name: Arc<str>,
-    run: u64,
+    instance: u64,
     /// The member id of its last request.
     id: MemberId,
     last_request_at: Mono,
@@ -80,7 +83,7 @@ struct Requester {
 
 #[derive(Default)]
 pub struct Inbound {
-    /// The local ids of the requesters, by name and then by run.
+    /// The local IDs of the requesters, by member name and then by instance.
     names: BTreeMap<Arc<str>, BTreeMap<u64, u64>>,
     requesters: BTreeMap<u64, Requester>,
     running: BTreeMap<u64, Request>,
@@ -92,23 +95,23 @@ pub struct Inbound {
     /// The last id issued. Requesters, tickets and cache keys share this counter.
     last_id: u64,
     sweep_at: Option<Mono>,
-    /// Messages for which the streams to their members had no room, their bytes, and when they are sent again.
+    /// Messages that a full stream rejected. They are resent at `retry_at`.
     unsent: Vec<Direct>,
     unsent_bytes: usize,
     retry_at: Option<Mono>,
-    forgets: bool,
+    is_dedup_disabled: bool,
 }
 
 impl Inbound {
-    pub fn new(forgets: bool) -> Inbound {
-        Inbound { forgets, ..Inbound::default() }
+    pub fn new(is_dedup_disabled: bool) -> Inbound {
+        Inbound { is_dedup_disabled, ..Inbound::default() }
     }
 
     pub fn deadline(&self) -> Mono {
         [self.sweep_at, self.retry_at].into_iter().flatten().min().unwrap_or(Mono::FAR)
     }
 
-    /// Whether messages wait for room on a stream, or for a member that is not known yet.
+    /// Whether any message is waiting for a full stream, or for a member that is not known yet.
     pub fn has_unsent(&self) -> bool {
         !self.unsent.is_empty()
     }
@@ -129,13 +132,14 @@ impl Inbound {
         self.last_id
     }
 
-    /// Finds or registers the requester to whose range this request number belongs.
+    /// Finds or registers the requester, identified by its name and the range that `number` belongs to.
     fn requester_id(&mut self, now: Mono, id: MemberId, name: &str, number: u64) -> u64 {
-        let run = number / NUMBERS_PER_RUN;
-        if let Some(&requester) = self.names.get(name).and_then(|runs| runs.get(&run)) {
+        let instance = number / NUMBERS_PER_INSTANCE;
+        if let Some(&requester) = self.names.get(name).and_then(|instances| instances.get(&instance)) {
             if let Some(known) = self.requesters.get_mut(&requester) {
                 if known.requests.is_empty() && known.last_request_at + REQUESTER_TTL <= now {
-                    // A run has only 20 random bits, so this may be a new run that restarts the same range.
+                    // Ranges have only 20 random bits, so this may be a new instance that picked the same
+                    // range.
                     known.settled_below = 0;
                 }
                 (known.id, known.last_request_at) = (id, now);
@@ -143,24 +147,32 @@ impl Inbound {
             return requester;
         }
         if self.requesters.len() >= REQUESTERS_MAX {
-            // Evicts the least recently seen requester without entries. A duplicate of its requests would now run again.
+            // Evict the least recently seen requester that has no entries. A late duplicate from it would run
+            // again.
             let idle = self.requesters.iter().filter(|(_, requester)| requester.requests.is_empty());
             let idle =
                 idle.min_by_key(|(_, requester)| requester.last_request_at).map(|(requester, _)| *requester);
             if let Some(old) = idle.and_then(|idle| self.requesters.remove(&idle))
-                && let Some(runs) = self.names.get_mut(&old.name)
+                && let Some(instances) = self.names.get_mut(&old.name)
             {
-                runs.remove(&old.run);
-                if runs.is_empty() {
+                instances.remove(&old.instance);
+                if instances.is_empty() {
                     self.names.remove(&old.name);
                 }
             }
         }
         let (requester, name) = (self.next_id(), Arc::<str>::from(name));
-        self.names.entry(Arc::clone(&name)).or_default().insert(run, requester);
+        self.names.entry(Arc::clone(&name)).or_default().insert(instance, requester);
         self.requesters.insert(
             requester,
-            Requester { name, run, id, last_request_at: now, requests: BTreeMap::new(), settled_below: 0 },
+            Requester {
+                name,
+                instance,
+                id,
+                last_request_at: now,
+                requests: BTreeMap::new(),
+                settled_below: 0,
+            },
         );
         requester
     }
@@ -235,22 +247,23 @@ impl Inbound {
         self.sweep_at = (!self.cache.is_empty() || !self.evicted.is_empty()).then(|| now + SWEEP_INTERVAL);
     }
 
-    /// Handles a request. Returns the ticket with which its responder answers; `None` if it is a duplicate or is rejected.
+    /// Handles a request. Returns the ticket with which its responder answers; `None` if it is a duplicate or
+    /// is rejected.
     pub fn handle_request(
         &mut self,
         now: Mono,
-        (common, mail): (&mut Common, &mut Mail),
+        (common, reliable): (&mut Common, &mut ReliableChannel),
         (from, name): (MemberId, &str),
         number: u64,
-        by_mail: bool,
+        is_reliable: bool,
         is_leaving: bool,
     ) -> Option<u64> {
         let requester = self.requester_id(now, from, name, number);
-        let (request, forgets) = ((requester, number), self.forgets);
-        if let Some(before) = self.request_mut(request).filter(|_| !forgets) {
-            before.by_mail |= by_mail;
+        let (request, is_dedup_disabled) = ((requester, number), self.is_dedup_disabled);
+        if let Some(before) = self.request_mut(request).filter(|_| !is_dedup_disabled) {
+            before.is_reliable |= is_reliable;
             if !self.is_in_flight(now, common, request) {
-                self.send_reply(now, common, mail, request);
+                self.send_reply(now, common, reliable, request);
             }
             return None;
         }
@@ -261,12 +274,12 @@ impl Inbound {
         let ticket = self.next_id();
         let is_full = self.running.len() >= RUNNING_MAX;
         if let Some(requester) = self.requesters.get_mut(&requester) {
-            requester.requests.insert(number, InboundRequest { by_mail, state: State::Running });
+            requester.requests.insert(number, InboundRequest { is_reliable, state: State::Running });
         }
         if is_leaving || is_full {
             let status = if is_leaving { status::LEFT } else { status::BUSY };
             self.cache_reply(now, request, Reply { status, load: 0, payload: Arc::default() });
-            self.send_reply(now, common, mail, request);
+            self.send_reply(now, common, reliable, request);
             return None;
         }
         self.running.insert(ticket, request);
@@ -278,7 +291,7 @@ impl Inbound {
     pub fn answer(
         &mut self,
         now: Mono,
-        (common, mail): (&mut Common, &mut Mail),
+        (common, reliable): (&mut Common, &mut ReliableChannel),
         ticket: u64,
         (status, load): (u8, u32),
         payload: &[u8],
@@ -287,7 +300,7 @@ impl Inbound {
         // If the number is forgotten, the requester no longer waits.
         if self.request_mut(request).is_some() {
             self.cache_reply(now, request, Reply { status, load, payload: Arc::from(payload) });
-            self.send_reply(now, common, mail, request);
+            self.send_reply(now, common, reliable, request);
         }
     }
 
@@ -300,36 +313,43 @@ impl Inbound {
     fn is_in_flight(&self, now: Mono, common: &Common, (requester, number): Request) -> bool {
         let entry = self.requesters.get(&requester).and_then(|requester| requester.requests.get(&number));
         let Some(InboundRequest { state: State::Cached(reply, position), .. }) = entry else { return false };
-        let given = self.cache.get(position).map_or(now, |(at, _)| *at);
-        given + extra_time(reply.payload.len(), common.settings.network_bytes_per_second) > now
+        let answered_at = self.cache.get(position).map_or(now, |(at, _)| *at);
+        answered_at + extra_time(reply.payload.len(), common.settings.network_bytes_per_second) > now
     }
 
     /// Sends the answer to a request, if there is one.
-    pub fn send_reply(&self, now: Mono, common: &mut Common, mail: &mut Mail, request: Request) {
+    pub fn send_reply(
+        &self,
+        now: Mono,
+        common: &mut Common,
+        reliable: &mut ReliableChannel,
+        request: Request,
+    ) {
         let Some(requester) = self.requesters.get(&request.0) else { return };
         let Some(entry) = requester.requests.get(&request.1) else { return };
         let (to, number) = (requester.id, request.1);
         match &entry.state {
             State::Running => {}
-            State::Cached(reply, _) if entry.by_mail => {
+            State::Cached(reply, _) if entry.is_reliable => {
                 let kind = ANSWER.saturating_add(reply.status);
-                let plain = RequestMail { kind, number, topic: "", payload: &reply.payload };
+                let plain = RequestEnvelope { kind, number, topic: "", payload: &reply.payload };
                 let payload = Arc::from(plain.encode());
-                if mail
-                    .send(now, common, to, REQUEST_TOPIC, payload, MAIL_TIMEOUT, Purpose::Answer(request))
+                if reliable
+                    .send(now, common, to, REQUEST_TOPIC, payload, RELIABLE_TIMEOUT, Purpose::Answer(request))
                     .is_err()
                 {
-                    // Too much mail is in flight, or the answer is too long for mail.
+                    // Too many reliable messages are in flight, or the answer is too large for one.
                     send_by_stream(now, common, (to, number), reply);
                 }
             }
             State::Cached(reply, _) => send_by_stream(now, common, (to, number), reply),
-            // This uses the stream so that it follows the answer itself, which may still be queued there.
+            // Send LOST over the stream, so that it cannot overtake the real answer, which may still be
+            // queued there.
             State::Evicted(_) => send_by_stream(now, common, (to, number), &Reply::lost()),
         }
     }
 
-    /// Queues a message for a later retry, because the stream to its member has no room.
+    /// Queues a message for a later retry, because the stream to its recipient is full.
     pub fn retry_later(&mut self, now: Mono, direct: Direct) {
         let bytes = self.unsent_bytes + direct.payload.len();
         if direct.until > now && self.unsent.len() < UNSENT_MAX && bytes <= UNSENT_BYTES_MAX {
@@ -339,7 +359,7 @@ impl Inbound {
         }
     }
 
-    /// Evicts expired answers, and retries the messages that had no room.
+    /// Evicts expired answers, and retries the messages that a full stream rejected.
     pub fn handle_timeout(&mut self, now: Mono, common: &mut Common) {
         if self.sweep_at.is_some_and(|at| at <= now) {
             self.sweep(now);

@@ -1,39 +1,41 @@
-//! Outbound requests: their timeouts, and their retries by mail.
+//! Outbound requests: their timeouts, and their retries as reliable messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hearsay_base::Backoff;
 use hearsay_base::rng::Rng;
 use hearsay_base::tables::Timed;
 use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
 use super::common::{
-    ANSWER_TTL, Action, Common, Direct, LEAVE_GRACE_DELAY, MAIL_TIMEOUT, NUMBERS_PER_RUN, REQUEST, SETTLED,
-    extra_time,
+    ANSWER_TTL, Action, Common, Direct, LEAVE_GRACE_DELAY, NUMBERS_PER_INSTANCE, RELIABLE_TIMEOUT, REQUEST,
+    SETTLED, extra_time,
 };
 use super::events::{DeferredEvent, Ended};
-use super::format::{REQUEST_TOPIC, RequestMail};
-use super::mail::{Mail, MailEnd, Purpose};
+use super::format::{REQUEST_TOPIC, RequestEnvelope};
+use super::reliable::{Purpose, ReliableChannel, SendOutcome};
 
-/// Most outbound requests in flight.
+/// Maximum outbound requests in flight.
 pub const REQUESTS_MAX: usize = 65_536;
-/// An unanswered request is retried by mail after this time.
+/// An unanswered request is first retried after this time.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(500);
-/// Delay before retrying a request that was delivered, because its answer may have been lost. It doubles up to the maximum, which is less
-/// than the TTL of cached answers.
+/// Initial delay before retrying a request that was delivered, in case its answer was lost.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(8);
-/// Most concurrent retries, so that they do not slow a busy member further.
+/// The maximum is below the TTL of cached answers, so that a retry still finds its answer.
+const RETRY_BACKOFF: Backoff = Backoff::new(FIRST_RETRY_DELAY, Duration::from_secs(8));
+/// Maximum concurrent retries, so that they do not slow a busy member further.
 const RETRYING_MAX: usize = 256;
-/// After this many answers, or bytes of answers, a peer is sent SETTLED so that it can evict them from its cache.
+/// After this many answers, or bytes of answers, a peer is sent SETTLED so that it can evict them from its
+/// cache.
 const SETTLED_EVERY: usize = 64;
 const SETTLED_BYTES: usize = 1 << 20;
 
 /// An outbound request.
 struct PendingRequest {
-    /// The target. `None`: this member itself, for which only the timeout is tracked.
+    /// The target; `None` for a request to this member itself, for which only the timeout is tracked.
     to: Option<MemberId>,
     name: Arc<str>,
     topic: Arc<str>,
@@ -46,9 +48,10 @@ struct PendingRequest {
     retry_at: Mono,
     /// The delay after the next retry.
     backoff: Duration,
-    /// The number of the mail that is retrying it. `was_mailed`: any mail has carried it.
-    mail: Option<u32>,
-    was_mailed: bool,
+    /// The number of the reliable message that is currently retrying the request.
+    retry_seq: Option<u32>,
+    /// Whether the request has ever been sent as a reliable message.
+    was_sent_reliably: bool,
     /// Whether its failure has been reported to the application.
     has_failed: bool,
 }
@@ -60,15 +63,16 @@ impl PendingRequest {
 
     fn back_off(&mut self, now: Mono) {
         self.retry_at = now + self.backoff;
-        self.backoff = (self.backoff * 2).min(RETRY_DELAY_MAX);
+        self.backoff = RETRY_BACKOFF.next(self.backoff);
     }
 }
 
-/// A run to which requests were sent.
+/// An instance to which requests were sent.
 #[derive(Default)]
 struct Peer {
     pending: BTreeSet<u64>,
-    /// Answers received since the last SETTLED. [`SETTLED_BYTES`] of payload count as [`SETTLED_EVERY`] answers.
+    /// Answers received since the last SETTLED. [`SETTLED_BYTES`] of payload count as [`SETTLED_EVERY`]
+    /// answers.
     answered: usize,
     is_gone: bool,
 }
@@ -87,7 +91,7 @@ pub struct Outbound {
 impl Outbound {
     pub fn new(rng: &mut Rng) -> Outbound {
         Outbound {
-            next: NUMBERS_PER_RUN * rng.below(1 << 20) as u64,
+            next: NUMBERS_PER_INSTANCE * rng.below(1 << 20) as u64,
             pending: Timed::default(),
             peers: BTreeMap::new(),
             retry_queue: BTreeSet::new(),
@@ -100,7 +104,7 @@ impl Outbound {
         self.pending.deadline()
     }
 
-    /// Whether a request waits for an answer of the member `id`.
+    /// Whether any request is waiting for an answer from member `id`.
     pub fn waits_for(&self, id: MemberId) -> bool {
         self.peers.get(&id).is_some_and(|peer| !peer.pending.is_empty())
     }
@@ -124,7 +128,8 @@ impl Outbound {
         (self.pending.len() < REQUESTS_MAX).then_some(self.next)
     }
 
-    /// Registers the request that was sent under [`Outbound::next_number`]. `to` is `None` if the target is this member itself.
+    /// Registers the request that was sent under [`Outbound::next_number`]. `to` is `None` if the target is
+    /// this member itself.
     pub fn register(
         &mut self,
         now: Mono,
@@ -149,8 +154,8 @@ impl Outbound {
             draining_until: Mono(0),
             retry_at: if to.is_some() && retry_at < until { retry_at } else { Mono::FAR },
             backoff: RETRY_DELAY,
-            mail: None,
-            was_mailed: false,
+            retry_seq: None,
+            was_sent_reliably: false,
             has_failed: false,
         };
         self.pending.insert(number, request.due(), request);
@@ -160,11 +165,11 @@ impl Outbound {
     }
 
     /// Removes a request, and cancels its retry.
-    pub fn end(&mut self, number: u64, mail: &mut Mail) {
+    pub fn end(&mut self, number: u64, reliable: &mut ReliableChannel) {
         let Some(request) = self.pending.remove(&number) else { return };
         self.retry_queue.remove(&number);
-        if let Some(number) = request.mail {
-            mail.cancel(number);
+        if let Some(number) = request.retry_seq {
+            reliable.cancel(number);
             self.retrying -= 1;
         }
         let Some(to) = request.to else { return };
@@ -181,7 +186,7 @@ impl Outbound {
         &mut self,
         now: Mono,
         common: &mut Common,
-        mail: &mut Mail,
+        reliable: &mut ReliableChannel,
         (name, number): (&str, u64),
         bytes: usize,
     ) -> bool {
@@ -189,7 +194,7 @@ impl Outbound {
             return false;
         };
         let Some(to) = request.to else { return false };
-        self.end(number, mail);
+        self.end(number, reliable);
         let next = self.next;
         if let Some(peer) = self.peers.get_mut(&to) {
             peer.answered += 1 + bytes.saturating_mul(SETTLED_EVERY) / SETTLED_BYTES;
@@ -205,14 +210,15 @@ impl Outbound {
         true
     }
 
-    /// The target is leaving, but will still answer this request within `time`.
+    /// Handles STILL_RUNNING: the target is leaving, but will answer this request within `time`.
     pub fn handle_still_running(&mut self, now: Mono, name: &str, number: u64, time: Duration) {
         if let Some(request) = self.pending.get_mut(&number).filter(|request| &*request.name == name) {
             request.draining_until = now + time + LEAVE_GRACE_DELAY;
         }
     }
 
-    /// Fails all requests to a run that is gone, except those that it will still answer after `from`. Returns the latest deadline of those.
+    /// Fails all requests to an instance that is gone, except those that it promised to answer after `from`.
+    /// Returns the latest such deadline.
     pub fn handle_member_gone(&mut self, common: &mut Common, id: MemberId, from: Mono) -> Option<Mono> {
         let peer = self.peers.get_mut(&id)?;
         peer.is_gone = true;
@@ -230,10 +236,11 @@ impl Outbound {
         draining_until.into_iter().map(|(until, _)| until).max()
     }
 
-    /// Fails requests that were still queued for the stream when their target was gone, unless mail has carried them.
+    /// Fails requests that were still queued for the stream when their target went away, unless they were
+    /// also sent as reliable messages.
     pub fn fail_unsent(&mut self, common: &mut Common, numbers: Vec<u64>) {
         for number in numbers {
-            if self.pending.get(&number).is_some_and(|request| !request.was_mailed) {
+            if self.pending.get(&number).is_some_and(|request| !request.was_sent_reliably) {
                 self.fail(common, number, Ended::Unsent);
             }
         }
@@ -262,8 +269,8 @@ impl Outbound {
         self.announce_retries(common);
     }
 
-    /// Emits `RetryDue`, so that the application first reads the answers that have arrived. A busy process reads them late, and retries
-    /// would only add to its load.
+    /// Emits `RetryDue`, so that the application first reads the answers that have arrived. A busy process
+    /// reads them late, and retries would only add to its load.
     fn announce_retries(&mut self, common: &mut Common) {
         if !self.is_retry_announced && !self.retry_queue.is_empty() && self.retrying < RETRYING_MAX {
             self.is_retry_announced = true;
@@ -272,12 +279,12 @@ impl Outbound {
     }
 
     /// Retries the queued requests, up to [`RETRYING_MAX`] at a time.
-    pub fn retry(&mut self, now: Mono, common: &mut Common, mail: &mut Mail) {
+    pub fn retry(&mut self, now: Mono, common: &mut Common, reliable: &mut ReliableChannel) {
         self.is_retry_announced = false;
         while self.retrying < RETRYING_MAX
             && let Some(number) = self.retry_queue.pop_first()
         {
-            if self.send_by_mail(now, common, mail, number) {
+            if self.send_reliably(now, common, reliable, number) {
                 common.metrics.requests_repeated += 1;
             } else {
                 self.update(number, |request| request.back_off(now));
@@ -285,56 +292,73 @@ impl Outbound {
         }
     }
 
-    /// Sends a request by mail now, because this member is leaving. Peers close their streams to it, and answer by mail only what arrived
-    /// by mail. Returns false as [`Outbound::send_by_mail`] does.
-    pub fn mail_early(&mut self, now: Mono, common: &mut Common, mail: &mut Mail, number: u64) -> bool {
-        let is_mailed = self.send_by_mail(now, common, mail, number);
-        if is_mailed {
+    /// Sends a request as a reliable message immediately, because this member is leaving. Peers close their
+    /// streams to it, and answer without a stream only if the request arrived this way. Returns false as
+    /// [`Outbound::send_reliably`] does.
+    pub fn send_reliably_now(
+        &mut self,
+        now: Mono,
+        common: &mut Common,
+        reliable: &mut ReliableChannel,
+        number: u64,
+    ) -> bool {
+        let is_sent = self.send_reliably(now, common, reliable, number);
+        if is_sent {
             self.retry_queue.remove(&number);
             self.update(number, |request| {
                 (request.retry_at, request.backoff) = (Mono::FAR, FIRST_RETRY_DELAY)
             });
         }
-        is_mailed
+        is_sent
     }
 
-    /// Calls [`Outbound::mail_early`] for all requests that no mail has carried yet.
-    pub fn mail_all(&mut self, now: Mono, common: &mut Common, mail: &mut Mail) {
-        let unmailed =
-            self.pending.iter().filter(|(_, request)| !request.was_mailed).map(|(number, _)| *number);
-        for number in unmailed.collect::<Vec<u64>>() {
-            common.metrics.requests_repeated += u64::from(self.mail_early(now, common, mail, number));
+    /// Calls [`Outbound::send_reliably_now`] for all requests that have never been sent as a reliable
+    /// message.
+    pub fn send_all_reliably(&mut self, now: Mono, common: &mut Common, reliable: &mut ReliableChannel) {
+        let unsent =
+            self.pending.iter().filter(|(_, request)| !request.was_sent_reliably).map(|(number, _)| *number);
+        for number in unsent.collect::<Vec<u64>>() {
+            common.metrics.requests_repeated +=
+                u64::from(self.send_reliably_now(now, common, reliable, number));
         }
     }
 
-    /// Sends a request by mail. False if it has failed or timed out, is for this member itself or is too long for mail, or if too much mail
-    /// is in flight.
-    fn send_by_mail(&mut self, now: Mono, common: &mut Common, mail: &mut Mail, number: u64) -> bool {
+    /// Sends a request as a reliable message. Returns false if the request has failed or timed out, targets
+    /// this member or is too large, or if too many messages are in flight.
+    fn send_reliably(
+        &mut self,
+        now: Mono,
+        common: &mut Common,
+        reliable: &mut ReliableChannel,
+        number: u64,
+    ) -> bool {
         let request =
             self.pending.get(&number).filter(|request| request.timeout_at > now && !request.has_failed);
         let Some((request, to)) = request.and_then(|request| Some((request, request.to?))) else {
             return false;
         };
-        let plain = RequestMail { kind: REQUEST, number, topic: &request.topic, payload: &request.payload };
-        let (payload, timeout) = (Arc::from(plain.encode()), request.timeout_at.since(now).min(MAIL_TIMEOUT));
-        let sent = mail.send(now, common, to, REQUEST_TOPIC, payload, timeout, Purpose::Request(number));
-        let Ok(mail) = sent else { return false };
-        self.update(number, |request| (request.mail, request.was_mailed) = (Some(mail), true));
+        let plain =
+            RequestEnvelope { kind: REQUEST, number, topic: &request.topic, payload: &request.payload };
+        let (payload, timeout) =
+            (Arc::from(plain.encode()), request.timeout_at.since(now).min(RELIABLE_TIMEOUT));
+        let sent = reliable.send(now, common, to, REQUEST_TOPIC, payload, timeout, Purpose::Request(number));
+        let Ok(seq) = sent else { return false };
+        self.update(number, |request| (request.retry_seq, request.was_sent_reliably) = (Some(seq), true));
         self.retrying += 1;
         true
     }
 
-    /// Handles the result of the mail that retried a request.
-    pub fn handle_mail_ended(&mut self, now: Mono, common: &mut Common, number: u64, how: MailEnd) {
+    /// Handles the result of the reliable message that retried a request.
+    pub fn handle_send_outcome(&mut self, now: Mono, common: &mut Common, number: u64, outcome: SendOutcome) {
         self.retrying -= 1;
         let mut needs_retry = false;
         self.update(number, |request| {
-            request.mail = None;
-            match how {
+            request.retry_seq = None;
+            match outcome {
                 // The target has the request, but its answer may get lost.
-                MailEnd::Delivered => request.back_off(now),
-                MailEnd::TimedOut => needs_retry = true,
-                MailEnd::Gone => {}
+                SendOutcome::Delivered => request.back_off(now),
+                SendOutcome::TimedOut => needs_retry = true,
+                SendOutcome::Gone => {}
             }
         });
         if needs_retry {

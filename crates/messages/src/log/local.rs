@@ -6,25 +6,26 @@ use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
 use super::Retained;
-use crate::chunk::{Chunk, Open, Seal};
+use crate::chunk::{Chunk, ChunkBuilder, Seal};
 use crate::context::{CONTEXT_TOPIC, is_sendable, shortened};
 
-/// A chunk is closed before the next flush when its text reaches this many bytes.
-const CHUNK_BYTES: usize = 64 << 10;
+/// A chunk that reaches this size is closed without waiting for the next flush.
+const CHUNK_FLUSH_BYTES: usize = 64 << 10;
 
 #[derive(Default)]
 pub struct LocalLog {
     /// Number of the next message.
     next: u64,
     /// The chunk that is being written.
-    open: Open,
+    open: ChunkBuilder,
     pub retained: Retained,
     /// Bytes of all retained chunks.
     pub bytes: usize,
 }
 
 impl LocalLog {
-    /// Adds a message, after its trace context unless that is empty (`O3`). Returns its number, and whether its chunk is full.
+    /// Adds a message, after its trace context unless that is empty (`O3`). Returns its number, and whether
+    /// its chunk is full.
     pub fn add(&mut self, name: &str, topic: &str, payload: &[u8], context: &[u8]) -> (u64, bool) {
         if is_sendable(context) {
             self.next += 1;
@@ -39,10 +40,11 @@ impl LocalLog {
         let number = self.next;
         self.next += 1;
         self.open.add(name, topic, payload);
-        (number, self.open.len() >= CHUNK_BYTES)
+        (number, self.open.len() >= CHUNK_FLUSH_BYTES)
     }
 
-    /// Closes and retains the open chunk, if it has any message. Over `bytes_max`, the oldest chunks are evicted.
+    /// Closes and retains the open chunk, if it has any message. Over `bytes_max`, the oldest chunks are
+    /// evicted.
     pub fn close(
         &mut self,
         me: MemberId,
@@ -91,7 +93,8 @@ impl LocalLog {
         self.open.count > 0 || !self.retained.is_empty()
     }
 
-    /// Starts a new log, with the open chunk as its first. Returns the end of the old log, and its retained chunks.
+    /// Starts a new log, keeping the unflushed messages as its first chunk. Returns the old log's end and its
+    /// retained chunks.
     pub fn renew(&mut self) -> (u64, Retained) {
         let end = self.end();
         (self.next, self.bytes) = (u64::from(self.open.count), 0);

@@ -1,5 +1,5 @@
-//! [`Messenger`], the state machine for all messages of a member. It routes each input to a component, and collects the actions for the
-//! host.
+//! [`Messenger`], the state machine for all messages of a member. It routes each input to a component, and
+//! collects the actions for the host.
 
 mod calls;
 mod leave;
@@ -36,10 +36,12 @@ use crate::ring::Ring;
 use crate::settings::Settings;
 use crate::subscriptions::{QUERIES, Subscriptions};
 
-/// Interval of [`Messenger::tick`] while work is pending, and the shorter one during a delivery wait or throttling.
+/// Interval of [`Messenger::tick`] while work is pending, and the shorter one during a delivery wait or
+/// throttling.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
 const SHORT_TICK_INTERVAL: Duration = Duration::from_millis(20);
-/// Time for a live sender to deliver a message itself, before it is requested from members that already have it.
+/// Time for a live sender to deliver a message itself, before it is requested from members that already have
+/// it.
 const SENDER_GRACE_DELAY: Duration = Duration::from_secs(1);
 
 /// All messaging of one member: its own log, the logs of its peers, and the point-to-point exchange.
@@ -48,13 +50,14 @@ pub struct Messenger {
     me: MemberId,
     name: Arc<str>,
     started_at: Mono,
-    /// Whether this member's log has ended.
+    /// Whether this member's log is closed to new messages.
     closed: bool,
     rng: Rng,
     ring: Ring,
     local: LocalLog,
     remote: RemoteLogs,
-    /// Recently departed members whose logs were unknown when they left. A responder there may still broadcast.
+    /// Recently departed members whose logs were unknown when they left. Their request handlers may still
+    /// broadcast.
     left: VecDeque<MemberId>,
     /// The outgoing and the incoming streams. `streams` is the number of the newest.
     links: BTreeMap<MemberId, Link>,
@@ -63,7 +66,8 @@ pub struct Messenger {
     /// Members with queued frames, until the host takes this list.
     ready: Vec<MemberId>,
     bucket: Bucket,
-    /// Whether streams are held back by the rate limit. The next tick with budget wakes them.
+    /// Whether streams are paused by the rate limit. They resume at the first tick after the bucket has
+    /// refilled.
     throttled: bool,
     backlogged: bool,
     topics: Subscriptions,
@@ -101,7 +105,7 @@ impl Messenger {
             incoming: BTreeMap::new(),
             streams: 0,
             ready: Vec::new(),
-            // One frame may overdraw it.
+            // A single frame may overdraw the bucket.
             bucket: Bucket::new(rate, rate / 4.0, now),
             throttled: false,
             backlogged: false,
@@ -121,7 +125,7 @@ impl Messenger {
             name,
             rng,
         };
-        // This is the first topic, so there is room for it.
+        // The first subscription cannot exceed the limit.
         let _ = messenger.subscribe(QUERIES);
         messenger
     }
@@ -130,7 +134,8 @@ impl Messenger {
         self.me
     }
 
-    /// Whether the cluster is small enough for direct mode, in which each member sends its chunks to all others itself.
+    /// Whether the cluster is small enough for direct mode, in which each member sends its chunks to all
+    /// others itself.
     pub fn is_direct(&self) -> bool {
         self.ring.is_direct()
     }
@@ -142,18 +147,18 @@ impl Messenger {
             self.renew(now, view.me);
         }
         self.exchange.set_view(&view);
-        let Some(turnover) = self.ring.set(view.peers) else { return };
-        for id in turnover.gone {
+        let Some(change) = self.ring.set(view.peers) else { return };
+        for id in change.gone {
             self.handle_member_gone(now, id);
         }
-        if turnover.has_moved {
-            self.block.renew(now);
-            if turnover.turns_direct {
+        if change.ids_changed {
+            self.block.schedule_rebuild(now);
+            if change.mode_changed {
                 self.links.values_mut().for_each(Link::forget_base);
             }
             self.ring.others().collect::<Vec<_>>().into_iter().for_each(|id| self.backfill(id, None));
         }
-        for peer in turnover.came {
+        for peer in change.added {
             self.exchange.leaving.forget(peer.id);
             self.remote.retry_gaps(now, peer.id);
             self.catch_up_member(
@@ -165,9 +170,9 @@ impl Messenger {
         self.update_backlog();
     }
 
-    /// A member has died or left.
+    /// Cleans up after a member that has died or left.
     fn handle_member_gone(&mut self, now: Mono, id: MemberId) {
-        self.delivery_acks.gone(id);
+        self.delivery_acks.handle_member_gone(id);
         // Requests that are still queued for its stream were never sent.
         let unsent = self.links.get(&id).into_iter().flat_map(|link| link.queue.requests()).collect();
         self.exchange.outbound.fail_unsent(&mut self.exchange.common, unsent);
@@ -175,21 +180,22 @@ impl Messenger {
         self.exchange.handle_member_gone(now, id, true);
         if self.remote.get(id).is_some_and(RemoteLog::has_chunks) {
             // The departed member no longer serves its log, so this one announces it.
-            self.announcer.grew(id);
+            self.announcer.schedule(id);
         }
-        self.miss_rest(now, id);
+        self.repair_tail(now, id);
         if let Some(stream) = self.links.remove(&id).and_then(|link| link.live_stream()) {
             self.actions.push_back(MessengerAction::Close { to: id, stream });
         }
     }
 
-    /// Starts a new run under a new id, with new numbers. The old run's log is retained like that of another sender.
+    /// Continues as a new instance with a new ID and an empty log. The old log is retained like that of any
+    /// other sender.
     fn renew(&mut self, now: Mono, me: MemberId) {
         let old = std::mem::replace(&mut self.me, me);
         let (end, retained) = self.local.renew();
         if end > 0 {
             self.remote.adopt(now, old, end, retained, self.settings.log_bytes_max);
-            self.announcer.grew(old);
+            self.announcer.schedule(old);
         }
         for (to, link) in std::mem::take(&mut self.links) {
             self.actions.push_back(MessengerAction::Close { to, stream: link.stream });
@@ -207,7 +213,8 @@ impl Messenger {
         self.next_tick_at
     }
 
-    /// Whether [`Messenger::tick`] is due sooner than [`Messenger::deadline`] said, or has something for the host to do.
+    /// Whether [`Messenger::tick`] is due sooner than [`Messenger::deadline`] said, or has something for the
+    /// host to do.
     pub fn needs_tick(&self, now: Mono) -> bool {
         self.is_urgent()
             || !self.deferred_events.is_empty()
@@ -216,7 +223,7 @@ impl Messenger {
             || (self.next_tick_at > now + TICK_INTERVAL && self.is_busy())
     }
 
-    /// Whether [`Messenger::tick`] is due now, which [`Messenger::next_frame`] can cause.
+    /// Whether [`Messenger::tick`] is due immediately. Check it after [`Messenger::next_frame`].
     pub fn is_urgent(&self) -> bool {
         self.urgent || !self.actions.is_empty()
     }
@@ -232,7 +239,8 @@ impl Messenger {
             || self.incoming.values().any(|incoming| incoming.is_pending() || incoming.can_send_topics())
     }
 
-    /// Runs the timers, and returns the actions for the host. Gaps are skipped here, so messages may be delivered.
+    /// Runs the timers, and returns the actions for the host. Gaps are skipped here, so messages may be
+    /// delivered.
     pub fn tick(&mut self, now: Mono, seal: &dyn Seal, sink: &mut dyn Sink) -> Vec<MessengerAction> {
         self.tick_drain(now, seal);
         self.urgent = false;
@@ -240,7 +248,7 @@ impl Messenger {
         let since = Mono(now.0.saturating_sub(retention));
         self.remote.expire(since);
         self.local.expire(since);
-        self.read_stuck_again(now);
+        self.reread_stuck(now);
         self.send_remaining_topics();
         self.tick_block(now);
         self.tick_links(now);
@@ -287,8 +295,8 @@ impl Messenger {
         }
     }
 
-    /// Waits until all live members have the message with this number in this member's log. [`Event::Confirmed`] with the returned number
-    /// follows, at the latest after `timeout`. `None`: there are too many waits.
+    /// Waits until all live members have message `number` of this member's log. Returns the ID of the wait,
+    /// which [`Event::Confirmed`] reports at the latest after `timeout`; `None` if there are too many waits.
     pub fn wait_for_delivery(&mut self, now: Mono, number: u64, timeout: Duration) -> Option<u64> {
         if self.delivery_acks.len() >= WAITS_MAX {
             return None;
@@ -300,17 +308,17 @@ impl Messenger {
         Some(wait)
     }
 
-    /// Ends a wait of [`Messenger::wait_for_delivery`] without an event.
+    /// Cancels a wait started by [`Messenger::wait_for_delivery`], without an event.
     pub fn cancel_delivery_wait(&mut self, wait: u64) {
         self.delivery_acks.cancel(wait);
     }
 
-    /// Polls peers for how far they have this member's log, and reports finished waits.
+    /// Polls peers for their position in this member's log, and reports finished waits.
     fn tick_delivery_acks(&mut self, now: Mono) {
         for id in self.delivery_acks.due_polls(now) {
             self.send_datagram(id, &DatagramMessage::AskHeld);
         }
-        for (waiter, count, of) in self.delivery_acks.ended(now) {
+        for (waiter, count, of) in self.delivery_acks.take_finished(now) {
             self.actions.push_back(MessengerAction::Emit(Event::Confirmed {
                 waiter,
                 count,

@@ -1,5 +1,5 @@
-//! Relayed broadcasts, in clusters too large for direct mode. A chunk goes only to the members and blocks that want it. The others later
-//! get one SKIPPED frame for many chunks, which lists the topics.
+//! Relayed broadcasts, in clusters too large for direct mode. A chunk goes only to the members and blocks
+//! that want it. The others later get one SKIPPED frame for many chunks, which lists the topics.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,25 +10,25 @@ use hearsay_proto::member::MemberId;
 
 use super::Messenger;
 use crate::chunk::{Chunk, Malformed};
-use crate::frames::{Head, Scope};
 use crate::host::{Delivery, MessengerAction};
 use crate::link::Link;
 use crate::ring::Span;
 use crate::skipped::Skipped;
 
-/// SKIPPED is delayed by this much per member of the cluster, within the range below. A member then receives at most 1,000 such frames a
-/// second when all others are sending.
+/// SKIPPED is delayed by this much per member of the cluster, within the range below. A member then receives
+/// at most 1,000 such frames a second when all others are sending.
 const SKIPPED_DELAY_PER_MEMBER: Duration = Duration::from_millis(1);
 const SKIPPED_DELAY_RANGE: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(500)];
 
 impl Messenger {
     /// The delay before skips are reported.
     pub(super) fn skipped_delay(&self) -> Duration {
-        let [least, most] = SKIPPED_DELAY_RANGE;
-        (SKIPPED_DELAY_PER_MEMBER * u32::try_from(self.ring.len()).unwrap_or(u32::MAX)).clamp(least, most)
+        let [min, max] = SKIPPED_DELAY_RANGE;
+        (SKIPPED_DELAY_PER_MEMBER * u32::try_from(self.ring.len()).unwrap_or(u32::MAX)).clamp(min, max)
     }
 
-    /// Sends a chunk to a member that wants it, or that relays to members of `span` that do. False if it was skipped.
+    /// Sends a chunk to a member that wants it, or that relays to members of `span` that do. False if it was
+    /// skipped.
     pub(super) fn forward(
         &mut self,
         now: Mono,
@@ -39,10 +39,10 @@ impl Messenger {
         if !self.ring.has(to) {
             return false;
         }
-        // A member knows the topics of its own block only.
+        // A relay knows only its own block's topics, so a longer span gets every chunk.
         let must = !self.settings.interest
             || (chunk.name.sender == self.me && self.is_backup(to))
-            || span.is_some_and(|span| self.ring.is_long(span));
+            || span.is_some_and(|span| self.ring.exceeds_block(span));
         let link = self.links.entry(to).or_insert_with(|| Link::new(now));
         let is_sent = link.forward(self.me, chunk, span, must, self.settings.queue_bytes_max);
         if is_sent {
@@ -59,13 +59,14 @@ impl Messenger {
         let at = if has_skips { self.skipped_at.min(now + self.skipped_delay()) } else { Mono::FAR };
         self.skipped_at = if at <= now { Mono::FAR } else { at };
         if at <= now {
-            let free = self.links.iter_mut().filter(|(_, link)| link.is_free());
-            let event = free.filter_map(|(id, link)| link.send_skipped().then_some(*id));
-            event.collect::<Vec<_>>().into_iter().for_each(|id| self.wake(id));
+            let free = self.links.iter_mut().filter(|(_, link)| link.has_spare_capacity());
+            let flushed = free.filter_map(|(id, link)| link.send_skipped().then_some(*id));
+            flushed.collect::<Vec<_>>().into_iter().for_each(|id| self.wake(id));
         }
     }
 
-    /// Reports skips immediately, because a delivery wait needs every member to know that it has all it wants of this log.
+    /// Reports skips immediately. A delivery wait completes only once every member knows that the skipped
+    /// messages were not for it.
     pub(super) fn flush_skipped(&mut self) {
         if self.is_direct() {
             return;
@@ -73,7 +74,7 @@ impl Messenger {
         let end = self.local.end();
         for &(to, span) in self.ring.plan().iter() {
             let Some(link) = self.links.get_mut(&to) else { continue };
-            if link.is_free() {
+            if link.has_spare_capacity() {
                 // A relay gets this even if nothing was skipped for it, so that it flushes its own skips too.
                 link.skip(self.me, Skipped { base: end, until: end, topics: Some(BTreeSet::new()), span });
                 link.send_skipped();
@@ -82,8 +83,8 @@ impl Messenger {
         }
     }
 
-    /// Handles SKIPPED: this member, and those of the span, were not sent some messages of a sender. If this member subscribes to one of
-    /// their topics, it requests them.
+    /// Handles SKIPPED: messages of `sender` were filtered out for this member and its span. Forwards the
+    /// notice, and requests the messages if this member subscribes to one of their topics.
     ///
     /// # Errors
     /// [`Malformed`]: close the stream.
@@ -102,7 +103,7 @@ impl Messenger {
             for (to, span) in self.ring.divide(span) {
                 if let Some(link) = self.links.get_mut(&to) {
                     link.skip(sender, Skipped { span, ..skipped.clone() });
-                    if link.is_free() {
+                    if link.has_spare_capacity() {
                         link.send_skipped();
                         self.wake(to);
                     }
@@ -121,7 +122,7 @@ impl Messenger {
         }
         if self.remote.gaps.contains(&sender) {
             // Other members may lack it too, and the sender may have exited before it could notify them.
-            self.announcer.grew(sender);
+            self.announcer.schedule(sender);
         }
         self.advance_to(sender, until, to)?;
         self.send_held(sender);
@@ -138,15 +139,6 @@ impl Messenger {
         let relays = !self.is_direct() && self.incoming.values().any(|incoming| incoming.relays);
         if !relays && self.block.stop() {
             self.links.values_mut().for_each(|link| link.watched = false);
-        }
-        if self.is_direct() {
-            return;
-        }
-        let judges = || Head::Interest { scope: Scope::Unknown, words: Vec::new() }.encode();
-        for (&from, incoming) in &mut self.incoming {
-            if incoming.send_self_check(judges) {
-                self.actions.push_back(MessengerAction::WriteReverse(from));
-            }
         }
         if relays {
             self.watch_block(now);
@@ -166,7 +158,7 @@ impl Messenger {
             let count =
                 self.topics.hashes().len() + links().map(|link| link.peer_topics.len()).sum::<usize>();
             let topics = self.topics.hashes().chain(links().flat_map(|link| link.peer_topics.topics()));
-            self.block.collect(count, topics);
+            self.block.rebuild(count, topics);
         }
     }
 
@@ -176,7 +168,7 @@ impl Messenger {
         }
         let changed = self.block.take_updates(now);
         for (&from, incoming) in self.incoming.iter_mut().filter(|(_, incoming)| incoming.relays) {
-            if incoming.send_block_interest(|| self.block.whole(), &changed) {
+            if incoming.send_block_interest(|| self.block.full_update(), &changed) {
                 self.actions.push_back(MessengerAction::WriteReverse(from));
             }
         }

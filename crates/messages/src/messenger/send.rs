@@ -28,7 +28,7 @@ impl Messenger {
         self.publish_traced(now, topic, (payload, &[]), seal)
     }
 
-    /// As [`Messenger::publish`], with a trace context. An empty one stands for none.
+    /// Like [`Messenger::publish`], with a trace context. An empty context is not sent.
     ///
     /// # Errors
     /// As [`Messenger::publish`].
@@ -43,7 +43,7 @@ impl Messenger {
         Ok(self.append(now, topic, (payload, context), seal))
     }
 
-    /// As [`Messenger::publish`], for a topic and payload that are checked already.
+    /// Like [`Messenger::publish`], for a topic and payload that are already validated.
     pub(super) fn append(
         &mut self,
         now: Mono,
@@ -77,7 +77,7 @@ impl Messenger {
         if self.ring.is_alone() {
             return;
         }
-        self.announcer.grew(self.me);
+        self.announcer.schedule(self.me);
         if self.is_direct() {
             for id in self.ring.others().collect::<Vec<_>>() {
                 let (is_backup, bytes_max) = (self.is_backup(id), self.settings.queue_bytes_max);
@@ -94,7 +94,8 @@ impl Messenger {
             }
         }
         if !self.delivery_acks.is_empty() {
-            // A wait of [`Messenger::wait_for_delivery`] can only end once members know that a skipped chunk was not for them.
+            // A wait of [`Messenger::wait_for_delivery`] can only end once members know that a skipped chunk
+            // was not for them.
             self.mark();
             self.flush_skipped();
         }
@@ -115,20 +116,22 @@ impl Messenger {
         !self.settings.interest || self.ring.backups(self.me).any(|backup| backup == id)
     }
 
-    /// Sends a new backup the chunks that were skipped for it, so that it has the whole log; with `until`, only those before that number.
+    /// Sends a new backup replica the chunks that were skipped for it, optionally only those before `until`.
     pub(super) fn backfill(&mut self, to: MemberId, until: Option<u64>) {
         if !self.is_backup(to) {
             return;
         }
         let Some(link) = self.links.get_mut(&to) else { return };
-        if let Some(count) = link.fill(self.me, &self.local.retained, until, self.settings.queue_bytes_max) {
+        if let Some(count) =
+            link.backfill(self.me, &self.local.retained, until, self.settings.queue_bytes_max)
+        {
             self.metrics.chunks_repeated += count as u64;
             self.wake(to);
         }
     }
 
-    /// Queues a direct message, ahead of all broadcasts for that member. It arrives at most once: it is lost if the stream breaks while it
-    /// is in flight, or if it is not written before `until`.
+    /// Queues a direct message, ahead of all broadcasts for that member. It arrives at most once: it is lost
+    /// if the stream breaks while it is in flight, or if it is not written before `until`.
     ///
     /// # Errors
     /// [`CallError`]: unknown member, or its queue is full.
@@ -146,7 +149,7 @@ impl Messenger {
         }
         let max = self.settings.queue_bytes_max;
         let link = self.links.entry(to).or_insert_with(|| Link::new(now));
-        if !link.has_room(now, max) {
+        if !link.has_capacity(now, max) {
             return Err(CallError::TooMany { what: "bytes queued for a member", max });
         }
         let head = Head::Direct { name: &self.name, kind, number, topic, payload }.encode();
@@ -167,8 +170,8 @@ impl Messenger {
         ready
     }
 
-    /// The next frame to write on this stream. `None`: the queue is empty, the rate limit is reached, or a newer stream has replaced this
-    /// one. The host then checks [`Messenger::is_urgent`].
+    /// The next frame to write on this stream. `None` if the queue is empty, the rate limit is reached, or a
+    /// newer stream has replaced this one. The host must then check [`Messenger::is_urgent`].
     pub fn next_frame(&mut self, now: Mono, to: MemberId, stream: u64) -> Option<Frame> {
         let link = self.links.get_mut(&to)?;
         if link.stream != stream || !link.is_open() || link.queue.is_empty() {
@@ -191,7 +194,7 @@ impl Messenger {
     /// Updates `backlogged` from the queue of the slowest member that is not suspect.
     pub(super) fn update_backlog(&mut self) {
         let awaited = self.links.iter().filter(|(id, _)| self.ring.is_awaited(**id));
-        let behind = awaited.map(|(_, link)| link.behind()).max().unwrap_or(0);
+        let behind = awaited.map(|(_, link)| link.backlog_bytes()).max().unwrap_or(0);
         let (was, max) = (self.backlogged, self.settings.backlog_bytes);
         self.backlogged = behind > if was { max / 2 } else { max };
         if was && !self.backlogged {

@@ -7,12 +7,12 @@ use super::Messenger;
 use crate::chunk::Malformed;
 use crate::frames::{Head, Scope};
 use crate::host::MessengerAction;
-use crate::link::{Due, Link};
+use crate::link::{Link, StreamAction};
 use crate::subscriptions::TOPICS_MAX;
 
 impl Messenger {
-    /// The end of this member's log, in direct mode. A peer that only lacks evicted messages needs a stream too, to learn how much it has
-    /// lost.
+    /// The end of this member's log in direct mode; `None` otherwise. A peer that is behind it needs a stream
+    /// even if the messages were evicted, to learn how many it lost.
     pub(super) fn direct_end(&self) -> Option<u64> {
         self.is_direct().then(|| self.local.end())
     }
@@ -24,13 +24,13 @@ impl Messenger {
         let (end, mut wake) = (self.direct_end(), Vec::new());
         for (&id, link) in &mut self.links {
             match link.due(now, self.me, end) {
-                Some(Due::Open) => {
+                Some(StreamAction::Open) => {
                     let Some(peer) = self.ring.get(id) else { continue };
                     self.streams += 1;
                     link.connect(now, self.streams);
                     self.actions.push_back(MessengerAction::Open { peer, stream: self.streams });
                 }
-                Some(Due::Close) => {
+                Some(StreamAction::Close) => {
                     self.actions.push_back(MessengerAction::Close { to: id, stream: link.stream });
                 }
                 None if is_freed && link.is_open() && !link.queue.is_empty() => wake.push(id),
@@ -47,7 +47,7 @@ impl Messenger {
         marked.collect::<Vec<_>>().into_iter().for_each(|id| self.wake(id));
     }
 
-    /// Handles the WELCOME on a new stream: resumes this member's log from the number up to which the receiver has it.
+    /// Handles the WELCOME on a new stream, and resumes this member's log from the receiver's position.
     ///
     /// # Errors
     /// [`Malformed`]: close the stream.
@@ -69,18 +69,19 @@ impl Messenger {
         let started_at = link.open(now, lived_ms, next, topics);
         if link.watched {
             self.urgent |= self.block.add(&link.peer_topics.topics().collect::<Vec<_>>());
-            self.block.renew(now);
+            self.block.schedule_rebuild(now);
         }
         let from = link.resume(self.me, &self.local, next, started_at, direct, is_backup);
         self.backfill(to, Some(from));
-        let questions = self.links.get_mut(&to).map(Link::send_capabilities).unwrap_or_default();
-        questions.into_iter().for_each(|sender| self.repeat(now, to, sender, None));
+        let deferred = self.links.get_mut(&to).map(Link::take_deferred_repairs).unwrap_or_default();
+        deferred.into_iter().for_each(|sender| self.handle_repeat(now, to, sender, None));
         self.wake(to);
         self.update_backlog();
         Ok(())
     }
 
-    /// Handles a reverse frame on a stream that this member opened. Such frames carry the receiver's subscriptions.
+    /// Handles a reverse frame on a stream that this member opened. Such frames carry the receiver's
+    /// subscriptions.
     ///
     /// # Errors
     /// [`Malformed`]: close the stream.
@@ -97,8 +98,8 @@ impl Messenger {
         };
         if let Head::Interest { scope, words } = head {
             if scope != Scope::Unknown {
-                link.peer_topics.learn(scope, &words);
-                // Some of what was skipped may be wanted there.
+                link.peer_topics.apply(scope, &words);
+                // The block may want some of the skipped messages.
                 link.send_skipped();
                 self.wake(from);
             }
@@ -126,7 +127,7 @@ impl Messenger {
         }
     }
 
-    /// A stream that this member opened has closed, or could not be opened.
+    /// Handles the close of an outgoing stream, or a failure to open it.
     pub fn handle_closed(&mut self, now: Mono, to: MemberId, stream: u64) {
         let link = self.links.get_mut(&to).filter(|link| link.stream == stream);
         if link.is_some_and(|link| link.handle_closed(now, self.me)) {

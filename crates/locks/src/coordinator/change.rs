@@ -1,39 +1,41 @@
-//! Decides which term the keeper proposes next: one with other voters (a reconfiguration), with a new token range, or one that merges the
-//! group into another (`L11` to `L13`).
+//! Decides which term the coordinator proposes next: one with other voters (a reconfiguration), with a new
+//! token range, or one that merges the group into another (`L11` to `L13`).
 
 use hearsay_base::MemberId;
 
 use super::lease::Progress;
-use super::{Context, Keeper};
+use super::{Context, Coordinator};
 use crate::peer::Peer;
-use crate::placement::{Seat, next_voters};
+use crate::placement::{VoterCandidate, next_voters};
 use crate::types::*;
 
 /// Time for which a member must have been alive before it can become a voter (`L12`).
 const VOTER_SETTLE_DELAY: Time = 2 * SECOND;
-/// With fewer voters than this, one exit may cost the quorum. A newcomer then skips [`VOTER_SETTLE_DELAY`], and only waits until its exit
-/// could be witnessed.
+/// With fewer voters than this, one exit may cost the quorum. A new member then skips [`VOTER_SETTLE_DELAY`],
+/// and only needs a liveness connection.
 const SAFE_VOTERS_MIN: usize = 3;
-/// Least time between two searches for better voters. A search reads all members, and the keeper ticks for every message.
+/// Minimum interval between searches for better voters. A search scans all members, and the coordinator ticks
+/// on every message.
 const REVIEW_INTERVAL: Time = 100 * MS;
-/// Time for all current and future voters to agree to a change. After it, the keeper aborts the change and retries later.
+/// Time for all current and future voters to agree to a change. After it, the coordinator aborts the change
+/// and retries later.
 const CHANGE_TIMEOUT: Time = 1_500 * MS;
 /// Delay before that retry, unless all voters respond earlier.
 const CHANGE_RETRY_DELAY: Time = SECOND;
 /// How long a member that did not respond is excluded from becoming a voter.
-const UNFIT_TTL: Time = 10 * SECOND;
+const UNRESPONSIVE_TTL: Time = 10 * SECOND;
 
 /// A reconfiguration that waits for the agreement of the current and the future voters.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Change {
     pub since: Time,
-    /// The future voters. If the group is to be dissolved, the keeper names only itself, so that no voter that agreed can revive it later
-    /// (`L15`).
+    /// The future voters. If the group is to be dissolved, the coordinator names only itself, so that no
+    /// voter that agreed can revive it later (`L15`).
     pub voters: Vec<MemberId>,
-    pub ends_group: bool,
+    pub dissolves_group: bool,
 }
 
-impl Keeper {
+impl Coordinator {
     /// The desired set of voters, if it differs from the current one.
     fn wanted_voters(&mut self, context: &Context<'_>) -> Option<Vec<MemberId>> {
         let Context { now, term, eligibility, .. } = *context;
@@ -47,14 +49,15 @@ impl Keeper {
             (is_urgent || p.since + VOTER_SETTLE_DELAY <= now)
                 && !p.is_leaving
                 && !eligibility.is_unsynced(now, *id)
-                && self.unfit.get(id).is_none_or(|until| now >= *until)
+                && self.unresponsive.get(id).is_none_or(|until| now >= *until)
         };
         let alive = context.peers.iter().filter(|(_, p)| p.presence == Presence::Alive);
-        let seats = alive.filter_map(|(id, p)| {
+        let candidates = alive.filter_map(|(id, p)| {
             let is_voter = term.voters.contains(id);
-            (is_voter || may_vote(id, p)).then(|| eligibility.seat(*id, p.since, is_voter))
+            (is_voter || may_vote(id, p)).then(|| eligibility.candidate(*id, p.since, is_voter))
         });
-        let pool: Vec<Seat> = seats.chain([eligibility.seat(context.me, 0, true)]).collect();
+        let pool: Vec<VoterCandidate> =
+            candidates.chain([eligibility.candidate(context.me, 0, true)]).collect();
         let is_steady = |id: &MemberId| {
             eligibility.placement(*id).can_retire && context.peers.get(id).is_none_or(|p| !p.is_leaving)
         };
@@ -66,9 +69,9 @@ impl Keeper {
         Some(wanted)
     }
 
-    /// Whether every current voter knows that the voters may change. `replied` tests whether a voter has confirmed it; a voter that has
-    /// exited or was silent for `hold` also counts (`L13`). A presumed exit does not count: that voter may still run and be certain of the
-    /// voters.
+    /// Whether every current voter knows that the voters may change. `replied` tests whether a voter has
+    /// confirmed it; a voter that has exited or was silent for `hold` also counts (`L13`). A presumed exit
+    /// does not count: that voter may still run and be certain of the voters.
     fn all_voters_informed(&self, context: &Context<'_>, replied: impl Fn(&Progress) -> bool) -> bool {
         if context.config.lacks(LockRule::AgreedChange) {
             return true;
@@ -85,42 +88,44 @@ impl Keeper {
     /// The term to propose now, if any. Also starts and aborts reconfigurations.
     pub fn next_term(&mut self, context: &Context<'_>) -> Option<Term> {
         if context.is_leaving {
-            // The next keeper chooses the voters.
+            // The next coordinator chooses the voters.
             self.change = None;
         }
         if context.is_proposing || context.is_leaving || !self.has_lease(context) {
             return None;
         }
         let term = context.term;
-        // Each term has its own token range, because the next keeper may not know which of the old tokens were used.
+        // Each term has its own token range, because the next coordinator may not know which of the old
+        // tokens were used.
         let base = (term.base + context.config.tokens).max(self.next_token);
         let base = if context.config.lacks(LockRule::Tokens) { term.base } else { base };
         let next = Term { number: term.number + 1, base, ..term.clone() };
-        if let Some(absorbing) = &self.absorbing
-            && absorbing.above >= term.base + context.config.tokens
+        if let Some(incoming_merge) = &self.incoming_merge
+            && incoming_merge.above >= term.base + context.config.tokens
         {
-            return Some(Term { base: absorbing.above + 1, ..next });
+            return Some(Term { base: incoming_merge.above + 1, ..next });
         }
         if self.next_token >= term.base + context.config.tokens || self.is_preempted {
             return Some(next);
         }
-        let heir = self.heir(context.now);
-        if self.change.take_if(|change| change.ends_group != heir.is_some()).is_some() {
+        let survivor = self.surviving_term(context.now);
+        if self.change.take_if(|change| change.dissolves_group != survivor.is_some()).is_some() {
             self.progress.retain(|id, _| term.voters.contains(id));
         }
         if let Some(change) = &self.change {
-            // The outgoing voters must be informed, and the new ones must be in this group and have responded.
-            // A member of an older release agrees even if it lacks the state.
+            // The outgoing voters must be informed, and the new ones must be in this group and have
+            // responded. A member of an older release agrees even while unsynced, so check that separately.
             let lacks_state = |id: &MemberId| context.eligibility.is_unsynced(context.now, *id);
             let ready = |id: &MemberId| {
                 term.voters.contains(id)
                     || !lacks_state(id) && self.progress.get(id).is_some_and(|s| s.agrees)
             };
             if change.voters.iter().all(ready) && self.all_voters_informed(context, |s| s.agrees) {
-                let voters = if heir.is_some() { term.voters.clone() } else { change.voters.clone() };
-                return Some(Term { voters, heir: heir.map(Box::new), ..next });
+                let voters = if survivor.is_some() { term.voters.clone() } else { change.voters.clone() };
+                return Some(Term { voters, heir: survivor.map(Box::new), ..next });
             }
-            // If a future voter is gone or lacks the state, a change without it may succeed immediately.
+            // If an invited voter is gone or unsynced, abort early: a change without it may succeed
+            // immediately.
             let mut invited = change.voters.iter().filter(|id| !term.voters.contains(id));
             let is_futile = invited.any(|id| !context.is_alive(*id) || lacks_state(id));
             if !is_futile && context.now < change.since + CHANGE_TIMEOUT {
@@ -128,14 +133,15 @@ impl Keeper {
             }
             if !is_futile {
                 let missing = change.voters.iter().filter(|id| !ready(id)).copied().collect::<Vec<_>>();
-                self.unfit.retain(|_, until| context.now < *until);
-                self.unfit.extend(missing.into_iter().map(|id| (id, context.now + UNFIT_TTL)));
+                self.unresponsive.retain(|_, until| context.now < *until);
+                self.unresponsive.extend(missing.into_iter().map(|id| (id, context.now + UNRESPONSIVE_TTL)));
                 self.change_after = context.now + CHANGE_RETRY_DELAY;
             }
             self.change = None;
             self.progress.retain(|id, _| term.voters.contains(id));
         }
-        // The retry delay is cut short once all voters have responded: one may have exited since, and must be replaced immediately.
+        // The retry delay is cut short once all voters have responded: one may have exited since, and must be
+        // replaced immediately.
         let tried = self.change_after.saturating_sub(CHANGE_RETRY_DELAY + CHANGE_TIMEOUT);
         if context.now < self.change_after
             && !self.all_voters_informed(context, |s| s.ack_received_at > tried)
@@ -143,8 +149,8 @@ impl Keeper {
             return None;
         }
         // New voters would not know about the probation (`L23`).
-        let voters = self.wanted_voters(context).filter(|_| !context.is_held_back);
-        if heir.is_none() && voters.is_none() {
+        let voters = self.wanted_voters(context).filter(|_| !context.is_blocked_by_probation);
+        if survivor.is_none() && voters.is_none() {
             return None;
         }
         // A change starts only if all voters can agree soon.
@@ -159,16 +165,16 @@ impl Keeper {
             for progress in self.progress.values_mut() {
                 progress.agrees = false;
             }
-            let voters = voters.filter(|_| heir.is_none()).unwrap_or_else(|| vec![context.me]);
+            let voters = voters.filter(|_| survivor.is_none()).unwrap_or_else(|| vec![context.me]);
             for id in &voters {
                 self.progress.entry(*id).or_default();
             }
-            // Acks are matched by the send time of their RENEW, and a RENEW for the previous change may have been sent at this same
-            // instant.
+            // Acks are matched by the send time of their RENEW, and a RENEW for the previous change may have
+            // been sent at this same instant.
             let was_just_sent =
                 self.progress.values().any(|s| s.renew_sent_at == context.now && !s.sent_steady);
             let since = context.now + Time::from(was_just_sent);
-            self.change = Some(Change { since, voters, ends_group: heir.is_some() });
+            self.change = Some(Change { since, voters, dissolves_group: survivor.is_some() });
         }
         None
     }

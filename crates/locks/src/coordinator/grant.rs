@@ -5,22 +5,23 @@ use std::collections::VecDeque;
 use hearsay_base::MemberId;
 
 use super::session::{checksum_part, session_ttl};
-use super::{Context, Keeper};
+use super::{Context, Coordinator};
 use crate::message::Body;
 use crate::types::*;
 
-/// A waiter that sent a message within this time is granted the lock immediately. Any other may have crashed, and must first answer a CALL
-/// (`L5`).
+/// A waiter that sent a message within this time is granted the lock immediately. Any other may have crashed,
+/// and must first answer a CALL (`L5`).
 const LIVENESS_TTL: Time = 500 * MS;
 
 /// Time for a waiter to answer a CALL before it is dropped from the queue (`L5`).
 const CALL_TIMEOUT: Time = 400 * MS;
 
-/// Up to this many keys are scanned on every input. Above it, the interval between scans grows with the number of keys: a burst of
-/// thousands of requests arrives as thousands of inputs, and scanning on each would be quadratic.
+/// Up to this many keys are scanned on every input. Above it, the interval between scans grows with the
+/// number of keys: a burst of thousands of requests arrives as thousands of inputs, and scanning on each
+/// would be quadratic.
 const SCAN_ALWAYS_MAX: usize = 64;
 
-/// The interval between scans per key, in microseconds, and the maximum of the whole interval.
+/// The scan interval per key in microseconds, and the cap on the total interval.
 const SCAN_INTERVAL: (Time, Time) = (20, 100 * MS);
 
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
@@ -47,7 +48,7 @@ pub struct Lock {
     pub(super) called_at: Option<(Time, Time)>,
 }
 
-impl Keeper {
+impl Coordinator {
     pub fn holder(&self, key: &LockKey) -> Option<&Holder> {
         self.locks.get(key)?.holder.as_ref()
     }
@@ -72,10 +73,10 @@ impl Keeper {
     fn may_grant(&self, context: &Context<'_>, lease_until: Time) -> bool {
         context.now < lease_until
             && !context.is_leaving
-            && !context.is_ending_group
+            && !context.is_dissolving
             && self.recovery.is_none()
-            && self.closing.is_none()
-            && self.absorbing.is_none()
+            && self.outgoing_merge.is_none()
+            && self.incoming_merge.is_none()
             && self.next_token < context.term.base + context.config.tokens
     }
 
@@ -100,8 +101,8 @@ impl Keeper {
         }
     }
 
-    /// Grants a free lock to the head of its queue. `requester` is the request that triggered this call: its member retries until it gets a
-    /// response, so it need not confirm the grant.
+    /// Grants a free lock to the head of its queue. `requester` is the request that triggered this call: its
+    /// member retries until it gets a response, so it need not confirm the grant.
     pub(super) fn grant_next(
         &mut self,
         context: &mut Context<'_>,
@@ -120,7 +121,7 @@ impl Keeper {
             return;
         }
         let (committed, covers_own_lock) =
-            (self.committed_list_version(context), Keeper::covers_own_lock(context, lease_until));
+            (self.committed_list_version(context), Coordinator::covers_own_lock(context, lease_until));
         while let Some(lock) = self.locks.get_mut(&key).filter(|l| l.holder.is_none())
             && let Some((member, request)) = lock.queue.front().copied()
         {
@@ -186,7 +187,7 @@ impl Keeper {
                 continue;
             };
             let Some((last, times)) = holder.unconfirmed else { continue };
-            if last > 0 && context.now < last + (context.config.retry << times.min(3)) {
+            if last > 0 && context.now < last + context.config.retry_delay(times) {
                 continue;
             }
             let Some(session) = self.sessions.get_mut(&holder.member) else { continue };
@@ -210,7 +211,7 @@ impl Keeper {
     }
 }
 
-/// Least interval between two scans of this many keys.
+/// Minimum interval between two scans of `keys` keys.
 fn scan_interval(keys: usize) -> Time {
     if keys <= SCAN_ALWAYS_MAX { 0 } else { (keys as Time * SCAN_INTERVAL.0).min(SCAN_INTERVAL.1) }
 }

@@ -1,0 +1,578 @@
+//! Bootstraps a new group (`L17`).
+//!
+//! The first member that needs a lock becomes the *initiator*. It creates a group if all live members that it
+//! knows agree, they are a majority of all known members, and none of them knows a group that could still
+//! reach a quorum.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use hearsay_base::MemberId;
+
+use super::Locks;
+use super::probation::Probation;
+use super::terms::TermStart;
+use crate::message::{Body, LockMessage};
+use crate::peer::Peer;
+use crate::types::*;
+
+const ROUND_INTERVAL: Time = 150 * MS;
+/// How long a member waits for its seeds to respond before it bootstraps without them.
+const SEED_TIMEOUT: Time = SECOND;
+/// How long a member waits for another member's response before it joins a new group.
+const RESPONSE_TIMEOUT: Time = 5 * SECOND;
+/// Maximum exited members pinged in one round.
+const EXITED_PINGS_MAX: usize = 8;
+/// Interval at which the term is piggybacked on a heartbeat.
+const PIGGYBACK_INTERVAL: Time = 2 * SECOND;
+/// In a cluster larger than this, an initiator first queries a sample of this size for an existing group, and
+/// only then all members. It also limits how many peers a non-voter queries before joining a new group.
+const SAMPLE_SIZE: usize = 8;
+/// A lock request that has waited this long for a first group is reported as a problem.
+const STALLED_AFTER: Time = 10 * SECOND;
+/// Maximum wait for the wall clock to catch up with a term's first token. If the token is further ahead, the
+/// coordinator does not wait at all.
+const TOKEN_DELAY_MAX: Time = 20 * SECOND;
+/// The epoch of clock-derived tokens: 2025-01-01T00:00:00Z, in Unix milliseconds (`L11`).
+const TOKEN_EPOCH_MS: u64 = 1_735_689_600_000;
+
+/// How long an agreement to a bootstrap stays valid. The initiator counts from when it sent the request.
+pub const AGREEMENT_TTL: Time = 600 * MS;
+
+/// The coordinator pings exited members at this interval, for [`EXITED_PING_TIMEOUT`].
+pub const EXITED_PING_INTERVAL: Time = 250 * MS;
+
+pub const EXITED_PING_TIMEOUT: Time = 60 * SECOND;
+
+/// How long to wait after all voters have exited, in case some member knows a newer term.
+pub const NEWER_TERM_TIMEOUT: Time = 2 * SECOND;
+
+/// Maximum entries in each of the lists of merged groups and of groups that this member has left.
+pub const GROUPS_MAX: usize = 8;
+
+/// The progress of this member's join, and what it knows about the processes at its seeds.
+#[derive(Clone, Default, Debug)]
+#[cfg_attr(feature = "explore", derive(Hash))]
+pub struct Joined {
+    /// The join has finished, so this member would know of any others. Required for a bootstrap (`L17`).
+    pub ready: bool,
+    /// When this member had first contacted all its seeds.
+    pub at: Time,
+    /// Members of an existing group may not have had time to contact this member, so a bootstrap must wait
+    /// (`L17`).
+    pub awaits_calls: bool,
+    /// Every seed was a live member the last time that this member had no group.
+    pub sees_all: bool,
+    /// Members that have since appeared at seeds that had no live member at that time.
+    pub newcomers: Vec<MemberId>,
+    /// A time at which all remaining seeds were known to have no process. 0 if unknown; [`Time::MAX`] if
+    /// there are no remaining seeds.
+    pub vacant_at: Time,
+}
+
+/// This member's agreement to let another member bootstrap the group.
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+pub struct Agreement {
+    pub to: MemberId,
+    /// When this member agreed.
+    pub at: Time,
+    /// The timestamp of the initiator's request.
+    pub requested_at: Time,
+}
+
+impl Agreement {
+    /// Whether the agreement still prevents this member from agreeing to another initiator.
+    pub fn binds(&self, now: Time) -> bool {
+        now < self.at + stretch(AGREEMENT_TTL)
+    }
+}
+
+/// The first term of a new group. This member adopts it once its peers have confirmed that they know no other
+/// group.
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+pub struct Offer {
+    pub term: Term,
+    /// When the peers were last queried.
+    pub queried_at: Time,
+    /// Number of query rounds so far.
+    pub rounds: u64,
+}
+
+#[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+pub struct Bootstrap {
+    pub joined: Joined,
+    /// Number of seeds at which an unknown process may be running.
+    pub unknown_seeds: usize,
+    pub queried_at: Time,
+    pub rounds: u32,
+    /// The members that agreed to this member's bootstrap, each with the timestamp of the request it
+    /// answered.
+    pub agreements: BTreeMap<MemberId, Time>,
+    /// Members that have reported having no group, since this member last adopted a term.
+    pub groupless: BTreeSet<MemberId>,
+    /// The last terms of groups that merged into another one, for members that missed the merge.
+    pub merged_terms: Vec<Term>,
+    /// Groups that this member has left, each with its term number at the time. The member has forgotten its
+    /// Paxos promises there, so it may vote only in later terms.
+    pub left_groups: Vec<(u64, u64)>,
+    /// When this member last requested agreements; 0 if it has since yielded to another initiator.
+    pub proposed_at: Time,
+    /// Agreements to requests sent at or before this time are void.
+    pub withdrawn_at: Time,
+    pub agreed: Option<Agreement>,
+    pub offered: Option<Offer>,
+    pub probation: Option<Probation>,
+    /// When this voter first and last encountered another group (`L19`).
+    pub rival_seen_at: Option<(Time, Time)>,
+    /// The competing initiator with the smallest ID, and when this entry expires. All members agree only to
+    /// that initiator, so competing bootstraps converge quickly.
+    pub preferred_initiator: Option<(MemberId, Time)>,
+    /// When this member adopted its first term.
+    pub first_term_at: Option<Time>,
+    /// The group's voters at the time this member joined. Those without a peer record had already exited
+    /// (`L17`).
+    pub early_voters: BTreeSet<MemberId>,
+    /// Lower bound for the first token of a new group, reported by members from their storage directories
+    /// (`L11`).
+    pub token_floor: u64,
+    /// The coordinator's invitation to become a voter: the term number, the proposed voters, and when this
+    /// member first acknowledged it.
+    pub invitation: Option<(u64, Vec<MemberId>, Time)>,
+    pub next_piggyback_at: Time,
+    pub pinged_at: Time,
+    /// Seed checks stay enabled until this time, because a job may be waiting for peer discovery.
+    pub seed_checks_until: Time,
+    /// When to stop pinging exited members: [`EXITED_PING_TIMEOUT`] after the latest exit.
+    pub ping_until: Time,
+    pub term_queried_at: Time,
+    /// When this member last saw evidence that its group was operating.
+    pub operating_at: Time,
+    /// When the operator's permission for a manual bootstrap expires.
+    pub permitted_until: Time,
+    /// When this member first and last searched for a group. A gap of [`STALLED_AFTER`] starts a new search.
+    pub searched: Option<(Time, Time)>,
+}
+
+impl Bootstrap {
+    /// When this member agreed to a bootstrap by `initiator`; `None` if its last agreement was with another
+    /// member.
+    pub fn agreed_at(&self, initiator: MemberId) -> Option<Time> {
+        self.agreed.as_ref().filter(|agreement| agreement.to == initiator).map(|agreement| agreement.at)
+    }
+
+    /// Records the voters of a term reported by a peer. Only terms received shortly after the first one are
+    /// assumed to predate this member's join.
+    pub fn record_early_voters(&mut self, now: Time, term: &Term) {
+        if now < *self.first_term_at.get_or_insert(now) + NEWER_TERM_TIMEOUT {
+            self.early_voters.extend(&term.heir.as_deref().unwrap_or(term).voters);
+        }
+    }
+
+    /// Handles WITHDRAW: an initiator has yielded, so this member is free to agree to another.
+    pub fn handle_withdraw(&mut self, from: MemberId, asked: Time) {
+        self.agreed.take_if(|agreement| agreement.to == from && agreement.requested_at <= asked);
+        self.preferred_initiator.take_if(|(first, _)| *first == from);
+    }
+
+    pub fn finish(&mut self) {
+        self.agreements.clear();
+        self.agreed = None;
+        self.offered = None;
+        self.proposed_at = 0;
+        self.rounds = 0;
+        self.searched = None;
+    }
+}
+
+impl Locks {
+    /// The message to piggyback on a heartbeat, if one is due: the term that this member knows.
+    pub fn heartbeat_piggyback(&mut self, now: Time) -> Option<LockMessage> {
+        let term = self.term.as_ref().filter(|_| now >= self.bootstrap.next_piggyback_at)?;
+        self.bootstrap.next_piggyback_at = now + PIGGYBACK_INTERVAL;
+        Some(LockMessage { group: term.group, term: term.number, body: Body::Known })
+    }
+
+    /// The current term, to piggyback on a WELCOME. A joining member that is partitioned right afterwards
+    /// then knows not to bootstrap a second group (`L17`).
+    pub fn welcome_piggyback(&self) -> Option<LockMessage> {
+        let term = self.term.clone()?;
+        Some(LockMessage { group: term.group, term: term.number, body: Body::Term(term) })
+    }
+
+    /// Handles KNOWN, which names the sender's term.
+    pub(super) fn handle_known(&mut self, from: MemberId, group: u64, number: u64) {
+        match &self.term {
+            Some(mine) if (mine.group, mine.number) == (group, number) => {}
+            Some(mine) if mine.group == group && mine.number > number => {
+                let mine = mine.clone();
+                self.send(from, Body::Term(mine));
+            }
+            _ if self.now < self.bootstrap.term_queried_at + ROUND_INTERVAL => {}
+            _ => {
+                self.bootstrap.term_queried_at = self.now;
+                self.send(from, Body::Ask { urgent: false, founds: None });
+            }
+        }
+    }
+
+    /// Whether every voter of this term has exited, so that it can never reach a quorum. A voter that this
+    /// member does not know is assumed to have exited before it joined.
+    pub(super) fn all_voters_exited(&self, term: &Term) -> bool {
+        term.voters.iter().all(|id| match self.peers.get(id) {
+            Some(peer) => peer.presence == Presence::Ended && self.now >= peer.since + NEWER_TERM_TIMEOUT,
+            None if *id == self.id => !self.is_voter_in(term),
+            None => {
+                self.bootstrap.joined.ready && self.now >= self.bootstrap.operating_at + NEWER_TERM_TIMEOUT
+            }
+        })
+    }
+
+    /// Whether every voter of the current term has exited. Stricter than `all_voters_exited`: an unknown
+    /// voter elected after this member joined may be running behind a partition, so only an operator can
+    /// declare it exited.
+    pub(super) fn is_abandoned(&self) -> bool {
+        let Some(term) = self.term.as_ref().filter(|term| self.all_voters_exited(term)) else { return false };
+        let is_accounted_for = |id: &MemberId| {
+            *id == self.id || self.peers.contains_key(id) || self.bootstrap.early_voters.contains(id)
+        };
+        let is_presumed = |after: Time| self.now >= self.bootstrap.operating_at.saturating_add(after);
+        term.voters.iter().all(is_accounted_for)
+            || self.config.presume_dead_after.is_some_and(is_presumed)
+            || self.is_removed_by_operator(term)
+            || self.config.lacks(LockRule::UnknownVoters)
+    }
+
+    /// Whether, at time `now`, this member knows no group that can still reach a quorum. It may then
+    /// bootstrap one.
+    pub fn lacks_group_at(&mut self, now: Time) -> bool {
+        self.now = self.now.max(now);
+        self.lacks_group()
+    }
+
+    fn lacks_group(&self) -> bool {
+        self.term.is_none() || self.is_abandoned()
+    }
+
+    /// Permits one bootstrap before `until`, for a cluster that is configured for manual bootstrap.
+    pub fn permit_bootstrap(&mut self, until: Time) {
+        self.bootstrap.permitted_until = until;
+    }
+
+    /// Whether this member has no group, and needs an operator's permission to bootstrap one.
+    pub fn awaits_operator(&self) -> bool {
+        self.config.is_bootstrap_manual && self.now >= self.bootstrap.permitted_until && self.lacks_group()
+    }
+
+    /// Whether lock requests are stuck waiting for a group: for [`STALLED_AFTER`], or because a new group
+    /// lacks a majority.
+    pub fn is_bootstrap_stalled(&self) -> bool {
+        let is_stalled = |(first, last)| last >= first + STALLED_AFTER && self.now < last + STALLED_AFTER;
+        self.bootstrap.searched.is_some_and(is_stalled) || self.client.is_waiting() && self.lacks_majority()
+    }
+
+    /// Whether this member is the coordinator and has finished its recovery.
+    pub fn is_granting(&self) -> bool {
+        self.keeper.as_ref().is_some_and(|keeper| keeper.recovery.is_none())
+    }
+
+    /// A first token that is safe even if unknown terms followed `last` (`L11`).
+    pub(super) fn safe_token_after(&self, last: &Term) -> u64 {
+        (last.base + TOKENS_SKIPPED).max(self.first_token())
+    }
+
+    /// Time until the clock-derived token catches up with `token`. From then on, any new group starts with
+    /// larger tokens, even if all members have forgotten this one (`L11`). Returns 0 if the gap is so large
+    /// that the clock must have been set back.
+    pub(super) fn time_until_token(&self, token: u64) -> Time {
+        let ahead = (token.saturating_sub(self.first_token()) * MS) >> 12;
+        if ahead <= TOKEN_DELAY_MAX { ahead } else { 0 }
+    }
+
+    fn first_token(&self) -> u64 {
+        (self.wall_ms.saturating_sub(TOKEN_EPOCH_MS) << 12).max(1)
+    }
+
+    /// Handles ASK, a request for the current term. `group` and `number` are those of the sender's term.
+    pub(super) fn handle_ask(
+        &mut self,
+        from: MemberId,
+        (group, number): (u64, u64),
+        urgent: bool,
+        founds: Option<Time>,
+    ) {
+        let is_behind = |term: &Term| {
+            // Report even an abandoned group to a member that has none, because that group's locks may still
+            // be held.
+            let is_older = term.number > number && (term.group == group || group == 0);
+            is_older || !self.is_abandoned() || founds.is_none()
+        };
+        if let Some(term) = self.term.clone().filter(is_behind) {
+            if urgent && self.is_voter() && self.keeper.is_none() {
+                self.vote.wanted_until = self.now + 2 * SECOND;
+            }
+            return self.send(from, Body::Term(term));
+        }
+        let bound = self.bootstrap.agreed.as_ref().is_some_and(|a| a.to != from && a.binds(self.now));
+        let has_priority = self.bootstrap.joined.ready
+            && self.client.is_waiting()
+            && self.id < from
+            && !self.awaits_operator();
+        // With manual bootstrap, accept only an operator's (urgent) request, so that a differently configured
+        // member cannot bootstrap the cluster.
+        let founds = founds.filter(|_| self.is_alive(from) && (urgent || !self.config.is_bootstrap_manual));
+        let is_first = self
+            .bootstrap
+            .preferred_initiator
+            .is_none_or(|(first, until)| from <= first || self.now >= until);
+        if founds.is_some() && is_first {
+            self.bootstrap.preferred_initiator = Some((from, self.now + AGREEMENT_TTL));
+        }
+        let agrees = founds.filter(|_| !bound && !has_priority && is_first);
+        if let Some(asked) = agrees {
+            self.bootstrap.agreed = Some(Agreement { to: from, at: self.now, requested_at: asked });
+            self.withdraw();
+            let above = self.saved_votes.token_bound();
+            if above > 0 {
+                self.send(from, Body::Absorb { above });
+            }
+        }
+        self.send(from, Body::Nothing { agrees });
+    }
+
+    /// Cancels this member's bootstrap, and releases the members that agreed to it.
+    fn withdraw(&mut self) {
+        self.bootstrap.agreements.clear();
+        let asked = std::mem::take(&mut self.bootstrap.proposed_at);
+        if asked > 0 {
+            self.bootstrap.withdrawn_at = asked;
+            self.send_all(self.live_peers(), &Body::Withdraw { asked });
+        }
+    }
+
+    pub(super) fn handle_nothing(&mut self, from: MemberId, agrees: Option<Time>) {
+        if self.peers.contains_key(&from) {
+            self.bootstrap.groupless.insert(from);
+        }
+        if let Some(at) = agrees
+            && at > self.bootstrap.withdrawn_at
+            && self.peers.contains_key(&from)
+        {
+            self.bootstrap.agreements.insert(from, at.min(self.now));
+        }
+    }
+
+    /// The live peers that have yet to report whether they know another group. The timeout counts rounds as
+    /// well as time, because time also passes while this process is paused with their responses unread.
+    fn unanswered(&self, offer: &Offer) -> Vec<MemberId> {
+        let voters = &offer.term.voters;
+        let is_other =
+            |(id, peer): &(&MemberId, &Peer)| peer.presence == Presence::Alive && !voters.contains(id);
+        let mut others: Vec<_> = self.peers.iter().filter(is_other).collect();
+        if !voters.contains(&self.id) && others.len() > SAMPLE_SIZE {
+            // All-to-all queries would be quadratic. Query the most recently discovered peers, which the
+            // initiator is most likely to have missed.
+            others.select_nth_unstable_by_key(SAMPLE_SIZE, |(id, peer)| (Reverse(peer.since), **id));
+            others.truncate(SAMPLE_SIZE);
+        }
+        let is_awaited = |(id, peer): &(&MemberId, &Peer)| {
+            let has_time =
+                offer.rounds < RESPONSE_TIMEOUT / ROUND_INTERVAL || self.now < peer.since + RESPONSE_TIMEOUT;
+            has_time && !self.bootstrap.groupless.contains(id)
+        };
+        others.into_iter().filter(is_awaited).map(|(id, _)| *id).collect()
+    }
+
+    /// Whether to postpone joining a new group until this member's peers have responded. They may know a
+    /// group that the initiator cannot see.
+    pub(super) fn should_defer_term(&mut self, from: MemberId, term: &Term) -> bool {
+        // If all voters of the reported group have exited, the sender effectively has no group.
+        if self.bootstrap.offered.is_some() && self.is_abandoned() && self.all_voters_exited(term) {
+            self.bootstrap.groupless.insert(from);
+            return false;
+        }
+        let has_agreed = self.bootstrap.agreed.as_ref().is_some_and(|agreement| agreement.to == term.keeper);
+        let begins = term.number == 1 && (has_agreed || term.voters.contains(&self.id)) && self.lacks_group();
+        if !begins || self.config.lacks(LockRule::Newcomers) {
+            return false;
+        }
+        self.bootstrap.groupless.insert(from);
+        let known = self.bootstrap.offered.take().filter(|offer| offer.term.group == term.group);
+        let offer = known.unwrap_or_else(|| Offer { term: term.clone(), queried_at: 0, rounds: 0 });
+        self.bootstrap.offered = Some(offer).filter(|offer| !self.unanswered(offer).is_empty());
+        self.bootstrap.offered.is_some()
+    }
+
+    /// Queries the peers, and adopts the offered term once all have responded.
+    fn tick_offer(&mut self) {
+        let Some(offer) = &self.bootstrap.offered else { return };
+        let unanswered = self.unanswered(offer);
+        if unanswered.is_empty() {
+            let term = offer.term.clone();
+            self.learn_term(term.keeper, term.group, term, None);
+            self.bootstrap.offered = None;
+        } else if let Some(offer) =
+            self.bootstrap.offered.as_mut().filter(|o| self.now >= o.queried_at + ROUND_INTERVAL)
+        {
+            (offer.queried_at, offer.rounds) = (self.now, offer.rounds + 1);
+            self.send_all(unanswered, &Body::Ask { urgent: false, founds: None });
+        }
+    }
+
+    /// Whether the host should check the seeds that have no live member for running processes.
+    pub fn awaits_unseen(&self) -> bool {
+        let wants_group = self.lacks_group()
+            && self.client.is_waiting()
+            && self.bootstrap.joined.at > 0
+            && !self.awaits_operator();
+        let recovery = self.keeper.as_ref().and_then(|keeper| keeper.recovery.as_ref());
+        wants_group
+            || self.keeper.is_some() && self.bootstrap.probation.is_some()
+            || recovery.is_some_and(|recovery| recovery.bootstrapped_at.is_some())
+            || self.now < self.bootstrap.seed_checks_until
+    }
+
+    /// Enables seed checks for one second, because a job is waiting for this member to discover its peers.
+    pub fn await_unseen(&mut self, now: Time) {
+        self.now = self.now.max(now);
+        self.bootstrap.seed_checks_until = self.now + SECOND;
+    }
+
+    /// Shortens the recovery of a group that was bootstrapped while some seeds were unaccounted for. Once the
+    /// remaining seeds are known to be vacant, only members that have since appeared at a seed can hold an
+    /// earlier group's locks, so recovery waits only for their reports.
+    fn narrow_recovery(&mut self) {
+        let joined = &self.bootstrap.joined;
+        let Some(keeper) = &mut self.keeper else { return };
+        if let Some(recovery) = &mut keeper.recovery
+            && recovery
+                .bootstrapped_at
+                .take_if(|bootstrapped_at| joined.vacant_at > *bootstrapped_at)
+                .is_some()
+        {
+            let missing = joined.newcomers.iter().copied().filter(|id| !keeper.sessions.contains_key(id));
+            recovery.missing = Some(missing.collect());
+        }
+    }
+
+    pub(super) fn tick_bootstrap(&mut self) {
+        self.narrow_recovery();
+        self.ping_exited();
+        self.tick_offer();
+        if !self.client.is_waiting() || !self.lacks_group() || self.bootstrap.offered.is_some() {
+            return;
+        }
+        let ongoing = self.bootstrap.searched.filter(|(_, last)| self.now < *last + STALLED_AFTER);
+        self.bootstrap.searched = Some((ongoing.map_or(self.now, |(first, _)| first), self.now));
+        if self.awaits_operator() {
+            // No query is needed: a new group announces itself, and heartbeats carry its term.
+            self.bootstrap.queried_at = self.now;
+            return;
+        }
+        let live = self.live_peers();
+        let bound = self.bootstrap.agreed.as_ref().is_some_and(|agreement| agreement.binds(self.now));
+        let first =
+            self.bootstrap.preferred_initiator.filter(|(first, until)| *first < self.id && self.now < *until);
+        // Allow time for discovery. Members that start together may find each other before the rest, and a
+        // lone member may be the only seed of others that have not contacted it yet.
+        let joined = &self.bootstrap.joined;
+        let is_vacant = joined.newcomers.is_empty() && joined.vacant_at > joined.at;
+        let knows_rest =
+            !live.is_empty() && (joined.sees_all || is_vacant) || self.now >= joined.at + SEED_TIMEOUT;
+        let may_bootstrap = joined.ready && !joined.awaits_calls && knows_rest && !bound && first.is_none();
+        if may_bootstrap {
+            self.bootstrap.agreements.retain(|_, at| self.now < *at + AGREEMENT_TTL);
+            let agree = |id: &MemberId| self.bootstrap.agreements.contains_key(id);
+            if live.iter().all(agree) && self.is_majority(&live, &self.bootstrap.groupless) {
+                return self.create_group(live);
+            }
+        }
+        if self.now >= self.bootstrap.queried_at + ROUND_INTERVAL || self.bootstrap.queried_at == 0 {
+            self.bootstrap.queried_at = self.now;
+            self.bootstrap.rounds += 1;
+            if let Some((first, _)) = first {
+                return self.send(first, Body::Ask { urgent: false, founds: None });
+            }
+            if self.bootstrap.rounds == 1 && live.len() > SAMPLE_SIZE {
+                let asked = (0..SAMPLE_SIZE).filter_map(|_| self.random_live_peer()).collect();
+                return self.send_all(asked, &Body::Ask { urgent: false, founds: None });
+            }
+            let founds = may_bootstrap.then_some(self.now);
+            self.bootstrap.proposed_at = founds.unwrap_or(self.bootstrap.proposed_at);
+            let urgent = founds.is_some() && self.now < self.bootstrap.permitted_until;
+            self.send_all(live, &Body::Ask { urgent, founds });
+        }
+    }
+
+    /// Whether `here` plus this member are a majority of all processes that may be running, including unknown
+    /// ones at its seeds.
+    ///
+    /// Exactly half is enough if that half has the smallest ID, and all others are dead and in `groupless`.
+    /// Without such a report, a member that started earlier may have a group.
+    pub(super) fn is_majority(&self, here: &[MemberId], groupless: &BTreeSet<MemberId>) -> bool {
+        let known = self.peers.iter().filter(|(_, p)| p.presence != Presence::Ended).map(|(id, _)| *id);
+        let unknown_seeds = self.bootstrap.unknown_seeds;
+        let (all, count) = (known.clone().count() + 1 + unknown_seeds, here.len() + 1);
+        if count * 2 != all {
+            return count * 2 > all;
+        }
+        let is_groupless = |id| here.contains(&id) || !self.is_alive(id) && groupless.contains(&id);
+        let may_break_tie = unknown_seeds == 0 && known.clone().all(is_groupless);
+        may_break_tie && known.min().is_none_or(|id| self.id < id || here.contains(&id))
+    }
+
+    fn create_group(&mut self, live: Vec<MemberId>) {
+        let voters = self.first_voters(live);
+        // The previous coordinator's locks may still be held, even by unreachable members. That coordinator
+        // may itself have been unreachable and exited only just now, so the wait for its leases starts now.
+        let none_dead = self.peers.values().all(|p| p.presence != Presence::Dead);
+        let bootstrapped_at = (self.term.is_none() && none_dead).then_some(self.now);
+        let base = self.term.as_ref().map_or(self.first_token(), |last| self.safe_token_after(last));
+        let base = base.max(self.bootstrap.token_floor).max(self.saved_votes.token_bound());
+        let (holders, until) = match bootstrapped_at {
+            Some(now) if self.bootstrap.joined.sees_all => (Some(Vec::new()), now),
+            _ => (None, self.now + stretch(self.config.session)),
+        };
+        let group = self.wall_ms << 16 | self.rng.u64() & 0xffff;
+        let term = Term { group, number: 1, keeper: self.id, voters, base, heir: None };
+        self.events.push_back(LockEvent::Began(term.clone()));
+        self.bootstrap.permitted_until = 0;
+        // As coordinator, this member grants nothing until a majority has adopted the term (`L23`).
+        self.adopt_term(
+            term,
+            TermStart { proposed_at: 0, holders, old_locks_until: until, keeps_state: false },
+        );
+        if let Some(recovery) = self.keeper.as_mut().and_then(|keeper| keeper.recovery.as_mut()) {
+            recovery.bootstrapped_at = bootstrapped_at;
+        }
+        self.announce();
+    }
+
+    /// Pings the addresses of recently exited members, most recent first, if this member is the coordinator.
+    /// A process that restarts there without a live seed then finds the cluster instead of bootstrapping a
+    /// second group.
+    fn ping_exited(&mut self) {
+        let pings = self.keeper.is_some() && self.now < self.bootstrap.ping_until;
+        if pings && self.now >= self.bootstrap.pinged_at + EXITED_PING_INTERVAL {
+            self.bootstrap.pinged_at = self.now;
+            let is_recent =
+                |p: &Peer| p.presence != Presence::Alive && self.now < p.since + EXITED_PING_TIMEOUT;
+            let exited =
+                self.peers.iter().filter(|(_, p)| is_recent(p)).map(|(id, p)| (Reverse(p.since), *id));
+            let mut exited: Vec<_> = exited.collect();
+            exited.sort_unstable();
+            exited.into_iter().take(EXITED_PINGS_MAX).for_each(|(_, id)| self.send(id, Body::Known));
+        }
+    }
+
+    pub(super) fn bootstrap_deadline(&self) -> Time {
+        let searches = self.client.is_waiting() && self.lacks_group();
+        let pings = self.keeper.is_some() && self.now < self.bootstrap.ping_until;
+        match &self.bootstrap.offered {
+            Some(offer) => offer.queried_at + ROUND_INTERVAL,
+            None if searches => self.bootstrap.queried_at + ROUND_INTERVAL,
+            None if pings => self.bootstrap.pinged_at + EXITED_PING_INTERVAL,
+            None => Time::MAX,
+        }
+    }
+}
