@@ -1,5 +1,5 @@
 import { EventEmitter } from 'node:events'
-import { setTimeout as sleep } from 'node:timers/promises'
+import { setImmediate } from 'node:timers/promises'
 import * as hocuspocus from '@hocuspocus/server'
 import { type DirectConnection, type Extension, Hocuspocus } from '@hocuspocus/server'
 import test, { type ExecutionContext } from 'ava'
@@ -109,15 +109,10 @@ test('a server lets go of a document that only people on other servers go on wri
     a.openDirectConnection('notes'),
     b.openDirectConnection('notes'),
   ])
-  let isOpen = true
-  const writing = (async () => {
-    for (; isOpen; await sleep(1)) await write(writer, 'x')
-  })()
-  await until(() => textOf(reader).length >= 100)
-  await reader.disconnect()
-  for (const end = Date.now() + 20_000; b.documents.size > 0 && Date.now() < end; ) await sleep(5)
-  isOpen = false
-  await writing
+  const writeUntil = (holds: () => boolean): Promise<void> =>
+    until(() => write(writer, 'x').then(holds), { everyMs: 1 })
+  await writeUntil(() => textOf(reader).length >= 100)
+  await Promise.all([reader.disconnect(), writeUntil(() => b.documents.size === 0)])
   t.is(b.documents.size, 0)
   const again = await b.openDirectConnection('notes')
   t.is(textOf(again), textOf(writer))
@@ -141,7 +136,9 @@ test('after a partition both sides have all changes', async (t) => {
   await until(() => textOf(b) === '1')
   tc.partition([0], [1])
   await Promise.all([write(a, 'a'), write(b, 'b')])
-  await sleep(100)
+  const dropped = (): number => tc.clusters[0]?.metrics().dropped.fault ?? 0
+  const before = dropped()
+  await until(() => dropped() > before)
   t.is(textOf(a).length, 2)
   tc.heal()
   await until(() => textOf(a).length >= 3 && textOf(b).length >= 3)
@@ -162,13 +159,14 @@ test('what is lost while a server asks the others is asked for again', async (t)
   const cluster = Object.assign(new EventEmitter(), { self: { name: 'a' }, namespace: () => space })
   const [server] = serve(t, [cluster as unknown as Cluster])
   const opening = server?.openDirectConnection('notes')
-  while (questions.length < 2) await sleep(1)
+  await until(() => questions.length >= 2)
   cluster.emit('lagged', { source: 'broadcasts', dropped: 1 })
   for (const answered of questions.splice(0)) answered()
   await opening
-  while (questions.length < 2) await sleep(1)
+  await until(() => questions.length >= 2)
   for (const answered of questions.splice(0)) answered()
-  await sleep(20)
+  // The fake cluster uses no timers, so a third fetch would start in this turn of the event loop.
+  await setImmediate()
   t.is(questions.length, 0)
 })
 
@@ -255,7 +253,10 @@ test('servers store a document with a long name one after the other', async (t) 
   let [running, most] = [0, 0]
   database.onStoreDocument = async () => {
     most = Math.max(most, ++running)
-    await sleep(200)
+    // The first store lasts until the second one either overlaps it or waits for the lock.
+    await until(
+      () => database.times > 0 || most > 1 || tc.clusters.some((one) => one.metrics().locks?.waiting),
+    )
     running--
     database.times++
   }
@@ -297,7 +298,8 @@ test('a change whose predecessor never comes does not make later changes expensi
   for (let length = 1; length <= 40; length++) {
     await write(b, 'z')
     await until(() => textOf(a).length === length, PROMPTLY)
-    await sleep(10)
+    // Gives a fetch that this change triggered a round trip in which to start.
+    await tc.clusters[0]?.broadcast('barrier').reached()
   }
   t.true(received() - before < 200_000, `${received() - before} bytes`)
 

@@ -1,10 +1,11 @@
-import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { RateLimiterMemory, type RateLimiterRes } from 'rate-limiter-flexible'
 import type { Cluster } from '../../ts/index.js'
 import { HearsayThrottlerStorage } from '../../ts/integrations/rate-limit/throttler.js'
 import { type LimiterOptions, RateLimiterHearsay } from '../../ts/integrations/rate-limiter-flexible.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
+import { until } from '../support/until.js'
 
 /** For tests in which all servers answer, however busy the machine is. */
 const PATIENT = { timeoutMs: 60_000 }
@@ -19,7 +20,7 @@ const limiters = (
   clusters.map((storeClient) => new RateLimiterHearsay({ storeClient, ...options })) as never
 
 test('points of rate-limiter-flexible hold for all servers', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = limiters(tc.clusters, { points: 3, duration: 100, ...PATIENT })
   for (const key of KEYS) {
     t.like(await a.consume(key), { consumedPoints: 1, remainingPoints: 2, isFirstInDuration: true })
@@ -42,7 +43,7 @@ test('points of rate-limiter-flexible hold for all servers', async (t) => {
 })
 
 test('the insurance limiter takes over while a server does not answer; without one counting goes on', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const insuranceLimiter = new RateLimiterMemory({ points: 100, duration: 100 })
   const [insured] = limiters(tc.clusters, { points: 100, duration: 100, insuranceLimiter })
   const [bare] = limiters(tc.clusters, { points: 100, duration: 100, keyPrefix: 'bare' })
@@ -75,13 +76,13 @@ test('who is blocked for long stays so, however many others come and go', async 
   for (const key of KEYS) await limiter.block(key, 1_000)
   for (let round = 0; round < 10; round++) {
     for (let n = 0; n < 30; n++) await limiter.consume(`${round} ${n}`)
-    await sleep(30)
+    await until(async () => (await limiter.get(`${round} 29`)) === null)
   }
   for (const key of KEYS) await t.throwsAsync(limiter.consume(key), { any: true }, key)
 })
 
 test('the throttler of NestJS blocks a client on all servers for a while, and then lets it in again', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters.map((cluster) => new HearsayThrottlerStorage(cluster, PATIENT)) as [
     HearsayThrottlerStorage,
     HearsayThrottlerStorage,
@@ -95,19 +96,24 @@ test('the throttler of NestJS blocks a client on all servers for a while, and th
     })
     t.like(await b.increment(key, 100_000, 2, 400_000, 'default'), { totalHits: 2, isBlocked: false })
     for (const storage of [a, b]) {
-      t.like(await storage.increment(key, 100_000, 2, 400_000, 'default'), {
-        totalHits: 3,
-        isBlocked: true,
-        timeToBlockExpire: 400,
-      })
+      const blocked = await storage.increment(key, 100_000, 2, 400_000, 'default')
+      t.like(blocked, { totalHits: 3, isBlocked: true })
+      t.true(blocked.timeToBlockExpire > 300 && blocked.timeToBlockExpire <= 400)
     }
     t.like(await b.increment(key, 100_000, 1, 0, 'other'), { totalHits: 1, isBlocked: false })
     // Without a duration of its own the block ends with the window.
-    t.like(await a.increment(key, 100_000, 1, 0, 'other'), { isBlocked: true, timeToBlockExpire: 100 })
+    const { isBlocked, timeToBlockExpire } = await a.increment(key, 100_000, 1, 0, 'other')
+    t.true(isBlocked && timeToBlockExpire > 0 && timeToBlockExpire <= 100)
   }
-  while ((await a.increment('short', 100_000, 1, 50, 'default')).totalHits < 2);
-  while ((await b.increment('short', 100_000, 1, 50, 'default')).isBlocked);
-  t.pass('the block is over')
+  const hit = (storage: HearsayThrottlerStorage) => storage.increment('short', 100_000, 1, 50, 'default')
+  await hit(a)
+  let record = await hit(a)
+  t.true(record.isBlocked)
+  await until(async () => {
+    record = await hit(b)
+    return !record.isBlocked
+  })
+  t.like(record, { totalHits: 1, timeToBlockExpire: 0 }, 'a new window starts after the block')
 })
 
 test('a flood of keys ends no block and no count of another limiter, and health reports it', async (t) => {

@@ -1,6 +1,5 @@
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { Aedes } from 'aedes'
 import test, { type ExecutionContext } from 'ava'
 import { connect, connectAsync, type MqttClient } from 'mqtt'
@@ -98,8 +97,7 @@ test('no message is lost whatever is under way beside it', async (t) => {
     sensors[n % 2]?.publishAsync('rooms/1', `${n}`, { qos: (n % 3) as 0 | 1 | 2, retain: n % 7 === 0 }),
   )
   await Promise.all(said)
-  for (const end = Date.now() + 20_000; heard.some(({ length }) => length < count) && Date.now() < end; )
-    await sleep(10)
+  await until(() => heard.every(({ length }) => length >= count))
   const all = [...Array(count).keys()]
   for (const numbers of heard)
     t.deepEqual(
@@ -153,19 +151,15 @@ test('what a client does at one broker holds at the next', async (t) => {
   const emitter = new HearsayEmitter(a)
   const retained = async (): Promise<string[]> =>
     (await far.createRetainedStream('doors/+').toArray()).map(({ payload }) => String(payload))
-  const say = (payload: string, brokerCounter: number): void =>
-    emitter.emit({
-      topic: 'doors/1',
-      payload: Buffer.from(payload),
-      retain: true,
-      brokerId: 'x',
-      brokerCounter,
-    })
-  say('open', 1)
-  await until(async () => (await retained())[0] === 'open')
-  say('', 2)
-  await until(async () => (await retained()).length === 0)
-  t.pass()
+  const retain = (topic: string, payload: string, brokerCounter: number): void =>
+    emitter.emit({ topic, payload: Buffer.from(payload), retain: true, brokerId: 'x', brokerCounter })
+  retain('doors/1', 'open', 1)
+  await until(async () => (await retained()).length > 0)
+  t.deepEqual(await retained(), ['open'])
+  retain('doors/1', '', 2)
+  retain('doors/2', 'marker', 3)
+  await until(async () => (await retained()).includes('marker'))
+  t.deepEqual(await retained(), ['marker'], 'an empty payload deletes the retained message')
 })
 
 test('subscriptions match as in MQTT, and leave nothing behind', (t) => {

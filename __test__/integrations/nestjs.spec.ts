@@ -1,5 +1,4 @@
 import { Agent, get } from 'node:http'
-import { setTimeout as sleep } from 'node:timers/promises'
 import type { INestApplicationContext } from '@nestjs/common'
 import { NestFactory } from '@nestjs/core'
 import type { ReadPacket } from '@nestjs/microservices'
@@ -79,21 +78,23 @@ test('after a signal the application still serves, while its readiness fails', a
   Object.assign(app, { dispose: async () => void seen.push(cluster.health().ready, cluster.health().live) })
   const began = performance.now()
   const closed = (app.close as (signal?: string) => Promise<void>)('SIGTERM')
-  while (cluster.health().ready) await sleep(1)
+  await until(() => !cluster.health().ready)
   t.deepEqual(seen, [], 'the servers are open while load balancers find out')
   await closed
   t.true(performance.now() - began >= 199)
   t.deepEqual(seen, [false, true], 'the member leaves after the servers have closed')
   t.false(cluster.health().live)
 
-  const both = await start(60_000)
-  await both.get(Cluster).shutdown({ delayMs: 0 })
+  // If the application has called `shutdown` itself, `close` skips this delay, which would outlast the test.
+  const both = await start(600_000)
+  const member = both.get(Cluster)
+  await member.shutdown({ delayMs: 0 })
   await (both.close as (signal?: string) => Promise<void>)('SIGTERM')
-  t.pass('who has called shutdown does not wait again')
+  t.false(member.health().live)
 })
 
 test('connections that are kept alive end with an answer, before the servers close', async (t) => {
-  const module = HearsayModule.forRoot({ profile: 'local' }, { delayMs: 1_000 })
+  const module = HearsayModule.forRoot({ profile: 'local' }, { delayMs: 3_000 })
   const app = await NestFactory.create({ module: class App {}, imports: [module] }, { logger: false })
   await app.listen(0, '127.0.0.1')
   const { port } = app.getHttpServer().address()
@@ -108,7 +109,7 @@ test('connections that are kept alive end with an answer, before the servers clo
   t.is(await ask(), 'keep-alive')
   const cluster = app.get(Cluster)
   const closed = (app.close as (signal?: string) => Promise<void>)('SIGTERM')
-  while (cluster.health().ready) await sleep(1)
+  await until(() => !cluster.health().ready)
   t.is(await ask(), 'close')
   await closed
 })
@@ -184,7 +185,7 @@ test('observables arrive value by value, end with their reader, and errors as th
   } as never)
   await t.throwsAsync(all('thrown'), { code: 'ERR_HEARSAY_RESPONDER', message: 'broken' })
   server.close()
-  const hasty = new HearsayClient(b, { timeoutMs: 100 })
+  const hasty = new HearsayClient(b, { timeoutMs: 3_000 })
   await t.throwsAsync(firstValueFrom(hasty.send({ cmd: 'three' }, {})), { code: 'ERR_HEARSAY_BUSY' })
 })
 

@@ -1,7 +1,13 @@
-import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { dated } from '../../ts/cache/next-static.js'
 import { CacheHandler, shareTags, withHearsay } from '../../ts/integrations/next.js'
+import { until } from '../support/until.js'
+
+/** Waits for the wall clock to advance, so that the next call gets a later timestamp. */
+function nextMillisecond(): Promise<void> {
+  const now = Date.now()
+  return until(() => Date.now() > now)
+}
 
 test('one line of configuration names the handlers, and keeps what is there', async (t) => {
   const given = { cacheComponents: true, cacheHandlers: { remote: 'own.js' }, serverExternalPackages: ['pg'] }
@@ -60,12 +66,12 @@ test('a page whose tags are revalidated while it is rendered is not kept', async
   const textOf = async (): Promise<unknown> =>
     ((await cache.get('/', {})) as { value: { text: string } } | null)?.value.text
   await cache.revalidateTag('prices')
-  await sleep(2)
+  await nextMillisecond()
   t.is(await textOf(), undefined)
   await cache.revalidateTag(['prices'])
   await cache.set('/', page('old prices'), {})
   t.is(await textOf(), undefined)
-  await sleep(2)
+  await nextMillisecond()
   await cache.get('/', {})
   await cache.revalidateTag('sports')
   await cache.set('/', page('new prices'), {})

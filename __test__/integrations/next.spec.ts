@@ -1,19 +1,10 @@
-import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
 import { Process } from '../support/process.js'
 import { unix } from '../support/signals.js'
+import { until } from '../support/until.js'
 
 const instance = (t: ExecutionContext, env: NodeJS.ProcessEnv): Promise<Process> =>
   Process.start(t, new URL('./next.process.ts', import.meta.url), env)
-
-/** Asks until the answer is right; ava's limit is the only one. */
-async function until<T>(ask: () => Promise<T>, right: (answer: T) => boolean): Promise<T> {
-  for (;;) {
-    const answer = await ask()
-    if (right(answer)) return answer
-    await sleep(20)
-  }
-}
 
 test('a tag is revalidated on every instance, also on one that starts after its writer was killed', async (t) => {
   const a = await instance(t, { HEARSAY_BIND: '127.0.0.1:0' })
@@ -22,24 +13,16 @@ test('a tag is revalidated on every instance, also on one that starts after its 
   const near = { HEARSAY_BIND: '127.0.0.1:0', HEARSAY_SEEDS }
   const b = await instance(t, near)
   t.is(await b.call('get', '/prices'), 'as built')
-  await until(
-    () => a.call<number>('members'),
-    (members) => members === 2,
-  )
+  await until(async () => (await a.call('members')) === 2)
 
   await a.call('revalidate', ['prices'])
   t.is(await a.call('get', '/prices'), null)
-  await until(
-    () => b.call('get', '/prices'),
-    (page) => page === null,
-  )
+  await until(async () => (await b.call('get', '/prices')) === null)
   await b.call('set', '/prices', 'rendered anew', ['prices'])
   await b.call('revalidate', ['news', `long ${'ü'.repeat(300)}`], { expire: 60 })
-  const ofBoth = await until(
-    () => a.call<unknown[]>('heard'),
-    (heard) => heard.length === 3,
-  )
-  t.deepEqual(ofBoth.slice(1), [
+  const heard = (): Promise<unknown[]> => a.call('heard')
+  await until(async () => (await heard()).length === 3)
+  t.deepEqual((await heard()).slice(1), [
     [['news'], { expire: 60 }],
     [[`long ${'ü'.repeat(300)}`], { expire: 60 }],
   ])
@@ -63,17 +46,12 @@ test("'use cache' knows of a tag on each instance before its static pages are re
     HEARSAY_SEEDS: await a.call<string>('address'),
   })
   await b.call('get', '/')
-  await until(
-    () => a.call<number>('members'),
-    (members) => members === 2,
-  )
+  await until(async () => (await a.call('members')) === 2)
   const count = 20
   for (let n = 0; n < count; n++) await a.call('revalidateAll', [`tag ${n}`])
-  const known = await until(
-    () => b.call<boolean[]>('known'),
-    ({ length }) => length === count,
-  )
-  t.deepEqual(known, Array(count).fill(true))
+  const known = (): Promise<boolean[]> => b.call('known')
+  await until(async () => (await known()).length === count)
+  t.deepEqual(await known(), Array(count).fill(true))
 })
 
 unix('a member leaves when Next.js ends the process, and not while it still answers requests', async (t) => {
@@ -83,18 +61,18 @@ unix('a member leaves when Next.js ends the process, and not while it still answ
   const b = await instance(t, { HEARSAY_BIND: '127.0.0.1:0', HEARSAY_NAME: 'b', HEARSAY_SEEDS })
   await b.call('get', '/')
   const members = (): Promise<number> => a.call('members')
-  await until(members, (count) => count === 2)
+  await until(async () => (await members()) === 2)
   const asked = b.call('asked')
   // Answered in order, so it listens for the signal.
   await b.call('members')
   const ended = b.end('SIGTERM')
   await asked
   await b.call('revalidate', ['prices'])
-  t.is(await a.call('get', '/prices'), null)
+  await until(async () => (await a.call('get', '/prices')) === null)
   t.is(await members(), 2)
   await b.call('exit')
   t.deepEqual(await ended, [0, null])
-  await until(members, (count) => count === 1)
+  await until(async () => (await members()) === 1)
   t.is(await a.call('liveness', 'b'), 'left')
 })
 
@@ -103,10 +81,7 @@ test("it works over the application's own cluster, and alone without one", async
   await a.call('get', '/')
   const b = await instance(t, { OWN_CLUSTER: await a.call<string>('address') })
   await b.call('revalidate', 'prices')
-  await until(
-    () => a.call('get', '/prices'),
-    (page) => page === null,
-  )
+  await until(async () => (await a.call('get', '/prices')) === null)
   const later = await instance(t, { OWN_CLUSTER: await a.call<string>('address') })
   t.is(await later.call('get', '/prices'), null)
   const alone = await instance(t, {})

@@ -1,9 +1,9 @@
-import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import type { Cluster } from '../../ts/index.js'
 import { runCoordinator } from '../../ts/integrations/node-cron.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { Process } from '../support/process.js'
+import { until } from '../support/until.js'
 
 test('a task of node-cron runs once for each time, also after a server was killed and while one leaves', async (t) => {
   const a = await Process.start(t, new URL('./node-cron.process.ts', import.meta.url))
@@ -19,11 +19,10 @@ test('a task of node-cron runs once for each time, also after a server was kille
   /** Runs of servers that have ended. */
   const before: string[] = []
   const runs = async (least: number): Promise<string[]> => {
-    for (;;) {
-      const all = [...before, ...(await Promise.all(living.map((one) => one.call<string[]>('runs')))).flat()]
-      if (all.length >= least) return all
-      await sleep(50)
-    }
+    const all = async (): Promise<string[]> =>
+      before.concat(...(await Promise.all(living.map((one) => one.call<string[]>('runs')))))
+    await until(async () => (await all()).length >= least, { everyMs: 50 })
+    return all()
   }
   const whole = await runs(3)
   t.is(new Set(whole).size, whole.length)

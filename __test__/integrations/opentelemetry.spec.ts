@@ -1,7 +1,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { tracingChannel } from 'node:diagnostics_channel'
+import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
-import { setTimeout as sleep } from 'node:timers/promises'
 import {
   type Context,
   context,
@@ -280,7 +280,8 @@ test('no broadcast gets the context of another one, across chunks and a partitio
   await until(() => heard.length === sent.length)
   faults(a).cut([b.self.address])
   burst()
-  await sleep(200)
+  const dropped = a.metrics().dropped.fault ?? 0
+  await until(() => (a.metrics().dropped.fault ?? 0) > dropped)
   faults(a).heal()
   await until(() => heard.length === sent.length)
   t.deepEqual(heard, sent)
@@ -605,7 +606,7 @@ test('the SDK collects the metrics of Prometheus, with histograms and the leader
   b.respond('price', () => 1)
   await a.request('m1', 'price')
   await using _held = await a.lock('key')
-  const post = a.lead('cron', ({ signal }) => sleep(1e6, undefined, { signal }))
+  const post = a.lead('cron', async ({ signal }) => void (await once(signal, 'abort')))
   await until(() => post.leads)
   const { all, value } = await collect()
   t.is(all.length, a.prometheus().match(/^# TYPE/gm)?.length ?? 0)

@@ -1,4 +1,3 @@
-import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { createPubSub } from 'graphql-yoga'
 import { createResumableStreamContext } from 'resumable-stream/generic'
@@ -181,10 +180,11 @@ test('what a client says as its last id does no harm', async (t) => {
   const events = new HearsayEvents<Posts>(tc.clusters[0] as Cluster)
   for (const lastEventId of ['', '\0', '.', 'a.b', 'x'.repeat(5_000), `zzzzzzzzzz.${'A'.repeat(8)}zzz`]) {
     const reader = events.subscribe('posts', { lastEventId })
-    const next = take(reader, 1)
-    await sleep(20)
-    await events.publish('posts', 1)
-    t.deepEqual(numbers(await next), [1], lastEventId)
+    const received: number[] = []
+    void take(reader, 1).then((taken) => received.push(...numbers(taken)))
+    // A well-formed ID from the future filters out events until the replay is done, so keep publishing.
+    await until(() => events.publish('posts', 1).then(() => received.length > 0))
+    t.deepEqual(received, [1], lastEventId)
     await reader.return?.()
   }
   const ending = new AbortController()
@@ -206,19 +206,16 @@ test.serial(
     await a.publish('posts', 0)
     const [[lastEventId] = []] = await take(slow, 1)
     const count = 20_000
-    const all = take(heard, count + 1)
+    await take(heard, 1)
     for (let n = 1; n <= count; n++) {
       await a.publish('posts', n)
-      // Subscribers get events in a later turn of the event loop.
-      if (n % 1_000 === 0) await sleep(1)
+      if (n % 1_000 === 0) await take(heard, 1_000)
     }
-    await all
     const tooSlow = await t.throwsAsync(slow.next(), { name: 'AbortError' })
     t.like(tooSlow?.cause, { code: 'ERR_HEARSAY_BUSY' })
     t.true((await slow.next()).done)
 
     const again = b.subscribe('posts', { lastEventId })
-    await sleep(100)
     t.deepEqual(
       numbers(await take(again, count)),
       [...Array(count).keys()].map((n) => n + 1),
@@ -260,7 +257,7 @@ const withCrashDetection = /^2\.2\.1[0-2]$/.test(versionFrom(import.meta.url, 'r
 withCrashDetection('a resumable stream ends with its process, and can then begin anew', async (t) => {
   await using tc = await createTestCluster(3)
   const { a, b, c, text, make } = streams(tc)
-  await a.createNewResumableStream('s', make)
+  const original = await a.createNewResumableStream('s', make)
   text.write?.enqueue('half')
   const resumed = await resume(() => b.resumeExistingStream('s'))
   const half = read(resumed)
@@ -271,7 +268,7 @@ withCrashDetection('a resumable stream ends with its process, and can then begin
   // The process may go on for a while. An error here would end it.
   text.write?.enqueue('unheard')
   text.write?.close()
-  await sleep(10)
+  t.is(await read(original), 'halfunheard')
 
   const anew = await c.resumableStream('s', make)
   text.write?.enqueue('whole')
@@ -318,7 +315,9 @@ test.serial('a server whose events nobody takes leaves at once', async (t) => {
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const events = eventsOf(a)
   await events.publish('room', 1)
-  await a.leave({ timeoutMs: 60_000 })
-  while (b.members({ liveness: 'alive' }).length > 1) await b.waitFor({ members: 1 })
-  t.pass()
+  const { name } = a.self
+  // Waiting for this timeout would outlast the test.
+  await a.leave({ timeoutMs: 600_000 })
+  await until(() => b.size === 1)
+  t.is(b.member(name)?.liveness, 'left')
 })

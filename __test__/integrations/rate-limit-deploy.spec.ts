@@ -1,4 +1,3 @@
-import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import type { Cluster } from '../../ts/index.js'
 import { HearsayStore } from '../../ts/integrations/rate-limit.js'
@@ -73,7 +72,7 @@ test('a server dies: all go on from what those remember that have asked it', asy
     return refused.filter(Boolean).length
   }
   // The last of them are told by the other server a moment later.
-  for (let n = 0; n < 200 && (await blocked()) < KEYS.length; n++) await sleep(50)
+  await until(async () => (await blocked()) === KEYS.length, { everyMs: 50 })
   t.is(await blocked(), KEYS.length)
 })
 
@@ -95,6 +94,6 @@ test.serial('hits that servers count alone are added up when the owner answers a
     await a.get(key)
     return (await b.get(key))?.totalHits ?? 0
   }
-  for (let n = 0; n < 200 && (await hits()) < 3 + 20; n++) await sleep(50)
+  await until(async () => (await hits()) >= 3 + 20, { everyMs: 50 })
   t.true([23, 24, 25].includes(await hits()), `${await hits()} hits`)
 })

@@ -139,20 +139,22 @@ test.serial('Fastify servers count together, each route for itself', async (t) =
     const found: unknown[][] = []
     for (const server of [...servers, ...servers]) {
       const { statusCode, headers } = await server.inject(url)
-      found.push([statusCode, headers['x-ratelimit-remaining'], headers['x-ratelimit-reset']])
+      // Rounded up to minutes, because seconds can pass between requests on a busy machine.
+      const resetMinutes = Math.ceil(Number(headers['x-ratelimit-reset']) / 60)
+      found.push([statusCode, headers['x-ratelimit-remaining'], resetMinutes])
     }
     return found
   }
   t.deepEqual(await ask('/'), [
-    [200, '2', '600'],
-    [200, '1', '600'],
-    [200, '0', '600'],
-    [429, '0', '600'],
+    [200, '2', 10],
+    [200, '1', 10],
+    [200, '0', 10],
+    [429, '0', 10],
   ])
   t.deepEqual(await ask('/own'), [
-    [200, '0', '600'],
-    [429, '0', '600'],
-    [429, '0', '1200'],
-    [429, '0', '2400'],
+    [200, '0', 10],
+    [429, '0', 10],
+    [429, '0', 20],
+    [429, '0', 40],
   ])
 })

@@ -1,10 +1,10 @@
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
 import { Server, type ServerOptions, type Socket as ServerSocket } from 'socket.io'
 import { io as connect, type Socket } from 'socket.io-client'
+import { performance } from '../../ts/common/timers.js'
 import { Cluster, type Member } from '../../ts/index.js'
 import {
   type AdapterOptions,
@@ -49,6 +49,15 @@ async function known(count: number, ...servers: Server[]): Promise<void> {
   for (const io of servers) {
     await until(async () => (await io.of('/').adapter.serverCount()) === count)
   }
+}
+
+/** Moves the library's clock forward until the test ends. The test must be serial, because the whole file shares that clock. */
+function advanceClock(t: ExecutionContext, ms: number): void {
+  const { now } = performance
+  performance.now = () => now() + ms
+  t.teardown(() => {
+    performance.now = now
+  })
 }
 
 test('two processes: whole messages in order, answers of all, and no wait for a server that was killed', async (t) => {
@@ -282,7 +291,7 @@ test('what cannot be sent to others is a warning, once, and reaches the own clie
   const [io, port] = await server(t, tc.clusters[0] as Cluster)
   const socket = await client(t, port)
   const warnings: Error[] = []
-  const hear = (warning: Error): number => warnings.push(warning)
+  const hear = (warning: Error): unknown => warning.message.startsWith('Socket.IO') && warnings.push(warning)
   process.on('warning', hear)
   t.teardown(() => process.off('warning', hear))
   const texts: string[] = []
@@ -333,83 +342,95 @@ test('a client is recovered that is back before its server has noticed the end o
   t.false(before.connected)
 })
 
-test('what is said to a room goes to the servers that have clients there, and to no others', async (t) => {
-  await using tc = await createPatientCluster(6)
-  const started = await Promise.all(tc.clusters.map((cluster) => server(t, cluster)))
-  const [[near], [far, port], ...rest] = started as [
-    [Server, number],
-    [Server, number],
-    ...[Server, number][],
-  ]
-  for (const io of [near, far]) for (const name of ['/x', '/x y']) io.of(name)
-  await known(6, ...started.map(([io]) => io))
-  const [one, two] = await Promise.all([client(t, port), client(t, port)])
-  near.in(one.id ?? '').socketsJoin('a')
-  near.in(two.id ?? '').socketsJoin(['a', 'b'])
-  const heard: number[] = []
-  for (const socket of [one, two]) socket.on('say', (n) => heard.push(n))
-  const told = async (rooms: string | string[], n: number): Promise<void> => {
-    const last = [one, two].map((socket) => once(socket as never, 'last'))
-    near.to(rooms).emit('say', n)
-    near.to('a').emit('last')
-    await Promise.all(last)
-  }
-  // The clients have just been let in, and the members are new: this goes to all.
-  await told('a', 0)
-  await sleep(3_100)
+test.serial(
+  'what is said to a room goes to the servers that have clients there, and to no others',
+  async (t) => {
+    await using tc = await createPatientCluster(6)
+    const started = await Promise.all(tc.clusters.map((cluster) => server(t, cluster)))
+    const [[near], [far, port], ...rest] = started as [
+      [Server, number],
+      [Server, number],
+      ...[Server, number][],
+    ]
+    for (const io of [near, far]) for (const name of ['/x', '/x y']) io.of(name)
+    await known(6, ...started.map(([io]) => io))
+    const [one, two] = await Promise.all([client(t, port), client(t, port)])
+    near.in(one.id ?? '').socketsJoin('a')
+    near.in(two.id ?? '').socketsJoin(['a', 'b'])
+    const heard: number[] = []
+    for (const socket of [one, two]) socket.on('say', (n) => heard.push(n))
+    const told = async (rooms: string | string[], n: number): Promise<void> => {
+      const last = [one, two].map((socket) => once(socket as never, 'last'))
+      near.to(rooms).emit('say', n)
+      near.to('a').emit('last')
+      await Promise.all(last)
+    }
+    // The clients have just been let in, and the members are new: this goes to all.
+    await told('a', 0)
+    await tc.clusters[1]?.broadcast('barrier').reached()
+    advanceClock(t, 3_100)
 
-  const delivered = (): number[] => tc.clusters.map((cluster) => cluster.metrics().messages.delivered)
-  const before = delivered()
-  for (let n = 1; n <= 100; n++) near.to('a').emit('say', n)
-  near.to('nobody').emit('say', 102)
-  await told(['a', 'b'], 101)
-  const after = delivered()
-  t.deepEqual(
-    heard.sort((x, y) => x - y),
-    [...Array(102).keys()].flatMap((n) => [n, n]),
-  )
-  const got = after.map((count, i) => count - (before[i] ?? 0))
-  t.true((got[1] ?? 0) >= 102, `${got}`)
-  for (const count of got.slice(2)) t.true(count < 10, `${got}`)
-  t.log(`messages that each server got: ${got}`)
+    const delivered = (): number[] => tc.clusters.map((cluster) => cluster.metrics().messages.delivered)
+    const before = delivered()
+    for (let n = 1; n <= 100; n++) near.to('a').emit('say', n)
+    near.to('nobody').emit('say', 102)
+    await told(['a', 'b'], 101)
+    const after = delivered()
+    t.deepEqual(
+      heard.sort((x, y) => x - y),
+      [...Array(102).keys()].flatMap((n) => [n, n]),
+    )
+    const got = after.map((count, i) => count - (before[i] ?? 0))
+    t.true((got[1] ?? 0) >= 102, `${got}`)
+    for (const count of got.slice(2)) t.true(count < 10, `${got}`)
+    t.log(`messages that each server got: ${got}`)
 
-  // Rooms are told apart, whatever they are called.
-  const odd: unknown[] = []
-  one.on('odd', (name) => odd.push(name))
-  far.sockets.sockets.get(one.id ?? '')?.join([5, '5', '\ud800'] as string[])
-  const beside = await client(t, port, '/x y')
-  far
-    .of('/x y')
-    .sockets.get(beside.id ?? '')
-    ?.join('z')
-  near.of('/x').to('y z').emit('odd', 'of another namespace')
-  near.to(5 as never).emit('odd', 5)
-  near.to('\ud800').emit('odd', 'half')
-  await told('a', 103)
-  // The client has just come into these rooms: what is said to them may be late, also later than the rest, but is never lost.
-  await until(() => odd.length >= 2)
-  await told('a', 104)
-  t.deepEqual(odd.sort(), [5, 'half'])
-  const rooms = await (near.of('/').adapter as ClusterWideAdapter).allRooms()
-  const names = [...[one, two].map(({ id }) => id as string), 'a', 'b', 5 as unknown as string, '5', '\ud800']
-  t.deepEqual([...rooms].sort(), names.sort())
-  t.is(await far.of('/x y').adapter.serverCount(), 2)
+    // Rooms are told apart, whatever they are called.
+    const odd: unknown[] = []
+    one.on('odd', (name) => odd.push(name))
+    far.sockets.sockets.get(one.id ?? '')?.join([5, '5', '\ud800'] as string[])
+    const beside = await client(t, port, '/x y')
+    far
+      .of('/x y')
+      .sockets.get(beside.id ?? '')
+      ?.join('z')
+    near.of('/x').to('y z').emit('odd', 'of another namespace')
+    near.to(5 as never).emit('odd', 5)
+    near.to('\ud800').emit('odd', 'half')
+    await told('a', 103)
+    // The client has just come into these rooms: what is said to them may be late, also later than the rest, but is never lost.
+    await until(() => odd.length >= 2)
+    await told('a', 104)
+    t.deepEqual(odd.sort(), [5, 'half'])
+    const rooms = await (near.of('/').adapter as ClusterWideAdapter).allRooms()
+    const names = [
+      ...[one, two].map(({ id }) => id as string),
+      'a',
+      'b',
+      5 as unknown as string,
+      '5',
+      '\ud800',
+    ]
+    t.deepEqual([...rooms].sort(), names.sort())
+    t.is(await far.of('/x y').adapter.serverCount(), 2)
 
-  // One that recovers its clients needs everything.
-  const [io] = rest[0] as [Server, number]
-  await io.close()
-  const [keeper, at] = await server(t, tc.clusters[2] as Cluster, { connectionStateRecovery: {} })
-  await known(6, near, keeper)
-  const socket = await client(t, at)
-  near.emit('all')
-  await once(socket as never, 'all')
-  const { id = '' } = socket
-  const gone = once(keeper.of('/').sockets.get(id) as never, 'disconnect')
-  await sleep(2_100)
-  const missed = once(socket as never, 'missed')
-  socket.io.engine.close()
-  await gone
-  near.to(id).emit('missed', 1)
-  t.is((await missed)[0], 1)
-  t.true(socket.recovered)
-})
+    // One that recovers its clients needs everything.
+    const [io] = rest[0] as [Server, number]
+    await io.close()
+    const [keeper, at] = await server(t, tc.clusters[2] as Cluster, { connectionStateRecovery: {} })
+    await known(6, near, keeper)
+    const socket = await client(t, at)
+    near.emit('all')
+    await once(socket as never, 'all')
+    const { id = '' } = socket
+    const gone = once(keeper.of('/').sockets.get(id) as never, 'disconnect')
+    // Ends the grace period in which all packets go to all servers anyway.
+    advanceClock(t, 2_100)
+    const missed = once(socket as never, 'missed')
+    socket.io.engine.close()
+    await gone
+    near.to(id).emit('missed', 1)
+    t.is((await missed)[0], 1)
+    t.true(socket.recovered)
+  },
+)

@@ -1,4 +1,4 @@
-import { setTimeout as sleep } from 'node:timers/promises'
+import { setImmediate } from 'node:timers/promises'
 import test from 'ava'
 import { createStorage, type Storage } from 'unstorage'
 import { type Cache, cache } from '../../ts/cache/index.js'
@@ -100,7 +100,8 @@ test('a server whose seeds are slow reads nothing before it has the items', asyn
   })
   await using young = await Cluster.start({ seeds: () => seeds, joinTimeoutMs: 10 })
   const read = hearsayDriver({ cluster: young }).getItem('settings')
-  await sleep(50)
+  // A read that did not wait for the join would resolve in this turn of the event loop.
+  await setImmediate()
   answer([old.self.address])
   t.is(await read, 'real')
 })
