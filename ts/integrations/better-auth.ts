@@ -21,11 +21,20 @@ import { countersOf } from './rate-limit/counters.js'
 
 /** Options of {@link hearsayStorage}. */
 export interface AuthStorageOptions {
-  /** Storages with the same name (1 to 64 bytes) share their data, so use one name per application. Default `better-auth`. */
+  /**
+   * Storages with the same name (1 to 64 bytes) share their data, so use one name per application. Default
+   * `better-auth`.
+   */
   name?: string | undefined
-  /** Limits what the storage adds to the shared state. Sign-outs and revocations are never rejected. Default: no limit. */
+  /**
+   * Limits what the storage adds to the shared state. Sign-outs and revocations are never rejected. Default:
+   * no limit.
+   */
   quota?: Quota | undefined
-  /** How long to wait for the server that owns a rate limit key before counting locally, in milliseconds: 1 to 60,000. Default 250. */
+  /**
+   * How long to wait for the server that owns a rate limit key before counting locally, in milliseconds: 1 to
+   * 60,000. Default 250.
+   */
   timeoutMs?: number | undefined
   /** Maximum number of rate limit keys in this process. Default 100,000. */
   keysMax?: number | undefined
@@ -38,11 +47,14 @@ export interface AuthStorage {
   /**
    * Writes a value, and resolves when all servers have it or after half a second.
    *
-   * @throws `ERR_HEARSAY_QUOTA`, `ERR_HEARSAY_STORE_FULL`, `ERR_HEARSAY_VALUE`, `ERR_HEARSAY_STOPPED`. Changing a verification needs a
-   * quorum, and can throw the errors of `state.update`.
+   * @throws `ERR_HEARSAY_QUOTA`, `ERR_HEARSAY_STORE_FULL`, `ERR_HEARSAY_VALUE`, `ERR_HEARSAY_STOPPED`.
+   * Changing a verification needs a quorum, and can throw the errors of `state.update`.
    */
   set(key: string, value: string, ttl?: number): Promise<void>
-  /** Deletes a value, and resolves when all servers have done so or after half a second. A deleted session or API key cannot be written again. */
+  /**
+   * Deletes a value, and resolves when all servers have done so or after half a second. A deleted session or
+   * API key cannot be written again.
+   */
   delete(key: string): Promise<void>
   /**
    * Atomically reads and deletes a value, so that at most one caller in the cluster gets it. Needs a quorum.
@@ -50,33 +62,39 @@ export interface AuthStorage {
    * @throws The errors of `state.update`.
    */
   getAndDelete(key: string): Promise<string | null>
-  /** Counts a hit in a window of `ttl` seconds, and returns the count. Needs no quorum, except for the replay check of DPoP proofs. */
+  /**
+   * Counts a hit in a window of `ttl` seconds, and returns the count. Needs no quorum, except for the replay
+   * check of DPoP proofs.
+   */
   increment(key: string, ttl: number): Promise<number>
 }
 
 const VERIFICATION = 'verification:'
 /** better-auth writes keys with this prefix to sign a user out everywhere. */
 const REVOCATION = 'revoked-sessions-before-'
-/** better-auth accepts a DPoP proof if `increment` returns 1 for a key with this prefix, so that count must be exact. */
+/**
+ * better-auth accepts a DPoP proof if `increment` returns 1 for a key with this prefix, so that count must be
+ * exact.
+ */
 const PROOF = 'dpop-proof:'
-/** How long a write waits for the other servers. */
+/** How long a write waits for other servers to acknowledge it. */
 const WRITE_TIMEOUT_MS = 500
 const TTL_MAX_MS = 31_536_000_000_000
 
 const check = object({ name: text, quota: checkQuota, timeoutMs: integer(1, 60_000), keysMax: integer(1) })
 
-/** A session of better-auth in the form of {@link sessionsOf}. */
+/** A better-auth session, in the form that {@link sessionsOf} stores. */
 interface Session extends Content {
   text?: string
 }
 
 const toMs = (ttl: number): number => Math.min(Math.ceil(ttl * 1_000), TTL_MAX_MS)
 
-/** better-auth stores a session under its token. */
+/** Recognizes a session by its key: better-auth stores each session under its token. */
 const isSession = (key: string, value: string): boolean =>
   attempt(() => JSON.parse(value).session.token === key) === true
 
-/** Whether `value` is a changed copy of the stored verification, and not a new one with the same identifier. */
+/** Whether `value` updates the stored verification. False for a new verification with the same identifier. */
 function isChangeOf(stored: string | undefined, value: string): boolean {
   const [before, after] = [fieldsOf(stored), fieldsOf(value)]
   if ((before?.id ?? before?.createdAt) === undefined) return false
@@ -84,7 +102,8 @@ function isChangeOf(stored: string | undefined, value: string): boolean {
 }
 
 /**
- * Creates the `secondaryStorage` for `betterAuth()`, which shares sessions, verifications and rate limits between servers.
+ * Creates the `secondaryStorage` for `betterAuth()`, which shares sessions, verifications and rate limits
+ * between servers.
  *
  * @throws `ERR_HEARSAY_OPTION`, `ERR_HEARSAY_ARGUMENT` or `ERR_HEARSAY_VERSION`.
  * @example
@@ -123,7 +142,7 @@ function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorag
     try {
       await sessions.set(id, session, ttlMs, WRITE_TIMEOUT_MS)
     } catch (error) {
-      // The stored copy has the user's previous role, which must not stay in force.
+      // Destroy the old copy, because it may grant a role that the user has just lost.
       if (sessions.get(id) !== undefined) await sessions.destroy(id, WRITE_TIMEOUT_MS)
       throw error
     }
@@ -168,14 +187,15 @@ function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorag
       if (isApiKey(key)) return apiKeys.delete(key)
       const id = hashOf(key)
       if (state.delete(VALUE + id)) await spreadToAll(cluster, state, VALUE + id)
-      // The key may be that of a session which has not replicated yet. This does not keep other values from being written again.
+      // The key may belong to a session that has not replicated yet. Destroying it does not block later
+      // writes of other kinds of values.
       else await sessions.destroy(id, WRITE_TIMEOUT_MS)
     },
 
     async getAndDelete(key) {
       await untilWhole(cluster)
       const full = VALUE + hashOf(key)
-      // Guessed tokens cost no lock and leave no tombstone.
+      // Check locally first, so that a guessed token takes no lock and leaves no tombstone.
       if (!state.has(full)) return null
       let taken: string | null = null
       await state.update(full, (value) => {
@@ -193,7 +213,7 @@ function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorag
           ttlMs: windowMs,
         })) as number
       }
-      // better-auth names no limiter, but its rules differ in their windows.
+      // better-auth passes no limiter name, so the window length identifies the rule.
       const hit = { act: 'add', key, windowMs, max: 0, over: 'nothing', limiter: String(ttl) } as const
       return (await counters.count(hit, timeoutMs)).hits
     },

@@ -4,7 +4,7 @@
  * @packageDocumentation
  */
 import type { EventEmitter } from 'node:events'
-// @ts-expect-error: its types are a package of their own
+// @ts-expect-error: its types are in a separate package
 import session from 'express-session'
 import { type AnyCluster, type ClusterSource, untilWhole } from '../any-cluster.js'
 import { integer, object, text } from '../common/check.js'
@@ -19,18 +19,27 @@ checkVersion('express-session')
 
 /** Options of {@link HearsaySessions}. */
 export interface SessionsOptions {
-  /** Stores with the same name (1 to 64 bytes) share their sessions, so use one name per application. Default `express-session`. */
+  /**
+   * Stores with the same name (1 to 64 bytes) share their sessions, so use one name per application. Default
+   * `express-session`.
+   */
   name?: string | undefined
-  /** Idle TTL of sessions whose cookie has no `maxAge`, in milliseconds: 1 to 31,536,000,000,000. Default one day. */
+  /**
+   * Idle TTL of sessions whose cookie has no `maxAge`, in milliseconds: 1 to 31,536,000,000,000. Default one
+   * day.
+   */
   ttlMs?: number | undefined
-  /** How long a write waits for other servers, in milliseconds: 1 to 60,000. Slower servers get it by replication. Default 500. */
+  /**
+   * How long a write waits for other servers, in milliseconds: 1 to 60,000. Slower servers get it by
+   * replication. Default 500.
+   */
   timeoutMs?: number | undefined
   /** Limits what sessions add to the shared state. A logout is never rejected. Default: no limit. */
   quota?: Quota | undefined
 }
 
 /** `SessionData` of express-session, which applications extend. */
-// biome-ignore lint/suspicious/noExplicitAny: its types are a package of their own, which need not be installed
+// biome-ignore lint/suspicious/noExplicitAny: its types are in a separate package, which may not be installed
 export type SessionData = any
 
 /** The completion callback of a store method. */
@@ -55,7 +64,7 @@ const check = object({
   quota: checkQuota,
 })
 
-/** Stands in for a missing callback, so that a lost write does not go unnoticed. */
+/** The default callback. It emits a warning, so that a lost write does not go unnoticed. */
 function warn(error: unknown): void {
   if (error) process.emitWarning(`a call of the session store failed: ${messageOf(error)}`, 'HearsayWarning')
 }
@@ -63,8 +72,8 @@ function warn(error: unknown): void {
 /**
  * A session store for express-session that replicates sessions to all servers.
  *
- * Errors go to the callbacks: `ERR_HEARSAY_VALUE` for an oversized session, `ERR_HEARSAY_KEY` for an oversized ID, `ERR_HEARSAY_QUOTA`,
- * `ERR_HEARSAY_STORE_FULL` or `ERR_HEARSAY_STOPPED`.
+ * Errors go to the callbacks: `ERR_HEARSAY_VALUE` for an oversized session, `ERR_HEARSAY_KEY` for an
+ * oversized ID, `ERR_HEARSAY_QUOTA`, `ERR_HEARSAY_STORE_FULL` or `ERR_HEARSAY_STOPPED`.
  *
  * @example
  * ```ts
@@ -102,7 +111,10 @@ export class HearsaySessions extends Store {
     this.#answer((sessions) => sessions.get(sid) ?? null, callback)
   }
 
-  /** Writes a session. Calls back when all servers have it, or after `timeoutMs`. A session that was destroyed stays destroyed. */
+  /**
+   * Writes a session. Calls back when all servers have it, or after `timeoutMs`. A session that was destroyed
+   * stays destroyed.
+   */
   set(sid: string, session: SessionData, callback?: SessionCallback): void {
     this.#answer((sessions) => sessions.set(sid, session, this.#ttlMs, this.#timeoutMs), callback)
   }
@@ -143,8 +155,10 @@ export class HearsaySessions extends Store {
   }
 
   /**
-   * Calls back with the result or the error of `work`, outside of the promise: what the callback throws is thrown to the application. A server
-   * that joins waits until it has the sessions of the others, because a missing one ends the login of its user.
+   * Runs `work` and passes its result or error to `callback`. The callback runs outside the promise chain, so
+   * its exceptions reach the application.
+   *
+   * A joining server first waits for the shared state, because a missing session would log its user out.
    */
   #answer<T>(
     work: (sessions: Sessions) => T | Promise<T>,

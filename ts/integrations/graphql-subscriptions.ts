@@ -65,7 +65,8 @@ export class HearsayPubSub<
   }
 
   /**
-   * Publishes an event to the subscribers on all servers. It waits only for backpressure, when over 4 MiB are queued.
+   * Publishes an event to the subscribers on all servers. It waits only for backpressure, when over 4 MiB are
+   * queued.
    *
    * @throws `ERR_HEARSAY_TOPIC`, `ERR_HEARSAY_VALUE`, `ERR_HEARSAY_CODEC` or `ERR_HEARSAY_STOPPED`.
    */
@@ -82,7 +83,8 @@ export class HearsayPubSub<
   /**
    * Subscribes to a trigger, and resolves with the ID for `unsubscribe`.
    *
-   * @throws `ERR_HEARSAY_ARGUMENT` for the unsupported `pattern` option, `ERR_HEARSAY_TOPIC` or `ERR_HEARSAY_STOPPED`.
+   * @throws `ERR_HEARSAY_ARGUMENT` for the unsupported `pattern` option, `ERR_HEARSAY_TOPIC` or
+   * `ERR_HEARSAY_STOPPED`.
    */
   override async subscribe<K extends keyof Events>(
     triggerName: K & string,
@@ -108,12 +110,15 @@ export class HearsayPubSub<
     options?: object,
   ): ReturnType<typeof PubSubEngine.prototype.asyncIterableIterator<T>> {
     refusePattern(triggers, options)
-    // Version 2 has it only under the older name.
+    // graphql-subscriptions 2 calls this method `asyncIterator`.
     const { asyncIterableIterator, asyncIterator } = PubSubEngine.prototype as Engine
     return (asyncIterableIterator ?? asyncIterator)?.call(this, triggers) as never
   }
 
-  /** An alias of {@link HearsayPubSub.asyncIterableIterator}, for code written against graphql-subscriptions 2. */
+  /**
+   * An alias of {@link HearsayPubSub.asyncIterableIterator}, for code written against
+   * graphql-subscriptions 2.
+   */
   asyncIterator<T>(
     triggers: string | readonly string[],
     options?: object,

@@ -36,20 +36,23 @@ import { contextOf, inspect, STATE_VECTOR, UPDATE, withContext } from './hocuspo
 
 checkVersion('@hocuspocus/server')
 
-/** Prefix of the topic by which a server asks the others for what it lacks of a document. */
+/** Prefix of the topic on which a server requests the changes that its copy of a document lacks. */
 const STATE = 'state '
-/** Marks the changes that came from other servers. Version 4 expects an object of this form. */
+/** The Yjs transaction origin of changes from other servers. Hocuspocus 4 expects an object of this shape. */
 const ORIGIN = { source: 'local' } as const
-/** Marks those that this server does not store, in version 4 and in version 3. */
+/** Origins of remote changes that must not trigger a store, for Hocuspocus 4 and 3. */
 const UNSTORED = { source: 'local', skipStoreHooks: true } as const
 const UNSTORED_3 = '__hocuspocus__redis__origin__'
 const isForeign = (origin: unknown): boolean => [ORIGIN, UNSTORED, UNSTORED_3].includes(origin as never)
-/** The longest time that a store holds the lock of its document, and that it waits for it. */
+/** Limits both how long a store waits for its document's lock, and how long it holds the lock. */
 const STORE_TIMEOUT_MS = 30_000
 const LOCK_BYTES_MAX = 256
-/** Bytes of messages that are queued while a document is read from the database. Beyond that they are applied immediately. */
+/**
+ * Maximum bytes of messages queued while a document loads from the database. Beyond it, the queue is applied
+ * immediately.
+ */
 const QUEUED_BYTES_MAX = 64 * 1_048_576
-/** The pause between two fetches for gaps doubles from the first value to the second, as long as the document has a gap. */
+/** Initial and maximum delay between fetches, while a document has a gap. */
 const GAP_BACKOFF_MS = 500
 const GAP_BACKOFF_MAX_MS = 30_000
 
@@ -69,11 +72,13 @@ export interface HocuspocusModule {
 export interface DocumentsOptions {
   /** Servers with the same name share their documents. Default `hocuspocus`. */
   name?: string | undefined
-  /** How long opening a document waits for unsaved changes from other servers, in milliseconds. Default 1,000. */
+  /**
+   * How long opening a document waits for unsaved changes from other servers, in milliseconds. Default 1,000.
+   */
   timeoutMs?: number | undefined
 }
 
-/** A document that is open here. */
+/** A document that is open on this server. */
 interface Open {
   name: string
   topic: string
@@ -81,20 +86,28 @@ interface Open {
   stateTopic: string
   document: Document
   receive: Receive
-  /** Messages of other servers that wait until the document has been read from the database; undefined after that. */
+  /**
+   * Messages from other servers, held until the document has loaded from the database. Undefined afterwards.
+   */
   queued: { messages: [bytes: Buffer, from: string][]; bytes: number } | undefined
-  /** The encoded context of the last change that had one, from any server. */
+  /** The encoded connection context of the latest change that had one, from any server. */
   context: Uint8Array | undefined
-  /** The last gap that was seen, and when the next fetch for a gap may start. */
+  /** The last gap seen (changes that Yjs is waiting for), and the earliest time of the next fetch for it. */
   gap: { missing: string; pauseMs: number; nextAt: number; timer?: Timer | undefined }
   isFetching: boolean
-  /** Whether changes were lost while it was being fetched, which the answers may lack. */
+  /**
+   * Whether changes were lost during the current fetch. Its replies may lack them, so another fetch must
+   * follow.
+   */
   isOutdated: boolean
-  /** Each removes a subscription or listener. */
+  /** Functions that remove the document's subscriptions and listeners. */
   ends: (() => void)[]
 }
 
-/** Hides the changes that wait behind a gap from a synchronous call. Yjs would add them to every reply, however large they are. */
+/**
+ * Runs a synchronous call with Yjs's pending changes hidden. Yjs would otherwise add them to every reply,
+ * however large they are.
+ */
 function withoutPending<T>({ store }: Document, call: () => T): T {
   const { pendingStructs, pendingDs } = store
   Object.assign(store, { pendingStructs: null, pendingDs: null })
@@ -106,7 +119,8 @@ function withoutPending<T>({ store }: Document, call: () => T): T {
 }
 
 /**
- * A Hocuspocus extension that syncs documents between servers. Use it together with an extension that stores them.
+ * A Hocuspocus extension that syncs documents between servers. Use it together with an extension that stores
+ * them.
  *
  * @example
  * ```ts
@@ -120,7 +134,10 @@ export class HearsayDocuments implements Extension {
   /** Runs before the extensions that store documents. */
   priority = 1_000
   readonly #member: FirstUse<AnyCluster>
-  /** Set when the member has started. Hocuspocus calls `onLoadDocument`, which waits for that, before the other hooks of a document. */
+  /**
+   * Set once the member has started. Hocuspocus calls `onLoadDocument`, which waits for the start, before a
+   * document's other hooks.
+   */
   #cluster!: AnyCluster
   #space!: Namespace
   #inbound!: Inbound
@@ -131,11 +148,11 @@ export class HearsayDocuments implements Extension {
   readonly #timeoutMs: number
   readonly #open = new Map<string, Open>()
   readonly #locks = new Map<string, { held: Held; timer: Timer }>()
-  /** Documents that were stored when nobody had them open here any more. */
+  /** Documents that had no local connections when they were last stored. */
   readonly #left = new WeakSet<Document>()
-  /** Documents whose last store has started and not succeeded. */
+  /** Documents whose latest store is in progress or has failed. */
   readonly #storing = new WeakSet<Document>()
-  /** After a partition or an overflow this server may lack changes. */
+  /** Fetches all open documents again, because a partition or a queue overflow may have lost changes. */
   readonly #renew = (): void => {
     for (const open of this.#open.values()) void this.#fetch(open)
   }
@@ -143,7 +160,8 @@ export class HearsayDocuments implements Extension {
   /**
    * Creates the extension. After the member stops, the server continues on its own.
    *
-   * Pass `@hocuspocus/server` as your application imported it, because `import` and `require` load incompatible copies of Yjs.
+   * Pass `@hocuspocus/server` as your application imported it, because `import` and `require` load
+   * incompatible copies of Yjs.
    */
   constructor(cluster: ClusterSource, module: HocuspocusModule, options: DocumentsOptions = {}) {
     const { name = 'hocuspocus', timeoutMs = 1_000 } = options
@@ -163,7 +181,7 @@ export class HearsayDocuments implements Extension {
     this.#space = cluster.namespace(name, { codec: values })
     this.#inbound = new Inbound(this.#space)
     this.#copies = localCopiesOf(cluster, name)
-    // These documents were opened on an earlier member of `lazyCluster`.
+    // Resubscribe the documents that were opened before `lazyCluster` replaced its member.
     for (const open of this.#open.values()) this.#listen(open)
     this.#renew()
     cluster.on('memberRevived', this.#renew).on('lagged', this.#renew)
@@ -173,7 +191,8 @@ export class HearsayDocuments implements Extension {
   /**
    * Hocuspocus hook: fetches the document from other servers before the database is read.
    *
-   * A server that no longer has the document has finished storing it by then, and later changes arrive by subscription.
+   * A server that no longer has the document has finished storing it by then, and later changes arrive by
+   * subscription.
    */
   async onLoadDocument({ documentName: name, document, instance }: onLoadDocumentPayload): Promise<void> {
     if (this.#member.running === undefined) await this.#member.use(() => {})
@@ -192,9 +211,9 @@ export class HearsayDocuments implements Extension {
       ends: [],
     }
     this.#open.set(name, open)
-    // No hook reports a load that failed.
+    // Hocuspocus has no hook for a failed load.
     instance.loadingDocuments.get(name)?.catch(() => this.#close(open))
-    // After the cluster has stopped, this server works alone.
+    // This throws if the cluster has stopped; the server then continues on its own.
     attempt(() => this.#listen(open))
     await this.#fetch(open)
   }
@@ -223,11 +242,12 @@ export class HearsayDocuments implements Extension {
       const context = contextOf(origin)
       open.context = context ?? open.context
       const message = this.#message(name).createSyncMessage().writeUpdate(update).toUint8Array()
-      // The others answer a fetch by asking for what they lack, and replies may have any size.
+      // If the broadcast fails, start a fetch. Other servers respond by requesting the changes they lack, and
+      // replies have no size limit.
       if (!this.#publish(name, withContext(message, context))) void this.#fetch(open)
     }
     const moved = ({ added, updated, removed }: Record<string, number[]>, origin: unknown): void => {
-      // Version 3 gives no origin to what came from other servers.
+      // In Hocuspocus 3, awareness updates from other servers have no origin.
       if (isForeign(origin) || origin === undefined) return
       const clients = [added, updated, removed].flatMap((some) => some ?? [])
       const message = this.#message(name).createAwarenessUpdateMessage(document.awareness, clients)
@@ -241,7 +261,8 @@ export class HearsayDocuments implements Extension {
     })
     await this.#flush(open)
     if (!this.#isVersion3 || !hasReceived) return
-    // Early releases of version 3 listen for changes only after this hook, and would never store these.
+    // Early releases of Hocuspocus 3 start listening for changes after this hook, so they would never store
+    // the queued ones.
     const store = { ...payload, context: {}, clientsCount: 0, transactionOrigin: ORIGIN }
     void instance.storeDocumentHooks(document, store as never)
   }
@@ -260,7 +281,7 @@ export class HearsayDocuments implements Extension {
     if (this.#open.get(open.name) === open) this.#open.delete(open.name)
   }
 
-  /** Asks the others for what they have and this server lacks, and gives them what they lack. */
+  /** Syncs a document with all other servers, in both directions. */
   async #fetch(open: Open): Promise<void> {
     const { name, document } = open
     if (this.#open.get(name) !== open) return
@@ -277,20 +298,23 @@ export class HearsayDocuments implements Extension {
         messages.map(async (message) => {
           const bytes = Buffer.from(message.toUint8Array())
           await this.#copies.deliver(open.stateTopic, bytes, open.receive)
-          // Each answers when this server has all that it lacked.
+          // A server responds to the query only after it has sent the missing changes.
           for await (const _ of this.#space.query(open.stateTopic, bytes, options));
         }),
       )
     } catch {
-      // The cluster has ended.
+      // The cluster has stopped.
     }
     open.isFetching = false
     if (open.isOutdated) void this.#fetch(open)
   }
 
   /**
-   * Fetches once for each new gap: a change that builds on others that this server lacks. A client can send changes whose predecessors never
-   * come, so the pauses grow. Also fetches when a gap closes, because the changes that waited for it have not been broadcast.
+   * Schedules one fetch for each new gap. A gap exists when a change depends on others that this server
+   * lacks.
+   *
+   * Fetches back off, because a client can send changes whose predecessors never arrive. A gap that closes
+   * also triggers a fetch, because the changes that were waiting for it have not been broadcast.
    */
   #watchGap(open: Open): void {
     const { gap } = open
@@ -309,7 +333,10 @@ export class HearsayDocuments implements Extension {
     }).unref()
   }
 
-  /** Takes a message of another server. Resolves when that server has the replies, or the message is queued. Never rejects. */
+  /**
+   * Applies or queues a message from another server. Resolves when it is queued, or when its sender has the
+   * replies. Never rejects.
+   */
   async #take(open: Open, bytes: Buffer, from: string): Promise<void> {
     const { queued } = open
     if (queued === undefined) {
@@ -321,15 +348,16 @@ export class HearsayDocuments implements Extension {
     if (queued.bytes > QUEUED_BYTES_MAX) await this.#flush(open)
   }
 
-  /** Resolves when a message is applied; `sent` resolves when its sender has the replies. Never rejects. */
+  /** Applies a message. The returned `sent` resolves when the sender has the replies. Never rejects. */
   async #apply(open: Open, bytes: Buffer, from: string): Promise<{ sent?: Promise<void> }> {
     const { document } = open
     const replies: Uint8Array[] = []
-    // A client of this server may have opened a gap that this message closes.
+    // Check first too: a local client may have opened a gap that this message closes.
     this.#watchGap(open)
     try {
       const { context, step } = inspect(new this.#module.IncomingMessage(bytes), bytes)
-      // The context of a reply may be older than the one here.
+      // An update replaces the context. A reply does not, because its context may be older than the local
+      // one.
       open.context = step === UPDATE ? (context ?? open.context) : (open.context ?? context)
       const message = new this.#module.IncomingMessage(bytes)
       message.writeVarString(message.readVarString())
@@ -337,7 +365,8 @@ export class HearsayDocuments implements Extension {
       const receiver = new this.#module.MessageReceiver(message, origin as never)
       const apply = (): unknown => receiver.apply(document, undefined, (reply) => void replies.push(reply))
       if (step === STATE_VECTOR) await withoutPending(document, apply)
-      // Version 3 applies an update without its origin, so that it would be broadcast again and not be stored.
+      // Hocuspocus 3 drops an update's origin. Without the transaction, the update would be rebroadcast and
+      // never stored.
       else if (step === UPDATE && this.#isVersion3) await document.transact(apply, origin)
       else await apply()
     } catch {
@@ -352,14 +381,15 @@ export class HearsayDocuments implements Extension {
     for (const reply of replies) {
       const bytes = withContext(reply, open.context)
       if (to === this.#copies.self) await this.#copies.deliver(open.stateTopic, bytes, open.receive)
-      // A server that is gone needs no answer.
+      // Errors are ignored: a server that is gone needs no reply.
       else await sendParts(this.#space, to, open.topic, this.#copies.nextReplyId(), bytes).catch(() => {})
     }
   }
 
   /**
-   * Where nobody has the document open any more, it is not stored for the changes of others: else it would stay in memory for as long as they
-   * write, and the server could not end.
+   * Chooses the transaction origin for a remote change. Once a document has no local connections, remote
+   * changes do not trigger stores. They would keep it in memory, and prevent a shutdown, for as long as other
+   * servers write.
    */
   #origin(document: Document): unknown {
     if (!this.#left.has(document) || document.getConnectionsCount() > 0) return ORIGIN
@@ -375,7 +405,8 @@ export class HearsayDocuments implements Extension {
   }
 
   /**
-   * Hocuspocus hook: takes a lock, so that servers store a document one at a time and the last write has all changes.
+   * Hocuspocus hook: takes a lock, so that servers store a document one at a time and the last write has all
+   * changes.
    *
    * Without a quorum, the server stores its copy without the lock.
    */
@@ -384,7 +415,8 @@ export class HearsayDocuments implements Extension {
     if (document.getConnectionsCount() > 0) this.#left.delete(document)
     else this.#left.add(document)
     this.#storing.add(document)
-    // After a failed store the document stays in memory, and only another store unloads it.
+    // After a failed store the document stays in memory. Let remote changes trigger another store, which
+    // unloads it.
     void document.saveMutex?.waitForUnlock().then(() => {
       if (this.#storing.has(document)) this.#left.delete(document)
     })
@@ -398,11 +430,14 @@ export class HearsayDocuments implements Extension {
       if (this.#locks.get(name)?.held === held) void this.#release(name)
     }
     this.#locks.set(name, { held, timer: after(STORE_TIMEOUT_MS, release).unref() })
-    // Early releases of version 3 have no mutex.
+    // Early releases of Hocuspocus 3 have no mutex.
     if (document.saveMutex?.isLocked()) void document.saveMutex.waitForUnlock().then(release)
   }
 
-  /** Gives the hooks that store a change of another server the context of its author. All hooks get the same payload object. */
+  /**
+   * Passes the author's context to the hooks that store a remote change. This works because all hooks share
+   * one payload object.
+   */
   #addContext(payload: onStoreDocumentPayload): void {
     const fields = payload as unknown as Record<string, unknown>
     const [origin, field] =
@@ -430,7 +465,7 @@ export class HearsayDocuments implements Extension {
 
   /** Hocuspocus hook: unsubscribes from a document that is no longer open here. */
   async afterUnloadDocument({ documentName: name, instance }: afterUnloadDocumentPayload): Promise<void> {
-    // It may have been opened again meanwhile, or be loading.
+    // The document may have been reopened meanwhile, or be loading.
     if (!instance.documents.has(name) && !instance.loadingDocuments.has(name))
       this.#close(this.#open.get(name))
   }
@@ -445,7 +480,10 @@ export class HearsayDocuments implements Extension {
     return new this.#module.OutgoingMessage(name)
   }
 
-  /** Broadcasts a message. Returns false if it is too large even for parts, the broadcast queue is full, or the cluster has stopped. */
+  /**
+   * Broadcasts a message. Returns false if it is too large even for parts, the broadcast queue is full, or
+   * the cluster has stopped.
+   */
   #publish(name: string, message: Uint8Array): boolean {
     const bytes = Buffer.from(message.buffer, message.byteOffset, message.length)
     const open = this.#open.get(name)

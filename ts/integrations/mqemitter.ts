@@ -30,7 +30,10 @@ const PARTS = 'parts'
 export interface EmitterOptions {
   /** Emitters with the same name share their messages. Default `mqemitter`. */
   name?: string | undefined
-  /** Maximum number of messages that listeners process concurrently; further messages are queued. Default 0, for no limit. */
+  /**
+   * Maximum number of messages that listeners process concurrently; further messages are queued. Default 0,
+   * for no limit.
+   */
   concurrency?: number | undefined
   /** Whether a wildcard matches an empty level. Default `true`. */
   matchEmptyLevels?: boolean | undefined
@@ -42,7 +45,7 @@ export interface EmitterOptions {
   wildcardSome?: string | undefined
 }
 
-/** Levels of a topic at most: MQEmitter throws for more. */
+/** Maximum number of levels in a topic. MQEmitter throws beyond it. */
 const LEVELS_MAX = 100
 
 const isPayload = (value: unknown): boolean => isString(value) || isBuffer(value)
@@ -52,7 +55,8 @@ function isMessage(value: unknown): value is Message {
   const { topic, payload, brokerId, cmd = 'publish', qos = 0 } = value
   // aedes reads the payload of its own `$SYS` messages without checking it.
   if (topic.startsWith('$SYS/') && !isPayload(payload)) return false
-  // It disconnects each subscriber to which it cannot write one of its packets.
+  // aedes disconnects a subscriber if it cannot serialize a packet for it, so check the fields of aedes
+  // packets.
   return brokerId === undefined || (cmd === 'publish' && (qos === 0 || qos === 1 || qos === 2))
 }
 
@@ -73,7 +77,7 @@ const Local: new (options?: object) => MQEmitter & { closed: boolean } = mqemitt
 export class HearsayEmitter extends Local {
   readonly #channel: FirstUse<Channel>
   readonly #ends: (() => void)[]
-  /** Goes with each message, so that this emitter leaves out its own when they come back. */
+  /** Sent with each message, so that this emitter can skip its own broadcasts. */
   readonly #id: string = randomUUID()
   readonly #separator: string
 
@@ -86,7 +90,7 @@ export class HearsayEmitter extends Local {
     this.#ends = [this.#channel.listen((channel) => this.#subscribe(channel), false)]
   }
 
-  /** Adds a listener. The first one starts a cluster that starts on first use. */
+  /** Adds a listener. If the cluster starts on first use, the first listener starts it. */
   override on(...given: Parameters<MQEmitter['on']>): this {
     if (this.#ends.length === 1 && !this.closed) this.#ends.push(this.#channel.listen(() => () => {}))
     super.on(...given)
@@ -120,11 +124,11 @@ export class HearsayEmitter extends Local {
   /**
    * Delivers a message to the listeners in all processes.
    *
-   * `callback` runs when the local listeners are done and at most 4 MiB are queued for other members. For a QoS 2 message that
-   * {@link HearsayPersistence} stores, it also waits for a copy on another member.
+   * `callback` runs when the local listeners are done and at most 4 MiB are queued for other members. For a
+   * QoS 2 message that {@link HearsayPersistence} stores, it also waits for a copy on another member.
    *
-   * It gets an error if nothing was emitted: the emitter is closed, the member has stopped (`ERR_HEARSAY_STOPPED`), or the message exceeds
-   * 32 MiB (`ERR_HEARSAY_VALUE`).
+   * It gets an error if nothing was emitted: the emitter is closed, the member has stopped
+   * (`ERR_HEARSAY_STOPPED`), or the message exceeds 32 MiB (`ERR_HEARSAY_VALUE`).
    */
   override emit(message: Message, callback: (error?: Error) => void = () => {}): void {
     if (this.closed || this.#isDeep(message)) {

@@ -26,18 +26,23 @@ import { END, NEXT, streamRouterOf } from './nestjs/streams.js'
 
 checkVersion('@nestjs/microservices')
 
-/** Prefixes of topics; the pattern of a handler follows. */
+/** Topic prefixes, each followed by a handler's pattern. */
 const MESSAGE = 'message '
 const EVENT = 'event '
-/** How long a server waits for the next value before it answers without one; then the client asks again. */
+/**
+ * How long a server holds a poll for the next value. It then replies without one, and the client polls again.
+ */
 const LONG_POLL_MS = 10_000
-/** The same for the first value. It is short, because a client can end an observable only after this answer. */
+/**
+ * The poll timeout for the first value. It is short, because a client can cancel an observable only after the
+ * first reply.
+ */
 const FIRST_POLL_MS = 250
-/** An observable is ended this long after the last answer to its client. */
+/** An observable is cancelled if its client does not poll again within this time. */
 const IDLE_TIMEOUT_MS = 30_000
-/** What a client hears that waits for values of such an observable. */
+/** The error for a client that polls a cancelled observable. */
 const GONE = 'the service has closed this observable'
-/** Values that wait for a client at most. */
+/** Maximum number of values buffered for one client. */
 const VALUES_MAX = 10_000
 
 /** Options of {@link HearsayServer}. */
@@ -52,18 +57,21 @@ export interface ServerOptions extends RespondOptions {
 export interface ClientOptions extends Pick<AnyOptions, 'timeoutMs' | 'prefer' | 'idempotent'> {
   /** The `name` of the servers. Default `nestjs`. */
   name?: string | undefined
-  /** Sends messages only to members that have all these tags. Default: any member with a handler for the pattern. */
+  /**
+   * Sends messages only to members that have all these tags. Default: any member with a handler for the
+   * pattern.
+   */
   tags?: Readonly<Record<string, string>> | undefined
 }
 
 /** What a client sends to a handler. */
 type Call = Pick<ReadPacket, 'data' | 'metadata'>
 
-/** The answer to a call. */
+/** The response to a call or poll. */
 interface Reply {
-  /** The next value of the observable; missing if none came in time. */
+  /** The observable's next value; absent if the poll timed out. */
   packet?: WritePacket | undefined
-  /** Where to ask for the next value, unless this was the last: the server, and its number for the observable. */
+  /** The member and stream ID to poll for the next value; absent after the last value. */
   more?: [server: string, stream: number]
 }
 
@@ -96,15 +104,18 @@ export class HearsayContext extends BaseRpcContext<
   }
 }
 
-/** The last packet of an observable that the service itself ends. Clients get the error as one of an `RpcException`. */
+/**
+ * Builds the final packet of an observable that the server aborts. To clients it looks like an
+ * `RpcException`.
+ */
 const failure = (message: string): WritePacket => ({ err: { status: 'error', message }, isDisposed: true })
 
-/** The values of an observable, which wait until their client asks for them. */
+/** Buffers an observable's values until its client polls for them. */
 class Outbox {
   readonly #packets: WritePacket[] = []
-  /** Ends the wait for the next value. */
+  /** Aborted to wake a waiting `take`. */
   #waiting: AbortController | undefined
-  /** Ends the observable if its client has gone. */
+  /** Cancels the observable if its client stops polling. */
   timer: Timer | undefined
   end: () => void = () => {}
 
@@ -116,7 +127,7 @@ class Outbox {
     this.#waiting?.abort()
   }
 
-  /** The next packet; undefined if none comes in time. */
+  /** Returns the next packet, or undefined if none arrives within `holdMs`. */
   async take(holdMs: number): Promise<WritePacket | undefined> {
     if (this.#packets.length === 0) {
       this.#waiting = new AbortController()
@@ -129,7 +140,8 @@ class Outbox {
 /**
  * A transport `strategy` for a NestJS microservice.
  *
- * One service with a matching pattern handles each message, and all of them handle each event. Events from one sender arrive in order.
+ * One service with a matching pattern handles each message, and all of them handle each event. Events from
+ * one sender arrive in order.
  *
  * @example
  * ```ts
@@ -143,14 +155,16 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
   readonly #channel: FirstUse<Channel>
   readonly #options: RespondOptions
   readonly #gracePeriod: number
-  /** Stops taking messages and events. */
+  /** Functions that remove the message and event handlers. */
   readonly #ends: (() => void)[] = []
   readonly #streams = new Map<number, Outbox>()
-  /** The number of the last observable. The first is random: numbers must differ from those of other servers, and of earlier runs. */
+  /**
+   * The last stream ID. It starts at a random number, so that IDs differ between servers and across restarts.
+   */
   #last = randomInt(2 ** 47)
-  /** Messages and events that are being handled. */
+  /** Number of messages and events being handled. */
   #active = 0
-  /** Ends the wait of `close` for handlers that run. */
+  /** Aborted to wake `close` when the last handler finishes. */
   #idle: AbortController | undefined
   #endStreams: () => void = () => {}
 
@@ -244,7 +258,7 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
     this.#ends.push(inbound.respond(topicOf(space, MESSAGE + pattern), isCall, answer, this.#options))
   }
 
-  /** Runs a handler between the processing hooks, which tracing libraries set. NestJS 10 has none. */
+  /** Runs a handler between NestJS's processing hooks, which tracing libraries set. NestJS 10 has none. */
   async #handle(pattern: string, data: unknown, context: HearsayContext, outbox: Outbox): Promise<void> {
     const transport = this.transportId as never
     const run = async (): Promise<void> => {
@@ -281,7 +295,7 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
     if (outbox === undefined) return
     this.#streams.delete(stream)
     outbox.timer?.cancel()
-    // Else a client that waits would take what it has for all.
+    // Send an error, or a polling client would treat the values it has as the complete result.
     outbox.push(failure(GONE))
     outbox.end()
     this.#settle()
@@ -289,7 +303,8 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
 }
 
 /**
- * A NestJS `ClientProxy` that load-balances messages over the services with a handler, and sends events to all of them.
+ * A NestJS `ClientProxy` that load-balances messages over the services with a handler, and sends events to
+ * all of them.
  *
  * @example
  * ```ts
@@ -314,7 +329,7 @@ export class HearsayClient extends ClientProxy {
     this.#options = { ...rest, timeoutMs }
   }
 
-  /** Starts a cluster that starts on first use. NestJS calls it before each message and event. */
+  /** Starts the cluster if it starts on first use. NestJS calls it before each message and event. */
   override async connect(): Promise<void> {
     if (this.#channel.running === undefined) await this.#channel.use(() => {})
   }
@@ -351,7 +366,7 @@ export class HearsayClient extends ClientProxy {
   ): Promise<void> {
     const topic = topicOf(space, MESSAGE + this.normalizePattern(pattern))
     const call: Call = { data, ...(metadata && { metadata }) }
-    /** The end of the time for the first value. */
+    /** The deadline for the first value. */
     let until = performance.now() + this.#options.timeoutMs
     let reply = await inbound.request({ tags: this.#tags }, topic, call, isReply, {
       ...this.#options,
@@ -372,7 +387,7 @@ export class HearsayClient extends ClientProxy {
           signal,
         })
       } catch (error) {
-        // The caller wants no further values, or they are lost: the server need not keep them.
+        // The caller has unsubscribed or the poll has failed, so let the server cancel the observable.
         space.send(server, END, stream).catch(() => {})
         throw error
       }
@@ -381,7 +396,7 @@ export class HearsayClient extends ClientProxy {
 
   /** Sends an event to all services. Called by NestJS. */
   protected override async dispatchEvent<T>(packet: ReadPacket): Promise<T> {
-    // Not in the declaration of this method: before version 12 the type of a packet has no metadata.
+    // Destructured here, not in the signature, because the packet type has no `metadata` before NestJS 12.
     const { pattern, data, metadata } = packet
     const sent = await this.#channel.use(({ space }) =>
       space.broadcast(topicOf(space, EVENT + this.normalizePattern(pattern)), {
@@ -390,7 +405,8 @@ export class HearsayClient extends ClientProxy {
       }),
     )
     if (sent.backlogged) await sent.drained()
-    // A controller may return this observable, and NestJS subscribes to it a little later: it must not end before that.
+    // Complete in a later turn. A controller may return this observable, and NestJS must subscribe to it
+    // before it completes.
     await new Promise((resolve) => setImmediate(resolve))
     return undefined as T
   }

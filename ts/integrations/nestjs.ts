@@ -13,45 +13,54 @@ import type { ClusterOptions } from '../options/options.js'
 
 checkVersion('@nestjs/core')
 
-/** The longest time that an application takes to close its servers. */
+/** Maximum time that the application may take to close its servers. */
 const CLOSE_TIMEOUT_MS = 3_600_000
 
 /** Options of {@link HearsayModule}, in addition to those of its cluster. */
 export interface HearsayModuleOptions {
   /**
-   * How long to keep serving after a shutdown signal while `health().ready` is `false`, in milliseconds: 0 to 600,000. Default 5,000.
+   * How long to keep serving after a shutdown signal while `health().ready` is `false`, in milliseconds: 0 to
+   * 600,000. Default 5,000.
    *
    * It lets load balancers remove the instance. `app.close()` without a signal does not wait.
    */
   delayMs?: number | undefined
 }
 
-/** Options of {@link HearsayModule.forRootAsync}: a factory for the cluster's options, and its dependencies. */
+/**
+ * Options of {@link HearsayModule.forRootAsync}: a factory for the cluster's options, and its dependencies.
+ */
 export interface ClusterOptionsFactory
   extends HearsayModuleOptions,
     Pick<ModuleMetadata, 'imports'>,
     Pick<FactoryProvider<ClusterOptions | LazyCluster>, 'inject' | 'useFactory'> {}
 
-/** Ends the member with the application. NestJS calls the hooks before and after it closes the servers. */
+/**
+ * Creates the hooks that shut the member down with the application. NestJS calls them before and after it
+ * closes its servers.
+ */
 function leaving(cluster: Cluster, delayMs: number, host?: HttpAdapterHost, lazy?: LazyCluster): object {
   let ended: Promise<void> | undefined
   let endClose = (): void => {}
   return {
-    /** Resolves when load balancers have had the time to find out. */
+    /** Fails readiness, and resolves after `delayMs`, when load balancers have had time to notice. */
     async beforeApplicationShutdown(signal?: string): Promise<void> {
       if (signal === undefined || delayMs === 0) return
       await new Promise<void>((resolve, reject) => {
-        // For `shutdown` the whole application is the server that it closes after the delay.
+        // Present the application to `shutdown` as a server. Its `close` runs after the delay and lets NestJS
+        // continue.
         const close = (): Promise<void> =>
           new Promise((closed) => {
             endClose = closed
             resolve()
           })
-        // With it, connections that are kept alive end with an answer, and not under a request.
+        // Pass the HTTP server too, so that keep-alive connections close after a response instead of during a
+        // request.
         const http: ClosableServer | undefined = host?.httpAdapter?.getHttpServer?.()
         const server = [{ close }, ...(typeof http?.close === 'function' ? [http] : [])]
         ended = cluster.shutdown({ server, delayMs, timeoutMs: CLOSE_TIMEOUT_MS })
-        // If the application has called `shutdown` itself, that one counts.
+        // If the application has already called `shutdown`, this returns that call's promise and never calls
+        // `close`.
         ended.then(resolve, reject)
       })
     },
@@ -81,9 +90,12 @@ function leaving(cluster: Cluster, delayMs: number, host?: HttpAdapterHost, lazy
  *
  * ```
  */
-// biome-ignore lint/complexity/noStaticOnlyClass: NestJS knows modules by their classes
+// biome-ignore lint/complexity/noStaticOnlyClass: NestJS identifies modules by their classes
 export class HearsayModule {
-  /** Starts a member with the application, and leaves the cluster when the application has closed. Pass a `lazyCluster` to share its member. */
+  /**
+   * Starts a member with the application, and leaves the cluster when the application has closed. Pass a
+   * `lazyCluster` to share its member.
+   */
   static forRoot(options: ClusterOptions | LazyCluster = {}, own: HearsayModuleOptions = {}): DynamicModule {
     return HearsayModule.forRootAsync({ useFactory: () => options, ...own })
   }

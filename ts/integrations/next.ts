@@ -12,8 +12,8 @@ import type { Cluster } from '../cluster.js'
 export type { NextCacheHandler, NextCacheHandlerClass, OwnCacheHandlerClass } from '../cache/next-static.js'
 
 /**
- * Loads all that needs Node.js. Next.js compiles this file also into bundles for its edge runtime: there it replaces the variable by a
- * constant, and so drops the import.
+ * Loads the code that needs Node.js. Next.js also bundles this file for its edge runtime, where it inlines
+ * `NEXT_RUNTIME` and drops the import as dead code.
  */
 const onNode = (): Promise<typeof import('./next/node-runtime.js')> | undefined =>
   process.env.NEXT_RUNTIME === 'edge' ? undefined : import('./next/node-runtime.js')
@@ -21,8 +21,8 @@ const onNode = (): Promise<typeof import('./next/node-runtime.js')> | undefined 
 /**
  * Shares revalidations over your own cluster, instead of one configured by environment variables.
  *
- * Call it before the first request, in `register` of `instrumentation.js`. A function, such as a `lazyCluster`, is called
- * immediately, except during a build.
+ * Call it before the first request, in `register` of `instrumentation.js`. A function, such as a
+ * `lazyCluster`, is called immediately, except during a build.
  */
 export async function setCluster(cluster: ClusterSource<Cluster>): Promise<void> {
   const node = await onNode()
@@ -30,12 +30,15 @@ export async function setCluster(cluster: ClusterSource<Cluster>): Promise<void>
   else if (node?.isBuild() === false) node.setCluster(await cluster())
 }
 
-/** Resolves with the cluster that shares revalidations, and waits if it is starting. Resolves with `undefined` if there is none. */
+/**
+ * Resolves with the cluster that shares revalidations, and waits if it is starting. Resolves with `undefined`
+ * if there is none.
+ */
 export async function getCluster(): Promise<Cluster | undefined> {
   return (await onNode())?.getCluster()
 }
 
-/** Settled once all instances know what has been revalidated for `'use cache'`. */
+/** Settles when all `'use cache'` revalidations so far have replicated to the other instances. */
 let updated: Promise<unknown> = Promise.resolve()
 
 /** Wraps a custom cache handler class, so that its revalidations reach all instances. */
@@ -59,7 +62,8 @@ export function shareTags(Handler: OwnCacheHandlerClass): NextCacheHandlerClass 
     }
 
     async revalidateTag(tags: string | string[], durations?: { expire?: number | undefined }): Promise<void> {
-      // Next.js calls `updateTags` before. The others render their static pages anew as soon as they hear of a tag, and must not take old entries.
+      // Next.js has called `updateTags` first; wait for it. Other instances re-render static pages as soon as
+      // they receive the tag, and must not use stale `'use cache'` entries.
       const before = updated
       await this.#handler.revalidateTag?.(tags, durations)
       await before
@@ -79,7 +83,7 @@ export interface NextConfig {
   /** The handlers of `'use cache'`. */
   // biome-ignore lint/suspicious/noExplicitAny: as Next.js declares it
   cacheHandlers?: any
-  // biome-ignore lint/suspicious/noExplicitAny: everything else goes through as it is
+  // biome-ignore lint/suspicious/noExplicitAny: all other options pass through unchanged
   [option: string]: any
 }
 
@@ -87,7 +91,7 @@ export interface NextConfig {
 export type NextConfigSource =
   | NextConfig
   | Promise<NextConfig>
-  // biome-ignore lint/suspicious/noExplicitAny: Next.js gives the phase, and the default configuration
+  // biome-ignore lint/suspicious/noExplicitAny: Next.js passes the phase and the default configuration
   | ((...given: any[]) => NextConfig | Promise<NextConfig>)
 
 /**
@@ -119,7 +123,9 @@ export function withHearsay(config: NextConfigSource = {}): (...given: unknown[]
 let Sharing: NextCacheHandlerClass | undefined
 let useCache: Promise<NextUseCacheHandler | undefined> | undefined
 
-/** The handler of `'use cache'` on the cluster of this process; undefined in the edge runtime. */
+/**
+ * Loads the `'use cache'` handler for this process's cluster. Resolves with undefined in the edge runtime.
+ */
 function usingCache(): Promise<NextUseCacheHandler | undefined> {
   useCache ??= Promise.resolve(onNode()).then((node) => node?.useCacheHandler())
   return useCache
@@ -146,7 +152,10 @@ export class CacheHandler implements NextCacheHandler {
     await (await usingCache())?.refreshTags()
   }
 
-  /** Resolves with the latest revalidation time of these tags, in milliseconds since the Unix epoch, or 0 if there was none. */
+  /**
+   * Resolves with the latest revalidation time of these tags, in milliseconds since the Unix epoch, or 0 if
+   * there was none.
+   */
   static async getExpiration(tags: string[]): Promise<number> {
     return (await (await usingCache())?.getExpiration(tags)) ?? 0
   }
@@ -158,7 +167,7 @@ export class CacheHandler implements NextCacheHandler {
     await updating
   }
 
-  /** Resolves with undefined in the edge runtime, for which Next.js has no cache of its own either. */
+  /** Resolves with undefined in the edge runtime, where Next.js has no built-in cache either. */
   readonly #handler: Promise<NextCacheHandler | undefined>
 
   /** Called by Next.js. */

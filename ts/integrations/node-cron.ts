@@ -13,9 +13,9 @@ import { checkVersion } from '../common/supported.js'
 import type { Held } from '../coordination/lock.js'
 import { FirstUse } from '../first-use.js'
 
-/** How long a run is remembered at least, so that a server whose clock is behind by less does not run the task again. */
+/** Minimum TTL of a run's claim. A server whose clock is behind by less than this cannot repeat the run. */
 const CLAIM_TTL_MS = 3_600_000
-/** Characters of the time at the end of a key, with the colon before it. */
+/** Length of the timestamp suffix that node-cron appends to a task's name, including the colon. */
 const TIME_LENGTH = ':2026-01-31T00:00:00.000Z'.length
 
 /** The hooks that node-cron calls around each run of a distributed task. */
@@ -32,7 +32,10 @@ export interface RunCoordinatorOptions {
   minMembers?: number | undefined
   /** How long a run waits for the decision before it is skipped, in milliseconds. Default 30,000. */
   timeoutMs?: number | undefined
-  /** Skips a run while the previous one is still running on any server. This needs a quorum, as locks do. Default `false`. */
+  /**
+   * Skips a run while the previous one is still running on any server. This needs a quorum, as locks do.
+   * Default `false`.
+   */
   noOverlap?: boolean | undefined
 }
 
@@ -67,10 +70,10 @@ function coordinatorOf<S extends SchemaShape>(
   { noOverlap = false, ...options }: RunCoordinatorOptions,
 ): RunCoordinator {
   const runs = cluster.namespace('node-cron')
-  /** Locks of the tasks that run here, by the keys of their runs. */
+  /** The locks of the tasks running on this server, by run key. */
   const locks = new Map<string, Held>()
 
-  /** Takes the lock of a task; false if an earlier run still holds it. */
+  /** Tries to acquire a task's lock. Returns false if an earlier run still holds it. */
   const lock = async (key: string): Promise<boolean> => {
     try {
       locks.set(key, await runs.lock(key.slice(0, -TIME_LENGTH), { timeoutMs: 0 }))
@@ -88,7 +91,7 @@ function coordinatorOf<S extends SchemaShape>(
         const isMine = await runs.claim(key, { ...options, ttlMs: Math.max(ttlMs, CLAIM_TTL_MS) })
         return isMine && (!noOverlap || (await lock(key)))
       } catch (error) {
-        // This server leaves, and another one runs the task.
+        // This member began to leave during the claim, so another server runs the task.
         if (isMember && codeOf(error) === 'ERR_HEARSAY_STOPPED') return false
         throw error
       }

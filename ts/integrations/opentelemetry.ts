@@ -35,8 +35,8 @@ export interface InstrumentOptions {
  *
  * It uses the global tracer provider, meter provider and propagators, so start the SDK first.
  *
- * @throws `ERR_HEARSAY_ARGUMENT` if an argument is invalid or the cluster is already instrumented, or `ERR_HEARSAY_VERSION` if
- * `@opentelemetry/api` is older than 1.9.
+ * @throws `ERR_HEARSAY_ARGUMENT` if an argument is invalid or the cluster is already instrumented, or
+ * `ERR_HEARSAY_VERSION` if `@opentelemetry/api` is older than 1.9.
  * @example
  * ```ts
  * import { instrument } from 'hearsay/opentelemetry'

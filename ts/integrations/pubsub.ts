@@ -22,7 +22,7 @@ export interface TargetOptions {
 /** The `eventTarget` option of GraphQL Yoga's `createPubSub`. */
 export interface ClusterEventTarget {
   /** Listens for events from all servers. Supports the options `once` and `signal`. */
-  // biome-ignore lint/suspicious/noExplicitAny: GraphQL Yoga gives each event a type of its own
+  // biome-ignore lint/suspicious/noExplicitAny: GraphQL Yoga has a separate type for each event
   addEventListener(type: string, listener: any, options?: any): void
   /** Removes a listener. */
   // biome-ignore lint/suspicious/noExplicitAny: as above

@@ -169,7 +169,7 @@ export function fastifyStore(
     child(route: object): FastifyStore {
       const limiter: FastifyLimiter = route
       const { method = '', url = '' } = limiter.routeInfo ?? {}
-      // `fastify.createRateLimit()` makes limiters of no route: equal ones share their counts.
+      // Limiters from `fastify.createRateLimit()` have no route. Those with equal limits share their counts.
       const own = url === '' ? `${limiter.max}/${limiter.timeWindow}` : `${method} ${url}`
       return new Store(limiter, `${this.#prefix}${own} `)
     }
@@ -186,7 +186,8 @@ export function fastifyStore(
       }
       counters
         .count(hit, timeoutMs)
-        // The plugin rounds up to seconds: without this rounding, a tiny excess over a whole second would become one more.
+        // Round to milliseconds. The plugin rounds up to seconds, so a tiny floating-point excess would add a
+        // whole second.
         .then(({ hits, leftMs }) => callback(null, { current: hits, ttl: Math.round(leftMs) }), callback)
     }
   }

@@ -17,7 +17,9 @@ import { type Act, type Count, FOREVER_MS } from './rate-limit/counts.js'
 
 checkVersion('rate-limiter-flexible')
 
-/** Options of {@link RateLimiterHearsay}: those of any store-based limiter, plus `timeoutMs` and `keysMax`. */
+/**
+ * Options of {@link RateLimiterHearsay}: those of any store-based limiter, plus `timeoutMs` and `keysMax`.
+ */
 export interface LimiterOptions extends Omit<IRateLimiterStoreOptions, 'storeClient'> {
   /** The cluster. */
   storeClient: ClusterSource
@@ -40,8 +42,8 @@ const Limiter: new (
 /**
  * A rate-limiter-flexible limiter that counts points across all servers.
  *
- * If a key's owner does not answer or the member has stopped, the `insuranceLimiter` takes over. Without one, this server counts locally
- * from the last known count.
+ * If a key's owner does not answer or the member has stopped, the `insuranceLimiter` takes over. Without one,
+ * this server counts locally from the last known count.
  *
  * @example
  * ```ts
@@ -69,7 +71,7 @@ export class RateLimiterHearsay extends Limiter {
 
   /** Adds points to a key. Called by rate-limiter-flexible. */
   protected async _upsert(key: string, points: number, windowMs: number, anew = false): Promise<Count> {
-    // NaN would stay in the count, which then never exceeds the limit.
+    // NaN would make the count NaN, which never exceeds the limit.
     if (!Number.isFinite(Number(points))) throw wrongArgument('points', 'a finite number', points)
     return this.#count(anew ? 'set' : 'add', key, Number(points), windowMs)
   }

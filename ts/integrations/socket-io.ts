@@ -47,19 +47,22 @@ import {
 checkVersion('socket.io')
 checkVersion('socket.io-adapter')
 
-/** Longest name of a Socket.IO namespace, in bytes, that is a topic as it stands. A longer one goes by its hash. */
+/** Maximum length in bytes of a Socket.IO namespace's name as a topic. A longer name is hashed. */
 const TOPIC_MAX = 128
-/** Prefix of the topic for what servers leave behind when they close; the topic of their namespace follows. */
+/** Prefix of the topic on which a closing server hands over its sessions. The namespace's topic follows. */
 const ESTATE = 'estate '
-/** How long a server that closes waits for others to take over its sessions. */
+/** How long a closing server waits for other servers to receive its sessions. */
 const HANDOVER_TIMEOUT_MS = 1_000
-/** How long packets go to all servers after a member has come: its servers may be unknown here, and may need them. */
+/** How long room packets go to all servers after a member joins, because its servers may not be known yet. */
 const JOIN_GRACE_MS = 2_000
-/** Packets for several rooms that are remembered of each server, to leave out copies: such a packet may come once for each room. */
+/**
+ * Maximum number of multi-room packets remembered per server, for deduplication. Such a packet can arrive
+ * once per room.
+ */
 const COPIES_MAX = 10_000
-/** While requests are open: how often to look for servers that are silent. */
+/** Interval between checks for missed heartbeats, while requests are pending. */
 const SILENCE_CHECK_INTERVAL_MS = 1_000
-/** Clients that a part of an answer describes at most. */
+/** Maximum number of sockets in one part of a `fetchSockets` response. */
 const SOCKETS_EACH = 200
 
 const NOT_SENT = 'other servers did not get a message'
@@ -71,44 +74,50 @@ const NOT_RECOVERABLE = 'the session of a client could not be handed over to oth
 
 /** Options of {@link createAdapter}. */
 export interface AdapterOptions {
-  /** Servers with the same name share their rooms and broadcasts, so use one name per application. Default `socket.io`. */
+  /**
+   * Servers with the same name share their rooms and broadcasts, so use one name per application. Default
+   * `socket.io`.
+   */
   name?: string | undefined
   /** Interval between a server's heartbeats, in milliseconds. Default 5,000. */
   heartbeatInterval?: number | undefined
   /**
    * Time without a heartbeat after which a server counts as gone, in milliseconds. Default 10,000.
    *
-   * It matters only for a server that hangs while its member stays alive. The cluster reports members that die or leave.
+   * It matters only for a server that hangs while its member stays alive. The cluster reports members that
+   * die or leave.
    */
   heartbeatTimeout?: number | undefined
   /**
-   * How long `fetchSockets`, `serverSideEmit` and session recovery wait for other servers, in milliseconds. Default 5,000.
+   * How long `fetchSockets`, `serverSideEmit` and session recovery wait for other servers, in milliseconds.
+   * Default 5,000.
    *
    * `io.timeout(ms).fetchSockets()` overrides it.
    */
   requestsTimeout?: number | undefined
   /**
-   * Memory limit for the messages retained for `connectionStateRecovery`, in bytes per Socket.IO namespace. Default 16,000,000.
+   * Memory limit for the messages retained for `connectionStateRecovery`, in bytes per Socket.IO namespace.
+   * Default 16,000,000.
    *
    * The oldest are evicted first.
    */
   recoveryBytesMax?: number | undefined
 }
 
-/** Where another server runs. */
+/** What an adapter knows about another server. */
 interface RemoteServer {
   from: string
-  /** The id of its member's run. */
+  /** The ID of that member's process instance. */
   run: string | undefined
-  /** When the server was heard last. */
+  /** When the server last sent a message. */
   at: number
-  /** Which packets for rooms the server needs. Undefined until it has said so. */
+  /** Which room packets the server needs. Undefined until it has announced that. */
   takes: Takes | undefined
-  /** Numbers of packets for several rooms that have come from the server. */
+  /** The IDs of the multi-room packets received from the server. */
   copies: BoundedMap<number, true>
 }
 
-/** A packet that clients get when they recover. */
+/** A packet that is replayed to recovering clients. */
 interface Packet {
   data: unknown[]
   rooms: string[]
@@ -119,13 +128,16 @@ const isFound = either(isBroken, oneOf(null))
 
 const hubOf = shared('socket.io', (cluster: AnyCluster, name) => new Hub(cluster, name))
 
-/** A namespace of a Socket.IO server, as far as its adapter needs it. */
+/** The fields of a Socket.IO namespace that the adapter uses. */
 interface SocketNamespace {
   name: string
   server: ClosableIo & { opts: { connectionStateRecovery?: { maxDisconnectionDuration: number } } }
 }
 
-/** The clients of a namespace, with the id by which each recovers its session. */
+/**
+ * Socket.IO's internal view of a namespace's sockets. `pid` is the private ID by which a client recovers its
+ * session.
+ */
 interface Connected {
   sockets: Map<
     string,
@@ -136,10 +148,10 @@ interface Connected {
 /** The adapter of one Socket.IO namespace on one server. */
 class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   readonly #hubs: FirstUse<Hub>
-  /** These two are set when the cluster runs. */
+  /** `#hub` and `#rooms` are set once the cluster is running. */
   #hub!: Hub
   #rooms!: Rooms
-  /** The hub whose other servers are known. */
+  /** The hub through which this adapter has discovered the other servers. */
   #joined: Hub | undefined
   #joining: Promise<void> | undefined
   #stopRetrying: (() => void) | undefined
@@ -155,13 +167,19 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   readonly #silentMs: number
   #looking: NodeJS.Timeout | undefined
   readonly #warned = new Set<string>()
-  /** Only with the option `connectionStateRecovery` of the Socket.IO server. */
+  /** Present only if the Socket.IO server has the option `connectionStateRecovery`. */
   readonly #recovery: Recovery | undefined
-  /** Which packets for rooms this server needs: all if it recovers clients, or has too many rooms. */
+  /**
+   * Which room packets this server needs: all of them if it recovers clients, or has too many rooms to
+   * subscribe to.
+   */
   #takes: Takes = 'rooms'
   #unknownUntil = 0
   #copies = 0
-  /** Without recovery here: how many packets this server has sent that clients of other servers get when they recover. */
+  /**
+   * Numbers recoverable packets if this server has no `#recovery`, because other servers may still replay
+   * them.
+   */
   #sent = 0
 
   constructor(namespace: SocketNamespace, hubs: FirstUse<Hub>, options: AdapterOptions) {
@@ -184,18 +202,21 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     })
   }
 
-  /** False until a cluster that starts on first use runs, and its other servers are known. False again after that member has stopped. */
+  /**
+   * Whether the member is running and the other servers are known. With `lazyCluster`, it is false again
+   * after the member stops.
+   */
   get #isJoined(): boolean {
     return this.#joined !== undefined && this.#joined === this.#hubs.running
   }
 
-  /** Connects this adapter to the other servers. Returns the function that disconnects it. */
+  /** Connects this adapter to the other servers. Returns a function that disconnects it. */
   #attach(hub: Hub, heartbeatMs: number): () => void {
     const receive = (message: Numbered, { from }: { from: string }): void => this.#receive(message, from)
     const rooms = new Rooms(hub.space, hub.inbound, this.#topic, receive)
     const enter = (room: unknown): void => this.#enter(room)
     const leave = (room: unknown): void => rooms.leave(room)
-    // The servers that an earlier member knew may be gone.
+    // Servers that were known through a previous member may be gone.
     this.forget(() => true)
     this.#hub = hub
     this.#rooms = rooms
@@ -208,7 +229,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     for (const room of this.rooms.keys()) enter(room)
     this.expect()
     hub.add(this, heartbeatMs)
-    // Not in `init`, which Socket.IO calls only from 4.8.2.
+    // Announce here instead of in `init`, which Socket.IO calls only from 4.8.2.
     this.publish({ type: MessageType.INITIAL_HEARTBEAT })
     return () => {
       for (const end of ends) end()
@@ -218,7 +239,10 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     }
   }
 
-  /** Starts a cluster that starts on first use, and meets its servers. Without them, the first `fetchSockets` would find nobody. */
+  /**
+   * Starts the cluster if it starts on first use, and discovers the other servers, so that the first
+   * `fetchSockets` includes them.
+   */
   #join(): Promise<void> {
     this.#joining ??= this.#hubs
       .use((hub) => hub.introduceToAll(this, this.#requestsMs).then(() => hub))
@@ -241,7 +265,10 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     this.#isInitialised = true
   }
 
-  /** A new client starts the cluster, and keeps retrying if that fails: it may only ever receive. */
+  /**
+   * Starts the cluster when a client connects. A failed start is retried, because a client that only receives
+   * makes no further call.
+   */
   override addAll(id: string, rooms: Set<Room>): void {
     if (!this.sids.has(id) && this.#hubs.running === undefined) {
       this.#stopRetrying?.()
@@ -266,7 +293,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     this.#recovery?.close()
   }
 
-  /** Resolves when others have the sessions of the clients that were here. */
+  /** Hands this server's sessions over. Resolves when the other servers have received them. */
   async #leave(): Promise<void> {
     try {
       const sent = this.#recovery?.leave().flatMap((part) => this.#bequeath(part))
@@ -276,7 +303,10 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     }
   }
 
-  /** Broadcasts sessions, in halves if need be, so that the data of one client cannot cost the others their sessions. */
+  /**
+   * Broadcasts sessions. A batch that cannot be sent is split in halves, so that one client's data cannot
+   * lose the other sessions.
+   */
   #bequeath(estate: Estate): Sent[] {
     try {
       return [this.#hub.space.broadcast(ESTATE + this.#topic, estate)]
@@ -294,7 +324,10 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     }
   }
 
-  /** The other servers that live; a silent one may be back later. */
+  /**
+   * Lists the responsive servers, and stops waiting for responses from silent ones. Those stay known, because
+   * they may resume.
+   */
   #others(): string[] {
     const since = performance.now() - this.#silentMs
     const live: string[] = []
@@ -305,7 +338,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     return live
   }
 
-  /** Detects servers that fall silent while requests are open. */
+  /** Checks for missed heartbeats until no request is pending. */
   #watchSilence(): void {
     this.#looking ??= setInterval(() => {
       this.#others()
@@ -339,7 +372,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     })
   }
 
-  /** The rooms of all servers. */
+  /** Lists the rooms on all servers. */
   async allRooms(): Promise<Set<Room>> {
     const sockets = await this.fetchSockets({ rooms: new Set(), except: new Set() })
     return new Set((sockets as { rooms: Iterable<Room> }[]).flatMap(({ rooms }) => [...rooms]))
@@ -368,7 +401,10 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     this.publish({ type: MessageType.SERVER_SIDE_EMIT, data: { requestId, packet: packet.slice(0, -1) } })
   }
 
-  /** Socket.IO ignores the promise, so an error would be an unhandled rejection that no caller of `emit` can catch. */
+  /**
+   * Turns errors into warnings. Socket.IO ignores this promise, so the caller of `emit` could not catch a
+   * rejection.
+   */
   override async broadcast(packet: { data?: unknown }, opts: BroadcastOptions): Promise<void> {
     try {
       await super.broadcast(packet, opts)
@@ -406,7 +442,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     const others = this.#others()
     let onAnswer = ack
     if (opts.flags?.local) {
-      // Socket.IO waits for a number from each server that `serverCount` counts.
+      // Socket.IO waits for a client count from every server that `serverCount` includes.
       for (const _ of others) count(0)
     } else if (others.length > 0) {
       const requestId = randomUUID()
@@ -419,22 +455,19 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     super.broadcastWithAck(packet, locally(opts), count, onAnswer)
   }
 
-  /** How the hub introduces this adapter to other members. */
+  /** The entry by which the hub announces this adapter to other members. */
   get introduction(): Introduced {
     return [this.nsp.name, this.uid, this.#takes]
   }
 
-  /** Another member, `from`, has said that it runs the server `uid`. */
   meet(uid: string, from: string, takes: Takes): void {
     if (uid !== this.uid) this.#remoteServer(uid, from).takes = takes
   }
 
-  /** Sends all packets to all servers for a while, as there may be some that are not known yet. */
   expect(): void {
     this.#unknownUntil = performance.now() + JOIN_GRACE_MS
   }
 
-  /** Takes an answer that came for a server of this process, if that is this one. */
   answered({ to, response, more = false }: Answer): void {
     if (to !== this.uid || response.nsp !== this.nsp.name) return
     const { uid, type, data } = response
@@ -448,7 +481,6 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     }
   }
 
-  /** Forgets the servers that have gone, and waits for none of their answers. */
   forget(isGone: (run: string | undefined, from: string) => boolean): void {
     for (const [uid, { from, run }] of [...this.#servers]) {
       if (isGone(run, from)) this.#forgetServer(uid)
@@ -459,7 +491,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     this.#recovery?.persist(session)
   }
 
-  /** Restores the session of a client that has come back. Both arguments come from the client, and may be anything. */
+  /** Restores the session of a reconnecting client. Both arguments are untrusted client input. */
   override async restoreSession(pid: string, offset: string): Promise<Session> {
     // Socket.IO expects null for a session that cannot be restored.
     const none = null as never
@@ -468,21 +500,21 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     if (!this.#isJoined) await this.#join()
     const broken = this.handOver(wanted) ?? (await this.#fetch(wanted))
     if (broken !== undefined && wanted.server !== this.uid) this.#recovery?.arrive(wanted, broken)
-    // Socket.IO runs the application's connection handlers next. Hundreds of them in one turn of the event loop would block it for so long
-    // that other servers' requests for sessions time out.
+    // Socket.IO runs the application's connection handlers next. Admit one client per turn, because hundreds
+    // at once would block the event loop until other servers' session requests time out.
     await this.#hub.turns.next()
     if (broken === undefined) return none
     return this.#recovery?.restore(broken) ?? none
   }
 
-  /** Gives a session to another server, to which its client has come back; undefined if it is not here. */
   handOver(wanted: Wanted): Broken | undefined {
     const found = this.#recovery?.take(wanted)
     if (found !== undefined || !this.#recovery?.mayHave(wanted)) return found
-    // A busy server may hear of the new connection first. Only the client knows `pid`, so its old connection is over.
+    // A busy server may not have noticed the disconnect yet. Only the client knows `pid`, so its old
+    // connection is safe to close.
     for (const old of (this.nsp as Connected).sockets.values()) {
       if (old.pid !== wanted.pid) continue
-      // Keeps the session at once, also if the transport takes longer to close.
+      // This persists the session immediately, however long the transport takes to close.
       old._onclose('transport close')
       old.conn.close(true)
       return this.#recovery.take(wanted)
@@ -490,18 +522,19 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     return undefined
   }
 
-  /** Fetches a session of this server from the member to which it went, unless that is this member, `self`. */
   async follow(wanted: Wanted, self: string): Promise<Broken | undefined> {
     const isOwn = wanted.server === this.uid && this.#recovery?.takerOf(wanted.pid) !== self
     return isOwn ? this.#fetch(wanted) : undefined
   }
 
-  /** Remembers that this member has given the session to the member `to`. */
   gone(wanted: Wanted, to: string): void {
     if (wanted.server === this.uid) this.#recovery?.depart(wanted.pid, to)
   }
 
-  /** Asks for a session at the server that the client names or, if that is this one, at the member to which the session went from here. */
+  /**
+   * Requests a session from the server named in the client's offset. If that is this server, it requests it
+   * from the member that took it last.
+   */
   async #fetch(wanted: Wanted): Promise<Broken | undefined> {
     const at =
       wanted.server === this.uid
@@ -513,8 +546,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   /**
-   * Resolves when the message is on its way, with the offset that its packet has for clients. Never rejects, because early versions of
-   * socket.io-adapter would then skip the local clients too.
+   * Broadcasts a message, and resolves with its packet's recovery offset. Never rejects, because early
+   * versions of socket.io-adapter would then skip the local clients too.
    */
   protected override async doPublish(message: ClusterMessage): Promise<string> {
     try {
@@ -528,7 +561,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
 
   #send(message: ClusterMessage): string {
     const packet = recoverable(message)
-    // Numbered also without recovery here: other servers may recover their clients.
+    // Number the packet even without local recovery, because other servers may replay it.
     const number = packet && (this.#recovery?.next ?? ++this.#sent)
     const { INITIAL_HEARTBEAT, HEARTBEAT, SOCKETS_JOIN } = MessageType
     const isHeartbeat = message.type === INITIAL_HEARTBEAT || message.type === HEARTBEAT
@@ -544,7 +577,10 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     return this.#keep(this.uid, number, packet)
   }
 
-  /** Packets for rooms go to servers with clients there, unless one may need them for other clients. Everything else goes to all servers. */
+  /**
+   * Chooses a message's topics. A room packet uses its rooms' topics, unless some server may need all
+   * packets. Other messages go to all servers.
+   */
   #topics(message: ClusterMessage): string[] {
     const all = [this.#topic]
     if (message.type !== MessageType.BROADCAST || message.data.requestId !== undefined) return all
@@ -559,7 +595,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       this.#rooms.enter(room)
     } catch (error) {
       if (codeOf(error) !== 'ERR_HEARSAY_BUSY') return
-      // More rooms than topics: from now on all packets come here.
+      // The member has reached its topic limit, so receive all packets from now on.
       this.#takes = 'all'
       this.publish({ type: MessageType.HEARTBEAT })
     }
@@ -572,7 +608,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
 
   protected override async doPublishResponse(to: string, response: ClusterResponse): Promise<void> {
     const server = this.#servers.get(to)
-    // The server that asked has gone meanwhile.
+    // The requesting server is gone.
     if (server === undefined) return
     try {
       if (response.type === MessageType.FETCH_SOCKETS_RESPONSE) {
@@ -584,7 +620,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     }
   }
 
-  /** The clients of a server may be too many for one message. */
+  /** Sends a `fetchSockets` response in parts, because the sockets may not fit in one message. */
   async #answerInParts(
     from: string,
     to: string,
@@ -604,7 +640,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
         if (!isUnsendable(error) || part.length === 0) throw error
         size = Math.ceil(part.length / 2)
         if (part.length > 1) continue
-        // One client must not fail the answer for all.
+        // One socket cannot be sent. Strip some of its fields instead of failing the whole response.
         this.#failed(error, NOT_WHOLE)
         const smaller = reduced(part[0] as SocketDetails)
         if (smaller === undefined) throw error
@@ -633,7 +669,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     try {
       this.onMessage(message, this.#keep(uid, message.number, recoverable(message)))
     } catch (error) {
-      // Other types of messages run the application's listeners. A packet may hold what only Socket.IO rejects, such as a BigInt.
+      // Errors of other message types come from the application's listeners. A broadcast can fail because
+      // only Socket.IO rejects a value, such as a BigInt.
       if (message.type !== MessageType.BROADCAST) throw error
       this.#discard(message.data.packet as { data?: unknown }, error)
     }
@@ -648,7 +685,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       copies: new BoundedMap(COPIES_MAX),
     })
     const server = getOrMake(this.#servers, uid, begin)
-    // A server keeps its uid when `lazyCluster` replaces its member. Messages of the old member can arrive late.
+    // A server keeps its uid when `lazyCluster` replaces its member. Messages of the old member can arrive
+    // late.
     if (server.from !== from && this.#hub.isLive(from))
       Object.assign(server, { from, run: this.#hub.idOf(from) })
     server.at = performance.now()
@@ -660,7 +698,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     this.#answers.gone(uid)
   }
 
-  /** Warns once of each kind of error, as Socket.IO reports none. */
+  /** Emits one warning per kind of error, because Socket.IO does not report adapter errors. */
   #failed(error: unknown, what: string = NOT_SENT): void {
     const code = codeOf(error)
     if (code === 'ERR_HEARSAY_STOPPED') this.forget(() => true)
@@ -674,7 +712,10 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
 /** Whether a payload was rejected as too large, or could not be encoded. */
 const isUnsendable = (error: unknown): boolean => isTooLarge(error) || codeOf(error) === 'ERR_HEARSAY_CODEC'
 
-/** A socket with one part less: `auth`, then `data`, the rest of the handshake, and its rooms. Undefined if none is left. */
+/**
+ * Strips the next of these from a socket: `auth`, `data`, the rest of the handshake, its rooms. Returns
+ * undefined if nothing is left to strip.
+ */
 function reduced(socket: SocketDetails): SocketDetails | undefined {
   const { id, handshake, rooms, data } = socket
   const hasContent = (value: unknown): boolean => Object.keys(value ?? {}).length > 0
@@ -684,7 +725,10 @@ function reduced(socket: SocketDetails): SocketDetails | undefined {
   return rooms.length > 1 ? { ...socket, rooms: [id] } : undefined
 }
 
-/** The packet of a message, if Socket.IO gives it an offset: an event that wants no acknowledgement and is not volatile. */
+/**
+ * Returns a message's packet if Socket.IO can replay it: an event that is not volatile and needs no
+ * acknowledgement.
+ */
 function recoverable(message: ClusterMessage): Packet | undefined {
   if (message.type !== MessageType.BROADCAST || message.data.requestId !== undefined) return undefined
   const { rooms, except, flags } = message.data.opts
@@ -694,7 +738,7 @@ function recoverable(message: ClusterMessage): Packet | undefined {
     : undefined
 }
 
-/** The options of a broadcast in the form in which they are sent. */
+/** Converts broadcast options to their wire form. */
 function encoded({ rooms, except, flags }: BroadcastOptions): {
   rooms: string[]
   except: string[]
@@ -703,14 +747,17 @@ function encoded({ rooms, except, flags }: BroadcastOptions): {
   return { rooms: [...rooms], except: [...(except ?? [])], flags: flags ?? {} }
 }
 
-/** The same options, but only for the clients of this server. */
+/** Restricts broadcast options to this server's clients. */
 function locally(opts: BroadcastOptions): BroadcastOptions {
   return { ...opts, flags: { ...opts.flags, local: true } }
 }
 
 /** The `adapter` of a Socket.IO namespace: `io.of('/').adapter as ClusterWideAdapter`. */
 export interface ClusterWideAdapter extends Adapter {
-  /** Lists the rooms on all servers, as the Redis adapter does. Rejects if a server does not answer within `requestsTimeout`. */
+  /**
+   * Lists the rooms on all servers, as the Redis adapter does. Rejects if a server does not answer within
+   * `requestsTimeout`.
+   */
   allRooms(): Promise<Set<Room>>
 }
 
@@ -731,7 +778,7 @@ export function createAdapter(
   // biome-ignore lint/suspicious/noExplicitAny: as Socket.IO declares it
 ): (namespace: any) => ClusterWideAdapter {
   const hubs = new FirstUse(cluster, (started) => hubOf(started, options.name ?? 'socket.io'))
-  // Socket.IO calls it with `new`, which an arrow function refuses.
+  // Socket.IO calls the factory with `new`, so it cannot be an arrow function.
   return function hearsayAdapter(namespace: SocketNamespace): ClusterWideAdapter {
     return new HearsayAdapter(namespace, hubs, options)
   }

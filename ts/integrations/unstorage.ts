@@ -36,15 +36,17 @@ import {
 
 /** TTL of a cached item that has none: a year, so that it stays until it is evicted. */
 const DEFAULT_TTL_MS = 31_536_000_000
-/** The longest TTL in the shared state. */
+/** Maximum TTL in the shared state. */
 const TTL_MAX_MS = 31_536_000_000_000
-/** The longest key of the shared state in bytes, its namespace included, and of a cache in characters. */
+/**
+ * Maximum key lengths: in bytes for the shared state, including the namespace, and in characters for a cache.
+ */
 const STATE_KEY_MAX = 512
 const CACHE_KEY_MAX = 1_024
 
-/** How long `clear` waits until all servers have deleted the items. */
+/** How long `clear` waits for its deletes to replicate. */
 const CLEAR_TIMEOUT_MS = 500
-/** Items for which it waits at a time. */
+/** Number of deletes whose replication `clear` awaits concurrently. */
 const TOGETHER = 200
 
 /** Options of {@link hearsayDriver}. */
@@ -53,7 +55,10 @@ export interface DriverOptions {
   cluster?: ClusterSource | Promise<AnyCluster> | undefined
   /** Storages with the same name share their items. Default `unstorage`. */
   name?: string | undefined
-  /** Stores the items in this `hearsay/cache` instead of the shared state. Use it for many items that may be evicted. A function is called at each use. */
+  /**
+   * Stores the items in this `hearsay/cache` instead of the shared state. Use it for many items that may be
+   * evicted. A function is called at each use.
+   */
   cache?: Cache<unknown> | (() => Cache<unknown> | Promise<Cache<unknown>>) | undefined
   /** Limits what the items add to the shared state; a cache has `maxBytes` instead. Default: no limit. */
   quota?: Quota | undefined
@@ -87,7 +92,9 @@ export interface HearsayDriver {
   getKeys(base: string): Promise<string[]>
   /** Deletes the items whose keys start with `base`, and waits like `setItem`. */
   clear(base: string): Promise<void>
-  /** Reports changes from any server until you call the returned function. With a cache, it reports nothing. */
+  /**
+   * Reports changes from any server until you call the returned function. With a cache, it reports nothing.
+   */
   watch(callback: (event: 'update' | 'remove', key: string) => unknown): Promise<() => void>
   /** Stops all watchers. The items stay, and the cluster keeps running. */
   dispose(): void
@@ -175,7 +182,7 @@ function overState(options: DriverOptions): Omit<HearsayDriver, 'name'> {
     async watch(callback) {
       const end = new AbortController()
       watchers.add(end)
-      // The callback's errors are caught inside: this one only says that the watch was stopped.
+      // `reportChanges` handles the callback's errors, so a rejection only means that the watch has stopped.
       const report = (items: Items): void => void reportChanges(items, callback, end.signal).catch(() => {})
       report(await open())
       let watched = lazy?.opened
@@ -199,13 +206,16 @@ function overState(options: DriverOptions): Omit<HearsayDriver, 'name'> {
   }
 }
 
-/** Reports changes until the cluster stops or the signal is aborted. What the callback throws becomes an uncaught exception. */
+/**
+ * Reports changes until the cluster stops or the signal is aborted. An error in the callback becomes an
+ * uncaught exception.
+ */
 async function reportChanges(
   { state, inbound }: Items,
   callback: Parameters<HearsayDriver['watch']>[0],
   signal: AbortSignal,
 ): Promise<void> {
-  // A delete carries no value, from which a shortened key could be restored.
+  // Remember the full form of shortened keys, because a delete has no value to restore it from.
   const whole = new Map(
     state
       .keys()

@@ -7,19 +7,25 @@ import type { State } from '../../state/state.js'
 import { shared } from '../common/shared.js'
 import { fieldsOf, hashOf, VALUE } from './values.js'
 
-/** The plugin stores each API key twice under this prefix, by its hash and by its ID, and a list of IDs for each owner. */
+/**
+ * The plugin stores each API key twice under this prefix, by hash and by ID. It also stores each owner's list
+ * of key IDs.
+ */
 const PLUGIN = 'api-key:'
 const LIST = 'api-key:by-ref:'
-/** Prefixes of the state keys for the usage of an API key, and for the mark that it was deleted. */
+/** State key prefixes for an API key's usage counts, and for its deletion marker. */
 const USAGE = '#'
 const DELETED = '!'
-/** A server deletes its copy of an API key when it gets the mark, so the mark only has to outlast a partition or a downtime. */
+/**
+ * A server deletes its copy of an API key on receiving the marker, so the marker only has to outlast a
+ * partition or downtime.
+ */
 const DELETED_TTL_MS = 30 * 86_400_000
 /** The fields that the plugin changes at each use. */
 const USAGE_FIELDS = new Set(['lastRequest', 'requestCount', 'remaining', 'lastRefillAt', 'updatedAt'])
 
 interface Usage {
-  /** The hash of the record that was used. A record that was written later has its own counts. */
+  /** Hash of the record that these counts belong to. They are ignored once the record has been rewritten. */
   of: string
   fields: Record<string, unknown>
 }
@@ -33,8 +39,11 @@ const pick = (fields: Record<string, unknown>, isUsageField: boolean): Record<st
 export const isApiKey = (key: string): boolean => key.startsWith(PLUGIN)
 
 /**
- * The values of `@better-auth/api-key`. The plugin writes the whole record at each use, and the last write wins. A server that has missed a
- * delete or a change of permissions would therefore undo it everywhere, so the usage is stored apart from the record.
+ * Stores the data of `@better-auth/api-key`.
+ *
+ * The plugin rewrites the whole record at each use, and the last write wins. A server that missed a delete or
+ * a permission change would therefore undo it everywhere. To prevent that, usage counts are stored apart from
+ * the record.
  */
 export class ApiKeys {
   readonly #cluster: AnyCluster
@@ -63,7 +72,8 @@ export class ApiKeys {
     const id = hashOf(key)
     if (this.#isDeleted(id, value)) return
     const record = this.#inbound.get(VALUE + id, isString)
-    // Each use also writes the unchanged list, which could lack a key that another server has just added.
+    // The plugin rewrites the unchanged list at each use. Skip that write, or it could erase a key that
+    // another server has just added.
     if (key.startsWith(LIST) && record === value) return
     const [before, after] = [fieldsOf(record), fieldsOf(value)]
     const isUse = before && after && isDeepStrictEqual(pick(before, false), pick(after, false))
@@ -84,7 +94,10 @@ export class ApiKeys {
     await Promise.all(changed.map((name) => spreadToAll(this.#cluster, this.#state, name)))
   }
 
-  /** The mark has the ID of the deleted record, so that a custom generator can issue the same key again. It is empty for an unknown record. */
+  /**
+   * Writes a deletion marker and returns its state key. The marker holds the record's ID (empty if unknown),
+   * so that a custom generator can reissue the same key under a new ID.
+   */
   #mark(id: string): string {
     const deleted = String(fieldsOf(this.#inbound.get(VALUE + id, isString))?.id ?? '')
     beyondQuota(this.#cluster, () => this.#state.set(DELETED + id, deleted, { ttlMs: DELETED_TTL_MS }))
@@ -97,7 +110,7 @@ export class ApiKeys {
     return deleted === '' || record === undefined || deleted === String(fieldsOf(record)?.id)
   }
 
-  /** Deletes what this server wrote before it got the mark. */
+  /** Deletes any copy that this server wrote before it received the deletion marker. */
   #purge(mark: string): void {
     const id = mark.slice(DELETED.length)
     if (!this.#isDeleted(id, this.#inbound.get(VALUE + id, isString))) return
@@ -106,7 +119,7 @@ export class ApiKeys {
   }
 }
 
-/** The API keys of this name: storages of one process share them. */
+/** Returns the API key store for a name. All storages in the process share it. */
 export const apiKeysOf: (cluster: AnyCluster, name: string) => ApiKeys = shared(
   'api-keys',
   (cluster, name) => new ApiKeys(cluster, name),

@@ -4,14 +4,14 @@ import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { values } from './values.js'
 
-/** The namespace over which an integration exchanges the values of its host. */
+/** The namespace in which an integration sends and receives the payloads of its host library. */
 export interface Channel {
   cluster: AnyCluster
   space: Namespace
   inbound: Inbound
 }
 
-/** Opens the namespace `name` as soon as the cluster runs. */
+/** Opens the namespace `name` once the cluster is running. */
 export function channelOn(source: ClusterSource, name: string): FirstUse<Channel> {
   return new FirstUse(source, (cluster) => {
     const space = cluster.namespace(name, { codec: values })

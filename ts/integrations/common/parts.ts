@@ -4,23 +4,29 @@ import { isBuffer, isCount, isString, type Shape, tupleOf } from '../../common/s
 import type { Sent } from '../../messages/publisher.js'
 import type { Namespace } from '../../namespace.js'
 
-/** Largest message in bytes: half of what may wait for a slow member. */
+/** Maximum message size in bytes: half of what can be queued for a slow member. */
 const BYTES_MAX = 32 * 1_048_576
-/** Bytes of a part. Parts that `limits.valueBytesMax` does not allow are halved, down to `PART_BYTES_MIN`. */
+/**
+ * Initial part size in bytes. It is halved, down to `PART_BYTES_MIN`, until a part fits
+ * `limits.valueBytesMax`.
+ */
 const PART_BYTES = 524_288
 const PART_BYTES_MIN = 256
-/** Incomplete messages that are kept at most, one of each sender. The oldest go first: their senders have usually died. */
+/**
+ * Maximum number of incomplete messages, one per sender. The oldest is evicted first, because its sender has
+ * probably died.
+ */
 const SENDERS_MAX = 64
 
-/** A part of a message that is too large for one broadcast: its sender, its place, how many there are, its bytes. */
+/** One fragment of a message that is too large for a single broadcast. */
 export type Part = [sender: string, index: number, count: number, bytes: Buffer]
 
 export const isPart: Shape<Part> = tupleOf<Part>(isString, isCount, isCount, isBuffer)
 
-/** Whether a message was refused because it is too large for one broadcast. */
+/** Whether a send failed because the payload exceeds the size limit. */
 export const isTooLarge = (error: unknown): boolean => codeOf(error) === 'ERR_HEARSAY_VALUE'
 
-/** Cuts a message into parts of this size. */
+/** Splits a message into parts of at most `size` bytes. */
 function cut(sender: string, bytes: Buffer, size: number): Part[] {
   const count = Math.ceil(bytes.length / size)
   return Array.from({ length: count }, (_, index) => {
@@ -28,7 +34,7 @@ function cut(sender: string, bytes: Buffer, size: number): Part[] {
   })
 }
 
-/** Broadcasts a message in parts. Throws `refusal` if it has over 32 MiB. */
+/** Broadcasts a message in parts. Throws `tooLargeError` if it exceeds 32 MiB. */
 export function broadcastParts(
   space: Namespace,
   topic: string,
@@ -39,7 +45,7 @@ export function broadcastParts(
   if (bytes.length > BYTES_MAX) throw refusal
   for (let size = PART_BYTES; ; size /= 2) {
     try {
-      // Only the first part can be refused for its size: no other is larger.
+      // The first part is the largest, so a size error occurs before anything has been sent.
       const sent = cut(sender, bytes, size).map((part) => space.broadcast(topic, part))
       return sent.at(-1) as Sent
     } catch (error) {
@@ -48,7 +54,10 @@ export function broadcastParts(
   }
 }
 
-/** Sends a message of any length to one member, in parts under this `id`, which no other message has. Rejects as `send`. */
+/**
+ * Sends a message of any size to one member, in parts. `id` must be unique to the message. Rejects like
+ * `send`.
+ */
 export async function sendParts(
   space: Namespace,
   to: string,
@@ -66,11 +75,11 @@ export async function sendParts(
   }
 }
 
-/** Puts messages together again. The parts of a message come in order, and no others of its sender between them. */
+/** Reassembles messages from their parts. Each sender's parts must arrive in order, one message at a time. */
 export class Parts {
   readonly #begun = new BoundedMap<string, Buffer[]>(SENDERS_MAX)
 
-  /** Returns the whole message with its last part. */
+  /** Adds a part. Returns the complete message if this was its last part. */
   add([sender, index, count, bytes]: Part): Buffer | undefined {
     const begun = index === 0 ? [] : this.#begun.get(sender)
     this.#begun.delete(sender)

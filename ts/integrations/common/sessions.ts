@@ -10,44 +10,54 @@ import type { Namespace } from '../../namespace.js'
 import { shared } from './shared.js'
 
 const WRITTEN = 'written'
-/** Prefixes of keys of the state: of sessions, and of marks that a session was destroyed. */
+/** State key prefixes for sessions, and for the markers of destroyed sessions. */
 const LIVE = '+'
 const GONE = '-'
-/** How long beyond the end of its TTL a destroyed session cannot be written again: no request lasts longer. */
+/**
+ * How long a destroy marker outlives the session's TTL. It must outlast any request that could still write
+ * the session.
+ */
 const TOMBSTONE_GRACE_MS = 3_600_000
-/** Destroyed IDs without a known session that are remembered, and how many of them each sweep looks up in the state. */
+/**
+ * How many destroyed IDs without a known session are remembered, and how many each sweep looks up in the
+ * state.
+ */
 const UNKNOWN_MAX = 10_000
 const UNKNOWN_PER_SWEEP = 500
 /** How long another server's change is cached. The shared state delivers the same change within this time. */
 const RECENT_TTL_MS = 10_000
 const SWEEP_INTERVAL_MS = 1_000
-/** Capacity for recent changes, in characters. The oldest are evicted first, and arrive later through the shared state. */
+/**
+ * Capacity for recent changes, in characters. The oldest are evicted first, and arrive later through the
+ * shared state.
+ */
 const RECENT_CHARS_MAX = 16_000_000
-/** How long a server gets no changes after a timeout. */
+/** How long notifications skip a server after it has timed out. */
 const PEER_BACKOFF_MS = 1_000
-/** Sessions that one message destroys at most. */
+/** Maximum number of sessions destroyed by one message. */
 const TOGETHER = 1_000
 const TTL_MAX_MS = 31_536_000_000_000
 
-/** A session in its JSON form, as far as it is looked at here. */
+/** The fields of a session's JSON form that this module reads. */
 export interface Content {
   cookie?: { expires?: unknown; originalExpires?: unknown } | undefined
 }
 
 interface Written {
-  /** By the clock of the server that wrote it, but always later than what it replaces. */
+  /** Write time by the writer's clock. Always greater than that of the version it replaces. */
   at: number
   data: Content
 }
 
 /**
- * What a server sends to the others after it wrote or destroyed sessions. `unmarked`: it did not know the session, and wrote no tombstone.
+ * Notifies other servers of a write or a destroy. `unmarked` means that the sender did not know the session,
+ * and wrote no marker.
  */
 type SessionChange = { gone: string[]; unmarked?: boolean } | (Written & { sid: string; ttlMs: number })
 
 interface RecentWrite {
   at: number
-  /** JSON of the session; undefined if it is destroyed. */
+  /** The session as JSON; undefined if it was destroyed. */
   text: string | undefined
   /** By `performance.now()`. */
   expiresAt: number
@@ -55,7 +65,7 @@ interface RecentWrite {
 
 const isObject = (value: unknown): value is object => typeof value === 'object' && value !== null
 
-/** A session as it is after `JSON.stringify` and `JSON.parse`: express-session compares sessions in that form. */
+/** Copies a session through JSON, which is the form in which express-session compares sessions. */
 function plain(session: Content): Content {
   if (isObject(session)) return JSON.parse(JSON.stringify(session))
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', `a session must be an object, got ${show(session)}`)
@@ -66,23 +76,27 @@ function isWritten(value: unknown): value is Written {
   return typeof at === 'number' && isObject(data)
 }
 
-/** When a session ends that was last used at `usedAt`. `ttlMs` holds for cookies without a time of their own, which end with the browser. */
+/**
+ * Returns the expiry time of a session last used at `usedAt`. `ttlMs` applies if the cookie has no expiry.
+ */
 function endOf({ cookie }: Content, usedAt: number, ttlMs: number): number {
   const expires = cookie?.expires
   const end = expires ? new Date(expires as string).getTime() : Number.NaN
   return Number.isNaN(end) ? usedAt + ttlMs : end
 }
 
-/** The JSON of a session without the expiry of its cookie. */
+/** Serializes a session without its cookie's expiry, for comparison. */
 const withoutExpiry = (data: Content): string =>
   JSON.stringify({ ...data, cookie: { ...data.cookie, expires: undefined, originalExpires: undefined } })
 
 /**
- * The sessions of a cluster. The shared state holds them, so they live as long as one member does. As the next request may reach any
- * server, each write is also told to all, and their answers are awaited.
+ * Stores sessions in the shared state, so they survive as long as any member does.
+ *
+ * A user's next request can reach any server before replication does. Each write is therefore also sent
+ * directly to all servers, and waits for their acknowledgements.
  */
 export class Sessions {
-  /** The longest TTL that the stores of this process give to a session whose cookie has no expiry. */
+  /** TTL for sessions whose cookie has no expiry: the longest one among the stores in this process. */
   ttlMs = 0
   readonly #cluster: AnyCluster
   readonly #space: Namespace
@@ -92,8 +106,8 @@ export class Sessions {
     weigh: (recent, sid) => sizeOf(sid, recent),
   })
   /**
-   * IDs that were destroyed while no session was known for them, and until when, by `performance.now()`. Any visitor can cause these, so they
-   * get a mark in the shared state only if their session turns up.
+   * IDs that were destroyed without a known session, with their expiry by `performance.now()`. Any visitor
+   * can cause these, so they get a marker in the shared state only if the session arrives later.
    */
   readonly #unknown = new BoundedMap<string, number>(UNKNOWN_MAX)
   readonly #doubted = new Map<string, number>()
@@ -108,7 +122,7 @@ export class Sessions {
     void this.#follow()
   }
 
-  /** A copy of the session; undefined if there is none. */
+  /** Returns a copy of a session, or undefined if there is none. */
   get(sid: string): Content | undefined {
     return this.#read(sid)?.data
   }
@@ -120,7 +134,8 @@ export class Sessions {
     const now = epochMs()
     const left = Math.min(Math.ceil(endOf(data, now, ttlMs) - now), TTL_MAX_MS)
     if (left <= 0) return this.destroy(sid, timeoutMs)
-    // With `rolling`, @fastify/session calls `set` for every request. As in `touch`, a small gain is not worth a write to every server.
+    // With `rolling`, @fastify/session calls `set` for every request. As in `touch`, skip writes that barely
+    // extend the expiry.
     const found = this.#read(sid)
     if (found !== undefined) {
       const gained = endOf(data, now, ttlMs) - endOf(found.data, found.at, ttlMs)
@@ -130,7 +145,10 @@ export class Sessions {
     await this.#notifyAll({ sid, ttlMs: left, ...written }, timeoutMs)
   }
 
-  /** Makes a session last longer. Writes it only if it gains a tenth of its lifetime, as each write goes to every server. */
+  /**
+   * Extends a session's expiry. Each write replicates to every server, so it is skipped unless the expiry
+   * moves by a tenth of the TTL.
+   */
   touch(sid: string, session: Content, ttlMs: number): void {
     const found = this.#read(sid)
     if (found === undefined) return
@@ -142,24 +160,24 @@ export class Sessions {
     this.#write(sid, data, Math.min(Math.ceil(end - now), TTL_MAX_MS))
   }
 
-  /** Ends a session: requests that still run cannot write it again. */
+  /** Destroys a session, so that requests still in progress cannot write it back. */
   async destroy(sid: string, timeoutMs: number): Promise<void> {
     if (this.#isGone(sid)) return
     if (this.#read(sid) !== undefined) return this.#end([sid], timeoutMs)
-    // This checks the length of the ID.
+    // Called to validate the ID: it throws if the key is too long.
     this.#space.state.delete(LIVE + sid)
     const change = { gone: [sid], unmarked: true }
     this.#apply(change)
     await this.#notifyAll(change, timeoutMs)
   }
 
-  /** Ends all sessions. */
+  /** Destroys all sessions. */
   async clear(timeoutMs: number): Promise<void> {
     const ids = this.ids()
     for (let i = 0; i < ids.length; i += TOGETHER) await this.#end(ids.slice(i, i + TOGETHER), timeoutMs)
   }
 
-  /** The IDs of all sessions. */
+  /** Lists the IDs of all sessions. */
   ids(): string[] {
     const ids = new Set(this.#space.state.keys({ prefix: LIVE }).map((key) => key.slice(LIVE.length)))
     for (const sid of this.#recent.keys()) if (this.#read(sid) !== undefined) ids.add(sid)
@@ -167,8 +185,8 @@ export class Sessions {
   }
 
   /**
-   * Deletes what was written by a server that did not know yet that the session is destroyed, as on the other side of a partition. Else the
-   * session would be back when the mark of its destruction expires.
+   * Deletes a session whenever its destroy marker arrives. A server across a partition may have rewritten the
+   * session, which would otherwise reappear when the marker expires.
    */
   async #follow(): Promise<void> {
     const { state } = this.#space
@@ -176,7 +194,7 @@ export class Sessions {
       for await (const { type, key } of state.watch(GONE))
         if (type === 'set') state.delete(LIVE + key.slice(GONE.length))
     } catch {
-      // The cluster has ended.
+      // The cluster has stopped.
     }
   }
 
@@ -196,7 +214,7 @@ export class Sessions {
     return this.#isGone(sid) ? undefined : this.#held(sid)
   }
 
-  /** The newest version of a session, whether it is destroyed or not. */
+  /** Returns the newest version of a session, even if it was destroyed. */
   #held(sid: string): Written | undefined {
     const held = this.#inbound.get(LIVE + sid, isWritten)
     const recent = this.#fresh(sid)
@@ -210,7 +228,7 @@ export class Sessions {
     return written
   }
 
-  /** Deletes a session, and marks it for as long as a copy of it could last, for example on the other side of a partition. */
+  /** Deletes a session, and writes a marker that outlives any copy of it, such as one across a partition. */
   #mark(sid: string): void {
     const { state } = this.#space
     const held = this.#held(sid)
@@ -220,7 +238,7 @@ export class Sessions {
     beyondQuota(this.#cluster, () => state.set(GONE + sid, 1, { ttlMs }))
   }
 
-  /** Marks a session that was unknown when it was destroyed, if it is known now. Returns whether it did. */
+  /** Writes the marker for a destroyed ID if its session has arrived since. Returns whether it did. */
   #markIfKnown(sid: string): boolean {
     const isMarked = attempt(() => {
       if (this.#held(sid) === undefined) return false
@@ -236,7 +254,7 @@ export class Sessions {
       try {
         this.#mark(sid)
       } catch (error) {
-        // The other sessions are destroyed nevertheless.
+        // Destroy the remaining sessions before reporting the error.
         full ??= error
       }
     }
@@ -246,7 +264,9 @@ export class Sessions {
     if (full !== undefined) throw full
   }
 
-  /** Sends a change to all other servers. Servers that do not answer get it later through the shared state. */
+  /**
+   * Sends a change to all other servers. Servers that do not answer get it later through the shared state.
+   */
   async #notifyAll(change: SessionChange, timeoutMs: number): Promise<void> {
     const now = performance.now()
     for (const [name, expiresAt] of this.#doubted) if (expiresAt <= now) this.#doubted.delete(name)
@@ -266,7 +286,7 @@ export class Sessions {
     )
   }
 
-  /** Applies a change, usually from another server. The result only acknowledges it. */
+  /** Applies a change, usually from another server. Returns `true` as the acknowledgement. */
   #apply(change: SessionChange): true {
     const now = performance.now()
     if (isObject(change) && 'gone' in change && listOf(isString)(change.gone)) {
@@ -303,10 +323,10 @@ export class Sessions {
   }
 }
 
-/** Characters of an entry, and 100 for the memory that it takes besides. */
+/** Size of a cache entry in characters, plus 100 for its overhead. */
 const sizeOf = (sid: string, { text = '' }: RecentWrite): number => sid.length + text.length + 100
 
-/** The sessions of this name: stores of one process share them. */
+/** Returns the sessions for a name. All stores in the process share them. */
 export const sessionsOf: (cluster: AnyCluster, name: string) => Sessions = shared(
   'sessions',
   (cluster, name) => new Sessions(cluster, name),

@@ -3,7 +3,10 @@ import type { Cluster } from '../../cluster.js'
 import { getOrMake } from '../../common/maps.js'
 import { perProcess } from '../../common/per-process.js'
 
-/** Returns a function that gives one object for each cluster and name. It is made at the first call; all users in this process share it. */
+/**
+ * Memoizes `make` by cluster and name, for the whole process. All copies of the library share the results of
+ * one `kind`.
+ */
 export function shared<C extends Pick<Cluster, 'namespace'>, Part>(
   kind: string,
   make: (cluster: C, name: string) => Part,

@@ -1,10 +1,13 @@
 import { createHash } from 'node:crypto'
 import type { Namespace } from '../../namespace.js'
 
-/** Longest topic in bytes, together with the name of its namespace. */
+/** Maximum length of a topic plus its namespace's name, in bytes. */
 const TOPIC_BYTES_MAX = 246
 
-/** The topic for a name of any length: a name that is too long, or no valid UTF-16, is replaced by its hash. */
+/**
+ * Maps any name to a valid topic. A name that is too long, or is not well-formed UTF-16, is replaced by its
+ * hash.
+ */
 export function topicOf(space: Namespace, name: string): string {
   if (typeof name !== 'string') return name
   const room = TOPIC_BYTES_MAX - Buffer.byteLength(space.name)

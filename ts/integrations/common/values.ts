@@ -2,10 +2,15 @@ import { types } from 'node:util'
 import type { ValueCodec } from '../../common/codec.js'
 import { perProcess } from '../../common/per-process.js'
 
-/** The first byte of a value that JSON alone cannot hold. The length of a JSON text follows, that text, and the bytes to which it refers. */
+/**
+ * First byte of a value that needs more than plain JSON. It is followed by the JSON's length (4 bytes), the
+ * JSON, and the binary data.
+ */
 const MARKED = 0
 const HEAD = 5
-/** The first character of a string that stands for another value. A normal string that begins with it gets it twice. */
+/**
+ * First character of a placeholder string. An ordinary string that starts with it is escaped by doubling it.
+ */
 const MARK = '\0'
 
 const isBytes = (value: unknown): value is ArrayBuffer | ArrayBufferView =>
@@ -17,7 +22,7 @@ function bufferOf(value: ArrayBuffer | ArrayBufferView): Buffer {
     : Buffer.from(value)
 }
 
-/** Whether the value comes back from JSON as it was. */
+/** Whether a value can be sent as plain JSON: it contains no binary data, BigInt or `toJSON` method. */
 function isPlain(value: unknown): boolean {
   if (typeof value !== 'object' || value === null) return typeof value !== 'bigint'
   if (Array.isArray(value)) return value.every(isPlain)
@@ -27,8 +32,8 @@ function isPlain(value: unknown): boolean {
 }
 
 /**
- * A copy in which strings stand for what JSON cannot hold. It is made before `JSON.stringify`, which would first turn each `Buffer` into an
- * array of numbers.
+ * Copies a value, replacing binary data, dates and BigInts with placeholder strings. This must precede
+ * `JSON.stringify`, which would expand each `Buffer` into an array of numbers before a replacer sees it.
  */
 function marked(value: unknown, key: string, putBytes: (bytes: Buffer) => string): unknown {
   if (typeof value === 'string') return value.startsWith(MARK) ? MARK + value : value
@@ -66,7 +71,7 @@ function encodeMarked(value: unknown): Uint8Array {
   return Buffer.concat([head, json, ...parts])
 }
 
-/** The value for which a marked string stands. `rest` has the bytes. */
+/** Decodes a placeholder string. `rest` is the binary data that follows the JSON. */
 function unmarked(value: string, rest: Buffer): unknown {
   const text = value.slice(2)
   switch (value[1]) {
@@ -90,7 +95,8 @@ function decodeMarked(bytes: Buffer): unknown {
   const end = HEAD + bytes.readUInt32LE(1)
   const rest = bytes.subarray(end)
   const root: Record<string, unknown> = { value: JSON.parse(bytes.toString('utf8', HEAD, end)) }
-  // A reviver is recursive, and can overflow the stack at a depth that the sender could still encode.
+  // Iterate instead of using a reviver, whose recursion can overflow the stack at a depth that the sender
+  // could still encode.
   const holders = [root]
   for (let holder = holders.pop(); holder !== undefined; holder = holders.pop()) {
     for (const [key, value] of Object.entries(holder)) {
@@ -102,8 +108,9 @@ function decodeMarked(bytes: Buffer): unknown {
 }
 
 /**
- * JSON in which `Buffer`s (and whatever else holds bytes, which arrives as a `Buffer`), dates and big integers survive. It is one object per
- * process, because namespaces compare codecs by identity.
+ * A JSON codec that preserves dates, BigInts and binary data. All binary types decode as `Buffer`.
+ *
+ * There is one instance per process, because namespaces compare codecs by identity.
  */
 export const values: ValueCodec = perProcess<ValueCodec>('values codec', () => ({
   encode: (value) => (isPlain(value) ? Buffer.from(JSON.stringify(value) ?? 'null') : encodeMarked(value)),

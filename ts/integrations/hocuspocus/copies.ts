@@ -5,7 +5,10 @@ import { Inbound } from '../../messages/inbound.js'
 import { shared } from '../common/shared.js'
 import { values } from '../common/values.js'
 
-/** Passes a message of the member `from` to one open copy of a document. Resolves when the sender has the replies. Never rejects. */
+/**
+ * Delivers a message from member `from` to one open copy of a document. Resolves when the sender has the
+ * replies. Never rejects.
+ */
 export type Receive = (message: Buffer, from: string) => Promise<void>
 
 interface Copies {
@@ -14,8 +17,8 @@ interface Copies {
 }
 
 /**
- * The open copies of documents in this process, by the topic on which they are fetched. Several bundles or a hot reload can each run a
- * Hocuspocus server, but a member has only one responder for a topic.
+ * Tracks the open copies of each document in this process, by fetch topic. Several bundles or a hot reload
+ * can each run a Hocuspocus server, but a member can have only one responder per topic.
  */
 export class LocalCopies {
   readonly #inbound: Inbound
@@ -29,7 +32,7 @@ export class LocalCopies {
     this.self = cluster.self.name
   }
 
-  /** Adds a copy, which then gets the fetches of other members. Returns the function that removes it. */
+  /** Registers a copy to receive other members' fetches. Returns a function that removes it. */
   add(topic: string, receive: Receive): () => void {
     const answer = async (message: Buffer, { from }: { from: string }): Promise<true> => {
       if (from !== this.self) await this.deliver(topic, message, undefined, from)
@@ -50,12 +53,12 @@ export class LocalCopies {
   /** Passes a message to all copies except its sender. */
   async deliver(topic: string, message: Buffer, sender?: Receive, from: string = this.self): Promise<void> {
     const others = [...(this.#open.get(topic)?.receivers ?? [])].filter((one) => one !== sender)
-    // A local sender can be inside a transaction of Yjs, which replies must not enter.
+    // Yield first: a local sender may be inside a Yjs transaction, which the replies must not join.
     if (sender !== undefined) await Promise.resolve()
     await Promise.all(others.map((receive) => receive(message, from)))
   }
 
-  /** An ID for a reply in parts, which is unique in the cluster. */
+  /** Returns a cluster-wide unique ID for a reply that is sent in parts. */
   nextReplyId(): string {
     return `${this.self} ${++this.#replies}`
   }

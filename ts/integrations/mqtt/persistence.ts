@@ -32,38 +32,49 @@ import { QueueSizes } from './queues.js'
 import { SubscribeCalls } from './subscribe-calls.js'
 import { matcherOf, type Subscription, Subscriptions } from './subscriptions.js'
 
-/** What the keys of the shared state begin with; the hash of a client's id or of a topic follows. */
+/** State key prefixes. Each is followed by the hash of a client ID, or of a topic. */
 const SESSION = 's/'
 const OUTGOING = 'o/'
 const INCOMING = 'i/'
 const WILL = 'w/'
 const RETAINED = 'r/'
-/** How many messages are remembered that were acknowledged before their entries of the state came. */
+/**
+ * Capacity of the two tables for messages that arrive before their state entries: `#ackedEarly` and
+ * `#retainedPreviews`.
+ */
 const EARLY_MAX = 100_000
-/** How long a publisher waits at most until another broker's process holds its message, in milliseconds. */
+/** How long a QoS 2 publisher waits for its message to replicate to another member. */
 const REPLICATION_TIMEOUT_MS = 1_000
 
 /**
- * How long a message has to reach a connected client as all others do. After that it is sent from the state: the client had connected before
- * the entry came here, or the message was lost on its way.
+ * How long to wait for the emitter to deliver a queued message to a connected client, before sending it from
+ * the state. That is needed if the client connected before the entry arrived, or if the broadcast was lost.
  */
 const REDELIVERY_DELAY_MS = 5_000
-/** How often to check for such messages. */
+/** Interval between checks for overdue messages. */
 const REDELIVERY_INTERVAL_MS = 1_000
 
-/** The session of a connected client is rewritten when it is older than this share of `sessionMs`, which is checked equally often. */
+/**
+ * A connected client's session is rewritten once it is older than this fraction of `sessionMs`. The check
+ * runs at the same interval.
+ */
 const RENEW_SHARE = 1 / 8
 const RENEW_INTERVAL_MAX_MS = 3_600_000
-/** The errors of a write for which a packet is dropped. For an error aedes would close the connection of the publisher. */
+/**
+ * Write errors that only drop the packet. If they were thrown, aedes would close the publisher's connection.
+ */
 const NO_ROOM = ['ERR_HEARSAY_VALUE', 'ERR_HEARSAY_STORE_FULL', 'ERR_HEARSAY_QUOTA']
 
-/** The causes in `metrics().dropped`, with their warnings. */
+/** The warning for each cause in `metrics().dropped`. */
 const DROPS = {
   mqttQueueFull: 'the queue of an MQTT client is full and drops new messages: see queueMax and queueBytesMax',
   mqttNotStored: 'an MQTT message is too large to store, or the state is full',
 }
 
-/** Resolves when another broker's process holds what waits for clients of a packet. The publisher hears of its packet after that. */
+/**
+ * By packet: resolves when its queue entries have replicated to another member. The emitter waits for it
+ * before acknowledging the publisher.
+ */
 export const copied: WeakMap<object, Promise<unknown>> = perProcess('copied packets', () => new WeakMap())
 
 /** How long a retained message from another broker is served while its state entry has not arrived. */
@@ -75,9 +86,11 @@ export const retainedListeners: WeakMap<object, (packet: Packet) => void> = perP
 )
 
 /**
- * Does something, and calls back at once whoever calls `then` of the result. aedes numbers a message, calls some methods of the persistence
- * one after the other, and then emits it. With any pause between, later messages overtake this one, and clients do not get it: by its number
- * aedes takes it for a message that they have.
+ * Runs `work`, and returns a promise whose `then` calls back synchronously.
+ *
+ * aedes numbers a message, calls several persistence methods in sequence, and then emits it. Any asynchronous
+ * step between them lets later messages overtake it. aedes then takes its lower number for a duplicate, and
+ * never delivers it.
  */
 function atOnce<T>(work: () => T): Promise<T> {
   let value: T
@@ -99,13 +112,22 @@ export interface PersistenceOptions {
   keepMs?: number | undefined
   /** TTL of a session after its client's last connection, in milliseconds, or `Infinity`. Default 30 days. */
   sessionMs?: number | undefined
-  /** Maximum number of unacknowledged messages per client, or `Infinity`. Further messages are dropped and counted. Default 10,000. */
+  /**
+   * Maximum number of unacknowledged messages per client, or `Infinity`. Further messages are dropped and
+   * counted. Default 10,000.
+   */
   queueMax?: number | undefined
   /** Maximum size of their topics and payloads per client, in bytes. Default 4,000,000. */
   queueBytesMax?: number | undefined
-  /** Maximum number of subscriptions per session, or `Infinity`. Exceeding it disconnects with `ERR_HEARSAY_VALUE`. Default 1,000. */
+  /**
+   * Maximum number of subscriptions per session, or `Infinity`. Exceeding it disconnects with
+   * `ERR_HEARSAY_VALUE`. Default 1,000.
+   */
   subscriptionsMax?: number | undefined
-  /** Limits what all clients together store. When it is reached, new messages are dropped and new sessions rejected. Default: no limit. */
+  /**
+   * Limits what all clients together store. When it is reached, new messages are dropped and new sessions
+   * rejected. Default: no limit.
+   */
   quota?: Quota | undefined
 }
 
@@ -151,16 +173,22 @@ export interface Broker {
 interface Session {
   client: string
   subscriptions: Subscription[]
-  /** When it was written, in milliseconds since 1970. Older versions write neither this nor a TTL. */
+  /**
+   * Write time, in milliseconds since the Unix epoch. Sessions stored by older releases have neither this
+   * field nor a TTL.
+   */
   at?: number
 }
 
-/** A message that waits for its client. */
+/** A message in a client's outgoing queue. */
 interface Queued {
   packet: Packet
-  /** When it was queued, in milliseconds since 1970. */
+  /** When it was queued, in milliseconds since the Unix epoch. */
   at: number
-  /** Whether it was queued for a stored subscription and is unsent. Older versions do not write this. */
+  /**
+   * Whether it was queued for a stored subscription and is unsent. Entries from older releases lack this
+   * field.
+   */
   matched?: boolean
 }
 
@@ -186,7 +214,8 @@ const isSession = recordOf<Session>({
 })
 
 /**
- * An aedes `persistence` that replicates sessions, queued messages, retained messages and wills to all brokers.
+ * An aedes `persistence` that replicates sessions, queued messages, retained messages and wills to all
+ * brokers.
  *
  * A client with `clean: false` can reconnect to any broker.
  *
@@ -212,15 +241,21 @@ export class HearsayPersistence {
   readonly #queues: QueueSizes
   readonly #subscriptions = new Subscriptions()
   readonly #sessions = new Map<string, Session>()
-  /** By the hash of a client's id and by message id: the keys of the messages that this broker has sent to the client. */
+  /** State keys of the messages that this broker has sent, by client hash and then by MQTT message ID. */
   readonly #sent = new Map<string, Map<number, string>>()
-  /** Keys of messages that were acknowledged here before their entries came from the publisher's broker. */
+  /**
+   * State keys of messages that were acknowledged here before their entries arrived from the publisher's
+   * broker.
+   */
   readonly #early = new BoundedMap<string, true>(EARLY_MAX)
-  /** Retained messages of other brokers that are not in the state here yet, with the time at which they came. An empty one is deleted. */
+  /**
+   * Retained messages from other brokers whose state entries have not arrived, with their arrival times. An
+   * empty payload is a delete.
+   */
   readonly #fresh = new BoundedMap<string, { packet: Packet; at: number }>(EARLY_MAX)
-  /** Keys of messages that came while their client was connected here, and when they are late. */
+  /** Redelivery deadlines, by state key, of messages that arrived while their client was connected here. */
   readonly #due = new Map<string, number>()
-  /** The wills of the clients that are connected here, by key. */
+  /** The will messages of locally connected clients, by state key. */
   readonly #wills = new Map<string, Packet>()
   readonly #subscribes = new SubscribeCalls((id, added) => this.#add(id, added))
   #looking: NodeJS.Timeout | undefined
@@ -272,7 +307,8 @@ export class HearsayPersistence {
     })
     this.#follow(RETAINED, isPacket, (key) => this.#fresh.delete(key))
     this.#follow(WILL, isPacket, (key, will) => {
-      // The client's previous broker closes the old connection and deletes its will, possibly before it has seen the new one.
+      // Restore the will of a local client. Its previous broker deletes the will when it closes the old
+      // connection, possibly before it has seen the new will.
       const own = this.#wills.get(key)
       if (
         will === undefined &&
@@ -283,10 +319,11 @@ export class HearsayPersistence {
       }
     })
     if (broker.mq) retainedListeners.set(broker.mq, (packet) => this.#receiveRetained(packet))
-    // aedes lets clients in after this, and one whose session is missing would get a new one.
+    // aedes accepts clients once `setup` resolves. A client whose session had not replicated yet would get a
+    // new one.
     await untilWhole(this.#cluster)
     for (const [key, session] of this.#inbound.entries(SESSION, isSession)) this.#learn(key, session)
-    // One at a time, as all queues together may not fit into the heap.
+    // Decode one message at a time, because all queues together may not fit in the heap.
     for (const key of this.#state.keys({ prefix: OUTGOING })) {
       const queued = this.#inbound.get(key, isQueued)
       if (queued !== undefined) this.#queues.set(clientOf(key), key, bytesOf(queued))
@@ -296,7 +333,9 @@ export class HearsayPersistence {
     this.#renewing ??= setInterval(() => attempt(() => this.#renewAll()), renewMs).unref()
   }
 
-  /** Renews the sessions of the clients that are connected here, and sets a TTL on sessions that have none. */
+  /**
+   * Renews the sessions of the clients that are connected here, and sets a TTL on sessions that have none.
+   */
   #renewAll(): void {
     for (const [key, { client, at }] of this.#sessions) {
       if (at === undefined || this.broker?.clients?.[client] !== undefined) this.#renew(key)
@@ -310,13 +349,19 @@ export class HearsayPersistence {
     attempt(() => this.#save(key, session))
   }
 
-  /** Writes a session. Its TTL includes the time for which the session of a connected client may go without a renewal. */
+  /**
+   * Writes a session. Its TTL includes the time for which the session of a connected client may go without a
+   * renewal.
+   */
   #save(key: string, session: Session): void {
     const ttlMs = Math.ceil(this.#sessionMs * (1 + 2 * RENEW_SHARE))
     this.#state.set(key, { ...session, at: epochMs() }, Number.isFinite(ttlMs) ? { ttlMs } : {})
   }
 
-  /** Another broker has sent a retained message. Clients that subscribe from now on need it, though its entry of the state may come later. */
+  /**
+   * Caches a retained message from another broker. New subscribers need it immediately, and its state entry
+   * may arrive later.
+   */
   #receiveRetained(packet: Packet): void {
     const key = RETAINED + hash(packet.topic)
     const known = this.#inbound.get(key, isPacket)
@@ -326,7 +371,7 @@ export class HearsayPersistence {
     if (this.#inbound.accepts(packet, isPacket)) this.#fresh.set(key, { packet, at: now })
   }
 
-  /** The client for which a message waits, if it is connected here. */
+  /** Returns the client that a queued message is for, if it is connected to this broker. */
   #connected(key: string): NonNullable<Broker['clients']>[string] | undefined {
     const client = this.#sessions.get(SESSION + clientOf(key))?.client
     return client === undefined ? undefined : this.broker?.clients?.[client]
@@ -340,7 +385,7 @@ export class HearsayPersistence {
 
   #sendLate(): void {
     const { current = 0, concurrency = 0 } = this.broker?.mq ?? {}
-    // The usual way takes longer now.
+    // The emitter has a backlog, so overdue messages may still be in its queue.
     if (concurrency > 0 && current >= concurrency) return
     const now = performance.now()
     const matchers = new Map<object, (topic: string) => boolean>()
@@ -350,7 +395,7 @@ export class HearsayPersistence {
       const [client, queued] = [this.#connected(key), this.#inbound.get(key, isQueued)]
       const isSent = [...(this.#sent.get(clientOf(key))?.values() ?? [])].includes(key)
       if (client === undefined || queued === undefined || queued.packet.cmd === 'pubrel' || isSent) continue
-      // It gets another number here, and with it an entry of its own.
+      // aedes assigns a new broker ID and counter, and queues the message under a new key.
       const { brokerId: _, brokerCounter: __, ...packet } = queued.packet
       this.#dequeue(key)
       if (getOrMake(matchers, client, () => grantedTo(client))(packet.topic)) client.publish(packet, () => {})
@@ -378,7 +423,7 @@ export class HearsayPersistence {
     }
   }
 
-  /** Writes a packet. Returns false if it is too large or the state has no room. */
+  /** Writes a packet to the state. Returns false if it is too large, or if the state or quota is full. */
   #put(key: string, value: unknown, ttlMs?: number): boolean {
     try {
       this.#state.set(key, value, { ttlMs })
@@ -389,7 +434,7 @@ export class HearsayPersistence {
     }
   }
 
-  /** Counts a packet that is not stored, and warns of the first one of each cause. */
+  /** Counts a dropped packet, and warns once per cause. */
   #drop(kind: keyof typeof DROPS, cause?: unknown): false {
     countDropped(this.#cluster, kind)
     if (!this.#warned.has(kind)) process.emitWarning(new Error(DROPS[kind], { cause }))
@@ -397,7 +442,10 @@ export class HearsayPersistence {
     return false
   }
 
-  /** Changes the session of a client. Resolves when all brokers know it, as the client may go to any of them next. */
+  /**
+   * Updates a client's subscriptions. Waits for replication to all brokers, because the client may reconnect
+   * to any of them.
+   */
   async #write(client: string, change: (old: Subscription[]) => Subscription[]): Promise<void> {
     const key = SESSION + hash(client)
     const old = this.#inbound.get(key, isSession)?.subscriptions ?? []
@@ -436,7 +484,10 @@ export class HearsayPersistence {
     return this.#write(id, (old) => old.filter(({ topic }) => !removed.has(topic)))
   }
 
-  /** Lists a client's subscriptions. aedes calls it when the client connects, so it also renews the session's TTL. */
+  /**
+   * Lists a client's subscriptions. aedes calls it when the client connects, so it also renews the session's
+   * TTL.
+   */
   async subscriptionsByClient({ id }: Client): Promise<Subscription[]> {
     const key = SESSION + hash(id)
     this.#renew(key)
@@ -477,7 +528,8 @@ export class HearsayPersistence {
   /**
    * Queues a message until each of these clients acknowledges it.
    *
-   * With QoS 2, `HearsayEmitter` makes the publisher wait for a copy on another member. With QoS 1, aedes has already acknowledged it.
+   * With QoS 2, `HearsayEmitter` makes the publisher wait for a copy on another member. With QoS 1, aedes has
+   * already acknowledged it.
    */
   outgoingEnqueueCombi(to: { clientId: string; topic?: string }[], packet: Packet): Promise<void> {
     return atOnce(() => {
@@ -495,7 +547,7 @@ export class HearsayPersistence {
     })
   }
 
-  /** Writes a message into the queue of its client. Returns false if it was dropped. */
+  /** Adds a message to its client's queue. Returns false if it was dropped. */
   #enqueue(key: string, queued: Queued): boolean {
     const [client, bytes] = [clientOf(key), bytesOf(queued)]
     if (!this.#queues.admits(client, key, bytes)) return this.#drop('mqttQueueFull')
@@ -509,7 +561,10 @@ export class HearsayPersistence {
     this.#queues.delete(clientOf(key), key)
   }
 
-  /** Forgets the ids of sent messages that were dropped from a queue: no change of the state does it for them. */
+  /**
+   * Forgets the IDs of sent messages that a full queue dropped. They have no state entry whose deletion would
+   * clean them up.
+   */
   #forgetUnqueued(client: string): void {
     const sent = this.#sent.get(client)
     for (const [messageId, key] of sent ?? []) if (!this.#queues.has(client, key)) sent?.delete(messageId)
@@ -520,7 +575,7 @@ export class HearsayPersistence {
     return getOrMake(this.#sent, hash(client), () => new Map())
   }
 
-  /** A message waits no longer. Its client may have gone to another broker, and acknowledged it there. */
+  /** Forgets a message that has left its queue. The client may have acknowledged it at another broker. */
   #forgetSent(key: string): void {
     this.#due.delete(key)
     const client = clientOf(key)
@@ -537,12 +592,15 @@ export class HearsayPersistence {
     const key = (isRelease ? sent.get(messageId) : undefined) ?? outgoingKey(id, packet)
     sent.set(messageId, key)
     this.#due.delete(key)
-    // The id of a message of QoS 1 is not stored: the client may get the message again by another one.
+    // QoS 1 allows duplicates, so its message ID is not stored: a redelivery can use a new one.
     if (!isRelease && qos !== 2) return
     this.#enqueue(key, { packet: storable(packet), at: this.#inbound.get(key, isQueued)?.at ?? epochMs() })
   }
 
-  /** Removes and returns a message that the client has acknowledged or must not receive. An unsent message has no message ID. */
+  /**
+   * Removes and returns a message that the client has acknowledged or must not receive. An unsent message has
+   * no message ID.
+   */
   async outgoingClearMessageId({ id }: Client, packet: Packet): Promise<Packet | undefined> {
     const { messageId } = packet
     const sent = this.#sent.get(hash(id))
@@ -556,10 +614,13 @@ export class HearsayPersistence {
     return queued && { ...queued.packet, messageId }
   }
 
-  /** Streams the messages that are queued for a client, in order of arrival. Deletes those that match none of its granted subscriptions. */
+  /**
+   * Streams the messages that are queued for a client, in order of arrival. Deletes those that match none of
+   * its granted subscriptions.
+   */
   outgoingStream(client: Client): Readable {
     const { id } = client
-    // Messages that this broker has already sent keep their message ids: the client knows them by these.
+    // Messages that this broker has already sent keep their IDs, by which the client identifies them.
     const ids = new Map([...(this.#sent.get(hash(id)) ?? [])].map(([messageId, key]) => [key, messageId]))
     const isGranted = grantedTo(client)
     const queued: [string, Queued][] = []
@@ -646,7 +707,10 @@ export class HearsayPersistence {
     return this.#inbound.get(WILL + hash(id), isPacket)
   }
 
-  /** Deletes and returns a client's will message. With `brokerId`, the will of a connection to another broker stays. */
+  /**
+   * Deletes and returns a client's will message. With `brokerId`, the will of a connection to another broker
+   * stays.
+   */
   async delWill({ id, brokerId }: Client & { brokerId?: string }): Promise<Packet | undefined> {
     const key = WILL + hash(id)
     const isMeant = (will: Packet | undefined): boolean =>
@@ -675,20 +739,21 @@ export class HearsayPersistence {
 }
 
 /**
- * Returns a test of whether a connection has a subscription for a topic. The stored list does not tell: aedes stores all topics of a
- * SUBSCRIBE packet, including those that `authorizeSubscribe` denied.
+ * Returns a function that checks a topic against a connection's granted subscriptions. The stored list cannot
+ * be used, because aedes stores all topics of a SUBSCRIBE packet, including those that `authorizeSubscribe`
+ * denied.
  */
 function grantedTo({ subscriptions }: { subscriptions?: object }): (topic: string) => boolean {
   return subscriptions === undefined ? () => true : matcherOf(Object.keys(subscriptions))
 }
 
-/** The fields of a packet that are stored. Its length on the wire is not needed later. */
+/** Copies a packet for storage, without its wire length. */
 function storable(packet: Packet): Packet {
   const { length: _, ...rest } = packet
   return rest
 }
 
-/** What a message counts towards `queueBytesMax`. A `pubrel` has neither topic nor payload. */
+/** The size that counts towards `queueBytesMax`. A `pubrel` has neither topic nor payload. */
 function bytesOf({ packet: { topic, payload } }: Queued): number {
   const lengthOf = (part: unknown): number => (isString(part) || isBuffer(part) ? Buffer.byteLength(part) : 0)
   return lengthOf(topic) + lengthOf(payload)
@@ -703,7 +768,7 @@ function outgoingKey(client: string, { brokerId, brokerCounter, messageId }: Pac
   return `${OUTGOING}${hash(client)}/${hash(name)}`
 }
 
-/** The hash of the client for which the message of this key waits. */
+/** Extracts the client hash from the state key of an outgoing message. */
 function clientOf(key: string): string {
   return key.slice(OUTGOING.length, key.indexOf('/', OUTGOING.length))
 }

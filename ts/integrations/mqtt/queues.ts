@@ -1,10 +1,13 @@
 import { getOrMake } from '../../common/maps.js'
 
-/** The size of each MQTT client's queue as far as this broker knows it. The messages themselves are in the shared state. */
+/**
+ * Tracks the size of each MQTT client's queue, as seen by this broker. The messages themselves are in the
+ * shared state.
+ */
 export class QueueSizes {
   readonly #messagesMax: number
   readonly #bytesMax: number
-  /** By client: the bytes of each message by its key, and their sum. */
+  /** By client hash: the size of each message, and their total. */
   readonly #queues = new Map<string, { messages: Map<string, number>; bytes: number }>()
 
   constructor(messagesMax: number, bytesMax: number) {
@@ -16,7 +19,7 @@ export class QueueSizes {
     return this.#queues.get(client)?.messages.has(key) === true
   }
 
-  /** Whether a message may be written. One that is queued already may always be updated. */
+  /** Whether a message fits in the client's queue. An update of a queued message always fits. */
   admits(client: string, key: string, bytes: number): boolean {
     const queue = this.#queues.get(client)
     if (queue?.messages.has(key)) return true

@@ -1,17 +1,19 @@
 import type { Subscription } from './subscriptions.js'
 
-/** The latest write for the list of one SUBSCRIBE packet. */
+/** The latest write of one SUBSCRIBE packet's subscriptions. */
 interface Write {
   readonly client: { id: string }
-  /** What the list held. `authorizeSubscribe` may change its entries between two calls. */
+  /** A snapshot of the list, because `authorizeSubscribe` can modify its entries between calls. */
   readonly copy: Subscription[]
   readonly done: Promise<void>
-  /** The pending comparison of the list with `copy`, which all calls until then share. */
+  /** The scheduled comparison of the list with `copy`. Calls that arrive before it runs share it. */
   recheck?: Promise<void> | undefined
   isRejected?: boolean
 }
 
-/** Merges the calls of aedes, which passes the whole list of a SUBSCRIBE packet once for each topic in it. */
+/**
+ * Coalesces `addSubscriptions` calls. aedes passes a SUBSCRIBE packet's whole list once for each topic in it.
+ */
 export class SubscribeCalls {
   readonly #store: (id: string, list: Subscription[]) => Promise<void>
   readonly #writes = new WeakMap<Subscription[], Write>()
@@ -20,7 +22,10 @@ export class SubscribeCalls {
     this.#store = store
   }
 
-  /** Stores a list, unless that is under way. A rejected list stays rejected for its connection, which aedes closes. */
+  /**
+   * Stores a list, unless the same list is being stored. After a rejection, further calls for that connection
+   * reject too; aedes closes it.
+   */
   add(client: { id: string }, list: Subscription[]): Promise<void> {
     const last = this.#writes.get(list)
     if (last?.client.id !== client.id) return this.#write(client, list)

@@ -4,17 +4,20 @@ export interface Subscription {
   qos: number
 }
 
-/** A node of a radix tree. Levels that do not branch share one node, so memory grows with the number of filters and not of levels. */
+/**
+ * A radix tree node. Topic levels that do not branch share one node, so memory grows with the number of
+ * filters, not of levels.
+ */
 interface Branch<T> {
-  /** The levels between the parent and this node. */
+  /** The topic levels between the parent and this node. */
   words: string[]
-  /** By their first word. */
+  /** Child nodes, by their first level. */
   next?: Map<string, Branch<T>> | undefined
-  /** By client: its subscriptions that end here. */
+  /** The subscriptions whose filter ends at this node, by client. */
   here?: Map<string, T> | undefined
 }
 
-/** Finds the subscriptions for a topic without looking at all of them. */
+/** An index of subscriptions by topic filter, which matches a topic without scanning all of them. */
 export class Subscriptions<T extends Subscription> {
   readonly #root: Branch<T> = { words: [] }
 
@@ -52,7 +55,10 @@ export class Subscriptions<T extends Subscription> {
     }
   }
 
-  /** The subscriptions whose wildcards match, with their clients. A leading wildcard matches no `$` topic (MQTT-4.7.2-1). */
+  /**
+   * Lists the subscriptions that match a topic, with their clients. A leading wildcard matches no `$` topic
+   * (MQTT-4.7.2-1).
+   */
   match(topic: string): [client: string, subscription: T][] {
     const words = topic.split('/')
     const found: [string, T][] = []
@@ -75,14 +81,14 @@ export class Subscriptions<T extends Subscription> {
   }
 }
 
-/** Returns a test of whether a topic matches any of these filters. */
+/** Returns a function that checks whether a topic matches any of these filters. */
 export function matcherOf(filters: Iterable<string>): (topic: string) => boolean {
   const all = new Subscriptions()
   for (const topic of filters) all.add('', { topic, qos: 0 })
   return (topic) => all.match(topic).length > 0
 }
 
-/** Moves the words of a node from `index` on into a child. */
+/** Splits a node, moving its levels from `index` onward into a new child. */
 function split<T>(node: Branch<T>, index: number): void {
   const rest = { ...node, words: node.words.slice(index) }
   node.words = node.words.slice(0, index)
@@ -90,7 +96,7 @@ function split<T>(node: Branch<T>, index: number): void {
   node.here = undefined
 }
 
-/** Joins a node that has no subscriptions with its only child. */
+/** Merges a node that has no subscriptions with its only child. */
 function merge<T>(node: Branch<T>): void {
   if (node.here !== undefined || node.next?.size !== 1) return
   const [{ words, next, here }] = [...node.next.values()] as [Branch<T>]

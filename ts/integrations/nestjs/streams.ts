@@ -4,19 +4,22 @@ import { Inbound } from '../../messages/inbound.js'
 import { shared } from '../common/shared.js'
 import { values } from '../common/values.js'
 
-/** Topics by which a client requests the next value of an observable, and cancels the observable. */
+/** Topics on which a client polls for an observable's next value, and cancels the observable. */
 export const NEXT = 'next'
 export const END = 'end'
 
-/** The observables of one server, by their numbers. */
+/** One server's open observables, by stream ID. */
 export interface StreamOwner {
   has(stream: number): boolean
-  /** The reply to a request for the next value. For an unknown observable, it is an error. */
+  /** Returns the reply to a poll. For an unknown stream, the reply carries an error. */
   next(stream: number): unknown
   cancel(stream: number): void
 }
 
-/** Routes the requests for values to the servers of this process, because a member has only one responder for a topic. */
+/**
+ * Routes polls and cancellations to the right server in this process, because a member can have only one
+ * responder per topic.
+ */
 export class StreamRouter {
   readonly #inbound: Inbound
   readonly #owners = new Set<StreamOwner>()
@@ -26,7 +29,7 @@ export class StreamRouter {
     this.#inbound = new Inbound(cluster.namespace(name, { codec: values }))
   }
 
-  /** Adds a server. Returns the function that removes it. */
+  /** Adds a server. Returns a function that removes it. */
   add(owner: StreamOwner): () => void {
     if (this.#owners.size === 0) {
       this.#ends = [

@@ -8,17 +8,23 @@ import { processMember, whenMemberStarted } from '../../lazy-cluster.js'
 export { fileSystemCache, getCluster, setCluster, sharedTags } from '../../cache/next-static.js'
 export { isBuild } from '../../first-use.js'
 
-/** The path of `hearsay/next`, for the configuration of Next.js. */
+/** Resolves the path of `hearsay/next`, for the Next.js configuration. */
 export const handlerPath = (): string => createRequire(import.meta.url).resolve('hearsay/next')
 
-/** If this process's member fails to start, a private one holds the entries until it runs. */
+/**
+ * Starts a loopback member that holds the cache entries after this process's member failed to start. It stops
+ * once that member runs.
+ */
 async function privateMember(): Promise<Cluster> {
   const cluster = (await Cluster.start({ bind: '127.0.0.1:0' })).unref()
   whenMemberStarted(() => void cluster.stop())
   return cluster
 }
 
-/** The handler of `'use cache'` for the cluster over which tags are shared. Without one, this process keeps its entries for itself. */
+/**
+ * Creates the `'use cache'` handler on the cluster that shares tags. Without such a cluster, entries stay in
+ * this process.
+ */
 export function useCacheHandler(): NextUseCacheHandler {
   return nextUseCacheHandler(async () => {
     const tags = tagsOfProcess()

@@ -8,14 +8,20 @@ import { version } from '../../common/version.js'
 import { type Family, families, type Sample } from '../../operation/metrics/families.js'
 import { HISTOGRAMS } from '../../operation/metrics/histograms.js'
 
-/** `hearsay_store_keys` becomes `hearsay.store_keys`. Exporters for Prometheus add `_total` and the unit of time again. */
+/**
+ * Converts `hearsay_store_keys` to `hearsay.store_keys`. Drops the suffixes `_seconds` and `_total`, which
+ * Prometheus exporters add back.
+ */
 const nameOf = (name: string): string => name.replace(/(_seconds)?(_total)?$/, '').replace('_', '.')
 
 const unitOf = (name: string): string => (/_seconds(_total)?$/.test(name) ? 's' : '')
 
-/** @internal Exports the metrics of `cluster.prometheus()` through a meter, until the cluster stops or the returned function is called. */
+/**
+ * @internal Exports the metrics of `cluster.prometheus()` through a meter, until the cluster stops or the
+ * returned function is called.
+ */
 export function exportMetrics(cluster: Cluster, telemetry: Telemetry, meter: Meter): () => void {
-  // Several members can share a process, and so a meter.
+  // Several members in one process share the meter, so label each sample with its member.
   const member = { 'hearsay.member': cluster.self.name }
   const read = (): Family[] => families(cluster.metrics(), version())
   const observables = new Map<string, Observable>()
@@ -30,7 +36,8 @@ export function exportMetrics(cluster: Cluster, telemetry: Telemetry, meter: Met
       const observable = observables.get(name)
       if (observable === undefined) continue
       if (name === 'hearsay_leader') {
-        // An SDK can repeat the last value of a series that is no longer observed, so a task that has stopped reports 0 once.
+        // An SDK can repeat the last value of a series that is no longer observed, so a task that has stopped
+        // reports 0 once.
         for (const { labels } of tasks) result.observe(observable, 0, { ...labels, ...member })
         tasks = samples
       }

@@ -20,10 +20,10 @@ import type { Operation, Scope, Tracer } from '../../common/tracing.js'
 
 type Template = (topic: string, namespace: string | undefined) => string | undefined
 
-/** A valid `traceparent` of W3C Trace Context whose sampled flag is not set. */
+/** Matches a valid W3C `traceparent` whose sampled flag is not set. */
 const UNSAMPLED = /^traceparent:00-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a-f][02468ace]$/m
 
-/** Activates a context, and makes no span. */
+/** A scope that activates a context without creating a span. */
 class Passing implements Scope {
   readonly context: Context
   readonly carrier: Carrier | undefined
@@ -40,7 +40,7 @@ class Passing implements Scope {
 
 const OUTSIDE = new Passing(ROOT_CONTEXT)
 
-/** Activates a span, and ends it with its operation. */
+/** A scope that activates a span, and ends it when the operation finishes. */
 class Spanning extends Passing {
   readonly #span: Span
 
@@ -51,7 +51,7 @@ class Spanning extends Passing {
 
   end(failure: { error: unknown } | undefined): void {
     safely(() => {
-      // The message of an error is not recorded, because it can contain keys and payloads.
+      // Omit the error's message, because it can contain keys and payloads.
       if (failure !== undefined) {
         this.#span.setAttribute('error.type', errorType(failure.error))
         this.#span.setStatus({ code: SpanStatusCode.ERROR })
@@ -61,7 +61,7 @@ class Spanning extends Passing {
   }
 }
 
-/** A context that is extracted when it is first read. Most subscribers in an unsampled trace never read theirs. */
+/** A context that is extracted on first read. Most subscribers in an unsampled trace never read theirs. */
 class LazyContext implements Context {
   readonly #extract: () => Context
   #extracted: Context | undefined
@@ -72,7 +72,7 @@ class LazyContext implements Context {
 
   get #context(): Context {
     if (this.#extracted === undefined) {
-      // A propagator may read the active context, which is this one.
+      // Prevent recursion: a propagator may read the active context, which is this object.
       this.#extracted = ROOT_CONTEXT
       this.#extracted = this.#extract()
     }
@@ -92,12 +92,18 @@ class LazyContext implements Context {
   }
 }
 
-/** @internal Makes the spans of one cluster. A broadcast in an unsampled trace gets none, and only carries its caller's context. */
+/**
+ * @internal Creates the spans for one cluster. A broadcast in an unsampled trace gets no span, and only
+ * propagates its caller's context.
+ */
 export class SpanTracer implements Tracer {
   readonly #source: SpanSource
   readonly #template: Template | undefined
   readonly #counts: { malformed: number }
-  /** The last unsampled broadcast that was sent, and that was received. Those of one trace come in bursts. */
+  /**
+   * Cached scopes of the last unsampled broadcasts sent and received, because the broadcasts of one trace
+   * come in bursts.
+   */
   #sent: Passing = OUTSIDE
   #received: { encoded: string; scope: Passing } | undefined
 
@@ -146,7 +152,10 @@ export class SpanTracer implements Tracer {
     return span === undefined ? new Passing(parent) : new Spanning(span, trace.setSpan(parent, span))
   }
 
-  /** The caller's context. One that the propagators reject is dropped as a whole, and counted. */
+  /**
+   * Extracts the caller's context. If the propagators reject it, the whole context is dropped and counted as
+   * malformed.
+   */
   #extract(encoded: string): Context {
     const extracted = safely(() => {
       const carrier = decodeCarrier(encoded)
@@ -159,7 +168,7 @@ export class SpanTracer implements Tracer {
     return extracted ?? ROOT_CONTEXT
   }
 
-  /** Name, kind and attributes of a span, by the semantic conventions for RPC and messaging. */
+  /** Returns a span's name, kind and attributes, following the semantic conventions for RPC and messaging. */
   #describe({ operation, self, namespace, topic }: Operation, isCaller: boolean): [string, SpanOptions] {
     if (topic === undefined) return [operation, { kind: SpanKind.INTERNAL }]
     const custom = this.#template && safely(() => this.#template?.(topic, namespace))
@@ -184,13 +193,14 @@ export class SpanTracer implements Tracer {
 function inject(active: Context): Carrier | undefined {
   return safely(() => {
     const carrier: Carrier = {}
-    // Sentry's propagator injects only the active context, and its context manager activates a copy of the one that it is given.
+    // Activate the context first. Sentry's propagator injects only the active context, and its context
+    // manager activates a copy.
     context.with(active, () => propagation.inject(context.active(), carrier))
     return carrier
   })
 }
 
-/** The code of an error, else its name, else the conventions' value for an unknown type. */
+/** Returns the `error.type` attribute: the error's code, else its name, else the conventions' `_OTHER`. */
 function errorType(error: unknown): string {
   const { code, name } =
     attempt(() => ({ code: (error as { code?: unknown }).code, name: (error as Error).name })) ?? {}
@@ -198,7 +208,10 @@ function errorType(error: unknown): string {
   return typeof name === 'string' ? name : '_OTHER'
 }
 
-/** Calls the SDK, a propagator or the template. What these throw goes to the diagnostic log, and never fails a call. */
+/**
+ * Calls the SDK, a propagator or the template. Their exceptions go to the diagnostic log, so that tracing
+ * never fails a call.
+ */
 function safely<T>(act: () => T): T | undefined {
   try {
     return act()

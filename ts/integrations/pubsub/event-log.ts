@@ -30,23 +30,23 @@ const HISTORY = 'history'
 const TAKE = 'take'
 /** How long a server has to accept a page of events from a leaving one, before the next server is tried. */
 const TRANSFER_TIMEOUT_MS = 500
-/** Prefix of the broadcast topics that carry events; the name of the events' topic follows. */
+/** Prefix of the broadcast topics that carry events. The application's topic name follows. */
 const TOPIC = 'topic '
-/** How long topics are batched before their history is fetched: clients often reconnect together. */
+/** How long topics are batched before their history is fetched, because clients often reconnect together. */
 const BATCH_DELAY_MS = 5
 const TOPICS_EACH = 1_000
-/** Time another server has to answer with a page of the events that it keeps, and the most bytes of a page; a single event may have more. */
+/** Timeout and maximum size of one page of history. A page with a single event can be larger. */
 const HISTORY_TIMEOUT_MS = 2_000
 const HISTORY_BYTES = 262_144
-/** Memory that an event takes besides its data, in bytes. It is more than an event takes in a page besides its data. */
+/** Memory overhead per retained event, in bytes. It also covers an event's overhead in a page. */
 const EVENT_BYTES = 500
-/** Events that wait for a slow reader at most, besides those that it missed before it came back. */
+/** Maximum number of live events buffered for a slow reader. Replayed events are allowed in addition. */
 const WAITING_MAX = 10_000
 /** Minimum time between two sweeps for expired events. */
 const SWEEP_INTERVAL_MIN_MS = 1_000
 /**
- * The longest time that an event takes to reach all servers. An id names the last event of each publisher that was heard within twice this
- * time. Of all other publishers its client had every event that is older than this time.
+ * The assumed maximum time for an event to reach all servers. An event ID lists each publisher seen within
+ * twice this time. From all other publishers, the client has every event that is older than this time.
  */
 const DELIVERY_DELAY_MAX_MS = 10_000
 
@@ -56,30 +56,30 @@ type WireEvent = [by: string, number: number, data: Buffer]
 interface RetainedEvent {
   topic: Topic
   wire: WireEvent
-  /** When the event was published, as far as that is known here, and when it came; both by `performance.now()`. */
+  /** Estimated publication time, and arrival time on this server; both by `performance.now()`. */
   at: number
   retainedAt: number
   /** Its position in order of arrival. */
   sequence: number
 }
 
-/** An event for a reader. */
+/** An event in a reader's buffer, still encoded. */
 interface Event {
   id: string
   data: Buffer
 }
 
-/** The events that a reader gets, each with its id. Every reader gets a decoded copy of the data for itself. */
+/** A reader's stream of event IDs and data. Each reader decodes its own copy of the data. */
 export type Events = Stream<Event, [id: string, data: unknown]>
 
 interface Reader {
   stream: Events
   options: StreamOptions<Event, [id: string, data: unknown]>
-  /** Ends the stream with an `AbortError`. */
+  /** Aborts the stream with an `AbortError`. */
   controller: AbortController
-  /** Whether this reader has got what its client missed, and now gets each event as it comes. */
+  /** Whether the replay has finished, so that events are delivered as they arrive. */
   live: boolean
-  /** What its client had when it came back. Late copies of these events may come until `until`. */
+  /** The client's cursor when it resumed. It filters out late duplicates until `cursorExpiresAt`. */
   had: Had | undefined
   until: number
 }
@@ -88,20 +88,23 @@ interface Topic {
   name: string
   /** The retained events, by publisher and number. */
   retained: Map<string, RetainedEvent>
-  /** By publisher, the one heard latest last: the number of its last event that came by broadcast, and when that came. */
+  /** The number and arrival time of each publisher's last broadcast event, most recent publisher last. */
   last: Map<string, { number: number; at: number }>
   readers: Map<Events, Reader>
-  /** Ends the subscription, which goes on for a while without readers. */
+  /** Cancels the broadcast subscription, which outlives its last reader by the retention time. */
   end: (() => void) | undefined
-  /** When the subscription began, in milliseconds since 1970. */
+  /** When the subscription started, in milliseconds since the Unix epoch. */
   subscribedAt: number
-  /** When the last reader ended. */
+  /** When a reader last closed, by `performance.now()`. */
   readAt: number
-  /** Settled when the other servers have sent the events that they keep of this topic; undefined if one of them has yet to be asked. */
+  /**
+   * Resolves when this topic's history has been fetched from the other servers. Undefined if a fetch is
+   * needed.
+   */
   whole: Promise<void> | undefined
 }
 
-/** Asks a server for the next page of the events that it keeps: their topics, and where the last page ended. */
+/** Requests a page of a server's retained events for these topics, starting after the position `from`. */
 interface Page {
   topics: string[]
   from: [topic: number, sequence: number]
@@ -115,7 +118,7 @@ interface History {
   from?: Page['from']
 }
 
-/** The name of a publisher becomes part of event ids, which go into headers and URLs. */
+/** Publisher IDs are restricted, because they become part of event IDs, which go into headers and URLs. */
 const isPublisher = (value: unknown): value is string => isString(value) && /^[\w-]{8}$/.test(value)
 const WIRE_EVENT = [isPublisher, isCount, isBuffer] as const
 const isWireEvent = tupleOf<WireEvent>(...WIRE_EVENT)
@@ -128,14 +131,14 @@ const isHistory = recordOf<History>({
 })
 
 /**
- * The events that this server keeps for every `HearsayEvents` of one name: those that it publishes, and those of topics to which it has
- * subscribers.
+ * Retains events for replay: those that this server publishes, and those of the topics that it subscribes to.
+ * All `HearsayEvents` with the same name share one log.
  */
 export class EventLog {
   readonly #cluster: AnyCluster
   readonly #space: Namespace
   readonly #inbound: Inbound
-  /** How long events are kept. */
+  /** The retention time. */
   #keepMs = 0
   readonly #id: string = randomBytes(6).toString('base64url')
   readonly #topics = new Map<string, Topic>()
@@ -159,12 +162,12 @@ export class EventLog {
       stopTaking()
       await this.#transferAll(performance.now() + timeoutMs)
     })
-    // While it was cut off, it could not be asked for its events.
+    // A member that was unreachable may have events that earlier fetches missed.
     cluster.on('memberRevived', () => this.#invalidateHistory(this.#topics.keys()))
     void this.#follow()
   }
 
-  /** Ends all subscriptions when the cluster ends, so that their clients go on at other servers. */
+  /** Aborts all subscriptions when the cluster stops, so that their clients resume on other servers. */
   async #follow(): Promise<void> {
     const changes = this.#space.state.watch()
     while (!(await changes.next()).done);
@@ -175,7 +178,7 @@ export class EventLog {
     this.#retained.clear()
   }
 
-  /** Keeps events for so long, and so many bytes of them, unless somebody else wants more. */
+  /** Raises the retention time and memory limit to at least these values. */
   keep(ms: number, bytesMax: number): void {
     this.#keepMs = Math.max(this.#keepMs, ms)
     this.#retained.max = Math.max(this.#retained.max, bytesMax)
@@ -185,7 +188,8 @@ export class EventLog {
     const wire: WireEvent = [this.#id, ++this.#number, Buffer.from(values.encode(data))]
     const sent = this.#space.broadcast(topicOf(this.#space, TOPIC + name), wire)
     const topic = this.#topic(name)
-    // With a subscription the event comes back to `#receive`, which keeps it in order with those of others.
+    // With a subscription, the event loops back to `#receive`, which retains it in order with other servers'
+    // events.
     if (topic.end === undefined) this.#keep(topic, wire, performance.now())
     return sent
   }
@@ -245,7 +249,7 @@ export class EventLog {
     this.#keep(topic, wire, now)
     topic.last.delete(by)
     topic.last.set(by, { number, at: now })
-    // All readers that have had every event get the same id, which is made only once.
+    // All readers without a cursor get the same ID, so format it only once.
     let common: string | undefined
     for (const reader of topic.readers.values()) {
       if (!reader.live) continue
@@ -257,7 +261,10 @@ export class EventLog {
     }
   }
 
-  /** What a client has that got every event heard here so far, and those of `more`, which it had when it came back. */
+  /**
+   * Returns the cursor of a client that has every event received here so far, plus those covered by
+   * `resumedFrom`.
+   */
   #hadBy({ last, subscribedAt: since }: Topic, more?: Had): Had {
     const from = performance.now() - 2 * DELIVERY_DELAY_MAX_MS
     const numbers = new Map(more?.numbers)
@@ -269,7 +276,7 @@ export class EventLog {
     return { since: Math.max(since, epochMs() - DELIVERY_DELAY_MAX_MS), numbers }
   }
 
-  /** Gives a reader what its client missed, and then what comes. */
+  /** Replays the events that a client missed, then switches its reader to live delivery. */
   async #resume(topic: Topic, reader: Reader, had: Had): Promise<void> {
     topic.whole ??= this.#gather(topic.name)
     await topic.whole
@@ -293,7 +300,7 @@ export class EventLog {
     const key = wire[0] + wire[1]
     if (topic.retained.has(key)) return
     const now = performance.now()
-    // Copied, as the data that came is a part of a larger buffer, which would stay in memory.
+    // Copy the data. It is a slice of a larger buffer, which would otherwise stay in memory.
     const copy: WireEvent = [wire[0], wire[1], Buffer.from(wire[2])]
     const retained = { topic, wire: copy, at, retainedAt: now, sequence: ++this.#lastSequence }
     topic.retained.set(key, retained)
@@ -309,7 +316,7 @@ export class EventLog {
     })
   }
 
-  /** Ends subscriptions without readers, and forgets topics of which nothing is kept. */
+  /** Removes expired events, idle subscriptions, and topics that have neither readers nor events. */
   #sweep(): void {
     const now = performance.now()
     this.#prune(now)
@@ -329,7 +336,10 @@ export class EventLog {
     return after(Math.max(this.#keepMs, SWEEP_INTERVAL_MIN_MS), () => this.#sweep()).unref()
   }
 
-  /** Asks all other servers for the events that they keep of a topic; topics of the same moment share a request. Never rejects. */
+  /**
+   * Fetches a topic's history from all other servers. Calls within `BATCH_DELAY_MS` share one request. Never
+   * rejects.
+   */
   #gather(topic: string): Promise<void> {
     let gathering = this.#gathering
     if (gathering === undefined || gathering.topics.length === TOPICS_EACH) {
@@ -360,16 +370,20 @@ export class EventLog {
       for (let isAgain = false; ; isAgain = true) {
         const others = this.#cluster.members().filter(({ name }) => name !== own)
         const outcomes = await Promise.all(others.map(({ name }) => this.#fetchFrom(name, topics)))
-        // Who has left meanwhile has given its events to another server, which may have answered before that.
+        // Repeat once if a server has left: it handed its events to another server, which may have responded
+        // before that.
         if (isAgain || !outcomes.includes('gone')) return !outcomes.includes('late')
       }
     } catch {
-      // The cluster has ended.
+      // The cluster has stopped.
       return false
     }
   }
 
-  /** Fetches the events that a server retains. `late`: it timed out, but may answer later. */
+  /**
+   * Fetches all pages of one server's history. `late` means that it timed out or was busy, and may respond to
+   * a later fetch.
+   */
   async #fetchFrom(server: string, topics: string[]): Promise<'whole' | 'late' | 'gone'> {
     let from: Page['from'] | undefined = [0, 0]
     try {
@@ -391,7 +405,7 @@ export class EventLog {
     } catch (error) {
       const code = codeOf(error)
       if (code === 'ERR_HEARSAY_UNKNOWN_MEMBER') return 'gone'
-      // Else the server has no events: others may keep the same ones.
+      // Treat any other error as an empty history. Other servers may have the same events.
       return code === 'ERR_HEARSAY_TIMEOUT' || code === 'ERR_HEARSAY_BUSY' ? 'late' : 'whole'
     }
   }
@@ -408,7 +422,7 @@ export class EventLog {
       const own = this.#cluster.self.name
       const others = this.#cluster.members({ liveness: 'alive' }).filter(({ name }) => name !== own)
       const servers = others.map(({ name }) => name)
-      // Some may be published meanwhile.
+      // Loop, because more events may be published during the transfer.
       for (let transferredUpTo = 0; transferredUpTo < this.#lastSequence; ) {
         const events = [...this.#retained.values()]
           .filter(({ sequence }) => sequence > transferredUpTo)
@@ -419,7 +433,7 @@ export class EventLog {
         }
       }
     } catch {
-      // No server takes them, the time is over, or the cluster has ended.
+      // No server accepts the events, the deadline has passed, or the cluster has stopped.
     }
   }
 
@@ -483,7 +497,10 @@ function* pagesOf(events: readonly RetainedEvent[]): Generator<RetainedEvent[]> 
   if (page.length > 0) yield page
 }
 
-/** Sorts events by time, but those of each publisher by number, as the times that several servers give for them differ a little. */
+/**
+ * Sorts events by time, but keeps each publisher's events in sequence, because servers report slightly
+ * different times.
+ */
 function inOrder(events: RetainedEvent[]): RetainedEvent[] {
   const sorted = events.sort((a, b) => a.wire[1] - b.wire[1])
   const latest = new Map<string, number>()
@@ -496,7 +513,7 @@ function inOrder(events: RetainedEvent[]): RetainedEvent[] {
   return timed.sort((a, b) => a.at - b.at).map(({ retained }) => retained)
 }
 
-/** The event log of this name, which every `HearsayEvents` of the process shares. */
+/** Returns the event log for a name. All `HearsayEvents` in the process share it. */
 export const eventLogOf: (cluster: AnyCluster, name: string) => EventLog = shared(
   'event-log',
   (cluster, name) => new EventLog(cluster, name),

@@ -8,7 +8,10 @@ export interface EventsOptions {
   name?: string | undefined
   /** How long events are retained for reconnecting clients, in milliseconds. Default 60,000. */
   keepMs?: number | undefined
-  /** Memory limit for retained events in this process, in bytes. The oldest are evicted first. Default 64,000,000. */
+  /**
+   * Memory limit for retained events in this process, in bytes. The oldest are evicted first. Default
+   * 64,000,000.
+   */
   keepBytesMax?: number | undefined
 }
 
@@ -21,7 +24,8 @@ export interface SubscribeOptions {
 }
 
 /**
- * Resumable pub/sub, as for tRPC subscriptions: a client that reconnects to any server continues after its last event ID.
+ * Resumable pub/sub, as for tRPC subscriptions: a client that reconnects to any server continues after its
+ * last event ID.
  *
  * Each server retains the events that it publishes, and those of the topics that it subscribes to.
  *
@@ -51,7 +55,8 @@ export class HearsayEvents<Events extends object = Record<string, unknown>> {
   }
 
   /**
-   * Publishes an event to the subscribers on all servers. It waits only for backpressure, when over 4 MiB are queued.
+   * Publishes an event to the subscribers on all servers. It waits only for backpressure, when over 4 MiB are
+   * queued.
    *
    * @throws `ERR_HEARSAY_VALUE`, `ERR_HEARSAY_CODEC` or `ERR_HEARSAY_STOPPED`.
    */
@@ -65,8 +70,8 @@ export class HearsayEvents<Events extends object = Record<string, unknown>> {
   /**
    * Iterates over a topic's events and their IDs, from now or after `lastEventId`.
    *
-   * @throws `ERR_HEARSAY_STOPPED`. The loop throws an `AbortError` if it falls over 10,000 new events behind or the member stops. The
-   * client can then resume from its last ID.
+   * @throws `ERR_HEARSAY_STOPPED`. The loop throws an `AbortError` if it falls over 10,000 new events behind
+   * or the member stops. The client can then resume from its last ID.
    */
   subscribe<K extends keyof Events & string>(
     topic: K,
@@ -80,9 +85,9 @@ export class HearsayEvents<Events extends object = Record<string, unknown>> {
   }
 }
 
-/** An iterator that stands in for one that does not exist yet. */
+/** Returns an iterator that forwards to the promised one. */
 function delegateTo<T>(coming: Promise<AsyncIterableIterator<T>>): AsyncIterableIterator<T> {
-  // The loop gets the error, if there is a loop.
+  // Prevent an unhandled rejection. A caller that iterates gets the error from `next`.
   coming.catch(() => {})
   return {
     next: async () => (await coming).next(),

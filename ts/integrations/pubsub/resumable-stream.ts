@@ -9,13 +9,22 @@ import { broadcastParts, isPart, isTooLarge, Parts } from '../common/parts.js'
 import { topicOf } from '../common/topic.js'
 import { values } from '../common/values.js'
 
-/** How long the claim to begin a stream lasts: until all servers surely know of the stream, even if their clocks differ by 10 s. */
+/**
+ * TTL of the claim to start a stream. By then all servers know of the stream, even if their clocks differ by
+ * 10 s.
+ */
 const CLAIM_TTL_MS = 30_000
-/** How long a stream waits for the decision who begins it. A member whose event loop is blocked delays that by some seconds. */
+/**
+ * How long to wait for the claim's result. A member with a blocked event loop can delay it by several
+ * seconds.
+ */
 const CLAIM_TIMEOUT_MS = 2_000
 
 const isMessage = either(isString, isPart)
-/** The channels on which resumable-stream asks for a stream. It parses their messages without checking them. */
+/**
+ * Identifies the channels for resume requests. They are validated here, because resumable-stream parses them
+ * unchecked.
+ */
 const REQUESTS = ':rs:request:'
 
 function isRequest(message: unknown): message is string {
@@ -26,7 +35,10 @@ function isRequest(message: unknown): message is string {
 
 const isCount = (value: string): boolean => /^\d+$/.test(value)
 
-/** A stream goes on while its process ends. Nobody can hear it then, and resumable-stream would leave the error unhandled. */
+/**
+ * Ignores `ERR_HEARSAY_STOPPED`. A stream keeps writing while its process shuts down, and resumable-stream
+ * would leave the rejection unhandled.
+ */
 function unlessStopped(error: unknown): void {
   if (codeOf(error) !== 'ERR_HEARSAY_STOPPED') throw error
 }
@@ -38,14 +50,18 @@ export interface StreamPublisher {
   /** Sends a message to the subscribers on all servers. Does nothing after the member has stopped. */
   publish(channel: string, message: string): Promise<void>
   /**
-   * Writes a value with a TTL of `EX` seconds, and waits for its replication. Does nothing after the member has stopped.
+   * Writes a value with a TTL of `EX` seconds, and waits for its replication. Does nothing after the member
+   * has stopped.
    *
    * A numeric value marks a stream in progress, and disappears when this process exits.
    */
   set(key: string, value: string, options?: { EX?: number }): Promise<'OK'>
   /** Reads a value. */
   get(key: string): Promise<string | null>
-  /** Resolves to 1 for the first caller in the cluster, and to a higher number afterwards. Rejects if the value is not a number. */
+  /**
+   * Resolves to 1 for the first caller in the cluster, and to a higher number afterwards. Rejects if the
+   * value is not a number.
+   */
   incr(key: string): Promise<number>
 }
 
@@ -125,7 +141,10 @@ function clientsOf(cluster: AnyCluster, name: string): Clients {
     if (sent.backlogged) await sent.drained()
   }
 
-  /** Whether this server may begin the stream. Without a decision it does: nobody else is likely to begin the same one at this moment. */
+  /**
+   * Claims the right to start a stream. A timeout counts as success, because another server is unlikely to
+   * start the same stream concurrently.
+   */
   const claim = async (key: string): Promise<boolean> => {
     try {
       return await space.claim(topic(key), { ttlMs: CLAIM_TTL_MS, timeoutMs: CLAIM_TIMEOUT_MS })
@@ -149,7 +168,7 @@ function clientsOf(cluster: AnyCluster, name: string): Clients {
     },
     async incr(key) {
       const mayBegin = read(key) === undefined && (await claim(key))
-      // A server that has just joined knows the streams of the others only now.
+      // Read again: a server that has just joined may have received the stream's key during the claim.
       const value = read(key)
       if (value === undefined && mayBegin) {
         space.state.set(topic(key), '1', { ephemeral: true })

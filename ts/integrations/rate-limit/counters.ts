@@ -18,7 +18,10 @@ import { type Count, type CountRequest, Counts, type Hit } from './counts.js'
 export interface RateLimitOptions {
   /** A prefix for all keys. Limiters with the same prefix share their counts. Default: none. */
   prefix?: string | undefined
-  /** How long to wait for the server that owns a key, in milliseconds. This server then counts locally for a second. Default 250. */
+  /**
+   * How long to wait for the server that owns a key, in milliseconds. This server then counts locally for a
+   * second. Default 250.
+   */
   timeoutMs?: number | undefined
   /**
    * Maximum number of keys in this process, across all limiters. Default 100,000.
@@ -34,35 +37,37 @@ const GONE = 'gone'
 const CLEAR = 'clear'
 const RESET = 'reset'
 const TAKE = 'take'
-/** How many members are tried as the owner of a key, besides those that are known to run no limiter. */
+/** Maximum number of members tried as a key's owner, not counting those known to have no limiter. */
 const OWNERS_MAX = 16
 /** How long an owner is skipped after a timeout. */
 const OWNER_BACKOFF_MS = 1_000
 /** How long a new owner waits for the former owner's count. */
 const FORMER_OWNER_TIMEOUT_MS = 100
 const NOTHING = Promise.resolve(undefined)
-/** Keys of more characters are replaced by `HASHED` and their hash. */
+/** A longer key is replaced by `HASHED` plus its hash. */
 const KEY_MAX = 64
 const HASHED = '#'
 /** Timeout of one message that transfers counts. */
 const TRANSFER_TIMEOUT_MS = 1_000
-/** Counts in one message. */
+/** Maximum number of counts in one transfer message. */
 const TAKE_MAX = 200
 /** How many counts are scanned without yielding. */
 const SCAN_BATCH = 1_000
 
-/** Characters of a limiter's name that tell it from others. */
+/** Limiter names are truncated to this length. */
 const LIMITER_MAX = 128
-/** How long after an eviction `health()` warns. */
+/** How long `health()` warns after an eviction. */
 const EVICTION_WARNING_TTL_MS = 60_000
 
-/** A count that its former owner hands over: the hits, and the rest of the window in milliseconds. */
+/** A count that is handed over to its new owner. `leftMs` is the time remaining in its window. */
 type TransferredCount = [key: string, hits: number, leftMs: number, limiter?: string, limit?: number]
 
 /**
- * Counts by key for the whole cluster. The owner of a key on the ring counts, the others ask it and remember its answer. When a key gets
- * another owner, the former one gives it the count; if that one has died, the others say what they remember. While an owner does not answer,
- * each server goes on alone.
+ * Cluster-wide hit counts, by key.
+ *
+ * A key's owner on the hash ring holds its count. Other servers send their hits to the owner and cache its
+ * response. When ownership changes, the former owner hands the count over; if it has died, the other servers
+ * send their cached counts. While an owner is unresponsive, each server counts locally.
  */
 export class Counters {
   readonly #name: string
@@ -73,17 +78,23 @@ export class Counters {
   readonly #counts = new Counts()
   /** Members that run no limiter. */
   readonly #idle = new Set<string>()
-  /** Members that take no counts: those without a limiter, and those of an older version. */
+  /** Members that had no responder for a transfer of counts. */
   readonly #deaf = new Set<string>()
-  /** How many servers have said that they count. An answer that is older than that says nothing about who has a limiter. */
+  /**
+   * Number of limiter announcements received. If it changes during a request, a "no responder" error may be
+   * out of date.
+   */
   #arrivals = 0
-  /** By member that did not answer in time: until when it is not asked. */
+  /** Members that timed out, with the time until which they are skipped. */
   readonly #doubted = new Map<string, number>()
-  /** When this server began to count. As long as a window that was open then may last, former owners of its keys know hits. */
+  /**
+   * When this server started counting. For one window after that, a key's former owner may have hits that
+   * this server lacks.
+   */
   readonly #startedAt = performance.now()
-  /** What the former owner of a key knows, while it is asked; `NOTHING` once it has been. */
+  /** Requests in flight to each key's former owner. `FETCHED` marks a completed one. */
   readonly #former = new BoundedMap<string, Promise<Count | undefined>>(0)
-  /** Whether this server gives all its counts to others, because it leaves. */
+  /** Whether this member is leaving, and therefore hands over all its counts. */
   #isLeaving = false
   #giving: Promise<void> | undefined
   #mustTransfer = false
@@ -104,7 +115,7 @@ export class Counters {
     })
     this.#inbound.respond(COUNT, isAnything, (payload) => {
       const request = this.#inbound.decode(() => check(payload))
-      // Members that have not heard yet that this one leaves still ask it.
+      // Forward requests from members that do not know yet that this one is leaving.
       return this.#isLeaving && !request.isPassedOn
         ? this.#requestCount({ ...request, isPassedOn: true }, TRANSFER_TIMEOUT_MS)
         : this.#own(request)
@@ -134,7 +145,7 @@ export class Counters {
     beforeLeaving(cluster, (timeoutMs) => this.#leave(timeoutMs))
   }
 
-  /** Counts this server remembers at most. */
+  /** Maximum number of counts in this process. */
   get keysMax(): number {
     return this.#counts.max
   }
@@ -144,17 +155,20 @@ export class Counters {
     this.#former.max = max
   }
 
-  /** Forgets all counts whose keys begin with `prefix`, here and on the other servers. Never rejects. */
+  /** Deletes all counts whose keys start with `prefix`, on all servers. Never rejects. */
   async clear(prefix: string): Promise<void> {
     this.#forget(prefix)
     try {
       await this.#space.broadcast(CLEAR, prefix).reached()
     } catch {
-      // The cluster has ended: this process counts alone.
+      // The cluster has stopped, so this process counts locally.
     }
   }
 
-  /** Only the hash of a long key is known, not its prefix: so all long keys are forgotten. */
+  /**
+   * Deletes the local counts with this prefix. All hashed keys are deleted too, because their prefixes are
+   * unknown.
+   */
   #forget(prefix: string): void {
     for (const key of this.#counts.keys()) {
       if (key.startsWith(prefix) || key.startsWith(HASHED)) this.#counts.forget(key)
@@ -162,14 +176,16 @@ export class Counters {
   }
 
   /**
-   * Resolves with the count after the change; for `reset`, with the hits before it. If the owner of the key does not answer, or the cluster has
-   * ended, this server counts alone, or the promise rejects if `requiresOwner`.
+   * Applies a hit, and resolves with the new count; for `reset`, with the hits before it.
+   *
+   * If the key's owner is unresponsive or the cluster has stopped, this server counts locally. With
+   * `requiresOwner` it rejects instead.
    */
   async count(hit: Hit, timeoutMs: number, requiresOwner = false): Promise<Count> {
     const key =
       hit.key.length > KEY_MAX ? HASHED + createHash('sha256').update(hit.key).digest('base64url') : hit.key
     const { limiter = '', limit } = hit
-    // JSON has no infinity.
+    // Replace an infinite limit, which JSON cannot encode.
     const ranked = {
       limiter: limiter.slice(0, LIMITER_MAX),
       limit: limit !== undefined && Number.isFinite(limit) ? limit : 1,
@@ -177,14 +193,14 @@ export class Counters {
     return this.#requestCount({ ...hit, key, ...ranked }, timeoutMs, requiresOwner)
   }
 
-  /** The members that may own a key, the likeliest first. */
+  /** Lists the candidates for a key's owner, in ring order. */
   #owners(key: string): string[] {
     return this.#ring.owners(key, OWNERS_MAX + this.#idle.size)
   }
 
   async #requestCount(mine: CountRequest, timeoutMs: number, requiresOwner = false): Promise<Count> {
     const { key } = mine
-    // Throws if the cluster has ended.
+    // Throws if the cluster has stopped.
     if (requiresOwner) this.#cluster.member(this.#name)
     for (const owner of this.#owners(key)) {
       if (owner === this.#name && !this.#isLeaving) return this.#own(mine)
@@ -207,13 +223,13 @@ export class Counters {
       } catch (error) {
         const code = codeOf(error)
         if (code === 'ERR_HEARSAY_NO_ANSWER' && arrivals === this.#arrivals) this.#idle.add(owner)
-        // It has left or died, so the key has another owner.
+        // The member has no limiter, has left or has died, so try the next candidate.
         if (code === 'ERR_HEARSAY_NO_ANSWER' || code === 'ERR_HEARSAY_UNKNOWN_MEMBER') continue
         if (requiresOwner && code !== 'ERR_HEARSAY_TIMEOUT') throw error
         if (code !== 'ERR_HEARSAY_TIMEOUT') break
         this.#doubted.set(owner, performance.now() + OWNER_BACKOFF_MS)
         if (requiresOwner) throw error
-        // It counts this hit when it goes on.
+        // The owner will count this hit when it resumes, so do not report it again.
         this.#counts.markReported(key)
         return this.#change(mine)
       }
@@ -221,7 +237,10 @@ export class Counters {
     return this.#change(mine, true)
   }
 
-  /** Changes the count of a key that this server owns. It asks the former owner once, as long as it is new. */
+  /**
+   * Applies a request as the key's owner. During this server's first window, it first fetches the former
+   * owner's count, once per key.
+   */
   #own(request: CountRequest): Count | Promise<Count> {
     const { key, windowMs } = request
     if (performance.now() - this.#startedAt >= windowMs) return this.#change(request)
@@ -241,7 +260,7 @@ export class Counters {
         if (owner === this.#name || this.#idle.has(owner)) continue
         const arrivals = this.#arrivals
         try {
-          // Without a window, it does not ask a former owner in turn.
+          // `windowMs: 0` keeps the former owner from querying its own predecessor.
           const request: CountRequest = { act: 'read', key, windowMs: 0, max, over, isPassedOn: true }
           return await this.#inbound.request(owner, COUNT, request, isCounted, {
             timeoutMs: FORMER_OWNER_TIMEOUT_MS,
@@ -260,7 +279,7 @@ export class Counters {
 
   #change(request: CountRequest, isAlone = false): Count {
     const count = this.#counts.change(request, this.#name, isAlone)
-    // Otherwise those who remember the hits would bring them back to the next owner.
+    // Clear cached copies too, or their servers would restore the hits at the key's next owner.
     if (request.act === 'reset' && count.hits > 0) attempt(() => this.#space.broadcast(RESET, request.key))
     return count
   }
@@ -269,7 +288,7 @@ export class Counters {
     for (const [key, hits, leftMs, limiter, limit] of this.#inbound.decode(() => checkTransferred(batch))) {
       this.#counts.take(key, { hits, leftMs, limiter, limit }, this.#name)
     }
-    // They go on to the next owner if this server leaves itself.
+    // If this member is leaving too, forward the counts to their next owner.
     if (this.#isLeaving) void this.#transfer()
     return true
   }
@@ -295,17 +314,20 @@ export class Counters {
         await Promise.all([...parcels].map(([owner, batch]) => this.#transferTo(owner, batch)))
       }
     } catch {
-      // The cluster has ended.
+      // The cluster has stopped.
     } finally {
       this.#giving = undefined
     }
   }
 
-  /** By their new owners: the counts of this server, and those that it remembers of dead ones. */
+  /**
+   * Groups the counts to transfer by new owner. These are this server's own counts, and its cached counts
+   * from dead owners.
+   */
   async #parcels(): Promise<Map<string, TransferredCount[]>> {
     const parcels = new Map<string, TransferredCount[]>()
     const isLost = new Map([[this.#name, true]])
-    // Windows that begin meanwhile come last and need no look: their hits went to the new owners.
+    // Skip keys added during the scan. They come last, and their hits already went to the new owners.
     let left = this.#counts.size
     for (const key of this.#counts.keys()) {
       if (left-- === 0) break
@@ -321,7 +343,7 @@ export class Counters {
     return parcels
   }
 
-  /** The member that counts this key from now on; undefined if there is none. */
+  /** Returns the member that should take over a key, or undefined if there is none. */
   #heir(key: string): string | undefined {
     const may = (owner: string): boolean =>
       owner === this.#name ? !this.#isLeaving : !this.#idle.has(owner) && !this.#deaf.has(owner)
@@ -337,7 +359,8 @@ export class Counters {
       try {
         await this.#space.request(owner, TAKE, batch, { timeoutMs: TRANSFER_TIMEOUT_MS })
       } catch (error) {
-        // Otherwise it has gone or hangs: the next change of the ring tells who gets them.
+        // After any other error, the member is gone or unresponsive. The next ring change restarts the
+        // transfer.
         if (codeOf(error) !== 'ERR_HEARSAY_NO_ANSWER') return
         if (arrivals === this.#arrivals) this.#deaf.add(owner)
         this.#mustTransfer = true
@@ -354,7 +377,7 @@ const isCounted = recordOf<Count>({ hits: (hits): hits is number => Number.isFin
 const isRanked = (limiter: unknown = '', limit: unknown = 1): boolean =>
   typeof limiter === 'string' && limiter.length <= LIMITER_MAX && Number.isFinite(limit)
 
-/** Checks a hit that another server has sent. Throws `ERR_HEARSAY_ARGUMENT` if it is malformed. */
+/** Validates a request from another server. Throws `ERR_HEARSAY_ARGUMENT` if it is malformed. */
 function check(request: unknown): CountRequest {
   const {
     key,
@@ -394,17 +417,20 @@ function checkTransferred(batch: unknown): TransferredCount[] {
 
 const countersIn = shared('rate-limit', (cluster: AnyCluster, space) => new Counters(cluster, space))
 
-/** The counters of a cluster: one for all limiters of a process that count in the same namespace. */
+/** Returns the counters for a namespace. All limiters in the process that use the namespace share them. */
 export function countersOf(cluster: AnyCluster, keysMax: number, space = 'rate-limit'): Counters {
   const found = countersIn(cluster, space)
   found.keysMax = Math.max(found.keysMax, keysMax)
   return found
 }
 
-/** What a limiter needs of {@link Counters}. */
+/** The methods of {@link Counters} that limiters use. */
 export type Counting = Pick<Counters, 'count' | 'clear'>
 
-/** As {@link countersOf}, but also for a cluster that starts on first use. Calls reject if that start fails. */
+/**
+ * Like {@link countersOf}, but also accepts a cluster that starts on first use. Calls reject if that start
+ * fails.
+ */
 export function countingOn(cluster: ClusterSource, keysMax: number, space?: string): Counting {
   if (typeof cluster !== 'function') return countersOf(cluster, keysMax, space)
   const counters = new FirstUse(cluster, (started) => countersOf(started, keysMax, space))

@@ -1,22 +1,33 @@
 import { performance } from '../../common/timers.js'
 import { LimiterTable, type Window } from './limiter-table.js'
 
-/** Add hits, take one back, only read the count, end the window so that the next hit begins a new one, or begin a window now with `points` hits. */
+/**
+ * An operation on a key's count:
+ * - `add` adds hits, and `undo` removes one.
+ * - `read` changes nothing.
+ * - `reset` closes the window, so that the next hit starts a new one.
+ * - `set` starts a new window with `points` hits.
+ */
 export type Act = 'add' | 'undo' | 'read' | 'reset' | 'set'
 /**
- * What a hit over the limit does to its window: nothing, begin it anew, make it twice as long with each hit, or end it after `blockMs`, until
- * when no further hits count.
+ * How a hit over the limit changes its window:
+ * - `nothing` leaves it unchanged.
+ * - `renew` restarts it.
+ * - `double` doubles its length with each hit.
+ * - `block` makes it expire after `blockMs`. Further hits are not counted until then.
  */
 export type Over = 'nothing' | 'renew' | 'double' | 'block'
 
-/** The length of a window that does not end. */
+/** The length of a window that never expires. */
 export const FOREVER_MS: number = Number.MAX_SAFE_INTEGER
 
-/** What decides which keys a full table evicts. Members of older versions send neither field. */
+/** The fields by which a full table chooses the keys to evict. */
 export interface Ranked {
   /** The limiter that the key belongs to. */
   limiter?: string | undefined
-  /** Hits that the limiter allows. Default 1: without a known limit, keys that come again outlast those that came once. */
+  /**
+   * The number of hits that the limiter allows. Default 1, so that repeated keys outlast keys seen only once.
+   */
   limit?: number | undefined
 }
 
@@ -27,7 +38,7 @@ export interface Hit extends Ranked {
   windowMs: number
   max: number
   over: Over
-  /** Hits at once, for `add` and `set`; negative ones take hits back. Default 1. */
+  /** The number of hits for `add` and `set`. A negative number removes hits. Default 1. */
   points?: number
   /** With `over: 'block'`: how long the key is blocked. */
   blockMs?: number
@@ -39,27 +50,33 @@ export interface Count {
   leftMs: number
 }
 
-/** A hit as it is sent to the key's owner, with the count that the sender got from an earlier owner or counted locally. */
+/**
+ * A hit as sent to the key's owner. `known` is the count that the sender cached from an earlier owner, or
+ * counted locally.
+ */
 export interface CountRequest extends Hit {
   known?: Count
-  /** How many of the `known` hits the sender has counted alone, so that no owner knows them. */
+  /** How many of the `known` hits were counted locally, and never reported to an owner. */
   alone?: number
-  /** Whether a member that is no longer the owner has sent it on, or asks as the new owner: it goes to no further one. */
+  /**
+   * Set on a request that a leaving owner forwards, or that a new owner sends to the former one. It prevents
+   * further forwarding.
+   */
   isPassedOn?: boolean
 }
 
 interface Entry extends Window {
-  /** The member whose count this is. */
+  /** The member that owned this count when it was last updated. */
   by: string
-  /** Hits that were counted here while the owner did not answer, and that it has not been told. */
+  /** Hits counted locally while the owner was unresponsive, and not yet reported to it. */
   alone: number
 }
 
-/** The counts that one process remembers, by key. */
+/** The counts that one process owns or caches, by key. */
 export class Counts {
   readonly #entries = new LimiterTable<Entry>()
 
-  /** At most this many are remembered. */
+  /** Maximum number of entries. */
   get max(): number {
     return this.#entries.max
   }
@@ -68,22 +85,21 @@ export class Counts {
     this.#entries.max = max
   }
 
-  /** Open windows that were evicted. */
+  /** Statistics on windows that were evicted before they expired. */
   get evicted(): LimiterTable<Window>['evicted'] {
     return this.#entries.evicted
   }
 
-  /** How many entries there are, ended ones included. */
+  /** Number of entries, including expired ones. */
   get size(): number {
     return this.#entries.size
   }
 
-  /** The keys of all entries. */
   keys(): Iterable<string> {
     return this.#entries.keys()
   }
 
-  /** The count of a key, the member whose count it is, and the hits of it that no owner knows; undefined if its window has ended. */
+  /** Returns a key's count with its owner and unreported hits, or undefined if its window has expired. */
   find(key: string): (Count & Omit<Entry, 'endsAt'>) | undefined {
     const now = performance.now()
     const entry = this.#live(key, now)
@@ -92,14 +108,14 @@ export class Counts {
     return { hits, leftMs: endsAt - now, by, alone, limiter, limit }
   }
 
-  /** Remembers the count that another member has told. */
+  /** Stores a count that belongs to the member `by`. */
   learn(key: string, { hits, leftMs }: Count, by: string, { limiter = '', limit = 1 }: Ranked): void {
     // A read of an unknown key must not evict an open window.
     if (leftMs <= 0) this.#entries.delete(key)
     else this.#entries.set(key, { hits, endsAt: performance.now() + leftMs, by, alone: 0, limiter, limit })
   }
 
-  /** Goes on from a count that another member has given up, or from the one that is remembered here if that is higher. */
+  /** Takes over a count from another member. The local count is kept if it is higher. */
   take(key: string, received: Count & Ranked, by: string): void {
     const known = this.find(key)
     this.learn(
@@ -110,7 +126,9 @@ export class Counts {
     )
   }
 
-  /** Records that another member owns this key now, unless more hits arrived after `hits` were transferred. */
+  /**
+   * Records that another member owns this key now, unless more hits arrived after `hits` were transferred.
+   */
   markTransferred(key: string, hits: number, by: string): void {
     const entry = this.#entries.get(key)
     if (entry?.hits === hits) entry.by = by
@@ -122,12 +140,14 @@ export class Counts {
     if (entry) entry.alone = 0
   }
 
-  /** Forgets a key. */
   forget(key: string): void {
     this.#entries.delete(key)
   }
 
-  /** Carries out a hit. The count is that of the member `by` from then on, which may count alone because the owner does not answer. */
+  /**
+   * Applies a request, and records `by` as the count's owner. `isLocalFallback` means that the real owner is
+   * unresponsive.
+   */
   change(request: CountRequest, by: string, isAlone = false): Count {
     const { act, key, windowMs, max, over, known, alone = 0, points = 1, blockMs = 0 } = request
     const now = performance.now()

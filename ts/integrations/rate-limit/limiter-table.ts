@@ -1,23 +1,28 @@
 import { BoundedMap } from '../../common/bounded.js'
 import { performance } from '../../common/timers.js'
 
-/** How many entries are checked for expiry when a new one is added. So at most a quarter of them have expired. */
+/**
+ * Entries checked for expiry at each insertion. This keeps expired entries to at most a quarter of the table.
+ */
 const SWEEP = 4
-/** Keys over their limit take at most this share of a limiter's keys, or new clients would evict each other before they reach the limit. */
+/**
+ * Maximum fraction of a limiter's keys that stay protected for being over their limit. Without it, new
+ * clients would evict each other before reaching the limit.
+ */
 const OVER_SHARE = 0.9
 
-/** What a {@link LimiterTable} needs to know of an entry. */
+/** The fields of an entry that {@link LimiterTable} reads. */
 export interface Window {
   hits: number
   /** By `performance.now()`. */
   endsAt: number
   /** The limiter that the key belongs to. */
   limiter: string
-  /** Hits that the limiter allows. */
+  /** The number of hits that the limiter allows. */
   limit: number
 }
 
-/** The keys of one limiter, the least recently used first. */
+/** One limiter's keys, split by whether they exceed the limit. Least recently used first. */
 interface Share<W> {
   within: BoundedMap<string, W>
   over: BoundedMap<string, W>
@@ -26,13 +31,18 @@ interface Share<W> {
 const sizeOf = <W>({ within, over }: Share<W>): number => within.size + over.size
 
 /**
- * The open windows of several limiters, by key. When the table is full, the limiter with the most keys loses one, so a flood of keys at one
- * limiter leaves the others their share. It loses keys that are within their limit first, so a flood ends no block.
+ * A bounded table of the rate limit windows of several limiters, by key.
+ *
+ * A full table evicts from the limiter with the most keys, so flooding one limiter does not affect the
+ * others. It evicts keys within their limit first, so a flood does not unblock a client.
  */
 export class LimiterTable<W extends Window> {
-  /** The most keys. */
+  /** Maximum number of keys. */
   max = 0
-  /** Open windows that were evicted, how many of them were over their limit, and when the last was, by `performance.now()`. */
+  /**
+   * How many unexpired windows were evicted, how many of them were over their limit, and the last eviction's
+   * `performance.now()`.
+   */
   readonly evicted: { windows: number; blocks: number; at: number } = {
     windows: 0,
     blocks: 0,
@@ -40,14 +50,14 @@ export class LimiterTable<W extends Window> {
   }
   readonly #windows = new Map<string, W>()
   readonly #shares = new Map<string, Share<W>>()
-  /** Cycles through all entries: a long window must not keep shorter ones behind it from being deleted. */
+  /** Cycles through all entries, so that a long window cannot shield the expired ones behind it. */
   #sweep = this.#windows.entries()
 
   get size(): number {
     return this.#windows.size
   }
 
-  /** In order of insertion. */
+  /** Iterates over the keys in insertion order. */
   keys(): Iterable<string> {
     return this.#windows.keys()
   }
@@ -56,7 +66,10 @@ export class LimiterTable<W extends Window> {
     return this.#windows.get(key)
   }
 
-  /** Stores a window, or ranks it again after its hits have changed. The `limiter` of a stored window must not be modified. */
+  /**
+   * Stores a window, or re-ranks it after its hits have changed. The `limiter` of a stored window must not be
+   * modified.
+   */
   set(key: string, window: W): void {
     const held = this.#windows.get(key)
     if (held === undefined) this.#makeRoom()

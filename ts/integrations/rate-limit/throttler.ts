@@ -55,13 +55,13 @@ export class HearsayThrottlerStorage {
         max: limit,
         limiter: this.#prefix + throttlerName,
         limit,
-        // Without a duration, a client has to wait until the window is over.
+        // Without a block duration, the client is rejected until the window expires.
         over: blockDuration > 0 ? 'block' : 'nothing',
         blockMs: Math.max(0, blockDuration),
       },
       this.#timeoutMs,
     )
-    // The clock has fractions, so a whole window can be a rounding error too long.
+    // Round to milliseconds first, or a floating-point error could add a whole second.
     const [left, isBlocked] = [Math.ceil(Math.round(leftMs) / 1_000), hits > limit]
     return { totalHits: hits, timeToExpire: left, isBlocked, timeToBlockExpire: isBlocked ? left : 0 }
   }

@@ -1,25 +1,28 @@
 import { after, type Timer } from '../../common/timers.js'
 
-/** Callbacks for the answers to a request. */
+/** Callbacks for the responses to one request. */
 interface AnswerHandlers {
   answer: (answer: unknown) => void
-  /** Called once for each server: when all its answers have come, of which there were so many, or when it has gone. */
+  /** Called once per server, with its number of responses, when it has sent them all or is gone. */
   settled: (answers: number) => void
-  /** Called if servers are missing when the time is over. */
+  /** Called if some servers have not finished by the timeout. */
   late?: () => void
-  /** Only one client answers, whose server nobody knows. */
+  /** Whether exactly one client will respond, from an unknown server. */
   single?: boolean
 }
 
 interface Open extends AnswerHandlers {
-  /** By server: how many answers it gives (undefined until the server has said it), and how many have come. */
+  /**
+   * The servers that have not finished, with their expected (undefined until announced) and received numbers
+   * of responses.
+   */
   missing: Map<string, { expected: number | undefined; heard: number }>
   timer: Timer
 }
 
 /**
- * The answers of other Socket.IO servers to requests, and those of their clients to broadcasts. A server may die before it has answered, or
- * before all its clients have: then nobody waits for the rest.
+ * Tracks pending Socket.IO requests: it collects other servers' responses, and their clients'
+ * acknowledgements of broadcasts. When a server dies, requests stop waiting for its remaining responses.
  */
 export class Answers {
   readonly #open = new Map<string, Open>()
@@ -28,7 +31,10 @@ export class Answers {
     return this.#open.size
   }
 
-  /** Starts to wait for answers. Returns the function to call with those of this server's own clients. */
+  /**
+   * Starts waiting for responses from `servers`. Returns the callback for the acknowledgements of local
+   * clients.
+   */
   open(
     id: string,
     servers: Iterable<string>,
@@ -39,20 +45,23 @@ export class Answers {
     for (const server of servers) missing.set(server, { expected: undefined, heard: 0 })
     const answer = (value: unknown): void => {
       handlers.answer(value)
-      // The only client has answered, so the other servers have nothing to add.
+      // The only client has responded, so stop waiting for the other servers.
       if (handlers.single) for (const server of [...missing.keys()]) this.#settle(id, server)
     }
     const timer = after(timeoutMs, () => {
       this.#open.delete(id)
       handlers.late?.()
     })
-    // A broadcast reports no error: a timer of Socket.IO itself tells the caller that the time is over.
+    // For a broadcast this timer only cleans up. Socket.IO's own timer reports the timeout to the caller.
     if (handlers.late === undefined) timer.unref()
     this.#open.set(id, { ...handlers, answer, missing, timer })
     return answer
   }
 
-  /** Starts to wait for the answers to a request. `done` is called once, with an error if servers are missing after `timeoutMs`. */
+  /**
+   * Collects the responses to a request. Calls `done` once, with an error if some servers have not finished
+   * within `timeoutMs`.
+   */
   request(
     id: string,
     servers: readonly string[],
@@ -67,14 +76,14 @@ export class Answers {
         if (++settled === servers.length) done(null, answers)
       },
       late: () => {
-        // The words of the Redis adapter.
+        // Same message as in the Redis adapter.
         const text = `timeout reached: only ${settled} responses received out of ${servers.length}`
         done(new Error(text), answers)
       },
     })
   }
 
-  /** Takes answers that came from a server. `isLast` says that there are no more. */
+  /** Records responses from a server. `isLast` means that it will send no more. */
   take(id: string, server: string, answers: readonly unknown[], isLast = false): void {
     const open = this.#open.get(id)
     const from = open?.missing.get(server)
@@ -86,7 +95,7 @@ export class Answers {
     if (isLast || from.heard === from.expected) this.#settle(id, server)
   }
 
-  /** A server has said how many of its clients are to answer. */
+  /** Records how many of a server's clients will acknowledge a broadcast. */
   expect(id: string, server: string, clients: number): void {
     const from = this.#open.get(id)?.missing.get(server)
     if (from === undefined) return
@@ -95,7 +104,8 @@ export class Answers {
   }
 
   gone(server: string): void {
-    // A packet for a single client stays open: its client may have been on that server, and then the caller must get Socket.IO's timeout.
+    // A request to a single client stays pending. The client may have been on that server, and the caller
+    // must then get Socket.IO's timeout.
     for (const [id, { single }] of [...this.#open]) if (!single) this.#settle(id, server)
   }
 

@@ -2,7 +2,7 @@ import { getOrMake } from '../../common/maps.js'
 import { perProcess } from '../../common/per-process.js'
 import { queueMicrotask } from '../../common/timers.js'
 
-/** A Socket.IO server, as far as closing is concerned. */
+/** The `close` method of a Socket.IO server. */
 export interface ClosableIo {
   close(callback?: (error?: Error) => void): unknown
 }
@@ -14,8 +14,9 @@ interface Closable {
 const adaptersOf = perProcess('closable adapters', () => new WeakMap<ClosableIo, Set<Closable>>())
 
 /**
- * Makes `io.close()` close an adapter, which Socket.IO 4.6 and early 4.7 do not. Other servers would still count this one, and would not
- * get its sessions. Returns a function that forgets the adapter.
+ * Patches `io.close()` to close an adapter too, which Socket.IO 4.6 and early 4.7 do not do. Other servers
+ * would otherwise keep counting this server, and never get its sessions. Returns a function that unregisters
+ * the adapter.
  */
 export function closeWith(io: ClosableIo, adapter: Closable): () => void {
   const adapters = getOrMake(adaptersOf, io, () => {
@@ -26,7 +27,8 @@ export function closeWith(io: ClosableIo, adapter: Closable): () => void {
       const result = close(
         callback && ((error) => queueMicrotask(() => void closed.then(() => callback(error)))),
       )
-      // Only now, because the server has just disconnected the clients whose sessions are handed over.
+      // Close the adapters after the server has disconnected its clients, so that their sessions are handed
+      // over.
       closed = Promise.allSettled([...all].map((one) => one.close()))
       return closed.then(() => result)
     }

@@ -11,43 +11,55 @@ import type { Broken, Wanted } from './recovery.js'
 import { Turns } from './turns.js'
 import { type Answer, type Introduced, isAnswer, isIntroductions, isWanted, type Takes } from './wire.js'
 
-/** Topic of the answers to requests of Socket.IO servers. */
+/** Topic for responses to Socket.IO requests. */
 export const ANSWERS = 'answers'
-/** Topic by which a server asks for the session of a client that has come back to it from another server. */
+/** Topic on which a server requests the session of a client that has reconnected from another server. */
 export const SESSIONS = 'sessions'
 const ALIVE = 'alive'
 const SERVERS = 'servers'
-/** How long adapters are batched before they are announced to a member: members often join together, and so do namespaces. */
+/**
+ * How long adapters are batched before they are announced to a member, because members and namespaces often
+ * appear together.
+ */
 const BATCH_DELAY_MS = 10
 /** Delay before an unanswered announcement is retried. */
 const RETRY_DELAY_MS = 1_000
-/** Servers that a message names at most. */
+/** Maximum number of servers in one announcement. */
 const SERVERS_EACH = 1_000
 
 /** Members of the last release answer an introduction with `true`. */
 const isIntroducedBack = either(isIntroductions, oneOf(true))
 
-/** The adapter of one Socket.IO namespace on one server, as far as the hub needs it. */
+/**
+ * The methods that the hub calls on each adapter. An adapter serves one Socket.IO namespace on one server.
+ */
 export interface HubAdapter {
   readonly introduction: Introduced
-  /** Another member, `from`, has said that it runs the server `uid`. */
+  /** Records that the member `from` runs the server `uid`. */
   meet(uid: string, from: string, takes: Takes): void
+  /** Handles a response that this member received. Ignores it if it is for another adapter. */
   answered(answer: Answer): void
-  /** Forgets the servers that have gone, and waits for none of their answers. */
+  /** Removes the servers that match `isGone`, and stops waiting for their responses. */
   forget(isGone: (run: string | undefined, from: string) => boolean): void
-  /** A member has come, and its servers are not known yet. */
+  /** Sends all packets to all servers for `JOIN_GRACE_MS`, because some servers may not be known yet. */
   expect(): void
-  /** Hands a session to the server that its client reconnected to; undefined if the session is not here. */
+  /**
+   * Removes and returns the session of a client that has reconnected elsewhere; undefined if the session is
+   * not here.
+   */
   handOver(wanted: Wanted): Broken | undefined
-  /** Fetches a session of this server from the member to which it went, unless that is this member, `self`. */
+  /**
+   * Fetches a session that originated on this server from the member that took it last, unless that is this
+   * member, `self`.
+   */
   follow(wanted: Wanted, self: string): Promise<Broken | undefined>
-  /** Remembers that this member has given the session to the member `to`. */
+  /** Records that the member `to` has taken a session that originated on this server. */
   gone(wanted: Wanted, to: string): void
 }
 
 /**
- * What all adapters of a process have in common. A Socket.IO server has an adapter for each of its namespaces, and there may be thousands:
- * so the process has one heartbeat for all of them, and introduces them together.
+ * Shares heartbeats, announcements and responders between the adapters of one process. Socket.IO creates an
+ * adapter per namespace, and there can be thousands.
  */
 export class Hub {
   readonly #cluster: AnyCluster
@@ -55,11 +67,11 @@ export class Hub {
   readonly inbound: Inbound
   /** Paces the clients that recover their sessions. */
   readonly turns: Turns = new Turns()
-  /** By Socket.IO namespace. */
+  /** The local adapters, by Socket.IO namespace. */
   readonly #adapters = new Map<string, Set<HubAdapter>>()
-  /** When each member last sent something. */
+  /** When each member last sent a heartbeat or an announcement. */
   readonly #lastSeen = new Map<string, number>()
-  /** Adapters that are about to be introduced, by member. */
+  /** The adapters that are batched for announcement, by recipient. */
   readonly #introductions = new Map<string, Set<HubAdapter>>()
   #end: (() => void) | undefined
   #beat: { timer: NodeJS.Timeout; ms: number } | undefined
@@ -70,7 +82,7 @@ export class Hub {
     this.inbound = new Inbound(this.space)
   }
 
-  /** Adds an adapter. The shortest `heartbeatMs` of all adapters holds for all. */
+  /** Adds an adapter. The shared heartbeat uses the shortest `heartbeatMs` of all adapters. */
   add(adapter: HubAdapter, heartbeatMs: number): void {
     const [namespace] = adapter.introduction
     getOrMake(this.#adapters, namespace, () => new Set()).add(adapter)
@@ -92,7 +104,7 @@ export class Hub {
     this.#end = undefined
   }
 
-  /** The id of a member, which is new after each of its starts; undefined for an unknown member. */
+  /** Returns a member's instance ID, which changes at each restart; undefined for an unknown member. */
   idOf(name: string): string | undefined {
     return this.#cluster.member(name)?.id
   }
@@ -103,12 +115,12 @@ export class Hub {
     return liveness !== 'left' && liveness !== 'dead'
   }
 
-  /** When a member last sent something. */
+  /** Returns when a member last sent a heartbeat or an announcement. */
   lastSeenAt(member: string): number {
     return this.#lastSeen.get(member) ?? Number.NEGATIVE_INFINITY
   }
 
-  /** Tells a member of adapters, soon and together with others. */
+  /** Announces adapters to a member, in a batch that is sent after `BATCH_DELAY_MS`. */
   introduce(member: string, adapters: Iterable<HubAdapter>): void {
     const waiting = this.#introductions.get(member) ?? new Set()
     for (const adapter of adapters) waiting.add(adapter)
@@ -120,7 +132,10 @@ export class Hub {
     }).unref()
   }
 
-  /** Introduces an adapter to all members. Resolves when it knows their servers, or after `timeoutMs`. */
+  /**
+   * Announces an adapter to all members. Resolves when they have responded with their servers, or after
+   * `timeoutMs`.
+   */
   async introduceToAll(adapter: HubAdapter, timeoutMs: number): Promise<void> {
     // After the member has stopped, the server continues alone.
     const members = attempt(() => this.#cluster.members({ liveness: 'alive' })) ?? []
@@ -145,9 +160,9 @@ export class Hub {
         if (Array.isArray(back)) this.#meet(back, member)
         sent += SERVERS_EACH
       } catch (error) {
-        // Else it has gone, or has no Socket.IO server.
+        // Any other error means that the member is gone, or has no Socket.IO server.
         if (!['ERR_HEARSAY_TIMEOUT', 'ERR_HEARSAY_BUSY'].includes(codeOf(error))) return
-        // The other member hangs, or this one is busy.
+        // The other member is unresponsive, or this one is overloaded.
         await sleep(RETRY_DELAY_MS)
       }
     }
@@ -161,8 +176,8 @@ export class Hub {
   }
 
   /**
-   * The adapters here of the same namespaces. Whoever took this member for dead while it stood still has forgotten them, and this member does
-   * not learn that.
+   * Lists the local adapters of the announced namespaces, as the response. The sender may have declared this
+   * member dead during a pause and forgotten its servers, without this member noticing.
    */
   #beside(introductions: readonly Introduced[]): Introduced[] {
     const namespaces = new Set(introductions.map(([namespace]) => namespace))
@@ -177,7 +192,7 @@ export class Hub {
       this.#lastSeen.delete(name)
       for (const adapter of this.#all()) adapter.forget((run) => run === id)
     }
-    // A member that was started anew has another id: what ran before under its name is gone.
+    // A restarted member has a new ID, so remove the servers of its previous instance.
     const came = ({ name, id }: Member): void => {
       for (const adapter of this.#all()) {
         adapter.forget((run, from) => from === name && run !== id)
@@ -211,7 +226,7 @@ export class Hub {
     const here = [...this.#all()]
     let found: Broken | undefined
     for (const adapter of here) found ??= adapter.handOver(wanted)
-    // A member does not ask itself: all its servers have just been looked at.
+    // Skip sessions that this member took itself, because the loop above has checked all its servers.
     for (const adapter of here) found ??= await adapter.follow(wanted, this.#cluster.self.name)
     if (found === undefined) return null
     for (const adapter of here) adapter.gone(wanted, from)

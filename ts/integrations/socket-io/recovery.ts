@@ -6,41 +6,50 @@ import { after, performance, type Timer } from '../../common/timers.js'
 const RETAINED_MAX = 100_000
 /** How often expired packets and sessions are removed. */
 const SWEEP_INTERVAL_MS = 5_000
-/** Memory that a kept packet takes besides its content, in bytes. */
+/** Memory overhead per retained packet, in bytes. */
 const PACKET_BYTES = 300
-/** Servers whose last packet number is remembered, at most. */
+/** Maximum number of servers whose last packet number is tracked. */
 const SERVERS_MAX = 10_000
-/** Longest session id and offset that are taken from a client. Those of Socket.IO are shorter. */
+/** Maximum length of a session ID or offset accepted from a client. Valid ones are shorter. */
 const ID_MAX = 64
 
-/** Closed servers whose sessions are kept, at most. */
+/** Maximum number of closed servers whose sessions are retained. */
 const ESTATES_MAX = 100
-/** What a closing server leaves to the others at most: the order of its last packets, and the sessions in each message. */
+/** Limits of a handover: the number of packets whose order it includes, and the sessions per message. */
 const ORDER_MAX = 20_000
 const SESSIONS_EACH = 100
 
-/** What a client had when its connection broke. */
+/** The session of a disconnected client, and which packets the client had received. */
 export interface Broken {
   session: Omit<Session, 'missedPackets'>
-  /** By server: the number up to which the client had got all packets that were for it. */
+  /** By sending server: the packet number up to which the client received everything addressed to it. */
   had: [server: string, number: number][]
-  /** How long ago the client's server started. Earlier packets of servers that are not in `had` were not for the client. Older versions send none. */
+  /**
+   * The uptime of the client's server. Older packets from servers that are not in `had` were not addressed to
+   * the client.
+   */
   uptimeMs?: number | undefined
-  /** By server: the age of its oldest packet that the client missed. Missing in inherited sessions, and from older versions. */
+  /**
+   * By sending server: the age of the oldest packet that the client missed. Absent if the session came from a
+   * handover.
+   */
   missedMs?: [server: string, ageMs: number][] | undefined
 }
 
-/** What a server that closes leaves to the others, in several parts. */
+/**
+ * One message of the handover that a closing server broadcasts, so that other servers can restore its
+ * sessions.
+ */
 export interface Estate {
   server: string
-  /** The number of the last packet of each server. */
+  /** The number of the last packet received from each server. */
   heard: [server: string, number: number][]
-  /** Packets in the order of their delivery: the place of their server in `heard`, and the number. */
+  /** The packets in delivery order, each as its server's index in `heard` and its number. */
   order: [index: number, number: number][]
   /** The position of the first packet of `order`. */
   first: number
   sessions: Broken['session'][]
-  /** As in {@link Broken}. */
+  /** The uptime of the closing server. */
   uptimeMs?: number | undefined
 }
 
@@ -48,16 +57,16 @@ interface Inherited extends Omit<Estate, 'sessions'> {
   sessions: Map<string, Broken['session']>
 }
 
-/** A session, and how far its client had come. */
+/** A client's request to resume its session. */
 export interface Wanted {
-  /** The server that has the session. */
+  /** The server that issued the client's offset. */
   server: string
   pid: string
-  /** The position of the last packet that the client had, in the order in which that server delivered them. */
+  /** The position of the client's last packet in that server's delivery order. */
   position: number
 }
 
-/** To whom a packet goes. */
+/** The recipients of a packet. */
 interface Audience {
   rooms: string[]
   except: string[]
@@ -66,53 +75,58 @@ interface Audience {
 interface RetainedPacket extends Audience {
   server: string
   number: number
-  /** The content of the packet as clients get it, with the offset as its last element. */
+  /** The packet's content as clients receive it, with the offset as its last element. */
   data: unknown[]
   at: number
   bytes: number
 }
 
 /**
- * What Socket.IO's connection state recovery needs of one server. Each server numbers its packets, and every server keeps the packets of
- * all servers for a while. So the last number that a client had of each server tells any server which packets the client missed, in
- * whatever order they came.
+ * One server's state for Socket.IO's connection state recovery.
+ *
+ * Each server numbers the packets that it sends, and retains the recent packets of all servers. Given a
+ * client's last number from each server, any server can work out which packets it missed, whatever their
+ * arrival order.
  */
 export class Recovery {
   readonly #server: string
   readonly #keepMs: number
   readonly #bytesMax: number
   readonly #startedAt = performance.now()
-  /** The kept packets, in the order of their delivery to the clients of this server. Those before `#first` are forgotten. */
+  /** The retained packets, in local delivery order. Slots before the position `#first` are empty. */
   #packets: (RetainedPacket | undefined)[] = []
-  /** Bytes of all packets. */
+  /** Total size of the retained packets. */
   bytes = 0
   #sweeper: Timer | undefined
-  /** The position of the first packet of `#packets`, and of the first that has not expired. */
+  /** The positions of `#packets[0]`, and of the oldest retained packet. */
   #begin = 0
   #first = 0
-  /** By server: the number and time of its last packet, and the number from which all its packets are here. */
+  /**
+   * By sending server: the number and time of its last packet, and the number since which no packet is
+   * missing.
+   */
   readonly #received = new BoundedMap<string, { last: number; at: number; since: number }>(SERVERS_MAX)
   readonly #estates = new BoundedMap<string, Inherited & { until: number }>(ESTATES_MAX)
   readonly #sessions = new BoundedMap<string, { session: Broken['session']; until: number }>(RETAINED_MAX)
   /**
-   * By session id, what clients that came from another server asked for. One that loses its connection before it gets a packet here asks
-   * for the same again.
+   * The resume requests of clients that came from another server, by session ID. A client that disconnects
+   * again before it receives a packet here repeats the same request.
    */
   readonly #arrived = new BoundedMap<string, { wanted: Wanted; broken: Broken; until: number }>(RETAINED_MAX)
-  /** By session id, the members to which sessions of this server went. */
+  /** The member that took each of this server's sessions, by session ID. */
   readonly #departed = new BoundedMap<string, { to: string; until: number }>(RETAINED_MAX)
   readonly #tables = [this.#sessions, this.#arrived, this.#departed, this.#estates]
   /** The content of packets that Socket.IO could not encode. */
   readonly #discarded = new WeakSet<unknown[]>()
 
-  /** Keeps packets and sessions for `keepMs`, and packets of `bytesMax` at most. */
+  /** Retains packets and sessions for `keepMs`, with at most `bytesMax` of packets. */
   constructor(server: string, keepMs: number, bytesMax: number = 16_000_000) {
     this.#server = server
     this.#keepMs = keepMs
     this.#bytesMax = bytesMax
   }
 
-  /** Forgets everything. */
+  /** Drops all packets and sessions, and stops the sweep timer. */
   close(): void {
     this.#sweeper?.cancel()
     this.#sweeper = undefined
@@ -121,7 +135,7 @@ export class Recovery {
     for (const table of this.#tables) table.clear()
   }
 
-  /** Frees the memory of what nobody can ask for any more, also when no further packets come. */
+  /** Removes expired packets and sessions, so that an idle server frees their memory too. */
   #sweep(): void {
     const now = performance.now()
     this.#prune(now)
@@ -134,12 +148,12 @@ export class Recovery {
     this.#sweeper ??= after(SWEEP_INTERVAL_MS, () => this.#sweep()).unref()
   }
 
-  /** The number of the next packet of this server. */
+  /** The number of this server's next packet. */
   get next(): number {
     return (this.#received.get(this.#server)?.last ?? 0) + 1
   }
 
-  /** Keeps a packet that is about to be delivered. Returns the offset by which a client names it. */
+  /** Retains a packet that is about to be delivered. Returns the offset from which a client can resume. */
   keep(server: string, number: number, data: unknown[], { rooms, except }: Audience): string {
     const received = this.#received.get(server)
     const since = received?.last === number - 1 ? received.since : number
@@ -153,32 +167,32 @@ export class Recovery {
     return this.offset
   }
 
-  /** The offset of the last packet that was kept. */
+  /** The offset of the last retained packet. */
   get offset(): string {
     return `${this.#server} ${this.#end - 1}`
   }
 
-  /** Leaves a packet out of recoveries: one that cannot be encoded would make each of them throw. */
+  /** Excludes a packet that cannot be encoded from replays, which it would make throw. */
   discard(data: unknown[]): void {
     this.#discarded.add(data)
   }
 
-  /** Keeps the session of a client that has lost its connection to this server. */
+  /** Retains the session of a client that has disconnected from this server. */
   persist(session: Broken['session']): void {
     this.#remember(this.#sessions, session.pid, { session })
   }
 
-  /** Remembers a session that came from another server, with what its client asked for. */
+  /** Records a session that came from another server, with its client's resume request. */
   arrive(wanted: Wanted, broken: Broken): void {
     this.#remember(this.#arrived, wanted.pid, { wanted, broken })
   }
 
-  /** Remembers to which member a session of this server has gone. */
+  /** Records that the member `to` has taken one of this server's sessions. */
   depart(pid: string, to: string): void {
     this.#remember(this.#departed, pid, { to })
   }
 
-  /** The member to which a session of this server went last. */
+  /** Returns the member that last took one of this server's sessions. */
   takerOf(pid: string): string | undefined {
     const found = this.#departed.get(pid)
     return found !== undefined && found.until > performance.now() ? found.to : undefined
@@ -191,12 +205,15 @@ export class Recovery {
     this.#sweepLater()
   }
 
-  /** Whether the client of this session was here last, as far as it knows. */
+  /** Whether the client may still be connected here: its offset names this server, or it has resumed here. */
   mayHave({ server, pid }: Wanted): boolean {
     return server === this.#server || this.#arrived.has(pid)
   }
 
-  /** Gives away a session of this server or of one that has closed, once; undefined if it is not here, or the offset is too old. */
+  /**
+   * Removes and returns a local or handed-over session. Returns undefined if it is not here, or the offset is
+   * too old.
+   */
   take(wanted: Wanted): Broken | undefined {
     const { server, pid, position } = wanted
     if (!Number.isInteger(position)) return undefined
@@ -221,7 +238,9 @@ export class Recovery {
     }
   }
 
-  /** Adds to the ages in `broken` the time for which it has been in a table, where it expires at `until`. */
+  /**
+   * Adds the time that a session has spent in a table to its ages. `until` is when its table entry expires.
+   */
   #aged({ uptimeMs, missedMs, ...rest }: Broken, until: number): Broken {
     const ms = performance.now() - (until - this.#keepMs)
     return {
@@ -231,7 +250,10 @@ export class Recovery {
     }
   }
 
-  /** The session of a client that came from another server and lost its connection before it got a packet here: it has what it had then. */
+  /**
+   * Takes the session of a client that resumed here and disconnected before receiving a packet, so that its
+   * position has not changed.
+   */
   #takeAgain({ server, pid, position }: Wanted): Broken | undefined {
     const [arrival, found] = [this.#arrived.get(pid), this.#sessions.get(pid)]
     const now = performance.now()
@@ -256,7 +278,7 @@ export class Recovery {
     return this.#aged({ session, had: hadBefore(received, after), uptimeMs }, until)
   }
 
-  /** What the other servers need to restore the sessions of this one when it has closed. */
+  /** Builds the handover messages that let other servers restore this server's sessions after it closes. */
   leave(): Estate[] {
     const sessions = [...this.#sessions.values()].map(({ session }) => session)
     if (sessions.length === 0) return []
@@ -278,17 +300,21 @@ export class Recovery {
     return parts
   }
 
-  /** Keeps a part of what another server left when it closed. */
+  /** Stores one handover message from a closing server. */
   inherit({ sessions, ...rest }: Estate): void {
     const { server } = rest
     if (!this.#estates.has(server)) this.#remember(this.#estates, server, { ...rest, sessions: new Map() })
     for (const session of sessions) this.#estates.get(server)?.sessions.set(session.pid, session)
   }
 
-  /** The session with what its client missed; undefined if some of that is not here. */
+  /**
+   * Returns a session with the packets that its client missed, or undefined if some of them are not retained
+   * here.
+   */
   restore({ session, had, uptimeMs = Number.POSITIVE_INFINITY, missedMs = [] }: Broken): Session | undefined {
     const now = performance.now()
-    // A packet from after this server's start is still on its way; an earlier one never arrives.
+    // For an unknown sender, a packet sent after this server started is still in flight. An earlier one will
+    // never arrive.
     if (missedMs.some(([server, ageMs]) => !this.#received.has(server) && now - ageMs < this.#startedAt))
       return undefined
     const numbers = new Map([...this.#numbersAt(now - uptimeMs), ...had])
@@ -304,7 +330,7 @@ export class Recovery {
     return { ...session, missedPackets }
   }
 
-  /** By server: the number of its last packet that arrived here before `time`, as far as it is still known. */
+  /** Returns the number of each server's last packet that arrived before `time`, where it is still known. */
   #numbersAt(time: number): Map<string, number> {
     const numbers = new Map<string, number>()
     for (const { server, number, at } of this.#from(this.#first)) {
@@ -319,7 +345,7 @@ export class Recovery {
     return this.#begin + this.#packets.length
   }
 
-  /** The packets from this position on, which is `#first` or later. */
+  /** Returns the packets from `position` onward, which must be at least `#first`. */
   #from(position: number): RetainedPacket[] {
     return this.#packets.slice(position - this.#begin) as RetainedPacket[]
   }
@@ -347,7 +373,7 @@ function isFor({ rooms: joined }: Broken['session'], { rooms, except }: Audience
   return (rooms.length === 0 || rooms.some(isIn)) && !except.some(isIn)
 }
 
-/** About how many bytes the content of a packet takes. */
+/** Estimates the size of a packet's content, in bytes. */
 function bytesOf(value: unknown): number {
   if (typeof value === 'string') return Buffer.byteLength(value)
   if (typeof value !== 'object' || value === null) return 8
@@ -357,7 +383,7 @@ function bytesOf(value: unknown): number {
   return bytes
 }
 
-/** By server: the number of its last packet before the packets in `after`. */
+/** Rewinds each server's last packet number to just before the packets in `after`. */
 function hadBefore(
   received: Broken['had'],
   after: readonly { server: string; number: number }[],
@@ -367,7 +393,9 @@ function hadBefore(
   return [...had]
 }
 
-/** Reads what a client sends to recover: its session id, and the offset of the last packet that it had. Undefined if they are malformed. */
+/**
+ * Parses the session ID and offset that a client sends to resume. Returns undefined if they are malformed.
+ */
 export function wantedOf(pid: string, offset: string): Wanted | undefined {
   if (pid.length > ID_MAX || offset.length > ID_MAX) return undefined
   const [, server, position] = /^([0-9a-f]+) (\d+)$/.exec(offset) ?? []

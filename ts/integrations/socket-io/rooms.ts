@@ -5,44 +5,50 @@ import type { Namespace } from '../../namespace.js'
 import { topicOf } from '../common/topic.js'
 import { isMessage, type Numbered } from './wire.js'
 
-/** A packet for more rooms goes to all servers. */
+/** Maximum number of room topics for one packet. A packet for more rooms goes to all servers. */
 const ROOMS_MAX = 8
-/** After a server was told to let clients into a room, packets for the room go to all servers for this long: the server has to subscribe first. */
+/**
+ * How long a room's packets go to all servers after a `socketsJoin`, while those servers subscribe to its
+ * topic.
+ */
 const JOIN_GRACE_MS = 3_000
 const JOINING_MAX = 10_000
 
 type RoomListener = (message: Numbered, sender: { from: string }) => void
 
-/** The rooms of a Socket.IO namespace as topics: a server subscribes to those in which it has clients. */
+/**
+ * Maps the rooms of a Socket.IO namespace to topics. A server subscribes to the rooms in which it has
+ * clients.
+ */
 export class Rooms {
   readonly #space: Namespace
   readonly #inbound: Inbound
   readonly #before: string
   readonly #listener: RoomListener
   readonly #ends = new Map<unknown, () => void>()
-  /** Rooms that other servers were just told to fill, oldest first. */
+  /** Rooms of recent `socketsJoin` calls, with the end of their grace period, oldest first. */
   readonly #joining = new BoundedMap<string, number>(JOINING_MAX, {
     evicted: (until) => {
       this.#anyUntil = until
     },
   })
-  /** Until then any room may have been filled a moment ago: there were too many to remember. */
+  /** After `#joining` overflows, every room counts as being in its grace period until this time. */
   #anyUntil = 0
 
   constructor(space: Namespace, inbound: Inbound, topic: string, listener: RoomListener) {
     this.#inbound = inbound
     this.#space = space
-    // With its length, as a namespace may have a name that begins with another's and a space.
+    // Include the length, because one namespace's name can start with another's name and a space.
     this.#before = `room ${topic.length} ${topic} `
     this.#listener = listener
   }
 
-  /** The first client enters a room here. Throws as `subscribe` does. */
+  /** Subscribes to a room when its first local client joins. Throws like `subscribe`. */
   enter(room: unknown): void {
     this.#ends.set(room, this.#inbound.subscribe(this.#topic(room), isMessage, this.#listener))
   }
 
-  /** The last client of this server has left a room. */
+  /** Unsubscribes from a room when its last local client leaves. */
   leave(room: unknown): void {
     this.#ends.get(room)?.()
     this.#ends.delete(room)
@@ -53,14 +59,14 @@ export class Rooms {
     this.#ends.clear()
   }
 
-  /** Other servers are told to let clients into these rooms. */
+  /** Starts the grace period for the rooms of a `socketsJoin`. */
   fill(rooms: readonly unknown[]): void {
     const now = performance.now()
     this.#joining.deleteWhile((until) => until <= now)
     for (const room of rooms) this.#joining.set(String(room), now + JOIN_GRACE_MS)
   }
 
-  /** The topics to which a packet for these rooms goes; undefined if it must go to all servers. */
+  /** Returns the topics for a packet to these rooms, or undefined if it must go to all servers. */
   topics(rooms: readonly unknown[]): string[] | undefined {
     const now = performance.now()
     if (rooms.length === 0 || rooms.length > ROOMS_MAX || this.#anyUntil > now) return undefined
@@ -69,7 +75,7 @@ export class Rooms {
   }
 
   #topic(room: unknown): string {
-    // For Socket.IO the rooms 5 and '5' are two.
+    // Include the type, because Socket.IO treats 5 and '5' as different rooms.
     return topicOf(this.#space, `${this.#before}${typeof room} ${String(room)}`)
   }
 }

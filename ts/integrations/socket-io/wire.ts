@@ -16,28 +16,31 @@ import {
 } from '../../common/shapes.js'
 import type { Broken, Estate, Wanted } from './recovery.js'
 
-/** Which packets for rooms a server needs: those of its own rooms, or all, because its clients recover them. */
+/**
+ * Which room packets a server needs: those for its own rooms, or all of them, as for connection state
+ * recovery.
+ */
 export type Takes = 'rooms' | 'all'
 
-/** An adapter as a member tells others of it. */
+/** Announces an adapter to other members. */
 export type Introduced = [namespace: string, uid: string, takes: Takes]
 
-/** A message to all servers. */
+/** A Socket.IO cluster message, with the fields that this adapter adds. */
 export type Numbered = ClusterMessage & {
-  /** The number of the packet in this message, if clients get that packet when they recover. */
+  /** The sender's sequence number for the packet, if recovering clients can have it replayed. */
   number?: number
-  /** In a heartbeat: which packets for rooms the server that sends it needs. */
+  /** In a heartbeat: which room packets the sender needs. */
   takes?: Takes
-  /** The number of a packet that is sent to several rooms. */
+  /** Identifies a packet that is sent on several room topics, so that receivers can drop duplicates. */
   copy?: number
 }
 
 /** A response to one server. */
 export interface Answer {
-  /** The server that asked. */
+  /** The uid of the requesting server. */
   to: string
   response: ClusterResponse
-  /** Further parts of this answer follow. */
+  /** Whether more parts of this response follow. */
   more?: boolean
 }
 
@@ -51,7 +54,7 @@ export interface SocketDetails {
 
 type Fields = Record<string, unknown>
 
-/** The type of Socket.IO's packets that are events. */
+/** The Socket.IO packet type of events. */
 export const EVENT = 2
 
 /** An unknown value counts as `all`. */
@@ -80,7 +83,7 @@ const MESSAGES = new Map<unknown, Shape<unknown>>([
 
 const sockets = listOf(recordOf<SocketDetails>({ id: isString, handshake: isRecord, rooms: isList }))
 
-/** The same for responses. */
+/** The shape of `data` for each type of response. */
 const RESPONSES = new Map<unknown, Shape<unknown>>([
   [MessageType.FETCH_SOCKETS_RESPONSE, recordOf<Fields>({ requestId, sockets })],
   [MessageType.BROADCAST_CLIENT_COUNT, recordOf<Fields>({ requestId, clientCount: isCount })],

@@ -10,7 +10,7 @@ interface LocalDriver {
   dispose(): void
 }
 
-/** Keeps the items of a build, which starts no member. */
+/** Creates an in-process driver for use during a build, when no member starts. */
 export function inMemory(): LocalDriver {
   const items = new Map<string, string>()
   const keysOf = (base = ''): string[] => [...items.keys()].filter((key) => key.startsWith(base))
