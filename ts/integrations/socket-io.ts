@@ -366,9 +366,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
         else resolve(own.concat(sockets))
       })
       this.#watchSilence()
-      // Members of the last release answer in several parts only if `inParts` is there.
-      const data = { opts: encoded(opts), requestId, inParts: true }
-      this.publish({ type: MessageType.FETCH_SOCKETS, data })
+      this.publish({ type: MessageType.FETCH_SOCKETS, data: { opts: encoded(opts), requestId } })
     })
   }
 

@@ -2,7 +2,7 @@ import type { AnyCluster } from '../../any-cluster.js'
 import { attempt, codeOf, within } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
 import type { Member } from '../../common/member.js'
-import { either, isAnything, oneOf } from '../../common/shapes.js'
+import { isAnything } from '../../common/shapes.js'
 import { after, clearInterval, performance, setInterval, sleep } from '../../common/timers.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
@@ -26,9 +26,6 @@ const BATCH_DELAY_MS = 10
 const RETRY_DELAY_MS = 1_000
 /** Maximum number of servers in one announcement. */
 const SERVERS_EACH = 1_000
-
-/** Members of the last release answer an introduction with `true`. */
-const isIntroducedBack = either(isIntroductions, oneOf(true))
 
 /**
  * The methods that the hub calls on each adapter. An adapter serves one Socket.IO namespace on one server.
@@ -156,8 +153,7 @@ export class Hub {
     for (let sent = 0; sent < introductions.length; ) {
       try {
         const some = introductions.slice(sent, sent + SERVERS_EACH)
-        const back = await this.inbound.request(member, SERVERS, some, isIntroducedBack)
-        if (Array.isArray(back)) this.#meet(back, member)
+        this.#meet(await this.inbound.request(member, SERVERS, some, isIntroductions), member)
         sent += SERVERS_EACH
       } catch (error) {
         // Any other error means that the member is gone, or has no Socket.IO server.

@@ -28,7 +28,7 @@ export interface Broken {
    * The uptime of the client's server. Older packets from servers that are not in `had` were not addressed to
    * the client.
    */
-  uptimeMs?: number | undefined
+  uptimeMs: number
   /**
    * By sending server: the age of the oldest packet that the client missed. Absent if the session came from a
    * handover.
@@ -50,7 +50,7 @@ export interface Estate {
   first: number
   sessions: Broken['session'][]
   /** The uptime of the closing server. */
-  uptimeMs?: number | undefined
+  uptimeMs: number
 }
 
 interface Inherited extends Omit<Estate, 'sessions'> {
@@ -245,7 +245,7 @@ export class Recovery {
     const ms = performance.now() - (until - this.#keepMs)
     return {
       ...rest,
-      uptimeMs: uptimeMs === undefined ? undefined : uptimeMs + ms,
+      uptimeMs: uptimeMs + ms,
       missedMs: missedMs?.map(([server, ageMs]) => [server, ageMs + ms]),
     }
   }
@@ -311,7 +311,7 @@ export class Recovery {
    * Returns a session with the packets that its client missed, or undefined if some of them are not retained
    * here.
    */
-  restore({ session, had, uptimeMs = Number.POSITIVE_INFINITY, missedMs = [] }: Broken): Session | undefined {
+  restore({ session, had, uptimeMs, missedMs = [] }: Broken): Session | undefined {
     const now = performance.now()
     // For an unknown sender, a packet sent after this server started is still in flight. An earlier one will
     // never arrive.

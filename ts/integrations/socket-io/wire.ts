@@ -129,7 +129,7 @@ const isNumbers = listOf(tupleOf<[string, number]>(isString, isNumber))
 export const isBroken: Shape<Broken> = recordOf<Broken>({
   session: isSession,
   had: isNumbers,
-  uptimeMs: optional(isNumber),
+  uptimeMs: isNumber,
   missedMs: optional(isNumbers),
 })
 
@@ -138,6 +138,6 @@ export const isEstate: Shape<Estate> = recordOf<Estate>({
   heard: isNumbers,
   order: listOf(tupleOf<[number, number]>(isNumber, isNumber)),
   first: isCount,
-  uptimeMs: optional(isNumber),
+  uptimeMs: isNumber,
   sessions: listOf(isSession),
 })
