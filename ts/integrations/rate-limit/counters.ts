@@ -78,8 +78,6 @@ export class Counters {
   readonly #counts = new Counts()
   /** Members that run no limiter. */
   readonly #idle = new Set<string>()
-  /** Members that had no responder for a transfer of counts. */
-  readonly #deaf = new Set<string>()
   /**
    * Number of limiter announcements received. If it changes during a request, a "no responder" error may be
    * out of date.
@@ -108,7 +106,6 @@ export class Counters {
     this.#ring.on('change', ({ removed }) => {
       for (const name of removed) {
         this.#idle.delete(name)
-        this.#deaf.delete(name)
         this.#doubted.delete(name)
       }
       void this.#transfer()
@@ -124,7 +121,6 @@ export class Counters {
     this.#inbound.subscribe(HERE, isAnything, (_payload, { from }) => {
       this.#arrivals++
       this.#idle.delete(from)
-      this.#deaf.delete(from)
       void this.#transfer()
     })
     this.#inbound.subscribe(GONE, isAnything, (_payload, { from }) => this.#idle.add(from))
@@ -346,10 +342,10 @@ export class Counters {
   /** Returns the member that should take over a key, or undefined if there is none. */
   #heir(key: string): string | undefined {
     const may = (owner: string): boolean =>
-      owner === this.#name ? !this.#isLeaving : !this.#idle.has(owner) && !this.#deaf.has(owner)
+      owner === this.#name ? !this.#isLeaving : !this.#idle.has(owner)
     const first = this.#ring.owner(key)
     if (first === undefined || may(first)) return first
-    return this.#ring.owners(key, OWNERS_MAX + this.#idle.size + this.#deaf.size).find(may)
+    return this.#owners(key).find(may)
   }
 
   async #transferTo(owner: string, all: readonly TransferredCount[]): Promise<void> {
@@ -362,7 +358,7 @@ export class Counters {
         // After any other error, the member is gone or unresponsive. The next ring change restarts the
         // transfer.
         if (codeOf(error) !== 'ERR_HEARSAY_NO_ANSWER') return
-        if (arrivals === this.#arrivals) this.#deaf.add(owner)
+        if (arrivals === this.#arrivals) this.#idle.add(owner)
         this.#mustTransfer = true
         return
       }
