@@ -19,6 +19,7 @@ import type {
 } from '@hocuspocus/server'
 import type { AnyCluster, ClusterSource } from '../any-cluster.js'
 import { nameOf } from '../cache/names.js'
+import { Backoff } from '../common/backoff.js'
 import { show } from '../common/check.js'
 import { attempt, HearsayError } from '../common/errors.js'
 import { either, isBuffer, isRecord } from '../common/shapes.js'
@@ -93,7 +94,7 @@ interface Open {
   /** The encoded connection context of the latest change that had one, from any server. */
   context: Uint8Array | undefined
   /** The last gap seen (changes that Yjs is waiting for), and the earliest time of the next fetch for it. */
-  gap: { missing: string; pauseMs: number; nextAt: number; timer?: Timer | undefined }
+  gap: { missing: string; backoff: Backoff; nextAt: number; timer?: Timer | undefined }
   isFetching: boolean
   /**
    * Whether changes were lost during the current fetch. Its replies may lack them, so another fetch must
@@ -205,7 +206,7 @@ export class HearsayDocuments implements Extension {
       receive: (bytes, from) => this.#take(open, bytes, from),
       queued: { messages: [], bytes: 0 },
       context: undefined,
-      gap: { missing: '', pauseMs: 0, nextAt: 0 },
+      gap: { missing: '', backoff: new Backoff(GAP_BACKOFF_MS, GAP_BACKOFF_MAX_MS), nextAt: 0 },
       isFetching: false,
       isOutdated: false,
       ends: [],
@@ -322,13 +323,13 @@ export class HearsayDocuments implements Extension {
     const missing = `${[...(pendingStructs?.missing ?? [])].sort().join(' ')}${pendingDs?.length ?? ''}`
     if (missing === gap.missing) return
     gap.missing = missing
-    if (missing === '') Object.assign(gap, { pauseMs: 0, nextAt: 0 })
+    if (missing === '') {
+      gap.backoff.reset()
+      gap.nextAt = 0
+    }
     gap.timer?.cancel()
     gap.timer = after(Math.max(0, gap.nextAt - performance.now()), () => {
-      if (gap.missing !== '') {
-        gap.pauseMs = Math.min(2 * gap.pauseMs || GAP_BACKOFF_MS, GAP_BACKOFF_MAX_MS)
-        gap.nextAt = performance.now() + gap.pauseMs
-      }
+      if (gap.missing !== '') gap.nextAt = performance.now() + gap.backoff.next()
       void this.#fetch(open)
     }).unref()
   }
