@@ -1,6 +1,10 @@
 import test from 'ava'
 import { performance } from '../../ts/common/timers.js'
-import { type Broken, Recovery, wantedOf } from '../../ts/integrations/socket-io/recovery.js'
+import {
+  type DisconnectedSession,
+  parseResumeRequest,
+  Recovery,
+} from '../../ts/integrations/socket-io/recovery.js'
 import { until } from '../support/until.js'
 
 // Recovery compares ages, so a pause of this process between two calls would change its results.
@@ -8,27 +12,34 @@ let now = 0
 performance.now = () => now
 
 const ALL = { rooms: [], except: [] }
-const take = (recovery: Recovery, pid: string, offset: string): Broken | undefined => {
-  const wanted = wantedOf(pid, offset)
-  return wanted && recovery.take(wanted)
+const take = (recovery: Recovery, pid: string, offset: string): DisconnectedSession | undefined => {
+  const request = parseResumeRequest(pid, offset)
+  return request && recovery.take(request)
 }
-const session = (pid: string): Broken['session'] => ({ sid: 's', pid, rooms: ['s', 'room'], data: 1 })
+const session = (pid: string): DisconnectedSession['session'] => ({
+  sid: 's',
+  pid,
+  rooms: ['s', 'room'],
+  data: 1,
+})
 
 test('servers that heard packets in another order agree on what a client missed', (t) => {
   const [a, b] = [new Recovery('a', 60_000), new Recovery('b', 60_000)]
-  const offsets = ['x1', 'y1', 'x2', 'y2'].map((text) => a.keep(text[0] ?? '', Number(text[1]), [text], ALL))
-  for (const text of ['y1', 'y2', 'x1', 'x2', 'x3']) b.keep(text[0] ?? '', Number(text[1]), [text], ALL)
+  const offsets = ['x1', 'y1', 'x2', 'y2'].map((text) =>
+    a.retain(text[0] ?? '', Number(text[1]), [text], ALL),
+  )
+  for (const text of ['y1', 'y2', 'x1', 'x2', 'x3']) b.retain(text[0] ?? '', Number(text[1]), [text], ALL)
   const missed = offsets.map((offset) => {
     a.persist(session('p'))
-    const broken = take(a, 'p', offset)
-    return broken && b.restore(broken)?.missedPackets.map(([text]) => text)
+    const disconnected = take(a, 'p', offset)
+    return disconnected && b.restore(disconnected)?.missedPackets.map(([text]) => text)
   })
   t.deepEqual(missed, [['y1', 'y2', 'x2', 'x3'], ['y2', 'x2', 'x3'], ['y2', 'x3'], ['x3']])
 })
 
 test('a session is given away once, and not for an offset that is made up or too old', (t) => {
   const a = new Recovery('a', 60_000)
-  const offset = a.keep('a', a.next, [1], ALL)
+  const offset = a.retain('a', a.next, [1], ALL)
   t.is(a.next, 2)
   a.persist(session('p'))
   for (const position of [1, -1, 0.5, Number.NaN])
@@ -38,31 +49,31 @@ test('a session is given away once, and not for an offset that is made up or too
   t.is(take(a, 'p', offset), undefined)
 
   const short = new Recovery('a', 0)
-  const old = short.keep('a', 1, [1], ALL)
+  const old = short.retain('a', 1, [1], ALL)
   short.persist(session('p'))
   t.is(take(short, 'p', old), undefined)
 
-  t.deepEqual(wantedOf('p', 'ab01 7'), { server: 'ab01', pid: 'p', position: 7 })
+  t.deepEqual(parseResumeRequest('p', 'ab01 7'), { server: 'ab01', pid: 'p', position: 7 })
   for (const wrong of ['', 'ab01', 'ab01 ', '../ 7', `${'a'.repeat(70)} 7`])
-    t.is(wantedOf('p', wrong), undefined)
-  t.is(wantedOf('p'.repeat(70), 'ab01 7'), undefined)
+    t.is(parseResumeRequest('p', wrong), undefined)
+  t.is(parseResumeRequest('p'.repeat(70), 'ab01 7'), undefined)
 })
 
 test('what a server leaves behind serves as well as the server itself', (t) => {
   const [a, b] = [new Recovery('a', 60_000), new Recovery('b', 60_000)]
-  t.deepEqual(a.leave(), [])
+  t.deepEqual(a.createHandover(), [])
   const texts = ['x1', 'y1', 'x2', 'y2']
-  const offsets = texts.map((text) => a.keep(text[0] ?? '', Number(text[1]), [text], ALL))
-  for (const text of ['y1', 'y2', 'x1', 'x2']) b.keep(text[0] ?? '', Number(text[1]), [text], ALL)
+  const offsets = texts.map((text) => a.retain(text[0] ?? '', Number(text[1]), [text], ALL))
+  for (const text of ['y1', 'y2', 'x1', 'x2']) b.retain(text[0] ?? '', Number(text[1]), [text], ALL)
   for (let n = 0; n < 250; n++) a.persist(session(`p${n}`))
-  const parts = a.leave()
+  const parts = a.createHandover()
   t.is(parts.length, 3)
-  for (const part of parts) b.inherit(JSON.parse(JSON.stringify(part)))
+  for (const part of parts) b.acceptHandover(JSON.parse(JSON.stringify(part)))
   for (const [n, offset] of offsets.entries()) {
-    const broken = take(b, `p${n * 80}`, offset)
+    const disconnected = take(b, `p${n * 80}`, offset)
     const direct = take(a, `p${n * 80}`, offset)
-    t.deepEqual([broken?.session, broken?.had], [direct?.session, direct?.had])
-    t.is(b.restore(broken as Broken)?.missedPackets.length, 3 - n)
+    t.deepEqual([disconnected?.session, disconnected?.had], [direct?.session, direct?.had])
+    t.is(b.restore(disconnected as DisconnectedSession)?.missedPackets.length, 3 - n)
     t.is(take(b, `p${n * 80}`, offset), undefined)
   }
   t.is(take(b, 'p1', 'a 4'), undefined)
@@ -70,13 +81,13 @@ test('what a server leaves behind serves as well as the server itself', (t) => {
 
 test('a server that has not heard all of it restores nothing', (t) => {
   const [a, late, gap] = [1, 2, 3].map((n) => new Recovery(`${n}`, 60_000)) as [Recovery, Recovery, Recovery]
-  const [first = '', second = ''] = [1, 2, 3].map((n) => a.keep('x', n, [n], ALL))
-  for (const n of [3]) late.keep('x', n, [n], ALL)
-  for (const n of [1, 2, 4]) gap.keep('x', n, [n], ALL)
+  const [first = '', second = ''] = [1, 2, 3].map((n) => a.retain('x', n, [n], ALL))
+  for (const n of [3]) late.retain('x', n, [n], ALL)
+  for (const n of [1, 2, 4]) gap.retain('x', n, [n], ALL)
   const restored = (by: Recovery, offset: string): unknown => {
     a.persist(session('p'))
-    const broken = take(a, 'p', offset)
-    return broken && by.restore(broken)?.missedPackets
+    const disconnected = take(a, 'p', offset)
+    return disconnected && by.restore(disconnected)?.missedPackets
   }
   t.is(restored(late, first), undefined)
   t.deepEqual(restored(late, second), [[3]])
@@ -85,33 +96,33 @@ test('a server that has not heard all of it restores nothing', (t) => {
 
 test('a client of a new server is not sent what was emitted before that server started', (t) => {
   const [old, expired] = [new Recovery('b', 60_000), new Recovery('c', 60_000, 1_000)]
-  for (const n of [1, 2, 3, 4]) for (const one of [old, expired]) one.keep('x', n, [`x${n}`], ALL)
+  for (const n of [1, 2, 3, 4]) for (const one of [old, expired]) one.retain('x', n, [`x${n}`], ALL)
   now += 1_000
   const young = new Recovery('a', 60_000)
-  const offset = young.keep('a', 1, ['a1'], ALL)
+  const offset = young.retain('a', 1, ['a1'], ALL)
   for (const one of [old, expired]) {
-    one.keep('a', 1, ['a1'], ALL)
+    one.retain('a', 1, ['a1'], ALL)
     // Has not reached the new server yet.
-    one.keep('y', 1, ['y1'], ALL)
+    one.retain('y', 1, ['y1'], ALL)
   }
   young.persist(session('q'))
-  for (const part of young.leave()) old.inherit(JSON.parse(JSON.stringify(part)))
-  t.deepEqual(old.restore(take(old, 'q', offset) as Broken)?.missedPackets, [['y1']])
+  for (const part of young.createHandover()) old.acceptHandover(JSON.parse(JSON.stringify(part)))
+  t.deepEqual(old.restore(take(old, 'q', offset) as DisconnectedSession)?.missedPackets, [['y1']])
   for (const one of [old, expired]) {
     young.persist(session('p'))
-    t.deepEqual(one.restore(take(young, 'p', offset) as Broken)?.missedPackets, [['y1']])
+    t.deepEqual(one.restore(take(young, 'p', offset) as DisconnectedSession)?.missedPackets, [['y1']])
   }
 })
 
 test('a server that started after a missed packet restores nothing, also if it never heard its sender', (t) => {
   const a = new Recovery('a', 60_000)
-  const [first = '', second = ''] = [1, 2].map((n) => a.keep('x', n, [n], ALL))
-  a.keep('x', 3, [3], { rooms: ['another'], except: [] })
+  const [first = '', second = ''] = [1, 2].map((n) => a.retain('x', n, [n], ALL))
+  a.retain('x', 3, [3], { rooms: ['another'], except: [] })
   now += 5
   const late = new Recovery('b', 60_000)
   const restored = (offset: string): unknown => {
     a.persist(session('p'))
-    return late.restore(take(a, 'p', offset) as Broken)?.missedPackets
+    return late.restore(take(a, 'p', offset) as DisconnectedSession)?.missedPackets
   }
   t.is(restored(first), undefined)
   t.deepEqual(restored(second), [])
@@ -119,13 +130,13 @@ test('a server that started after a missed packet restores nothing, also if it n
 
 test('packets take no more memory than they may, and none when their time is over', async (t) => {
   const a = new Recovery('a', 60_000, 1_000_000)
-  const offsets = [...Array(40).keys()].map((n) => a.keep('a', n + 1, ['\u6f22'.repeat(20_000)], ALL))
+  const offsets = [...Array(40).keys()].map((n) => a.retain('a', n + 1, ['\u6f22'.repeat(20_000)], ALL))
   t.true(a.bytes > 900_000 && a.bytes <= 1_000_000, `${a.bytes}`)
   a.persist(session('p'))
   t.is(take(a, 'p', offsets[10] ?? ''), undefined)
-  t.is(a.restore(take(a, 'p', offsets[35] ?? '') as Broken)?.missedPackets.length, 4)
+  t.is(a.restore(take(a, 'p', offsets[35] ?? '') as DisconnectedSession)?.missedPackets.length, 4)
   const short = new Recovery('a', 10)
-  short.keep('a', 1, ['x'.repeat(1_000)], ALL)
+  short.retain('a', 1, ['x'.repeat(1_000)], ALL)
   t.true(short.bytes > 1_000)
   // No later packet frees the memory here, only the timer.
   now += 10
@@ -134,13 +145,13 @@ test('packets take no more memory than they may, and none when their time is ove
 
 test('rooms decide, and the table has an end', (t) => {
   const a = new Recovery('a', 600_000)
-  const offset = a.keep('a', 1, [1], ALL)
-  a.keep('a', 2, [2], { rooms: ['room', 'other'], except: [] })
-  a.keep('a', 3, [3], { rooms: ['other'], except: [] })
-  a.keep('a', 4, [4], { rooms: [], except: ['room'] })
+  const offset = a.retain('a', 1, [1], ALL)
+  a.retain('a', 2, [2], { rooms: ['room', 'other'], except: [] })
+  a.retain('a', 3, [3], { rooms: ['other'], except: [] })
+  a.retain('a', 4, [4], { rooms: [], except: ['room'] })
   a.persist(session('p'))
-  const broken = take(a, 'p', offset) as Broken
-  t.deepEqual(a.restore(broken)?.missedPackets, [[2]])
-  for (let n = 5; n < 100_005; n++) a.keep('a', n, [n], { rooms: ['other'], except: [] })
-  t.is(a.restore(broken), undefined)
+  const disconnected = take(a, 'p', offset) as DisconnectedSession
+  t.deepEqual(a.restore(disconnected)?.missedPackets, [[2]])
+  for (let n = 5; n < 100_005; n++) a.retain('a', n, [n], { rooms: ['other'], except: [] })
+  t.is(a.restore(disconnected), undefined)
 })

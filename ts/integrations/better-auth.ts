@@ -15,8 +15,8 @@ import { FirstUse } from '../first-use.js'
 import { Inbound } from '../messages/inbound.js'
 import { quota as checkQuota, type Quota } from '../namespace.js'
 import { apiKeysOf, isApiKey } from './better-auth/api-keys.js'
-import { fieldsOf, hashOf, VALUE } from './better-auth/values.js'
-import { type Content, sessionsOf } from './common/sessions.js'
+import { fieldsOf, hashOf, VALUE_PREFIX } from './better-auth/values.js'
+import { type SessionContent, sessionsOf } from './common/sessions.js'
 import { countersOf } from './rate-limit/counters.js'
 
 /** Options of {@link hearsayStorage}. */
@@ -69,22 +69,27 @@ export interface AuthStorage {
   increment(key: string, ttl: number): Promise<number>
 }
 
-const VERIFICATION = 'verification:'
+const VERIFICATION_PREFIX = 'verification:'
 /** better-auth writes keys with this prefix to sign a user out everywhere. */
-const REVOCATION = 'revoked-sessions-before-'
+const REVOCATION_PREFIX = 'revoked-sessions-before-'
 /**
  * better-auth accepts a DPoP proof if `increment` returns 1 for a key with this prefix, so that count must be
  * exact.
  */
-const PROOF = 'dpop-proof:'
+const DPOP_PROOF_PREFIX = 'dpop-proof:'
 /** How long a write waits for other servers to acknowledge it. */
 const WRITE_TIMEOUT_MS = 500
 const TTL_MAX_MS = 31_536_000_000_000
 
-const check = object({ name: text, quota: checkQuota, timeoutMs: integer(1, 60_000), keysMax: integer(1) })
+const checkOptions = object({
+  name: text,
+  quota: checkQuota,
+  timeoutMs: integer(1, 60_000),
+  keysMax: integer(1),
+})
 
 /** A better-auth session, in the form that {@link sessionsOf} stores. */
-interface Session extends Content {
+interface Session extends SessionContent {
   text?: string
 }
 
@@ -95,7 +100,7 @@ const isSession = (key: string, value: string): boolean =>
   attempt(() => JSON.parse(value).session.token === key) === true
 
 /** Whether `value` updates the stored verification. False for a new verification with the same identifier. */
-function isChangeOf(stored: string | undefined, value: string): boolean {
+function isUpdateOf(stored: string | undefined, value: string): boolean {
   const [before, after] = [fieldsOf(stored), fieldsOf(value)]
   if ((before?.id ?? before?.createdAt) === undefined) return false
   return before?.id === after?.id && before?.createdAt === after?.createdAt
@@ -116,7 +121,7 @@ function isChangeOf(stored: string | undefined, value: string): boolean {
  */
 export function hearsayStorage(cluster: ClusterSource, options: AuthStorageOptions = {}): AuthStorage {
   checkVersion('better-auth')
-  const checked = check(options, '')
+  const checked = checkOptions(options, '')
   const storage = new FirstUse(cluster, (started) => storageOf(started, checked))
   // No method uses `this`: the rate limiter of better-auth calls `increment` unbound.
   return {
@@ -153,7 +158,9 @@ function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorag
       await untilWhole(cluster)
       if (isApiKey(key)) return apiKeys.get(key)
       const id = hashOf(key)
-      return (sessions.get(id) as Session | undefined)?.text ?? inbound.get(VALUE + id, isString) ?? null
+      return (
+        (sessions.get(id) as Session | undefined)?.text ?? inbound.get(VALUE_PREFIX + id, isString) ?? null
+      )
     },
 
     async set(key, value, ttl) {
@@ -166,19 +173,26 @@ function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorag
         // The TTL is rounded down, so it is 0 in the last second of a session.
         return setSession(id, value, ttlMs ?? (ttl === undefined ? TTL_MAX_MS : 1_000))
       }
-      if (key.startsWith(VERIFICATION) && isChangeOf(inbound.get(VALUE + id, isString), value)) {
+      if (
+        key.startsWith(VERIFICATION_PREFIX) &&
+        isUpdateOf(inbound.get(VALUE_PREFIX + id, isString), value)
+      ) {
         // A plain write would restore a verification that another server has consumed.
-        await state.update(VALUE + id, (stored) => (isChangeOf(stored as string, value) ? value : stored), {
-          ttlMs,
-        })
+        await state.update(
+          VALUE_PREFIX + id,
+          (stored) => (isUpdateOf(stored as string, value) ? value : stored),
+          {
+            ttlMs,
+          },
+        )
         return
       }
-      const write = (): string => state.set(VALUE + id, value, { ttlMs }).version
+      const write = (): string => state.set(VALUE_PREFIX + id, value, { ttlMs }).version
       await spreadToAll(
         cluster,
         state,
-        VALUE + id,
-        key.startsWith(REVOCATION) ? beyondQuota(cluster, write) : write(),
+        VALUE_PREFIX + id,
+        key.startsWith(REVOCATION_PREFIX) ? beyondQuota(cluster, write) : write(),
       )
     },
 
@@ -186,7 +200,7 @@ function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorag
       await untilWhole(cluster)
       if (isApiKey(key)) return apiKeys.delete(key)
       const id = hashOf(key)
-      if (state.delete(VALUE + id)) await spreadToAll(cluster, state, VALUE + id)
+      if (state.delete(VALUE_PREFIX + id)) await spreadToAll(cluster, state, VALUE_PREFIX + id)
       // The key may belong to a session that has not replicated yet. Destroying it does not block later
       // writes of other kinds of values.
       else await sessions.destroy(id, WRITE_TIMEOUT_MS)
@@ -194,11 +208,11 @@ function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorag
 
     async getAndDelete(key) {
       await untilWhole(cluster)
-      const full = VALUE + hashOf(key)
+      const stateKey = VALUE_PREFIX + hashOf(key)
       // Check locally first, so that a guessed token takes no lock and leaves no tombstone.
-      if (!state.has(full)) return null
+      if (!state.has(stateKey)) return null
       let taken: string | null = null
-      await state.update(full, (value) => {
+      await state.update(stateKey, (value) => {
         taken = value ?? null
         return undefined
       })
@@ -208,8 +222,8 @@ function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorag
     async increment(key, ttl) {
       if (!(ttl > 0)) throw wrongArgument('ttl', 'a positive number of seconds', ttl)
       const windowMs = toMs(ttl)
-      if (key.startsWith(PROOF)) {
-        return (await state.update(VALUE + hashOf(key), (count = 0) => count + 1, {
+      if (key.startsWith(DPOP_PROOF_PREFIX)) {
+        return (await state.update(VALUE_PREFIX + hashOf(key), (count = 0) => count + 1, {
           ttlMs: windowMs,
         })) as number
       }

@@ -57,7 +57,7 @@ export interface SessionStore extends EventEmitter {
 
 const Store: new () => SessionStore = session.Store
 
-const check = object({
+const checkOptions = object({
   name: text,
   ttlMs: integer(1, 31_536_000_000_000),
   timeoutMs: integer(1, 60_000),
@@ -95,7 +95,7 @@ export class HearsaySessions extends Store {
    */
   constructor(cluster: ClusterSource, options: SessionsOptions = {}) {
     super()
-    const { name = 'express-session', ttlMs = 86_400_000, timeoutMs = 500, quota } = check(options, '')
+    const { name = 'express-session', ttlMs = 86_400_000, timeoutMs = 500, quota } = checkOptions(options, '')
     this.#store = new FirstUse(cluster, (started) => {
       const sessions = sessionsOf(started, name)
       sessions.ttlMs = Math.max(sessions.ttlMs, ttlMs)
@@ -108,7 +108,7 @@ export class HearsaySessions extends Store {
 
   /** Reads a session; `null` if there is none. */
   get(sid: string, callback: (error: unknown, session?: SessionData | null) => void): void {
-    this.#answer((sessions) => sessions.get(sid) ?? null, callback)
+    this.#run((sessions) => sessions.get(sid) ?? null, callback)
   }
 
   /**
@@ -116,22 +116,22 @@ export class HearsaySessions extends Store {
    * stays destroyed.
    */
   set(sid: string, session: SessionData, callback?: SessionCallback): void {
-    this.#answer((sessions) => sessions.set(sid, session, this.#ttlMs, this.#timeoutMs), callback)
+    this.#run((sessions) => sessions.set(sid, session, this.#ttlMs, this.#timeoutMs), callback)
   }
 
   /** Extends a session's TTL. It writes only if that adds at least a tenth of the TTL. */
   touch(sid: string, session: SessionData, callback?: SessionCallback): void {
-    this.#answer((sessions) => sessions.touch(sid, session, this.#ttlMs), callback)
+    this.#run((sessions) => sessions.touch(sid, session, this.#ttlMs), callback)
   }
 
   /** Destroys a session. Calls back when all servers have removed it, or after `timeoutMs`. */
   destroy(sid: string, callback?: SessionCallback): void {
-    this.#answer((sessions) => sessions.destroy(sid, this.#timeoutMs), callback)
+    this.#run((sessions) => sessions.destroy(sid, this.#timeoutMs), callback)
   }
 
   /** Lists all sessions, each with its ID in `id`. */
   all(callback: (error: unknown, sessions?: SessionData[]) => void): void {
-    this.#answer((sessions) => {
+    this.#run((sessions) => {
       return sessions.ids().flatMap((id) => {
         const found = sessions.get(id)
         return found === undefined ? [] : [{ ...found, id }]
@@ -141,17 +141,17 @@ export class HearsaySessions extends Store {
 
   /** Lists the IDs of all sessions. */
   ids(callback: (error: unknown, ids?: string[]) => void): void {
-    this.#answer((sessions) => sessions.ids(), callback)
+    this.#run((sessions) => sessions.ids(), callback)
   }
 
   /** Counts the sessions. */
   length(callback: (error: unknown, length?: number) => void): void {
-    this.#answer((sessions) => sessions.ids().length, callback)
+    this.#run((sessions) => sessions.ids().length, callback)
   }
 
   /** Destroys all sessions. */
   clear(callback?: SessionCallback): void {
-    this.#answer((sessions) => sessions.clear(this.#timeoutMs), callback)
+    this.#run((sessions) => sessions.clear(this.#timeoutMs), callback)
   }
 
   /**
@@ -160,16 +160,16 @@ export class HearsaySessions extends Store {
    *
    * A joining server first waits for the shared state, because a missing session would log its user out.
    */
-  #answer<T>(
+  #run<T>(
     work: (sessions: Sessions) => T | Promise<T>,
     callback?: (error: unknown, result?: T) => void,
   ): void {
     const done = callback ?? warn
-    const begun = this.#store.use(({ cluster, sessions }) => {
+    const pending = this.#store.use(({ cluster, sessions }) => {
       const wait = untilWhole(cluster)
       return wait === undefined ? work(sessions) : wait.then(() => work(sessions))
     })
-    begun.then(
+    pending.then(
       (result) => nextTick(done, null, result),
       (error) => nextTick(done, error),
     )

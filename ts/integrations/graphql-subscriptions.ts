@@ -28,7 +28,7 @@ interface Engine {
   asyncIterator?: Iterate
 }
 
-function refusePattern(triggers: string | readonly string[], options: object | undefined): void {
+function rejectPattern(triggers: string | readonly string[], options: object | undefined): void {
   if (!options || !('pattern' in options) || options.pattern !== true) return
   const text = `trigger patterns are not supported: subscribe to each trigger by its full name, got ${show(triggers)}`
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', text)
@@ -56,7 +56,7 @@ export class HearsayPubSub<
 > extends PubSubEngine {
   readonly #channel: FirstUse<Channel>
   readonly #subscriptions = new Map<number, () => void>()
-  #last = 0
+  #lastId = 0
 
   /** Creates an engine that works until the member stops. */
   constructor(cluster: ClusterSource, options: PubSubOptions = {}) {
@@ -91,13 +91,13 @@ export class HearsayPubSub<
     onMessage: (payload: never) => unknown,
     options?: object,
   ): Promise<number> {
-    refusePattern(triggerName, options)
+    rejectPattern(triggerName, options)
     const handler = onMessage as (payload: unknown) => unknown
-    const end = this.#channel.listen(({ space, inbound }) =>
+    const unsubscribe = this.#channel.listen(({ space, inbound }) =>
       inbound.subscribe(topicOf(space, triggerName), isAnything, (payload) => handler(payload)),
     )
-    this.#subscriptions.set(++this.#last, end)
-    return this.#last
+    this.#subscriptions.set(++this.#lastId, unsubscribe)
+    return this.#lastId
   }
 
   /**
@@ -109,7 +109,7 @@ export class HearsayPubSub<
     triggers: string | readonly string[],
     options?: object,
   ): ReturnType<typeof PubSubEngine.prototype.asyncIterableIterator<T>> {
-    refusePattern(triggers, options)
+    rejectPattern(triggers, options)
     // graphql-subscriptions 2 calls this method `asyncIterator`.
     const { asyncIterableIterator, asyncIterator } = PubSubEngine.prototype as Engine
     return (asyncIterableIterator ?? asyncIterator)?.call(this, triggers) as never

@@ -29,7 +29,7 @@ import type { Held } from '../coordination/lock.js'
 import { FirstUse } from '../first-use.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
-import { broadcastParts, isPart, isTooLarge, Parts, sendParts } from './common/parts.js'
+import { broadcastParts, isPart, isTooLarge, Reassembler, sendParts } from './common/parts.js'
 import { topicOf } from './common/topic.js'
 import { values } from './common/values.js'
 import { type LocalCopies, localCopiesOf, type Receive } from './hocuspocus/copies.js'
@@ -38,13 +38,14 @@ import { contextOf, inspect, STATE_VECTOR, UPDATE, withContext } from './hocuspo
 checkVersion('@hocuspocus/server')
 
 /** Prefix of the topic on which a server requests the changes that its copy of a document lacks. */
-const STATE = 'state '
+const STATE_TOPIC_PREFIX = 'state '
 /** The Yjs transaction origin of changes from other servers. Hocuspocus 4 expects an object of this shape. */
-const ORIGIN = { source: 'local' } as const
+const REMOTE_ORIGIN = { source: 'local' } as const
 /** Origins of remote changes that must not trigger a store, for Hocuspocus 4 and 3. */
-const UNSTORED = { source: 'local', skipStoreHooks: true } as const
-const UNSTORED_3 = '__hocuspocus__redis__origin__'
-const isForeign = (origin: unknown): boolean => [ORIGIN, UNSTORED, UNSTORED_3].includes(origin as never)
+const SKIP_STORE_ORIGIN = { source: 'local', skipStoreHooks: true } as const
+const SKIP_STORE_ORIGIN_V3 = '__hocuspocus__redis__origin__'
+const isRemote = (origin: unknown): boolean =>
+  [REMOTE_ORIGIN, SKIP_STORE_ORIGIN, SKIP_STORE_ORIGIN_V3].includes(origin as never)
 /** Limits both how long a store waits for its document's lock, and how long it holds the lock. */
 const STORE_TIMEOUT_MS = 30_000
 const LOCK_BYTES_MAX = 256
@@ -80,7 +81,7 @@ export interface DocumentsOptions {
 }
 
 /** A document that is open on this server. */
-interface Open {
+interface OpenDocument {
   name: string
   topic: string
   /** The topic on which servers fetch the document. */
@@ -100,9 +101,9 @@ interface Open {
    * Whether changes were lost during the current fetch. Its replies may lack them, so another fetch must
    * follow.
    */
-  isOutdated: boolean
+  needsRefetch: boolean
   /** Functions that remove the document's subscriptions and listeners. */
-  ends: (() => void)[]
+  cleanups: (() => void)[]
 }
 
 /**
@@ -147,14 +148,14 @@ export class HearsayDocuments implements Extension {
   readonly #module: HocuspocusModule
   readonly #isVersion3: boolean
   readonly #timeoutMs: number
-  readonly #open = new Map<string, Open>()
+  readonly #open = new Map<string, OpenDocument>()
   readonly #locks = new Map<string, { held: Held; timer: Timer }>()
   /** Documents that had no local connections when they were last stored. */
-  readonly #left = new WeakSet<Document>()
+  readonly #withoutConnections = new WeakSet<Document>()
   /** Documents whose latest store is in progress or has failed. */
   readonly #storing = new WeakSet<Document>()
   /** Fetches all open documents again, because a partition or a queue overflow may have lost changes. */
-  readonly #renew = (): void => {
+  readonly #fetchAll = (): void => {
     for (const open of this.#open.values()) void this.#fetch(open)
   }
 
@@ -184,9 +185,9 @@ export class HearsayDocuments implements Extension {
     this.#copies = localCopiesOf(cluster, name)
     // Resubscribe the documents that were opened before `lazyCluster` replaced its member.
     for (const open of this.#open.values()) this.#listen(open)
-    this.#renew()
-    cluster.on('memberRevived', this.#renew).on('lagged', this.#renew)
-    return () => cluster.off('memberRevived', this.#renew).off('lagged', this.#renew)
+    this.#fetchAll()
+    cluster.on('memberRevived', this.#fetchAll).on('lagged', this.#fetchAll)
+    return () => cluster.off('memberRevived', this.#fetchAll).off('lagged', this.#fetchAll)
   }
 
   /**
@@ -198,18 +199,18 @@ export class HearsayDocuments implements Extension {
   async onLoadDocument({ documentName: name, document, instance }: onLoadDocumentPayload): Promise<void> {
     if (this.#member.running === undefined) await this.#member.use(() => {})
     this.#close(this.#open.get(name))
-    const open: Open = {
+    const open: OpenDocument = {
       name,
       topic: topicOf(this.#space, name),
-      stateTopic: topicOf(this.#space, STATE + name),
+      stateTopic: topicOf(this.#space, STATE_TOPIC_PREFIX + name),
       document,
-      receive: (bytes, from) => this.#take(open, bytes, from),
+      receive: (bytes, from) => this.#receive(open, bytes, from),
       queued: { messages: [], bytes: 0 },
       context: undefined,
       gap: { missing: '', backoff: new Backoff(GAP_BACKOFF_MS, GAP_BACKOFF_MAX_MS), nextAt: 0 },
       isFetching: false,
-      isOutdated: false,
-      ends: [],
+      needsRefetch: false,
+      cleanups: [],
     }
     this.#open.set(name, open)
     // Hocuspocus has no hook for a failed load.
@@ -219,13 +220,13 @@ export class HearsayDocuments implements Extension {
     await this.#fetch(open)
   }
 
-  #listen(open: Open): void {
-    const parts = new Parts()
+  #listen(open: OpenDocument): void {
+    const parts = new Reassembler()
     const own = this.#cluster.self.name
-    open.ends.push(
+    open.cleanups.push(
       this.#inbound.subscribe(open.topic, isPayload, (payload, { from }) => {
         const bytes = isBuffer(payload) ? payload : parts.add(payload)
-        if (bytes !== undefined && from !== own) void this.#take(open, bytes, from)
+        if (bytes !== undefined && from !== own) void this.#receive(open, bytes, from)
       }),
       this.#copies.add(open.stateTopic, open.receive),
     )
@@ -237,9 +238,9 @@ export class HearsayDocuments implements Extension {
     const open = this.#open.get(name)
     if (open?.document !== document) return
     let hasReceived = false
-    const changed = (update: Uint8Array, origin: unknown): void => {
-      hasReceived ||= origin === ORIGIN
-      if (isForeign(origin)) return
+    const onUpdate = (update: Uint8Array, origin: unknown): void => {
+      hasReceived ||= origin === REMOTE_ORIGIN
+      if (isRemote(origin)) return
       const context = contextOf(origin)
       open.context = context ?? open.context
       const message = this.#message(name).createSyncMessage().writeUpdate(update).toUint8Array()
@@ -247,46 +248,46 @@ export class HearsayDocuments implements Extension {
       // replies have no size limit.
       if (!this.#publish(name, withContext(message, context))) void this.#fetch(open)
     }
-    const moved = ({ added, updated, removed }: Record<string, number[]>, origin: unknown): void => {
+    const onAwareness = ({ added, updated, removed }: Record<string, number[]>, origin: unknown): void => {
       // In Hocuspocus 3, awareness updates from other servers have no origin.
-      if (isForeign(origin) || origin === undefined) return
+      if (isRemote(origin) || origin === undefined) return
       const clients = [added, updated, removed].flatMap((some) => some ?? [])
       const message = this.#message(name).createAwarenessUpdateMessage(document.awareness, clients)
       this.#publish(name, message.toUint8Array())
     }
-    document.on('update', changed)
-    document.awareness.on('update', moved)
-    open.ends.push(() => {
-      document.off('update', changed)
-      document.awareness.off('update', moved)
+    document.on('update', onUpdate)
+    document.awareness.on('update', onAwareness)
+    open.cleanups.push(() => {
+      document.off('update', onUpdate)
+      document.awareness.off('update', onAwareness)
     })
     await this.#flush(open)
     if (!this.#isVersion3 || !hasReceived) return
     // Early releases of Hocuspocus 3 start listening for changes after this hook, so they would never store
     // the queued ones.
-    const store = { ...payload, context: {}, clientsCount: 0, transactionOrigin: ORIGIN }
+    const store = { ...payload, context: {}, clientsCount: 0, transactionOrigin: REMOTE_ORIGIN }
     void instance.storeDocumentHooks(document, store as never)
   }
 
   /** Applies the queued messages. Hocuspocus stores only changes that are applied after the load. */
-  async #flush(open: Open): Promise<void> {
+  async #flush(open: OpenDocument): Promise<void> {
     const messages = open.queued?.messages ?? []
     open.queued = undefined
     await Promise.all(messages.map(([bytes, from]) => this.#apply(open, bytes, from)))
   }
 
-  #close(open: Open | undefined): void {
+  #close(open: OpenDocument | undefined): void {
     if (open === undefined) return
-    for (const end of open.ends.splice(0)) end()
+    for (const cleanup of open.cleanups.splice(0)) cleanup()
     open.gap.timer?.cancel()
     if (this.#open.get(open.name) === open) this.#open.delete(open.name)
   }
 
   /** Syncs a document with all other servers, in both directions. */
-  async #fetch(open: Open): Promise<void> {
+  async #fetch(open: OpenDocument): Promise<void> {
     const { name, document } = open
     if (this.#open.get(name) !== open) return
-    open.isOutdated = open.isFetching
+    open.needsRefetch = open.isFetching
     if (open.isFetching) return
     open.isFetching = true
     const options = { timeoutMs: this.#timeoutMs }
@@ -307,7 +308,7 @@ export class HearsayDocuments implements Extension {
       // The cluster has stopped.
     }
     open.isFetching = false
-    if (open.isOutdated) void this.#fetch(open)
+    if (open.needsRefetch) void this.#fetch(open)
   }
 
   /**
@@ -317,7 +318,7 @@ export class HearsayDocuments implements Extension {
    * Fetches back off, because a client can send changes whose predecessors never arrive. A gap that closes
    * also triggers a fetch, because the changes that were waiting for it have not been broadcast.
    */
-  #watchGap(open: Open): void {
+  #watchGap(open: OpenDocument): void {
     const { gap } = open
     const { pendingStructs, pendingDs } = open.document.store
     const missing = `${[...(pendingStructs?.missing ?? [])].sort().join(' ')}${pendingDs?.length ?? ''}`
@@ -338,7 +339,7 @@ export class HearsayDocuments implements Extension {
    * Applies or queues a message from another server. Resolves when it is queued, or when its sender has the
    * replies. Never rejects.
    */
-  async #take(open: Open, bytes: Buffer, from: string): Promise<void> {
+  async #receive(open: OpenDocument, bytes: Buffer, from: string): Promise<void> {
     const { queued } = open
     if (queued === undefined) {
       const { sent } = await this.#apply(open, bytes, from)
@@ -350,7 +351,7 @@ export class HearsayDocuments implements Extension {
   }
 
   /** Applies a message. The returned `sent` resolves when the sender has the replies. Never rejects. */
-  async #apply(open: Open, bytes: Buffer, from: string): Promise<{ sent?: Promise<void> }> {
+  async #apply(open: OpenDocument, bytes: Buffer, from: string): Promise<{ sent?: Promise<void> }> {
     const { document } = open
     const replies: Uint8Array[] = []
     // Check first too: a local client may have opened a gap that this message closes.
@@ -362,7 +363,7 @@ export class HearsayDocuments implements Extension {
       open.context = step === UPDATE ? (context ?? open.context) : (open.context ?? context)
       const message = new this.#module.IncomingMessage(bytes)
       message.writeVarString(message.readVarString())
-      const origin = this.#origin(document)
+      const origin = this.#originFor(document)
       const receiver = new this.#module.MessageReceiver(message, origin as never)
       const apply = (): unknown => receiver.apply(document, undefined, (reply) => void replies.push(reply))
       if (step === STATE_VECTOR) await withoutPending(document, apply)
@@ -378,7 +379,7 @@ export class HearsayDocuments implements Extension {
     return { sent: this.#reply(open, from, replies) }
   }
 
-  async #reply(open: Open, to: string, replies: readonly Uint8Array[]): Promise<void> {
+  async #reply(open: OpenDocument, to: string, replies: readonly Uint8Array[]): Promise<void> {
     for (const reply of replies) {
       const bytes = withContext(reply, open.context)
       if (to === this.#copies.self) await this.#copies.deliver(open.stateTopic, bytes, open.receive)
@@ -392,9 +393,9 @@ export class HearsayDocuments implements Extension {
    * changes do not trigger stores. They would keep it in memory, and prevent a shutdown, for as long as other
    * servers write.
    */
-  #origin(document: Document): unknown {
-    if (!this.#left.has(document) || document.getConnectionsCount() > 0) return ORIGIN
-    return this.#isVersion3 ? UNSTORED_3 : UNSTORED
+  #originFor(document: Document): unknown {
+    if (!this.#withoutConnections.has(document) || document.getConnectionsCount() > 0) return REMOTE_ORIGIN
+    return this.#isVersion3 ? SKIP_STORE_ORIGIN_V3 : SKIP_STORE_ORIGIN
   }
 
   /** Hocuspocus hook: forwards `document.broadcastStateless` to other servers. */
@@ -413,13 +414,13 @@ export class HearsayDocuments implements Extension {
    */
   async onStoreDocument(payload: onStoreDocumentPayload): Promise<void> {
     const { documentName: name, document } = payload
-    if (document.getConnectionsCount() > 0) this.#left.delete(document)
-    else this.#left.add(document)
+    if (document.getConnectionsCount() > 0) this.#withoutConnections.delete(document)
+    else this.#withoutConnections.add(document)
     this.#storing.add(document)
     // After a failed store the document stays in memory. Let remote changes trigger another store, which
     // unloads it.
     void document.saveMutex?.waitForUnlock().then(() => {
-      if (this.#storing.has(document)) this.#left.delete(document)
+      if (this.#storing.has(document)) this.#withoutConnections.delete(document)
     })
     this.#addContext(payload)
     // Hocuspocus skips `afterStoreDocument` after an error, so an earlier store may still hold the lock.
@@ -446,7 +447,7 @@ export class HearsayDocuments implements Extension {
         ? [fields.lastTransactionOrigin, 'lastContext']
         : [fields.transactionOrigin, 'context']
     const bytes = this.#open.get(payload.documentName)?.context
-    if (bytes === undefined || !isForeign(origin)) return
+    if (bytes === undefined || !isRemote(origin)) return
     const context = attempt(() => values.decode(bytes))
     if (this.#inbound.accepts(context, isRecord)) fields[field] = context
   }

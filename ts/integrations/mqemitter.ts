@@ -14,9 +14,9 @@ import type { FirstUse } from '../first-use.js'
 import type { Sent } from '../messages/publisher.js'
 import type { Namespace } from '../namespace.js'
 import { type Channel, channelOn } from './common/channel.js'
-import { broadcastParts, isPart, isTooLarge, Parts } from './common/parts.js'
+import { broadcastParts, isPart, isTooLarge, Reassembler } from './common/parts.js'
 import { values } from './common/values.js'
-import { copied, retainedListeners } from './mqtt/persistence.js'
+import { pendingReplications, retainedListeners } from './mqtt/persistence.js'
 
 export { HearsayPersistence, type PersistenceOptions } from './mqtt/persistence.js'
 
@@ -24,7 +24,7 @@ checkVersion('mqemitter')
 
 const TOPIC = 'messages'
 /** Topic of messages that are too large for one broadcast and are sent in parts. */
-const PARTS = 'parts'
+const PARTS_TOPIC = 'parts'
 
 /** Options of a {@link HearsayEmitter}. All except `name` are those of MQEmitter. */
 export interface EmitterOptions {
@@ -61,7 +61,7 @@ function isMessage(value: unknown): value is Message {
 }
 
 /** MQEmitter is declared as a function, but also works as a constructor. */
-const Local: new (options?: object) => MQEmitter & { closed: boolean } = mqemitter as never
+const LocalEmitter: new (options?: object) => MQEmitter & { closed: boolean } = mqemitter as never
 
 /**
  * An MQEmitter that delivers messages to the listeners in all processes, in order for each sender.
@@ -74,42 +74,42 @@ const Local: new (options?: object) => MQEmitter & { closed: boolean } = mqemitt
  * emitter.emit({ topic: 'rooms/kitchen/temperature', payload: '21.5' })
  * ```
  */
-export class HearsayEmitter extends Local {
+export class HearsayEmitter extends LocalEmitter {
   readonly #channel: FirstUse<Channel>
-  readonly #ends: (() => void)[]
+  readonly #cleanups: (() => void)[]
   /** Sent with each message, so that this emitter can skip its own broadcasts. */
   readonly #id: string = randomUUID()
   readonly #separator: string
 
   /** Creates an emitter that works until `close`, or until the member stops. */
   constructor(cluster: ClusterSource, options: EmitterOptions = {}) {
-    const { name = 'mqemitter', ...own } = options
-    super(own)
-    this.#separator = own.separator ?? '/'
+    const { name = 'mqemitter', ...emitterOptions } = options
+    super(emitterOptions)
+    this.#separator = emitterOptions.separator ?? '/'
     this.#channel = channelOn(cluster, name)
-    this.#ends = [this.#channel.listen((channel) => this.#subscribe(channel), false)]
+    this.#cleanups = [this.#channel.listen((channel) => this.#subscribe(channel), false)]
   }
 
   /** Adds a listener. If the cluster starts on first use, the first listener starts it. */
-  override on(...given: Parameters<MQEmitter['on']>): this {
-    if (this.#ends.length === 1 && !this.closed) this.#ends.push(this.#channel.listen(() => () => {}))
-    super.on(...given)
+  override on(...args: Parameters<MQEmitter['on']>): this {
+    if (this.#cleanups.length === 1 && !this.closed) this.#cleanups.push(this.#channel.listen(() => () => {}))
+    super.on(...args)
     return this
   }
 
   #subscribe({ inbound }: Channel): () => void {
-    const parts = new Parts()
+    const parts = new Reassembler()
     const receive = (message: Message): void => {
-      if (this.#isDeep(message)) return
+      if (this.#hasTooManyLevels(message)) return
       if (message.retain === true && isPayload(message.payload))
         retainedListeners.get(this)?.(message as never)
       super.emit(message)
     }
-    const ends = [
+    const cleanups = [
       inbound.subscribe(TOPIC, tupleOf<[string, Message]>(isString, isMessage), ([from, message]) => {
         if (from !== this.#id) receive(message)
       }),
-      inbound.subscribe(PARTS, isPart, (part) => {
+      inbound.subscribe(PARTS_TOPIC, isPart, (part) => {
         const whole = part[0] === this.#id ? undefined : parts.add(part)
         if (whole === undefined) return
         const message = attempt(() => values.decode(whole))
@@ -117,7 +117,7 @@ export class HearsayEmitter extends Local {
       }),
     ]
     return () => {
-      for (const end of ends) end()
+      for (const cleanup of cleanups) cleanup()
     }
   }
 
@@ -131,7 +131,7 @@ export class HearsayEmitter extends Local {
    * (`ERR_HEARSAY_STOPPED`), or the message exceeds 32 MiB (`ERR_HEARSAY_VALUE`).
    */
   override emit(message: Message, callback: (error?: Error) => void = () => {}): void {
-    if (this.closed || this.#isDeep(message)) {
+    if (this.closed || this.#hasTooManyLevels(message)) {
       super.emit(message, callback)
       return
     }
@@ -148,10 +148,10 @@ export class HearsayEmitter extends Local {
       callback(error as Error)
       return
     }
-    const copies = copied.get(message)
+    const replicated = pendingReplications.get(message)
     super.emit(message, (error) => {
-      if (error !== undefined || (copies === undefined && !sent.backlogged)) callback(error)
-      else Promise.all([copies, sent.backlogged && sent.drained()]).then(() => callback(), callback)
+      if (error !== undefined || (replicated === undefined && !sent.backlogged)) callback(error)
+      else Promise.all([replicated, sent.backlogged && sent.drained()]).then(() => callback(), callback)
     })
   }
 
@@ -160,17 +160,17 @@ export class HearsayEmitter extends Local {
       return space.broadcast(TOPIC, [this.#id, message])
     } catch (error) {
       if (!isTooLarge(error)) throw error
-      return broadcastParts(space, PARTS, this.#id, Buffer.from(values.encode(message)), error)
+      return broadcastParts(space, PARTS_TOPIC, this.#id, Buffer.from(values.encode(message)), error)
     }
   }
 
-  #isDeep({ topic }: Message): boolean {
+  #hasTooManyLevels({ topic }: Message): boolean {
     return topic.length > LEVELS_MAX && topic.split(this.#separator).length > LEVELS_MAX
   }
 
   /** Stops receiving messages, then calls `callback`. */
   override close(callback: () => void = () => {}): void {
-    for (const end of this.#ends) end()
+    for (const cleanup of this.#cleanups) cleanup()
     super.close(callback)
   }
 }

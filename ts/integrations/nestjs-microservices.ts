@@ -22,13 +22,13 @@ import type { AnyOptions } from '../messages/balancer.js'
 import type { RespondOptions } from '../messages/responders.js'
 import { type Channel, channelOn } from './common/channel.js'
 import { topicOf } from './common/topic.js'
-import { END, NEXT, streamRouterOf } from './nestjs/streams.js'
+import { CANCEL_TOPIC, NEXT_TOPIC, streamRouterOf } from './nestjs/streams.js'
 
 checkVersion('@nestjs/microservices')
 
 /** Topic prefixes, each followed by a handler's pattern. */
-const MESSAGE = 'message '
-const EVENT = 'event '
+const MESSAGE_PREFIX = 'message '
+const EVENT_PREFIX = 'event '
 /**
  * How long a server holds a poll for the next value. It then replies without one, and the client polls again.
  */
@@ -41,7 +41,7 @@ const FIRST_POLL_MS = 250
 /** An observable is cancelled if its client does not poll again within this time. */
 const IDLE_TIMEOUT_MS = 30_000
 /** The error for a client that polls a cancelled observable. */
-const GONE = 'the service has closed this observable'
+const CLOSED_MESSAGE = 'the service has closed this observable'
 /** Maximum number of values buffered for one client. */
 const VALUES_MAX = 10_000
 
@@ -117,21 +117,21 @@ class Outbox {
   #waiting: AbortController | undefined
   /** Cancels the observable if its client stops polling. */
   timer: Timer | undefined
-  end: () => void = () => {}
+  unsubscribe: () => void = () => {}
 
   push(packet: WritePacket): void {
     if (this.#packets.length === VALUES_MAX) {
       this.#packets.push(failure(`over ${VALUES_MAX} values are buffered for a slow client`))
-      this.end()
+      this.unsubscribe()
     } else if (this.#packets.length < VALUES_MAX) this.#packets.push(packet)
     this.#waiting?.abort()
   }
 
-  /** Returns the next packet, or undefined if none arrives within `holdMs`. */
-  async take(holdMs: number): Promise<WritePacket | undefined> {
+  /** Returns the next packet, or undefined if none arrives within `timeoutMs`. */
+  async take(timeoutMs: number): Promise<WritePacket | undefined> {
     if (this.#packets.length === 0) {
       this.#waiting = new AbortController()
-      await sleep(holdMs, { ref: false, signal: this.#waiting.signal }).catch(() => {})
+      await sleep(timeoutMs, { ref: false, signal: this.#waiting.signal }).catch(() => {})
     }
     return this.#packets.shift()
   }
@@ -156,17 +156,17 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
   readonly #options: RespondOptions
   readonly #gracePeriod: number
   /** Functions that remove the message and event handlers. */
-  readonly #ends: (() => void)[] = []
+  readonly #cleanups: (() => void)[] = []
   readonly #streams = new Map<number, Outbox>()
   /**
    * The last stream ID. It starts at a random number, so that IDs differ between servers and across restarts.
    */
-  #last = randomInt(2 ** 47)
+  #lastStreamId = randomInt(2 ** 47)
   /** Number of messages and events being handled. */
   #active = 0
   /** Aborted to wake `close` when the last handler finishes. */
   #idle: AbortController | undefined
-  #endStreams: () => void = () => {}
+  #cancelStreams: () => void = () => {}
 
   /** Creates a server that works until `close`, or until the member stops. */
   constructor(cluster: ClusterSource, options: ServerOptions = {}) {
@@ -193,28 +193,28 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
       const remove = streamRouterOf(channel.cluster, channel.space.name).add({
         has: (stream) => this.#streams.has(stream),
         next: (stream) => this.#next(channel.cluster, stream, LONG_POLL_MS),
-        cancel: (stream) => this.#forget(stream),
+        cancel: (stream) => this.#cancel(stream),
       })
-      this.#endStreams = () => {
+      this.#cancelStreams = () => {
         remove()
-        for (const stream of [...this.#streams.keys()]) this.#forget(stream)
+        for (const stream of [...this.#streams.keys()]) this.#cancel(stream)
       }
       callback()
     } catch (error) {
-      for (const end of this.#ends.splice(0)) end()
+      for (const cleanup of this.#cleanups.splice(0)) cleanup()
       callback(error)
     }
   }
 
   /** Stops accepting messages, and waits for running handlers. Called by NestJS. */
   override async close(): Promise<void> {
-    for (const end of this.#ends.splice(0)) end()
+    for (const cleanup of this.#cleanups.splice(0)) cleanup()
     this.#idle = new AbortController()
     if (this.#active > 0) await sleep(this.#gracePeriod, { signal: this.#idle.signal }).catch(() => {})
-    this.#endStreams()
+    this.#cancelStreams()
   }
 
-  #settle(): void {
+  #handlerFinished(): void {
     if (--this.#active === 0) this.#idle?.abort()
   }
 
@@ -236,10 +236,10 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
       } catch (error) {
         this.logger.error(error)
       } finally {
-        this.#settle()
+        this.#handlerFinished()
       }
     }
-    this.#ends.push(inbound.subscribe(topicOf(space, EVENT + pattern), isCall, receive))
+    this.#cleanups.push(inbound.subscribe(topicOf(space, EVENT_PREFIX + pattern), isCall, receive))
   }
 
   #respond({ cluster, space, inbound }: Channel, pattern: string): void {
@@ -249,13 +249,15 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
       try {
         await this.#handle(pattern, data, new HearsayContext([pattern, from, metadata]), outbox)
       } catch (error) {
-        this.#settle()
+        this.#handlerFinished()
         throw error
       }
-      this.#streams.set(++this.#last, outbox)
-      return this.#next(cluster, this.#last, FIRST_POLL_MS)
+      this.#streams.set(++this.#lastStreamId, outbox)
+      return this.#next(cluster, this.#lastStreamId, FIRST_POLL_MS)
     }
-    this.#ends.push(inbound.respond(topicOf(space, MESSAGE + pattern), isCall, answer, this.#options))
+    this.#cleanups.push(
+      inbound.respond(topicOf(space, MESSAGE_PREFIX + pattern), isCall, answer, this.#options),
+    )
   }
 
   /** Runs a handler between NestJS's processing hooks, which tracing libraries set. NestJS 10 has none. */
@@ -268,7 +270,7 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
           outbox.push(packet)
           if (packet.isDisposed) this.onProcessingEndHook?.(transport, context)
         })
-        outbox.end = () => subscription.unsubscribe()
+        outbox.unsubscribe = () => subscription.unsubscribe()
       } catch (error) {
         this.onProcessingEndHook?.(transport, context)
         throw error
@@ -277,28 +279,28 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
     await (this.onProcessingStartHook ? this.onProcessingStartHook(transport, context, run) : run())
   }
 
-  async #next(cluster: AnyCluster, stream: number, holdMs: number): Promise<Reply> {
+  async #next(cluster: AnyCluster, stream: number, timeoutMs: number): Promise<Reply> {
     const outbox = this.#streams.get(stream)
-    if (outbox === undefined) return { packet: failure(GONE) }
+    if (outbox === undefined) return { packet: failure(CLOSED_MESSAGE) }
     outbox.timer?.cancel()
-    const packet = await outbox.take(holdMs)
+    const packet = await outbox.take(timeoutMs)
     if (packet?.isDisposed) {
-      if (this.#streams.delete(stream)) this.#settle()
+      if (this.#streams.delete(stream)) this.#handlerFinished()
       return { packet }
     }
-    outbox.timer = after(IDLE_TIMEOUT_MS, () => this.#forget(stream)).unref()
+    outbox.timer = after(IDLE_TIMEOUT_MS, () => this.#cancel(stream)).unref()
     return { packet, more: [cluster.self.name, stream] }
   }
 
-  #forget(stream: number): void {
+  #cancel(stream: number): void {
     const outbox = this.#streams.get(stream)
     if (outbox === undefined) return
     this.#streams.delete(stream)
     outbox.timer?.cancel()
     // Send an error, or a polling client would treat the values it has as the complete result.
-    outbox.push(failure(GONE))
-    outbox.end()
-    this.#settle()
+    outbox.push(failure(CLOSED_MESSAGE))
+    outbox.unsubscribe()
+    this.#handlerFinished()
   }
 }
 
@@ -349,13 +351,13 @@ export class HearsayClient extends ClientProxy {
 
   /** Sends a message to one service. Called by NestJS. */
   protected override publish(call: ReadPacket, callback: (packet: WritePacket) => void): () => void {
-    const ending = new AbortController()
+    const unsubscribed = new AbortController()
     this.#channel
-      .use((channel) => this.#request(channel, call, callback, ending.signal))
+      .use((channel) => this.#request(channel, call, callback, unsubscribed.signal))
       .catch((err) => {
-        if (!ending.signal.aborted) callback({ err, isDisposed: true })
+        if (!unsubscribed.signal.aborted) callback({ err, isDisposed: true })
       })
-    return () => ending.abort()
+    return () => unsubscribed.abort()
   }
 
   async #request(
@@ -364,10 +366,10 @@ export class HearsayClient extends ClientProxy {
     callback: (packet: WritePacket) => void,
     signal: AbortSignal,
   ): Promise<void> {
-    const topic = topicOf(space, MESSAGE + this.normalizePattern(pattern))
+    const topic = topicOf(space, MESSAGE_PREFIX + this.normalizePattern(pattern))
     const call: Call = { data, ...(metadata && { metadata }) }
     /** The deadline for the first value. */
-    let until = performance.now() + this.#options.timeoutMs
+    let deadline = performance.now() + this.#options.timeoutMs
     let reply = await inbound.request({ tags: this.#tags }, topic, call, isReply, {
       ...this.#options,
       signal,
@@ -375,20 +377,20 @@ export class HearsayClient extends ClientProxy {
     for (;;) {
       if (reply.packet !== undefined) {
         callback(reply.packet)
-        until = Number.POSITIVE_INFINITY
+        deadline = Number.POSITIVE_INFINITY
       }
       if (reply.more === undefined) return
       const [server, stream] = reply.more
-      const leftMs = Math.max(1, Math.ceil(until - performance.now()))
+      const leftMs = Math.max(1, Math.ceil(deadline - performance.now()))
       try {
         signal.throwIfAborted()
-        reply = await inbound.request(server, NEXT, stream, isReply, {
+        reply = await inbound.request(server, NEXT_TOPIC, stream, isReply, {
           timeoutMs: Math.min(leftMs, 2 * LONG_POLL_MS),
           signal,
         })
       } catch (error) {
         // The caller has unsubscribed or the poll has failed, so let the server cancel the observable.
-        space.send(server, END, stream).catch(() => {})
+        space.send(server, CANCEL_TOPIC, stream).catch(() => {})
         throw error
       }
     }
@@ -399,7 +401,7 @@ export class HearsayClient extends ClientProxy {
     // Destructured here, not in the signature, because the packet type has no `metadata` before NestJS 12.
     const { pattern, data, metadata } = packet
     const sent = await this.#channel.use(({ space }) =>
-      space.broadcast(topicOf(space, EVENT + this.normalizePattern(pattern)), {
+      space.broadcast(topicOf(space, EVENT_PREFIX + this.normalizePattern(pattern)), {
         data,
         ...(metadata && { metadata }),
       }),

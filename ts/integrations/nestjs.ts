@@ -39,9 +39,14 @@ export interface ClusterOptionsFactory
  * Creates the hooks that shut the member down with the application. NestJS calls them before and after it
  * closes its servers.
  */
-function leaving(cluster: Cluster, delayMs: number, host?: HttpAdapterHost, lazy?: LazyCluster): object {
-  let ended: Promise<void> | undefined
-  let endClose = (): void => {}
+function shutdownHooks(
+  cluster: Cluster,
+  delayMs: number,
+  host?: HttpAdapterHost,
+  lazy?: LazyCluster,
+): object {
+  let shutdown: Promise<void> | undefined
+  let finishClose = (): void => {}
   return {
     /** Fails readiness, and resolves after `delayMs`, when load balancers have had time to notice. */
     async beforeApplicationShutdown(signal?: string): Promise<void> {
@@ -51,22 +56,22 @@ function leaving(cluster: Cluster, delayMs: number, host?: HttpAdapterHost, lazy
         // continue.
         const close = (): Promise<void> =>
           new Promise((closed) => {
-            endClose = closed
+            finishClose = closed
             resolve()
           })
         // Pass the HTTP server too, so that keep-alive connections close after a response instead of during a
         // request.
         const http: ClosableServer | undefined = host?.httpAdapter?.getHttpServer?.()
         const server = [{ close }, ...(typeof http?.close === 'function' ? [http] : [])]
-        ended = cluster.shutdown({ server, delayMs, timeoutMs: CLOSE_TIMEOUT_MS })
+        shutdown = cluster.shutdown({ server, delayMs, timeoutMs: CLOSE_TIMEOUT_MS })
         // If the application has already called `shutdown`, this returns that call's promise and never calls
         // `close`.
-        ended.then(resolve, reject)
+        shutdown.then(resolve, reject)
       })
     },
     async onApplicationShutdown(): Promise<void> {
-      endClose()
-      await ended
+      finishClose()
+      await shutdown
       await cluster.leave()
       // After a hot reload, the next application needs a new member.
       await lazy?.leave?.()
@@ -109,12 +114,13 @@ export class HearsayModule {
   }: ClusterOptionsFactory): DynamicModule {
     let lazy: LazyCluster | undefined
     const start = async (...injected: unknown[]): Promise<Cluster> => {
-      const given = await useFactory(...injected)
-      if (typeof given !== 'function') return Cluster.start(given)
-      lazy = given
-      return given()
+      const source = await useFactory(...injected)
+      if (typeof source !== 'function') return Cluster.start(source)
+      lazy = source
+      return source()
     }
-    const leave = (cluster: Cluster, host?: HttpAdapterHost): object => leaving(cluster, delayMs, host, lazy)
+    const leave = (cluster: Cluster, host?: HttpAdapterHost): object =>
+      shutdownHooks(cluster, delayMs, host, lazy)
     const host = { token: HttpAdapterHost, optional: true }
     return {
       module: HearsayModule,

@@ -15,7 +15,7 @@ export type { NextCacheHandler, NextCacheHandlerClass, OwnCacheHandlerClass } fr
  * Loads the code that needs Node.js. Next.js also bundles this file for its edge runtime, where it inlines
  * `NEXT_RUNTIME` and drops the import as dead code.
  */
-const onNode = (): Promise<typeof import('./next/node-runtime.js')> | undefined =>
+const loadNodeRuntime = (): Promise<typeof import('./next/node-runtime.js')> | undefined =>
   process.env.NEXT_RUNTIME === 'edge' ? undefined : import('./next/node-runtime.js')
 
 /**
@@ -25,7 +25,7 @@ const onNode = (): Promise<typeof import('./next/node-runtime.js')> | undefined 
  * `lazyCluster`, is called immediately, except during a build.
  */
 export async function setCluster(cluster: ClusterSource<Cluster>): Promise<void> {
-  const node = await onNode()
+  const node = await loadNodeRuntime()
   if (typeof cluster !== 'function') node?.setCluster(cluster)
   else if (node?.isBuild() === false) node.setCluster(await cluster())
 }
@@ -35,11 +35,11 @@ export async function setCluster(cluster: ClusterSource<Cluster>): Promise<void>
  * if there is none.
  */
 export async function getCluster(): Promise<Cluster | undefined> {
-  return (await onNode())?.getCluster()
+  return (await loadNodeRuntime())?.getCluster()
 }
 
 /** Settles when all `'use cache'` revalidations so far have replicated to the other instances. */
-let updated: Promise<unknown> = Promise.resolve()
+let pendingUpdates: Promise<unknown> = Promise.resolve()
 
 /** Wraps a custom cache handler class, so that its revalidations reach all instances. */
 export function shareTags(Handler: OwnCacheHandlerClass): NextCacheHandlerClass {
@@ -49,7 +49,7 @@ export function shareTags(Handler: OwnCacheHandlerClass): NextCacheHandlerClass 
 
     constructor(context: object) {
       this.#handler = new Handler(context)
-      this.#tags = Promise.resolve(onNode()).then((node) => node?.sharedTags(Handler, context))
+      this.#tags = Promise.resolve(loadNodeRuntime()).then((node) => node?.sharedTags(Handler, context))
     }
 
     async get(key: string, context: object): Promise<unknown> {
@@ -64,7 +64,7 @@ export function shareTags(Handler: OwnCacheHandlerClass): NextCacheHandlerClass 
     async revalidateTag(tags: string | string[], durations?: { expire?: number | undefined }): Promise<void> {
       // Next.js has called `updateTags` first; wait for it. Other instances re-render static pages as soon as
       // they receive the tag, and must not use stale `'use cache'` entries.
-      const before = updated
+      const before = pendingUpdates
       await this.#handler.revalidateTag?.(tags, durations)
       await before
       await (await this.#tags)?.publish([tags].flat(), durations)
@@ -110,7 +110,7 @@ export type NextConfigSource =
 export function withHearsay(config: NextConfigSource = {}): (...given: unknown[]) => Promise<NextConfig> {
   return async (...given) => {
     const own = await (typeof config === 'function' ? config(...given) : config)
-    const handler = (await onNode())?.handlerPath()
+    const handler = (await loadNodeRuntime())?.handlerPath()
     return {
       ...own,
       cacheHandler: own.cacheHandler ?? handler,
@@ -120,14 +120,14 @@ export function withHearsay(config: NextConfigSource = {}): (...given: unknown[]
   }
 }
 
-let Sharing: NextCacheHandlerClass | undefined
+let SharingHandler: NextCacheHandlerClass | undefined
 let useCache: Promise<NextUseCacheHandler | undefined> | undefined
 
 /**
  * Loads the `'use cache'` handler for this process's cluster. Resolves with undefined in the edge runtime.
  */
-function usingCache(): Promise<NextUseCacheHandler | undefined> {
-  useCache ??= Promise.resolve(onNode()).then((node) => node?.useCacheHandler())
+function loadUseCacheHandler(): Promise<NextUseCacheHandler | undefined> {
+  useCache ??= Promise.resolve(loadNodeRuntime()).then((node) => node?.useCacheHandler())
   return useCache
 }
 
@@ -139,17 +139,17 @@ function usingCache(): Promise<NextUseCacheHandler | undefined> {
 export class CacheHandler implements NextCacheHandler {
   /** Resolves with a `'use cache'` entry, or `undefined` if there is none. */
   static async get(key: string, softTags: string[]): Promise<NextEntry | undefined> {
-    return (await usingCache())?.get(key, softTags)
+    return (await loadUseCacheHandler())?.get(key, softTags)
   }
 
   /** Stores a `'use cache'` entry that may still be rendering. */
   static async set(key: string, entry: Promise<NextEntry>): Promise<void> {
-    await (await usingCache())?.set(key, entry)
+    await (await loadUseCacheHandler())?.set(key, entry)
   }
 
   /** Starts this process's member, unless it is already running. */
   static async refreshTags(): Promise<void> {
-    await (await usingCache())?.refreshTags()
+    await (await loadUseCacheHandler())?.refreshTags()
   }
 
   /**
@@ -157,13 +157,13 @@ export class CacheHandler implements NextCacheHandler {
    * there was none.
    */
   static async getExpiration(tags: string[]): Promise<number> {
-    return (await (await usingCache())?.getExpiration(tags)) ?? 0
+    return (await (await loadUseCacheHandler())?.getExpiration(tags)) ?? 0
   }
 
   /** Revalidates tags on all instances. */
   static async updateTags(tags: string[], durations?: { expire?: number | undefined }): Promise<void> {
-    const updating = usingCache().then((handler) => handler?.updateTags(tags, durations))
-    updated = Promise.allSettled([updated, updating])
+    const updating = loadUseCacheHandler().then((handler) => handler?.updateTags(tags, durations))
+    pendingUpdates = Promise.allSettled([pendingUpdates, updating])
     await updating
   }
 
@@ -172,10 +172,10 @@ export class CacheHandler implements NextCacheHandler {
 
   /** Called by Next.js. */
   constructor(context: object) {
-    this.#handler = Promise.resolve(onNode()).then((node) => {
+    this.#handler = Promise.resolve(loadNodeRuntime()).then((node) => {
       if (node === undefined) return undefined
-      Sharing ??= shareTags(node.fileSystemCache())
-      return new Sharing(context)
+      SharingHandler ??= shareTags(node.fileSystemCache())
+      return new SharingHandler(context)
     })
   }
 

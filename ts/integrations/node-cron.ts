@@ -16,7 +16,7 @@ import { FirstUse } from '../first-use.js'
 /** Minimum TTL of a run's claim. A server whose clock is behind by less than this cannot repeat the run. */
 const CLAIM_TTL_MS = 3_600_000
 /** Length of the timestamp suffix that node-cron appends to a task's name, including the colon. */
-const TIME_LENGTH = ':2026-01-31T00:00:00.000Z'.length
+const TIMESTAMP_LENGTH = ':2026-01-31T00:00:00.000Z'.length
 
 /** The hooks that node-cron calls around each run of a distributed task. */
 export interface RunCoordinator {
@@ -76,7 +76,7 @@ function coordinatorOf<S extends SchemaShape>(
   /** Tries to acquire a task's lock. Returns false if an earlier run still holds it. */
   const lock = async (key: string): Promise<boolean> => {
     try {
-      locks.set(key, await runs.lock(key.slice(0, -TIME_LENGTH), { timeoutMs: 0 }))
+      locks.set(key, await runs.lock(key.slice(0, -TIMESTAMP_LENGTH), { timeoutMs: 0 }))
       return true
     } catch (error) {
       if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT') return false
@@ -86,13 +86,13 @@ function coordinatorOf<S extends SchemaShape>(
 
   return {
     async shouldRun(key, ttlMs) {
-      const isMember = isRunning(cluster)
+      const wasRunning = isRunning(cluster)
       try {
-        const isMine = await runs.claim(key, { ...options, ttlMs: Math.max(ttlMs, CLAIM_TTL_MS) })
-        return isMine && (!noOverlap || (await lock(key)))
+        const isClaimed = await runs.claim(key, { ...options, ttlMs: Math.max(ttlMs, CLAIM_TTL_MS) })
+        return isClaimed && (!noOverlap || (await lock(key)))
       } catch (error) {
         // This member began to leave during the claim, so another server runs the task.
-        if (isMember && codeOf(error) === 'ERR_HEARSAY_STOPPED') return false
+        if (wasRunning && codeOf(error) === 'ERR_HEARSAY_STOPPED') return false
         throw error
       }
     },

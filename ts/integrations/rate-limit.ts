@@ -8,7 +8,7 @@ import type { ClusterSource } from '../any-cluster.js'
 import { checkVersion } from '../common/supported.js'
 import { epochMs } from '../common/timers.js'
 import { type Counting, countingOn, type RateLimitOptions } from './rate-limit/counters.js'
-import type { Act, Count, Over } from './rate-limit/counts.js'
+import type { Count, CounterOp, OverLimitPolicy } from './rate-limit/counts.js'
 
 export type { RateLimitOptions } from './rate-limit/counters.js'
 export { HearsayThrottlerStorage, type ThrottlerRecord } from './rate-limit/throttler.js'
@@ -83,7 +83,7 @@ export class HearsayStore {
     await this.#counters.clear(this.prefix)
   }
 
-  #count(act: Act, key: string): Promise<Count> {
+  #count(act: CounterOp, key: string): Promise<Count> {
     const hit = { act, key: this.prefix + key, windowMs: this.#windowMs, max: 0, over: 'nothing' } as const
     return this.#counters.count({ ...hit, limiter: this.prefix, limit: this.#limit }, this.#timeoutMs)
   }
@@ -146,7 +146,7 @@ export function fastifyStore(
   const counters = countingOn(cluster, keysMax)
 
   return class Store implements FastifyStore {
-    readonly #over: Over
+    readonly #over: OverLimitPolicy
     readonly #prefix: string
 
     constructor({ continueExceeding, exponentialBackoff }: FastifyLimiter, own = prefix) {
@@ -174,7 +174,7 @@ export function fastifyStore(
       return new Store(limiter, `${this.#prefix}${own} `)
     }
 
-    #count(act: Act, key: string, callback: FastifyCallback, windowMs: number, max: number): void {
+    #count(act: CounterOp, key: string, callback: FastifyCallback, windowMs: number, max: number): void {
       const hit = {
         act,
         key: this.#prefix + key,

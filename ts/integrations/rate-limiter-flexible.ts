@@ -13,7 +13,7 @@ import type { ClusterSource } from '../any-cluster.js'
 import { wrongArgument } from '../common/check.js'
 import { checkVersion } from '../common/supported.js'
 import { type Counting, countingOn } from './rate-limit/counters.js'
-import { type Act, type Count, FOREVER_MS } from './rate-limit/counts.js'
+import { type Count, type CounterOp, FOREVER_MS } from './rate-limit/counts.js'
 
 checkVersion('rate-limiter-flexible')
 
@@ -70,10 +70,15 @@ export class RateLimiterHearsay extends Limiter {
   }
 
   /** Adds points to a key. Called by rate-limiter-flexible. */
-  protected async _upsert(key: string, points: number, windowMs: number, anew = false): Promise<Count> {
+  protected async _upsert(
+    key: string,
+    points: number,
+    windowMs: number,
+    forceExpire = false,
+  ): Promise<Count> {
     // NaN would make the count NaN, which never exceeds the limit.
     if (!Number.isFinite(Number(points))) throw wrongArgument('points', 'a finite number', points)
-    return this.#count(anew ? 'set' : 'add', key, Number(points), windowMs)
+    return this.#count(forceExpire ? 'set' : 'add', key, Number(points), windowMs)
   }
 
   /** Reads a key's count. Called by rate-limiter-flexible. */
@@ -94,7 +99,7 @@ export class RateLimiterHearsay extends Limiter {
     return new RateLimiterRes(left, leftMs > FOREVER_MS / 2 ? -1 : Math.round(leftMs), hits, isFirst)
   }
 
-  #count(act: Act, key: string, points = 0, windowMs = 0): Promise<Count> {
+  #count(act: CounterOp, key: string, points = 0, windowMs = 0): Promise<Count> {
     const hit = { act, key, points, windowMs: windowMs || FOREVER_MS, max: 0, over: 'nothing' } as const
     const ranked = { ...hit, limiter: this.keyPrefix, limit: this.points }
     return this.#counters.count(ranked, this.#timeoutMs, this.insuranceLimiter !== undefined)

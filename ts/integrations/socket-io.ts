@@ -27,21 +27,27 @@ import { FirstUse } from '../first-use.js'
 import type { Sent } from '../messages/publisher.js'
 import { isTooLarge } from './common/parts.js'
 import { shared } from './common/shared.js'
-import { Answers } from './socket-io/answers.js'
+import { PendingRequests } from './socket-io/answers.js'
 import { type ClosableIo, closeWith } from './socket-io/closing.js'
-import { ANSWERS, Hub, type HubAdapter, SESSIONS } from './socket-io/hub.js'
-import { type Broken, type Estate, Recovery, type Wanted, wantedOf } from './socket-io/recovery.js'
+import { Hub, type HubAdapter, RESPONSES_TOPIC, SESSIONS_TOPIC } from './socket-io/hub.js'
+import {
+  type DisconnectedSession,
+  parseResumeRequest,
+  Recovery,
+  type ResumeRequest,
+  type SessionHandover,
+} from './socket-io/recovery.js'
 import { Rooms } from './socket-io/rooms.js'
 import {
-  type Answer,
+  type AdapterMessage,
+  type AddressedResponse,
+  type Announcement,
   EVENT,
-  type Introduced,
-  isBroken,
-  isEstate,
+  isDisconnectedSession,
   isMessage,
-  type Numbered,
+  isSessionHandover,
+  type RoomInterest,
   type SocketDetails,
-  type Takes,
 } from './socket-io/wire.js'
 
 checkVersion('socket.io')
@@ -50,7 +56,7 @@ checkVersion('socket.io-adapter')
 /** Maximum length in bytes of a Socket.IO namespace's name as a topic. A longer name is hashed. */
 const TOPIC_MAX = 128
 /** Prefix of the topic on which a closing server hands over its sessions. The namespace's topic follows. */
-const ESTATE = 'estate '
+const HANDOVER_TOPIC_PREFIX = 'estate '
 /** How long a closing server waits for other servers to receive its sessions. */
 const HANDOVER_TIMEOUT_MS = 1_000
 /** How long room packets go to all servers after a member joins, because its servers may not be known yet. */
@@ -63,12 +69,12 @@ const COPIES_MAX = 10_000
 /** Interval between checks for missed heartbeats, while requests are pending. */
 const SILENCE_CHECK_INTERVAL_MS = 1_000
 /** Maximum number of sockets in one part of a `fetchSockets` response. */
-const SOCKETS_EACH = 200
+const SOCKETS_PER_MESSAGE = 200
 
 const NOT_SENT = 'other servers did not get a message'
 const NOT_STARTED = 'the cluster failed to start, so other servers get no messages'
 const NOT_ENCODED = 'a broadcast could not be encoded and was dropped'
-const NOT_WHOLE =
+const SOCKET_STRIPPED =
   'fetchSockets on another server got a socket without its auth or data, which could not be sent'
 const NOT_RECOVERABLE = 'the session of a client could not be handed over to other servers'
 
@@ -108,11 +114,11 @@ export interface AdapterOptions {
 interface RemoteServer {
   from: string
   /** The ID of that member's process instance. */
-  run: string | undefined
+  instanceId: string | undefined
   /** When the server last sent a message. */
   at: number
   /** Which room packets the server needs. Undefined until it has announced that. */
-  takes: Takes | undefined
+  takes: RoomInterest | undefined
   /** The IDs of the multi-room packets received from the server. */
   copies: BoundedMap<number, true>
 }
@@ -124,7 +130,7 @@ interface Packet {
   except: string[]
 }
 
-const isFound = either(isBroken, oneOf(null))
+const isSessionOrNull = either(isDisconnectedSession, oneOf(null))
 
 const hubOf = shared('socket.io', (cluster: AnyCluster, name) => new Hub(cluster, name))
 
@@ -138,7 +144,7 @@ interface SocketNamespace {
  * Socket.IO's internal view of a namespace's sockets. `pid` is the private ID by which a client recovers its
  * session.
  */
-interface Connected {
+interface ConnectedSockets {
   sockets: Map<
     string,
     { pid: string; conn: { close(discard: boolean): void }; _onclose(reason: string): void }
@@ -159,13 +165,13 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   /** Whether Socket.IO has called `init`, as it does from 4.8.2. */
   #isInitialised = false
   readonly #topic: string
-  readonly #ends: (() => void)[]
+  readonly #cleanups: (() => void)[]
   /** Other servers by their uid. */
   readonly #servers = new Map<string, RemoteServer>()
-  readonly #answers = new Answers()
-  readonly #requestsMs: number
-  readonly #silentMs: number
-  #looking: NodeJS.Timeout | undefined
+  readonly #requests = new PendingRequests()
+  readonly #requestsTimeoutMs: number
+  readonly #heartbeatTimeoutMs: number
+  #silenceTimer: NodeJS.Timeout | undefined
   readonly #warned = new Set<string>()
   /** Present only if the Socket.IO server has the option `connectionStateRecovery`. */
   readonly #recovery: Recovery | undefined
@@ -173,14 +179,14 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
    * Which room packets this server needs: all of them if it recovers clients, or has too many rooms to
    * subscribe to.
    */
-  #takes: Takes = 'rooms'
-  #unknownUntil = 0
-  #copies = 0
+  #interest: RoomInterest = 'rooms'
+  #joinGraceUntil = 0
+  #lastCopyId = 0
   /**
    * Numbers recoverable packets if this server has no `#recovery`, because other servers may still replay
    * them.
    */
-  #sent = 0
+  #lastPacketNumber = 0
 
   constructor(namespace: SocketNamespace, hubs: FirstUse<Hub>, options: AdapterOptions) {
     const { heartbeatInterval = 5_000, heartbeatTimeout = 10_000, requestsTimeout = 5_000 } = options
@@ -188,17 +194,17 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     super(namespace)
     this.#hubs = hubs
     this.#joined = hubs.running
-    this.#requestsMs = requestsTimeout
-    this.#silentMs = heartbeatTimeout
+    this.#requestsTimeoutMs = requestsTimeout
+    this.#heartbeatTimeoutMs = heartbeatTimeout
     const recovery = namespace.server.opts.connectionStateRecovery
     if (recovery) {
       this.#recovery = new Recovery(this.uid, recovery.maxDisconnectionDuration, recoveryBytesMax)
     }
     this.#topic = nameOf(namespace.name, TOPIC_MAX)
-    this.#ends = [hubs.listen((hub) => this.#attach(hub, heartbeatInterval), false)]
+    this.#cleanups = [hubs.listen((hub) => this.#attach(hub, heartbeatInterval), false)]
     queueMicrotask(() => {
       if (!this.#isInitialised && this.#closing === undefined)
-        this.#ends.push(closeWith(namespace.server, this))
+        this.#cleanups.push(closeWith(namespace.server, this))
     })
   }
 
@@ -212,27 +218,30 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
 
   /** Connects this adapter to the other servers. Returns a function that disconnects it. */
   #attach(hub: Hub, heartbeatMs: number): () => void {
-    const receive = (message: Numbered, { from }: { from: string }): void => this.#receive(message, from)
+    const receive = (message: AdapterMessage, { from }: { from: string }): void =>
+      this.#receive(message, from)
     const rooms = new Rooms(hub.space, hub.inbound, this.#topic, receive)
-    const enter = (room: unknown): void => this.#enter(room)
+    const enter = (room: unknown): void => this.#subscribeToRoom(room)
     const leave = (room: unknown): void => rooms.leave(room)
     // Servers that were known through a previous member may be gone.
-    this.forget(() => true)
+    this.removeServers(() => true)
     this.#hub = hub
     this.#rooms = rooms
-    const ends = [hub.inbound.subscribe(this.#topic, isMessage, receive)]
+    const cleanups = [hub.inbound.subscribe(this.#topic, isMessage, receive)]
     if (this.#recovery) {
-      this.#takes = 'all'
-      const inherit = (estate: Estate): void => this.#recovery?.inherit(estate)
-      ends.push(hub.inbound.subscribe(ESTATE + this.#topic, isEstate, inherit))
+      this.#interest = 'all'
+      const acceptHandover = (handover: SessionHandover): void => this.#recovery?.acceptHandover(handover)
+      cleanups.push(
+        hub.inbound.subscribe(HANDOVER_TOPIC_PREFIX + this.#topic, isSessionHandover, acceptHandover),
+      )
     } else this.on('create-room', enter).on('delete-room', leave)
     for (const room of this.rooms.keys()) enter(room)
-    this.expect()
+    this.startJoinGrace()
     hub.add(this, heartbeatMs)
     // Announce here instead of in `init`, which Socket.IO calls only from 4.8.2.
     this.publish({ type: MessageType.INITIAL_HEARTBEAT })
     return () => {
-      for (const end of ends) end()
+      for (const cleanup of cleanups) cleanup()
       this.off('create-room', enter).off('delete-room', leave)
       rooms.close()
       hub.remove(this)
@@ -245,7 +254,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
    */
   #join(): Promise<void> {
     this.#joining ??= this.#hubs
-      .use((hub) => hub.introduceToAll(this, this.#requestsMs).then(() => hub))
+      .use((hub) => hub.announceToAll(this, this.#requestsTimeoutMs).then(() => hub))
       .then(
         (hub) => {
           this.#joined = hub
@@ -253,7 +262,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
         },
         (error) => {
           this.#joining = undefined
-          this.#failed(error, NOT_STARTED)
+          this.#warn(error, NOT_STARTED)
           throw error
         },
       )
@@ -284,22 +293,22 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
 
   async #close(): Promise<void> {
     const isAttached = this.#hubs.running !== undefined
-    const left = isAttached && this.#leave()
+    const left = isAttached && this.#handOverSessions()
     if (isAttached) this.publish({ type: MessageType.ADAPTER_CLOSE })
-    clearInterval(this.#looking)
+    clearInterval(this.#silenceTimer)
     this.#stopRetrying?.()
-    for (const end of this.#ends) end()
+    for (const cleanup of this.#cleanups) cleanup()
     await left
     this.#recovery?.close()
   }
 
   /** Hands this server's sessions over. Resolves when the other servers have received them. */
-  async #leave(): Promise<void> {
+  async #handOverSessions(): Promise<void> {
     try {
-      const sent = this.#recovery?.leave().flatMap((part) => this.#bequeath(part))
+      const sent = this.#recovery?.createHandover().flatMap((part) => this.#handOver(part))
       await sent?.at(-1)?.reached({ timeoutMs: HANDOVER_TIMEOUT_MS })
     } catch (error) {
-      this.#failed(error)
+      this.#warn(error)
     }
   }
 
@@ -307,19 +316,19 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
    * Broadcasts sessions. A batch that cannot be sent is split in halves, so that one client's data cannot
    * lose the other sessions.
    */
-  #bequeath(estate: Estate): Sent[] {
+  #handOver(handover: SessionHandover): Sent[] {
     try {
-      return [this.#hub.space.broadcast(ESTATE + this.#topic, estate)]
+      return [this.#hub.space.broadcast(HANDOVER_TOPIC_PREFIX + this.#topic, handover)]
     } catch (error) {
-      const { sessions } = estate
+      const { sessions } = handover
       if (!isUnsendable(error) || sessions.length === 0) throw error
       const half = sessions.length >> 1
-      if (half === 0) this.#failed(error, NOT_RECOVERABLE)
-      const first = this.#bequeath({ ...estate, sessions: sessions.slice(0, half) })
+      if (half === 0) this.#warn(error, NOT_RECOVERABLE)
+      const first = this.#handOver({ ...handover, sessions: sessions.slice(0, half) })
       if (half === 0) return first
       return [
         ...first,
-        ...this.#bequeath({ ...estate, heard: [], order: [], sessions: sessions.slice(half) }),
+        ...this.#handOver({ ...handover, heard: [], order: [], sessions: sessions.slice(half) }),
       ]
     }
   }
@@ -328,40 +337,40 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
    * Lists the responsive servers, and stops waiting for responses from silent ones. Those stay known, because
    * they may resume.
    */
-  #others(): string[] {
-    const since = performance.now() - this.#silentMs
+  #liveServers(): string[] {
+    const since = performance.now() - this.#heartbeatTimeoutMs
     const live: string[] = []
     for (const [uid, { at, from }] of this.#servers) {
       if (at >= since || this.#hub.lastSeenAt(from) >= since) live.push(uid)
-      else this.#answers.gone(uid)
+      else this.#requests.removeServer(uid)
     }
     return live
   }
 
   /** Checks for missed heartbeats until no request is pending. */
   #watchSilence(): void {
-    this.#looking ??= setInterval(() => {
-      this.#others()
-      if (this.#answers.size > 0) return
-      clearInterval(this.#looking)
-      this.#looking = undefined
+    this.#silenceTimer ??= setInterval(() => {
+      this.#liveServers()
+      if (this.#requests.size > 0) return
+      clearInterval(this.#silenceTimer)
+      this.#silenceTimer = undefined
     }, SILENCE_CHECK_INTERVAL_MS).unref()
   }
 
   override async serverCount(): Promise<number> {
     if (!this.#isJoined) await this.#join().catch(() => {})
-    return 1 + this.#others().length
+    return 1 + this.#liveServers().length
   }
 
   override async fetchSockets(opts: BroadcastOptions): Promise<unknown[]> {
     if (!this.#isJoined && !opts.flags?.local) await this.#join()
     const own = await super.fetchSockets(locally(opts))
-    const others = opts.flags?.local ? [] : this.#others()
+    const others = opts.flags?.local ? [] : this.#liveServers()
     if (others.length === 0) return own
     const requestId = randomUUID()
     return new Promise((resolve, reject) => {
-      const timeoutMs = opts.flags?.timeout || this.#requestsMs
-      this.#answers.request(requestId, others, timeoutMs, (error, sockets) => {
+      const timeoutMs = opts.flags?.timeout || this.#requestsTimeoutMs
+      this.#requests.request(requestId, others, timeoutMs, (error, sockets) => {
         if (error) reject(error)
         else resolve(own.concat(sockets))
       })
@@ -388,13 +397,15 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       ack(error, [])
       return
     }
-    const others = this.#others()
+    const others = this.#liveServers()
     if (others.length === 0) {
       ack(null, [])
       return
     }
     const requestId = randomUUID()
-    this.#answers.request(requestId, others, this.#requestsMs, (error, answers) => ack(error, answers))
+    this.#requests.request(requestId, others, this.#requestsTimeoutMs, (error, answers) =>
+      ack(error, answers),
+    )
     this.#watchSilence()
     this.publish({ type: MessageType.SERVER_SIDE_EMIT, data: { requestId, packet: packet.slice(0, -1) } })
   }
@@ -413,7 +424,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
 
   #discard({ data }: { data?: unknown }, error: unknown): void {
     if (isList(data)) this.#recovery?.discard(data)
-    this.#failed(error, NOT_ENCODED)
+    this.#warn(error, NOT_ENCODED)
   }
 
   override broadcastWithAck(
@@ -428,7 +439,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     else
       this.#join()
         .then(send, send)
-        .catch((error) => this.#failed(error, NOT_ENCODED))
+        .catch((error) => this.#warn(error, NOT_ENCODED))
   }
 
   #broadcastWithAck(
@@ -437,7 +448,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     count: (clients: number) => void,
     ack: (answer: unknown) => void,
   ): void {
-    const others = this.#others()
+    const others = this.#liveServers()
     let onAnswer = ack
     if (opts.flags?.local) {
       // Socket.IO waits for a client count from every server that `serverCount` includes.
@@ -445,8 +456,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     } else if (others.length > 0) {
       const requestId = randomUUID()
       const flags: { timeout?: number; expectSingleResponse?: boolean } = opts.flags ?? {}
-      const handlers = { answer: ack, settled: count, single: flags.expectSingleResponse === true }
-      onAnswer = this.#answers.open(requestId, others, flags.timeout ?? 0, handlers)
+      const handlers = { onResponse: ack, onSettled: count, single: flags.expectSingleResponse === true }
+      onAnswer = this.#requests.open(requestId, others, flags.timeout ?? 0, handlers)
       this.#watchSilence()
       this.publish({ type: MessageType.BROADCAST, data: { packet, requestId, opts: encoded(opts) } })
     }
@@ -454,34 +465,34 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   /** The entry by which the hub announces this adapter to other members. */
-  get introduction(): Introduced {
-    return [this.nsp.name, this.uid, this.#takes]
+  get announcement(): Announcement {
+    return [this.nsp.name, this.uid, this.#interest]
   }
 
-  meet(uid: string, from: string, takes: Takes): void {
+  addServer(uid: string, from: string, takes: RoomInterest): void {
     if (uid !== this.uid) this.#remoteServer(uid, from).takes = takes
   }
 
-  expect(): void {
-    this.#unknownUntil = performance.now() + JOIN_GRACE_MS
+  startJoinGrace(): void {
+    this.#joinGraceUntil = performance.now() + JOIN_GRACE_MS
   }
 
-  answered({ to, response, more = false }: Answer): void {
+  handleResponse({ to, response, more = false }: AddressedResponse): void {
     if (to !== this.uid || response.nsp !== this.nsp.name) return
     const { uid, type, data } = response
     if (type === MessageType.FETCH_SOCKETS_RESPONSE) {
-      this.#answers.take(data.requestId, uid, data.sockets, !more)
+      this.#requests.addResponses(data.requestId, uid, data.sockets, !more)
     } else if (type === MessageType.BROADCAST_CLIENT_COUNT) {
-      this.#answers.expect(data.requestId, uid, data.clientCount)
+      this.#requests.expect(data.requestId, uid, data.clientCount)
     } else {
       const isLast = type === MessageType.SERVER_SIDE_EMIT_RESPONSE
-      this.#answers.take(data.requestId, uid, [data.packet], isLast)
+      this.#requests.addResponses(data.requestId, uid, [data.packet], isLast)
     }
   }
 
-  forget(isGone: (run: string | undefined, from: string) => boolean): void {
-    for (const [uid, { from, run }] of [...this.#servers]) {
-      if (isGone(run, from)) this.#forgetServer(uid)
+  removeServers(isGone: (instanceId: string | undefined, from: string) => boolean): void {
+    for (const [uid, { from, instanceId }] of [...this.#servers]) {
+      if (isGone(instanceId, from)) this.#removeServer(uid)
     }
   }
 
@@ -493,54 +504,57 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   override async restoreSession(pid: string, offset: string): Promise<Session> {
     // Socket.IO expects null for a session that cannot be restored.
     const none = null as never
-    const wanted = wantedOf(pid, offset)
-    if (wanted === undefined) return none
+    const request = parseResumeRequest(pid, offset)
+    if (request === undefined) return none
     if (!this.#isJoined) await this.#join()
-    const broken = this.handOver(wanted) ?? (await this.#fetch(wanted))
-    if (broken !== undefined && wanted.server !== this.uid) this.#recovery?.arrive(wanted, broken)
+    const disconnected = this.takeSession(request) ?? (await this.#fetchSession(request))
+    if (disconnected !== undefined && request.server !== this.uid)
+      this.#recovery?.recordArrival(request, disconnected)
     // Socket.IO runs the application's connection handlers next. Admit one client per turn, because hundreds
     // at once would block the event loop until other servers' session requests time out.
     await this.#hub.turns.next()
-    if (broken === undefined) return none
-    return this.#recovery?.restore(broken) ?? none
+    if (disconnected === undefined) return none
+    return this.#recovery?.restore(disconnected) ?? none
   }
 
-  handOver(wanted: Wanted): Broken | undefined {
-    const found = this.#recovery?.take(wanted)
-    if (found !== undefined || !this.#recovery?.mayHave(wanted)) return found
+  takeSession(request: ResumeRequest): DisconnectedSession | undefined {
+    const found = this.#recovery?.take(request)
+    if (found !== undefined || !this.#recovery?.mayHave(request)) return found
     // A busy server may not have noticed the disconnect yet. Only the client knows `pid`, so its old
     // connection is safe to close.
-    for (const old of (this.nsp as Connected).sockets.values()) {
-      if (old.pid !== wanted.pid) continue
+    for (const old of (this.nsp as ConnectedSockets).sockets.values()) {
+      if (old.pid !== request.pid) continue
       // This persists the session immediately, however long the transport takes to close.
       old._onclose('transport close')
       old.conn.close(true)
-      return this.#recovery.take(wanted)
+      return this.#recovery.take(request)
     }
     return undefined
   }
 
-  async follow(wanted: Wanted, self: string): Promise<Broken | undefined> {
-    const isOwn = wanted.server === this.uid && this.#recovery?.takerOf(wanted.pid) !== self
-    return isOwn ? this.#fetch(wanted) : undefined
+  async fetchMovedSession(request: ResumeRequest, self: string): Promise<DisconnectedSession | undefined> {
+    const isOwn = request.server === this.uid && this.#recovery?.lastTakerOf(request.pid) !== self
+    return isOwn ? this.#fetchSession(request) : undefined
   }
 
-  gone(wanted: Wanted, to: string): void {
-    if (wanted.server === this.uid) this.#recovery?.depart(wanted.pid, to)
+  recordDeparture(request: ResumeRequest, to: string): void {
+    if (request.server === this.uid) this.#recovery?.recordDeparture(request.pid, to)
   }
 
   /**
    * Requests a session from the server named in the client's offset. If that is this server, it requests it
    * from the member that took it last.
    */
-  async #fetch(wanted: Wanted): Promise<Broken | undefined> {
+  async #fetchSession(request: ResumeRequest): Promise<DisconnectedSession | undefined> {
     const at =
-      wanted.server === this.uid
-        ? this.#recovery?.takerOf(wanted.pid)
-        : this.#servers.get(wanted.server)?.from
+      request.server === this.uid
+        ? this.#recovery?.lastTakerOf(request.pid)
+        : this.#servers.get(request.server)?.from
     if (at === undefined) return undefined
-    const options = { timeoutMs: this.#requestsMs }
-    return (await this.#hub.inbound.request(at, SESSIONS, wanted, isFound, options)) ?? undefined
+    const options = { timeoutMs: this.#requestsTimeoutMs }
+    return (
+      (await this.#hub.inbound.request(at, SESSIONS_TOPIC, request, isSessionOrNull, options)) ?? undefined
+    )
   }
 
   /**
@@ -552,7 +566,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       if (!this.#isJoined) await this.#join()
       return this.#send(message)
     } catch (error) {
-      if (this.#joined !== undefined) this.#failed(error)
+      if (this.#joined !== undefined) this.#warn(error)
       return this.#recovery?.offset ?? ''
     }
   }
@@ -560,19 +574,19 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   #send(message: ClusterMessage): string {
     const packet = recoverable(message)
     // Number the packet even without local recovery, because other servers may replay it.
-    const number = packet && (this.#recovery?.next ?? ++this.#sent)
+    const number = packet && (this.#recovery?.next ?? ++this.#lastPacketNumber)
     const { INITIAL_HEARTBEAT, HEARTBEAT, SOCKETS_JOIN } = MessageType
     const isHeartbeat = message.type === INITIAL_HEARTBEAT || message.type === HEARTBEAT
-    if (message.type === SOCKETS_JOIN) this.#rooms.fill(message.data.rooms)
+    if (message.type === SOCKETS_JOIN) this.#rooms.startJoinGrace(message.data.rooms)
     const topics = this.#topics(message)
-    const sent: Numbered = {
+    const sent: AdapterMessage = {
       ...message,
       ...(number !== undefined && { number }),
-      ...(isHeartbeat && { takes: this.#takes }),
-      ...(topics.length > 1 && { copy: ++this.#copies }),
+      ...(isHeartbeat && { takes: this.#interest }),
+      ...(topics.length > 1 && { copy: ++this.#lastCopyId }),
     }
     for (const topic of topics) this.#hub.space.broadcast(topic, sent)
-    return this.#keep(this.uid, number, packet)
+    return this.#retain(this.uid, number, packet)
   }
 
   /**
@@ -582,26 +596,26 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   #topics(message: ClusterMessage): string[] {
     const all = [this.#topic]
     if (message.type !== MessageType.BROADCAST || message.data.requestId !== undefined) return all
-    if (this.#unknownUntil > performance.now()) return all
+    if (this.#joinGraceUntil > performance.now()) return all
     for (const { takes } of this.#servers.values()) if (takes !== 'rooms') return all
     return this.#rooms.topics(message.data.opts.rooms) ?? all
   }
 
-  #enter(room: unknown): void {
-    if (this.#takes === 'all') return
+  #subscribeToRoom(room: unknown): void {
+    if (this.#interest === 'all') return
     try {
       this.#rooms.enter(room)
     } catch (error) {
       if (codeOf(error) !== 'ERR_HEARSAY_BUSY') return
       // The member has reached its topic limit, so receive all packets from now on.
-      this.#takes = 'all'
+      this.#interest = 'all'
       this.publish({ type: MessageType.HEARTBEAT })
     }
   }
 
-  #keep(server: string, number: number | undefined, packet: Packet | undefined): string {
+  #retain(server: string, number: number | undefined, packet: Packet | undefined): string {
     if (this.#recovery === undefined || number === undefined || packet === undefined) return ''
-    return this.#recovery.keep(server, number, packet.data, packet)
+    return this.#recovery.retain(server, number, packet.data, packet)
   }
 
   protected override async doPublishResponse(to: string, response: ClusterResponse): Promise<void> {
@@ -610,54 +624,59 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     if (server === undefined) return
     try {
       if (response.type === MessageType.FETCH_SOCKETS_RESPONSE) {
-        await this.#answerInParts(server.from, to, response)
-      } else await this.#hub.space.send(server.from, ANSWERS, { to, response } satisfies Answer)
+        await this.#respondInParts(server.from, to, response)
+      } else
+        await this.#hub.space.send(server.from, RESPONSES_TOPIC, { to, response } satisfies AddressedResponse)
     } catch (error) {
-      this.#failed(error)
+      this.#warn(error)
       throw error
     }
   }
 
   /** Sends a `fetchSockets` response in parts, because the sockets may not fit in one message. */
-  async #answerInParts(
+  async #respondInParts(
     from: string,
     to: string,
     response: ClusterResponse & { type: MessageType.FETCH_SOCKETS_RESPONSE },
   ): Promise<void> {
     const { sockets, requestId } = response.data
-    let [sent, size] = [0, SOCKETS_EACH]
+    let [sent, size] = [0, SOCKETS_PER_MESSAGE]
     do {
       const part = sockets.slice(sent, sent + size)
       const more = sent + part.length < sockets.length
-      const answer: Answer = { to, response: { ...response, data: { requestId, sockets: part } }, more }
+      const answer: AddressedResponse = {
+        to,
+        response: { ...response, data: { requestId, sockets: part } },
+        more,
+      }
       try {
-        await this.#hub.space.send(from, ANSWERS, answer)
+        await this.#hub.space.send(from, RESPONSES_TOPIC, answer)
         sent += part.length
-        size = Math.min(2 * size, SOCKETS_EACH)
+        size = Math.min(2 * size, SOCKETS_PER_MESSAGE)
       } catch (error) {
         if (!isUnsendable(error) || part.length === 0) throw error
         size = Math.ceil(part.length / 2)
         if (part.length > 1) continue
         // One socket cannot be sent. Strip some of its fields instead of failing the whole response.
-        this.#failed(error, NOT_WHOLE)
-        const smaller = reduced(part[0] as SocketDetails)
+        this.#warn(error, SOCKET_STRIPPED)
+        const smaller = stripped(part[0] as SocketDetails)
         if (smaller === undefined) throw error
         sockets[sent] = smaller
       }
     } while (sent < sockets.length)
   }
 
-  #receive(message: Numbered, from: string): void {
+  #receive(message: AdapterMessage, from: string): void {
     const { uid, type, copy } = message
     if (uid === this.uid) return
     if (type === MessageType.ADAPTER_CLOSE) {
-      this.#forgetServer(uid)
+      this.#removeServer(uid)
       return
     }
     const server = this.#remoteServer(uid, from)
     if (type === MessageType.INITIAL_HEARTBEAT || type === MessageType.HEARTBEAT) {
       server.takes = message.takes
-      if (type === MessageType.INITIAL_HEARTBEAT) this.#hub.introduce(from, [this])
+      if (type === MessageType.INITIAL_HEARTBEAT) this.#hub.announce(from, [this])
       return
     }
     if (copy !== undefined) {
@@ -665,7 +684,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       server.copies.set(copy, true)
     }
     try {
-      this.onMessage(message, this.#keep(uid, message.number, recoverable(message)))
+      this.onMessage(message, this.#retain(uid, message.number, recoverable(message)))
     } catch (error) {
       // Errors of other message types come from the application's listeners. A broadcast can fail because
       // only Socket.IO rejects a value, such as a BigInt.
@@ -677,7 +696,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   #remoteServer(uid: string, from: string): RemoteServer {
     const begin = (): RemoteServer => ({
       from,
-      run: this.#hub.idOf(from),
+      instanceId: this.#hub.idOf(from),
       at: 0,
       takes: undefined,
       copies: new BoundedMap(COPIES_MAX),
@@ -686,20 +705,20 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     // A server keeps its uid when `lazyCluster` replaces its member. Messages of the old member can arrive
     // late.
     if (server.from !== from && this.#hub.isLive(from))
-      Object.assign(server, { from, run: this.#hub.idOf(from) })
+      Object.assign(server, { from, instanceId: this.#hub.idOf(from) })
     server.at = performance.now()
     return server
   }
 
-  #forgetServer(uid: string): void {
+  #removeServer(uid: string): void {
     this.#servers.delete(uid)
-    this.#answers.gone(uid)
+    this.#requests.removeServer(uid)
   }
 
   /** Emits one warning per kind of error, because Socket.IO does not report adapter errors. */
-  #failed(error: unknown, what: string = NOT_SENT): void {
+  #warn(error: unknown, what: string = NOT_SENT): void {
     const code = codeOf(error)
-    if (code === 'ERR_HEARSAY_STOPPED') this.forget(() => true)
+    if (code === 'ERR_HEARSAY_STOPPED') this.removeServers(() => true)
     if (['ERR_HEARSAY_STOPPED', 'ERR_HEARSAY_UNKNOWN_MEMBER'].includes(code)) return
     if (this.#warned.has(code + what)) return
     this.#warned.add(code + what)
@@ -714,7 +733,7 @@ const isUnsendable = (error: unknown): boolean => isTooLarge(error) || codeOf(er
  * Strips the next of these from a socket: `auth`, `data`, the rest of the handshake, its rooms. Returns
  * undefined if nothing is left to strip.
  */
-function reduced(socket: SocketDetails): SocketDetails | undefined {
+function stripped(socket: SocketDetails): SocketDetails | undefined {
   const { id, handshake, rooms, data } = socket
   const hasContent = (value: unknown): boolean => Object.keys(value ?? {}).length > 0
   if (hasContent(handshake.auth)) return { ...socket, handshake: { ...handshake, auth: {} } }

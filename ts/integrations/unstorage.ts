@@ -47,7 +47,7 @@ const CACHE_KEY_MAX = 1_024
 /** How long `clear` waits for its deletes to replicate. */
 const CLEAR_TIMEOUT_MS = 500
 /** Number of deletes whose replication `clear` awaits concurrently. */
-const TOGETHER = 200
+const CLEAR_BATCH = 200
 
 /** Options of {@link hearsayDriver}. */
 export interface DriverOptions {
@@ -117,7 +117,7 @@ export function hearsayDriver(options: DriverOptions = {}): HearsayDriver {
   const given = cache ?? cluster
   if (isBuild() && (given === undefined || typeof given === 'function'))
     return { name: 'hearsay', ...inMemory() }
-  return { name: 'hearsay', ...(cache === undefined ? overState(options) : overCache(cache, options)) }
+  return { name: 'hearsay', ...(cache === undefined ? stateDriver(options) : cacheDriver(cache, options)) }
 }
 
 /** The items in the shared state. Values are read through `inbound`. */
@@ -128,12 +128,12 @@ interface Items {
 
 const toMs = (ttl: number, maxMs: number): number => Math.min(Math.ceil(ttl * 1_000), maxMs)
 
-function overState(options: DriverOptions): Omit<HearsayDriver, 'name'> {
+function stateDriver(options: DriverOptions): Omit<HearsayDriver, 'name'> {
   const { cluster: provided, name = 'unstorage', quota } = options
   const keyBytesMax = STATE_KEY_MAX - Buffer.byteLength(`${SPACES}${name}\0`)
   const nameOf = (key: string): string => (fitsUtf8(key, keyBytesMax) ? key : shortened(key))
   const watchers = new Set<AbortController>()
-  let limited: AnyCluster | undefined
+  let configured: AnyCluster | undefined
   const lazy = typeof provided === 'function' ? new FirstUse(provided, (started) => started) : undefined
   const cluster = async (): Promise<AnyCluster> =>
     lazy?.use((started) => started) ??
@@ -141,9 +141,9 @@ function overState(options: DriverOptions): Omit<HearsayDriver, 'name'> {
   const open = async (): Promise<Items> => {
     const member = await cluster()
     await untilWhole(member)
-    const space = member.namespace(name, { codec: 'json', quota: member === limited ? undefined : quota })
-    if (member !== limited) shortenTombstones(member, name)
-    limited = member
+    const space = member.namespace(name, { codec: 'json', quota: member === configured ? undefined : quota })
+    if (member !== configured) shortenTombstones(member, name)
+    configured = member
     return { state: space.state, inbound: new Inbound(space) }
   }
   const keysIn = ({ state, inbound }: Items, base = ''): string[] =>
@@ -170,13 +170,13 @@ function overState(options: DriverOptions): Omit<HearsayDriver, 'name'> {
     },
     getKeys: async (base) => keysIn(await open(), base),
     async clear(base) {
-      const [members, items] = [await cluster(), await open()]
+      const [member, items] = [await cluster(), await open()]
       const { state } = items
       const all = keysIn(items, base).map(nameOf)
       for (const key of all) state.delete(key)
       const end = performance.now() + CLEAR_TIMEOUT_MS
-      for (let from = 0; from < all.length && performance.now() < end; from += TOGETHER) {
-        await Promise.all(all.slice(from, from + TOGETHER).map((key) => spreadToAll(members, state, key)))
+      for (let from = 0; from < all.length && performance.now() < end; from += CLEAR_BATCH) {
+        await Promise.all(all.slice(from, from + CLEAR_BATCH).map((key) => spreadToAll(member, state, key)))
       }
     },
     async watch(callback) {
@@ -186,14 +186,14 @@ function overState(options: DriverOptions): Omit<HearsayDriver, 'name'> {
       const report = (items: Items): void => void reportChanges(items, callback, end.signal).catch(() => {})
       report(await open())
       let watched = lazy?.opened
-      const unfollow = end.signal.aborted
+      const stopListening = end.signal.aborted
         ? undefined
         : lazy?.listen((member) => {
             if (member !== watched) open().then(report, () => {})
             watched = member
             return () => {}
           }, false)
-      end.signal.addEventListener('abort', () => unfollow?.())
+      end.signal.addEventListener('abort', () => stopListening?.())
       return () => {
         watchers.delete(end)
         end.abort()
@@ -216,7 +216,7 @@ async function reportChanges(
   signal: AbortSignal,
 ): Promise<void> {
   // Remember the full form of shortened keys, because a delete has no value to restore it from.
-  const whole = new Map(
+  const fullKeys = new Map(
     state
       .keys()
       .filter(isShortened)
@@ -224,9 +224,9 @@ async function reportChanges(
   )
   const report = (stored: string, value: Stored | undefined): void => {
     if (signal.aborted) return
-    const key = whole.get(stored) ?? keyOf(stored, value)
-    if (value === undefined) whole.delete(stored)
-    else if (key !== stored) whole.set(stored, key)
+    const key = fullKeys.get(stored) ?? keyOf(stored, value)
+    if (value === undefined) fullKeys.delete(stored)
+    else if (key !== stored) fullKeys.set(stored, key)
     try {
       callback(value === undefined ? 'remove' : 'update', key)
     } catch (error) {
@@ -236,7 +236,7 @@ async function reportChanges(
   await inbound.watch('', isStored, report, { signal })
 }
 
-function overCache(
+function cacheDriver(
   source: NonNullable<DriverOptions['cache']>,
   options: DriverOptions,
 ): Omit<HearsayDriver, 'name'> {

@@ -3,7 +3,7 @@ import { attempt } from '../../common/errors.js'
 import { isRecord } from '../../common/shapes.js'
 
 /** State key prefix for all values except sessions. */
-export const VALUE = '='
+export const VALUE_PREFIX = '='
 
 /** Hashes a storage key, because keys contain client input of any length. */
 export const hashOf = (key: string): string => createHash('sha256').update(key, 'utf16le').digest('base64url')

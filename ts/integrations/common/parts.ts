@@ -27,7 +27,7 @@ export const isPart: Shape<Part> = tupleOf<Part>(isString, isCount, isCount, isB
 export const isTooLarge = (error: unknown): boolean => codeOf(error) === 'ERR_HEARSAY_VALUE'
 
 /** Splits a message into parts of at most `size` bytes. */
-function cut(sender: string, bytes: Buffer, size: number): Part[] {
+function split(sender: string, bytes: Buffer, size: number): Part[] {
   const count = Math.ceil(bytes.length / size)
   return Array.from({ length: count }, (_, index) => {
     return [sender, index, count, bytes.subarray(index * size, (index + 1) * size)]
@@ -40,13 +40,13 @@ export function broadcastParts(
   topic: string,
   sender: string,
   bytes: Buffer,
-  refusal: unknown,
+  tooLargeError: unknown,
 ): Sent {
-  if (bytes.length > BYTES_MAX) throw refusal
+  if (bytes.length > BYTES_MAX) throw tooLargeError
   for (let size = PART_BYTES; ; size /= 2) {
     try {
       // The first part is the largest, so a size error occurs before anything has been sent.
-      const sent = cut(sender, bytes, size).map((part) => space.broadcast(topic, part))
+      const sent = split(sender, bytes, size).map((part) => space.broadcast(topic, part))
       return sent.at(-1) as Sent
     } catch (error) {
       if (!isTooLarge(error) || size <= PART_BYTES_MIN) throw error
@@ -67,7 +67,7 @@ export async function sendParts(
 ): Promise<void> {
   for (let size = PART_BYTES; ; size /= 2) {
     try {
-      for (const part of cut(id, bytes, size)) await space.send(to, topic, part)
+      for (const part of split(id, bytes, size)) await space.send(to, topic, part)
       return
     } catch (error) {
       if (!isTooLarge(error) || size <= PART_BYTES_MIN) throw error
@@ -76,18 +76,18 @@ export async function sendParts(
 }
 
 /** Reassembles messages from their parts. Each sender's parts must arrive in order, one message at a time. */
-export class Parts {
-  readonly #begun = new BoundedMap<string, Buffer[]>(SENDERS_MAX)
+export class Reassembler {
+  readonly #incomplete = new BoundedMap<string, Buffer[]>(SENDERS_MAX)
 
   /** Adds a part. Returns the complete message if this was its last part. */
   add([sender, index, count, bytes]: Part): Buffer | undefined {
-    const begun = index === 0 ? [] : this.#begun.get(sender)
-    this.#begun.delete(sender)
+    const received = index === 0 ? [] : this.#incomplete.get(sender)
+    this.#incomplete.delete(sender)
     // An earlier part is missing.
-    if (begun?.length !== index) return undefined
-    begun.push(bytes)
-    if (begun.length >= count) return Buffer.concat(begun)
-    this.#begun.set(sender, begun)
+    if (received?.length !== index) return undefined
+    received.push(bytes)
+    if (received.length >= count) return Buffer.concat(received)
+    this.#incomplete.set(sender, received)
     return undefined
   }
 }

@@ -9,15 +9,15 @@ import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { shared } from './shared.js'
 
-const WRITTEN = 'written'
+const CHANGE_TOPIC = 'written'
 /** State key prefixes for sessions, and for the markers of destroyed sessions. */
-const LIVE = '+'
-const GONE = '-'
+const SESSION_PREFIX = '+'
+const DESTROYED_PREFIX = '-'
 /**
  * How long a destroy marker outlives the session's TTL. It must outlast any request that could still write
  * the session.
  */
-const TOMBSTONE_GRACE_MS = 3_600_000
+const MARKER_GRACE_MS = 3_600_000
 /**
  * How many destroyed IDs without a known session are remembered, and how many each sweep looks up in the
  * state.
@@ -35,25 +35,25 @@ const RECENT_CHARS_MAX = 16_000_000
 /** How long notifications skip a server after it has timed out. */
 const PEER_BACKOFF_MS = 1_000
 /** Maximum number of sessions destroyed by one message. */
-const TOGETHER = 1_000
+const CLEAR_BATCH_MAX = 1_000
 const TTL_MAX_MS = 31_536_000_000_000
 
 /** The fields of a session's JSON form that this module reads. */
-export interface Content {
+export interface SessionContent {
   cookie?: { expires?: unknown; originalExpires?: unknown } | undefined
 }
 
-interface Written {
+interface StoredSession {
   /** Write time by the writer's clock. Always greater than that of the version it replaces. */
   at: number
-  data: Content
+  data: SessionContent
 }
 
 /**
  * Notifies other servers of a write or a destroy. `unmarked` means that the sender did not know the session,
  * and wrote no marker.
  */
-type SessionChange = { gone: string[]; unmarked?: boolean } | (Written & { sid: string; ttlMs: number })
+type SessionChange = { gone: string[]; unmarked?: boolean } | (StoredSession & { sid: string; ttlMs: number })
 
 interface RecentWrite {
   at: number
@@ -66,27 +66,27 @@ interface RecentWrite {
 const isObject = (value: unknown): value is object => typeof value === 'object' && value !== null
 
 /** Copies a session through JSON, which is the form in which express-session compares sessions. */
-function plain(session: Content): Content {
+function jsonCopy(session: SessionContent): SessionContent {
   if (isObject(session)) return JSON.parse(JSON.stringify(session))
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', `a session must be an object, got ${show(session)}`)
 }
 
-function isWritten(value: unknown): value is Written {
-  const { at, data } = (value ?? {}) as Partial<Written>
+function isStoredSession(value: unknown): value is StoredSession {
+  const { at, data } = (value ?? {}) as Partial<StoredSession>
   return typeof at === 'number' && isObject(data)
 }
 
 /**
  * Returns the expiry time of a session last used at `usedAt`. `ttlMs` applies if the cookie has no expiry.
  */
-function endOf({ cookie }: Content, usedAt: number, ttlMs: number): number {
+function expiryOf({ cookie }: SessionContent, usedAt: number, ttlMs: number): number {
   const expires = cookie?.expires
   const end = expires ? new Date(expires as string).getTime() : Number.NaN
   return Number.isNaN(end) ? usedAt + ttlMs : end
 }
 
 /** Serializes a session without its cookie's expiry, for comparison. */
-const withoutExpiry = (data: Content): string =>
+const withoutExpiry = (data: SessionContent): string =>
   JSON.stringify({ ...data, cookie: { ...data.cookie, expires: undefined, originalExpires: undefined } })
 
 /**
@@ -109,8 +109,8 @@ export class Sessions {
    * IDs that were destroyed without a known session, with their expiry by `performance.now()`. Any visitor
    * can cause these, so they get a marker in the shared state only if the session arrives later.
    */
-  readonly #unknown = new BoundedMap<string, number>(UNKNOWN_MAX)
-  readonly #doubted = new Map<string, number>()
+  readonly #destroyedUnknown = new BoundedMap<string, number>(UNKNOWN_MAX)
+  readonly #skippedUntil = new Map<string, number>()
   #sweeper: Timer | undefined
 
   constructor(cluster: AnyCluster, name: string) {
@@ -118,54 +118,55 @@ export class Sessions {
     this.#space = cluster.namespace(name, { codec: 'json' })
     shortenTombstones(cluster, name)
     this.#inbound = new Inbound(this.#space)
-    this.#inbound.respond(WRITTEN, isAnything, (change) => this.#apply(change as SessionChange))
-    void this.#follow()
+    this.#inbound.respond(CHANGE_TOPIC, isAnything, (change) => this.#apply(change as SessionChange))
+    void this.#watchMarkers()
   }
 
   /** Returns a copy of a session, or undefined if there is none. */
-  get(sid: string): Content | undefined {
+  get(sid: string): SessionContent | undefined {
     return this.#read(sid)?.data
   }
 
   /** Writes a session, unless it was destroyed. */
-  async set(sid: string, session: Content, ttlMs: number, timeoutMs: number): Promise<void> {
-    if (this.#isGone(sid)) return
-    const data = plain(session)
+  async set(sid: string, session: SessionContent, ttlMs: number, timeoutMs: number): Promise<void> {
+    if (this.#isDestroyed(sid)) return
+    const data = jsonCopy(session)
     const now = epochMs()
-    const left = Math.min(Math.ceil(endOf(data, now, ttlMs) - now), TTL_MAX_MS)
-    if (left <= 0) return this.destroy(sid, timeoutMs)
+    const remaining = Math.min(Math.ceil(expiryOf(data, now, ttlMs) - now), TTL_MAX_MS)
+    if (remaining <= 0) return this.destroy(sid, timeoutMs)
     // With `rolling`, @fastify/session calls `set` for every request. As in `touch`, skip writes that barely
     // extend the expiry.
     const found = this.#read(sid)
     if (found !== undefined) {
-      const gained = endOf(data, now, ttlMs) - endOf(found.data, found.at, ttlMs)
-      if (gained >= 0 && gained < left / 10 && withoutExpiry(found.data) === withoutExpiry(data)) return
+      const extendedMs = expiryOf(data, now, ttlMs) - expiryOf(found.data, found.at, ttlMs)
+      if (extendedMs >= 0 && extendedMs < remaining / 10 && withoutExpiry(found.data) === withoutExpiry(data))
+        return
     }
-    const written = this.#write(sid, data, left)
-    await this.#notifyAll({ sid, ttlMs: left, ...written }, timeoutMs)
+    const written = this.#write(sid, data, remaining)
+    await this.#notifyAll({ sid, ttlMs: remaining, ...written }, timeoutMs)
   }
 
   /**
    * Extends a session's expiry. Each write replicates to every server, so it is skipped unless the expiry
    * moves by a tenth of the TTL.
    */
-  touch(sid: string, session: Content, ttlMs: number): void {
+  touch(sid: string, session: SessionContent, ttlMs: number): void {
     const found = this.#read(sid)
     if (found === undefined) return
     const now = epochMs()
-    const end = endOf(session, now, ttlMs)
-    const gained = Math.abs(end - endOf(found.data, found.at, ttlMs))
-    if (end <= now || gained < (end - now) / 10) return
-    const data = { ...found.data, ...plain({ cookie: session.cookie }) }
+    const end = expiryOf(session, now, ttlMs)
+    const extendedMs = Math.abs(end - expiryOf(found.data, found.at, ttlMs))
+    if (end <= now || extendedMs < (end - now) / 10) return
+    const data = { ...found.data, ...jsonCopy({ cookie: session.cookie }) }
     this.#write(sid, data, Math.min(Math.ceil(end - now), TTL_MAX_MS))
   }
 
   /** Destroys a session, so that requests still in progress cannot write it back. */
   async destroy(sid: string, timeoutMs: number): Promise<void> {
-    if (this.#isGone(sid)) return
-    if (this.#read(sid) !== undefined) return this.#end([sid], timeoutMs)
+    if (this.#isDestroyed(sid)) return
+    if (this.#read(sid) !== undefined) return this.#destroyAll([sid], timeoutMs)
     // Called to validate the ID: it throws if the key is too long.
-    this.#space.state.delete(LIVE + sid)
+    this.#space.state.delete(SESSION_PREFIX + sid)
     const change = { gone: [sid], unmarked: true }
     this.#apply(change)
     await this.#notifyAll(change, timeoutMs)
@@ -174,94 +175,98 @@ export class Sessions {
   /** Destroys all sessions. */
   async clear(timeoutMs: number): Promise<void> {
     const ids = this.ids()
-    for (let i = 0; i < ids.length; i += TOGETHER) await this.#end(ids.slice(i, i + TOGETHER), timeoutMs)
+    for (let i = 0; i < ids.length; i += CLEAR_BATCH_MAX)
+      await this.#destroyAll(ids.slice(i, i + CLEAR_BATCH_MAX), timeoutMs)
   }
 
   /** Lists the IDs of all sessions. */
   ids(): string[] {
-    const ids = new Set(this.#space.state.keys({ prefix: LIVE }).map((key) => key.slice(LIVE.length)))
+    const ids = new Set(
+      this.#space.state.keys({ prefix: SESSION_PREFIX }).map((key) => key.slice(SESSION_PREFIX.length)),
+    )
     for (const sid of this.#recent.keys()) if (this.#read(sid) !== undefined) ids.add(sid)
-    return [...ids].filter((sid) => !this.#isGone(sid))
+    return [...ids].filter((sid) => !this.#isDestroyed(sid))
   }
 
   /**
    * Deletes a session whenever its destroy marker arrives. A server across a partition may have rewritten the
    * session, which would otherwise reappear when the marker expires.
    */
-  async #follow(): Promise<void> {
+  async #watchMarkers(): Promise<void> {
     const { state } = this.#space
     try {
-      for await (const { type, key } of state.watch(GONE))
-        if (type === 'set') state.delete(LIVE + key.slice(GONE.length))
+      for await (const { type, key } of state.watch(DESTROYED_PREFIX))
+        if (type === 'set') state.delete(SESSION_PREFIX + key.slice(DESTROYED_PREFIX.length))
     } catch {
       // The cluster has stopped.
     }
   }
 
-  #isGone(sid: string): boolean {
+  #isDestroyed(sid: string): boolean {
     checkKey(sid)
-    const recent = this.#fresh(sid)
+    const recent = this.#recentWrite(sid)
     if (recent !== undefined && recent.text === undefined) return true
-    return this.#unknown.has(sid) || this.#space.state.has(GONE + sid)
+    return this.#destroyedUnknown.has(sid) || this.#space.state.has(DESTROYED_PREFIX + sid)
   }
 
-  #fresh(sid: string): RecentWrite | undefined {
+  #recentWrite(sid: string): RecentWrite | undefined {
     const recent = this.#recent.get(sid)
     return recent !== undefined && recent.expiresAt > performance.now() ? recent : undefined
   }
 
-  #read(sid: string): Written | undefined {
-    return this.#isGone(sid) ? undefined : this.#held(sid)
+  #read(sid: string): StoredSession | undefined {
+    return this.#isDestroyed(sid) ? undefined : this.#newest(sid)
   }
 
   /** Returns the newest version of a session, even if it was destroyed. */
-  #held(sid: string): Written | undefined {
-    const held = this.#inbound.get(LIVE + sid, isWritten)
-    const recent = this.#fresh(sid)
-    if (recent?.text === undefined || (held !== undefined && held.at >= recent.at)) return held
+  #newest(sid: string): StoredSession | undefined {
+    const stored = this.#inbound.get(SESSION_PREFIX + sid, isStoredSession)
+    const recent = this.#recentWrite(sid)
+    if (recent?.text === undefined || (stored !== undefined && stored.at >= recent.at)) return stored
     return { at: recent.at, data: JSON.parse(recent.text) }
   }
 
-  #write(sid: string, data: Content, ttlMs: number): Written {
+  #write(sid: string, data: SessionContent, ttlMs: number): StoredSession {
     const written = { at: Math.max(epochMs(), (this.#read(sid)?.at ?? 0) + 1), data }
-    this.#space.state.set(LIVE + sid, written, { ttlMs })
+    this.#space.state.set(SESSION_PREFIX + sid, written, { ttlMs })
     return written
   }
 
   /** Deletes a session, and writes a marker that outlives any copy of it, such as one across a partition. */
-  #mark(sid: string): void {
+  #markDestroyed(sid: string): void {
     const { state } = this.#space
-    const held = this.#held(sid)
-    const left = held === undefined ? 0 : Math.max(0, endOf(held.data, held.at, this.ttlMs) - epochMs())
-    state.delete(LIVE + sid)
-    const ttlMs = Math.min(Math.ceil(left) + TOMBSTONE_GRACE_MS, TTL_MAX_MS)
-    beyondQuota(this.#cluster, () => state.set(GONE + sid, 1, { ttlMs }))
+    const stored = this.#newest(sid)
+    const remaining =
+      stored === undefined ? 0 : Math.max(0, expiryOf(stored.data, stored.at, this.ttlMs) - epochMs())
+    state.delete(SESSION_PREFIX + sid)
+    const ttlMs = Math.min(Math.ceil(remaining) + MARKER_GRACE_MS, TTL_MAX_MS)
+    beyondQuota(this.#cluster, () => state.set(DESTROYED_PREFIX + sid, 1, { ttlMs }))
   }
 
   /** Writes the marker for a destroyed ID if its session has arrived since. Returns whether it did. */
   #markIfKnown(sid: string): boolean {
     const isMarked = attempt(() => {
-      if (this.#held(sid) === undefined) return false
-      this.#mark(sid)
+      if (this.#newest(sid) === undefined) return false
+      this.#markDestroyed(sid)
       return true
     })
     return isMarked === true
   }
 
-  async #end(ids: string[], timeoutMs: number): Promise<void> {
-    let full: unknown
+  async #destroyAll(ids: string[], timeoutMs: number): Promise<void> {
+    let firstError: unknown
     for (const sid of ids) {
       try {
-        this.#mark(sid)
+        this.#markDestroyed(sid)
       } catch (error) {
         // Destroy the remaining sessions before reporting the error.
-        full ??= error
+        firstError ??= error
       }
     }
     const change = { gone: ids }
     this.#apply(change)
     await this.#notifyAll(change, timeoutMs)
-    if (full !== undefined) throw full
+    if (firstError !== undefined) throw firstError
   }
 
   /**
@@ -269,18 +274,18 @@ export class Sessions {
    */
   async #notifyAll(change: SessionChange, timeoutMs: number): Promise<void> {
     const now = performance.now()
-    for (const [name, expiresAt] of this.#doubted) if (expiresAt <= now) this.#doubted.delete(name)
+    for (const [name, expiresAt] of this.#skippedUntil) if (expiresAt <= now) this.#skippedUntil.delete(name)
     const own = this.#cluster.self.name
     const others = this.#cluster
       .members({ liveness: 'alive' })
-      .filter(({ name }) => name !== own && !this.#doubted.has(name))
+      .filter(({ name }) => name !== own && !this.#skippedUntil.has(name))
     await Promise.all(
       others.map(async ({ name }) => {
         try {
-          await this.#space.request(name, WRITTEN, change, { timeoutMs })
+          await this.#space.request(name, CHANGE_TOPIC, change, { timeoutMs })
         } catch (error) {
           if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT')
-            this.#doubted.set(name, performance.now() + PEER_BACKOFF_MS)
+            this.#skippedUntil.set(name, performance.now() + PEER_BACKOFF_MS)
         }
       }),
     )
@@ -292,20 +297,21 @@ export class Sessions {
     if (isObject(change) && 'gone' in change && listOf(isString)(change.gone)) {
       for (const sid of change.gone) {
         if (change.unmarked === true && !this.#markIfKnown(sid))
-          this.#unknown.set(sid, now + TOMBSTONE_GRACE_MS)
-        this.#keep(sid, { at: 0, text: undefined, expiresAt: now + RECENT_TTL_MS })
+          this.#destroyedUnknown.set(sid, now + MARKER_GRACE_MS)
+        this.#cache(sid, { at: 0, text: undefined, expiresAt: now + RECENT_TTL_MS })
       }
       return true
     }
     const { sid, ttlMs } = (change ?? {}) as { sid?: unknown; ttlMs?: unknown }
-    if (!isWritten(change) || typeof sid !== 'string' || typeof ttlMs !== 'number') throw this.#inbound.drop()
+    if (!isStoredSession(change) || typeof sid !== 'string' || typeof ttlMs !== 'number')
+      throw this.#inbound.drop()
     const { at, data } = change
-    if (!this.#isGone(sid) && (this.#read(sid)?.at ?? 0) < at)
-      this.#keep(sid, { at, text: JSON.stringify(data), expiresAt: now + Math.min(ttlMs, RECENT_TTL_MS) })
+    if (!this.#isDestroyed(sid) && (this.#read(sid)?.at ?? 0) < at)
+      this.#cache(sid, { at, text: JSON.stringify(data), expiresAt: now + Math.min(ttlMs, RECENT_TTL_MS) })
     return true
   }
 
-  #keep(sid: string, recent: RecentWrite): void {
+  #cache(sid: string, recent: RecentWrite): void {
     this.#recent.set(sid, recent)
     this.#sweeper ??= after(SWEEP_INTERVAL_MS, () => this.#sweep()).unref()
   }
@@ -313,12 +319,16 @@ export class Sessions {
   #sweep(): void {
     const now = performance.now()
     for (const [sid, { expiresAt }] of this.#recent) if (expiresAt <= now) this.#recent.delete(sid)
-    for (let left = Math.min(this.#unknown.size, UNKNOWN_PER_SWEEP); left > 0; left--) {
-      const [sid = '', expiresAt = 0] = this.#unknown.oldest() ?? []
-      if (this.#markIfKnown(sid) || expiresAt <= now) this.#unknown.delete(sid)
-      else this.#unknown.set(sid, expiresAt)
+    for (
+      let remaining = Math.min(this.#destroyedUnknown.size, UNKNOWN_PER_SWEEP);
+      remaining > 0;
+      remaining--
+    ) {
+      const [sid = '', expiresAt = 0] = this.#destroyedUnknown.oldest() ?? []
+      if (this.#markIfKnown(sid) || expiresAt <= now) this.#destroyedUnknown.delete(sid)
+      else this.#destroyedUnknown.set(sid, expiresAt)
     }
-    const isIdle = this.#recent.size + this.#unknown.size === 0 || !isRunning(this.#cluster)
+    const isIdle = this.#recent.size + this.#destroyedUnknown.size === 0 || !isRunning(this.#cluster)
     this.#sweeper = isIdle ? undefined : after(SWEEP_INTERVAL_MS, () => this.#sweep()).unref()
   }
 }

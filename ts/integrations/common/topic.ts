@@ -10,9 +10,9 @@ const TOPIC_BYTES_MAX = 246
  */
 export function topicOf(space: Namespace, name: string): string {
   if (typeof name !== 'string') return name
-  const room = TOPIC_BYTES_MAX - Buffer.byteLength(space.name)
+  const bytesMax = TOPIC_BYTES_MAX - Buffer.byteLength(space.name)
   const isValid = name.isWellFormed()
-  if (isValid && Buffer.byteLength(name) <= room) return name
+  if (isValid && Buffer.byteLength(name) <= bytesMax) return name
   return `#${createHash('sha256')
     .update(name, isValid ? 'utf8' : 'utf16le')
     .digest('base64url')}`

@@ -6,12 +6,12 @@ import { perProcess } from '../../common/per-process.js'
  * First byte of a value that needs more than plain JSON. It is followed by the JSON's length (4 bytes), the
  * JSON, and the binary data.
  */
-const MARKED = 0
-const HEAD = 5
+const EXTENDED = 0
+const HEADER_BYTES = 5
 /**
  * First character of a placeholder string. An ordinary string that starts with it is escaped by doubling it.
  */
-const MARK = '\0'
+const PLACEHOLDER = '\0'
 
 const isBytes = (value: unknown): value is ArrayBuffer | ArrayBufferView =>
   ArrayBuffer.isView(value) || types.isAnyArrayBuffer(value)
@@ -35,47 +35,49 @@ function isPlain(value: unknown): boolean {
  * Copies a value, replacing binary data, dates and BigInts with placeholder strings. This must precede
  * `JSON.stringify`, which would expand each `Buffer` into an array of numbers before a replacer sees it.
  */
-function marked(value: unknown, key: string, putBytes: (bytes: Buffer) => string): unknown {
-  if (typeof value === 'string') return value.startsWith(MARK) ? MARK + value : value
-  if (typeof value === 'bigint') return `${MARK}n${value}`
+function withPlaceholders(value: unknown, key: string, putBytes: (bytes: Buffer) => string): unknown {
+  if (typeof value === 'string') return value.startsWith(PLACEHOLDER) ? PLACEHOLDER + value : value
+  if (typeof value === 'bigint') return `${PLACEHOLDER}n${value}`
   if (typeof value !== 'object' || value === null) return value
   if (isBytes(value)) return putBytes(bufferOf(value))
-  if (types.isDate(value)) return `${MARK}d${value.getTime()}`
+  if (types.isDate(value)) return `${PLACEHOLDER}d${value.getTime()}`
   if ('toJSON' in value && typeof value.toJSON === 'function') {
     const json: unknown = value.toJSON(key)
-    return json === value ? fields(value, putBytes) : marked(json, key, putBytes)
+    return json === value ? fieldsWithPlaceholders(value, putBytes) : withPlaceholders(json, key, putBytes)
   }
-  if (types.isBoxedPrimitive(value)) return marked(value.valueOf(), key, putBytes)
-  return fields(value, putBytes)
+  if (types.isBoxedPrimitive(value)) return withPlaceholders(value.valueOf(), key, putBytes)
+  return fieldsWithPlaceholders(value, putBytes)
 }
 
-function fields(value: object, putBytes: (bytes: Buffer) => string): unknown {
-  if (Array.isArray(value)) return value.map((item, i) => marked(item, `${i}`, putBytes))
-  return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, marked(item, key, putBytes)]))
+function fieldsWithPlaceholders(value: object, putBytes: (bytes: Buffer) => string): unknown {
+  if (Array.isArray(value)) return value.map((item, i) => withPlaceholders(item, `${i}`, putBytes))
+  return Object.fromEntries(
+    Object.entries(value).map(([key, item]) => [key, withPlaceholders(item, key, putBytes)]),
+  )
 }
 
-function encodeMarked(value: unknown): Uint8Array {
+function encodeExtended(value: unknown): Uint8Array {
   const parts: Buffer[] = []
   let used = 0
   const text = JSON.stringify(
-    marked(value, '', (bytes) => {
+    withPlaceholders(value, '', (bytes) => {
       parts.push(bytes)
       used += bytes.length
-      return `${MARK}b${used - bytes.length} ${bytes.length}`
+      return `${PLACEHOLDER}b${used - bytes.length} ${bytes.length}`
     }),
   )
   const json = Buffer.from(text ?? 'null')
-  const head = Buffer.alloc(HEAD)
-  head.writeUInt8(MARKED)
+  const head = Buffer.alloc(HEADER_BYTES)
+  head.writeUInt8(EXTENDED)
   head.writeUInt32LE(json.length, 1)
   return Buffer.concat([head, json, ...parts])
 }
 
 /** Decodes a placeholder string. `rest` is the binary data that follows the JSON. */
-function unmarked(value: string, rest: Buffer): unknown {
+function fromPlaceholder(value: string, rest: Buffer): unknown {
   const text = value.slice(2)
   switch (value[1]) {
-    case MARK:
+    case PLACEHOLDER:
       return value.slice(1)
     case 'b': {
       const [from = Number.NaN, length = Number.NaN] = text.split(' ').map(Number)
@@ -91,17 +93,18 @@ function unmarked(value: string, rest: Buffer): unknown {
   }
 }
 
-function decodeMarked(bytes: Buffer): unknown {
-  const end = HEAD + bytes.readUInt32LE(1)
+function decodeExtended(bytes: Buffer): unknown {
+  const end = HEADER_BYTES + bytes.readUInt32LE(1)
   const rest = bytes.subarray(end)
-  const root: Record<string, unknown> = { value: JSON.parse(bytes.toString('utf8', HEAD, end)) }
+  const root: Record<string, unknown> = { value: JSON.parse(bytes.toString('utf8', HEADER_BYTES, end)) }
   // Iterate instead of using a reviver, whose recursion can overflow the stack at a depth that the sender
   // could still encode.
   const holders = [root]
   for (let holder = holders.pop(); holder !== undefined; holder = holders.pop()) {
     for (const [key, value] of Object.entries(holder)) {
       if (typeof value === 'object' && value !== null) holders.push(value as Record<string, unknown>)
-      else if (typeof value === 'string' && value.startsWith(MARK)) holder[key] = unmarked(value, rest)
+      else if (typeof value === 'string' && value.startsWith(PLACEHOLDER))
+        holder[key] = fromPlaceholder(value, rest)
     }
   }
   return root.value
@@ -113,9 +116,9 @@ function decodeMarked(bytes: Buffer): unknown {
  * There is one instance per process, because namespaces compare codecs by identity.
  */
 export const values: ValueCodec = perProcess<ValueCodec>('values codec', () => ({
-  encode: (value) => (isPlain(value) ? Buffer.from(JSON.stringify(value) ?? 'null') : encodeMarked(value)),
+  encode: (value) => (isPlain(value) ? Buffer.from(JSON.stringify(value) ?? 'null') : encodeExtended(value)),
   decode: (encoded) => {
     const bytes = Buffer.from(encoded.buffer, encoded.byteOffset, encoded.length)
-    return bytes[0] === MARKED ? decodeMarked(bytes) : JSON.parse(bytes.toString())
+    return bytes[0] === EXTENDED ? decodeExtended(bytes) : JSON.parse(bytes.toString())
   },
 }))

@@ -25,7 +25,7 @@ export class LocalCopies {
   /** The name of this member. */
   readonly self: string
   readonly #open = new Map<string, Copies>()
-  #replies = 0
+  #lastReplyId = 0
 
   constructor(cluster: AnyCluster, name: string) {
     this.#inbound = new Inbound(cluster.namespace(name, { codec: values }))
@@ -34,13 +34,13 @@ export class LocalCopies {
 
   /** Registers a copy to receive other members' fetches. Returns a function that removes it. */
   add(topic: string, receive: Receive): () => void {
-    const answer = async (message: Buffer, { from }: { from: string }): Promise<true> => {
+    const respond = async (message: Buffer, { from }: { from: string }): Promise<true> => {
       if (from !== this.self) await this.deliver(topic, message, undefined, from)
       return true
     }
     const { receivers, stopResponding } = getOrMake(this.#open, topic, () => ({
       receivers: new Set<Receive>(),
-      stopResponding: this.#inbound.respond(topic, isBuffer, answer),
+      stopResponding: this.#inbound.respond(topic, isBuffer, respond),
     }))
     receivers.add(receive)
     return () => {
@@ -60,7 +60,7 @@ export class LocalCopies {
 
   /** Returns a cluster-wide unique ID for a reply that is sent in parts. */
   nextReplyId(): string {
-    return `${this.self} ${++this.#replies}`
+    return `${this.self} ${++this.#lastReplyId}`
   }
 }
 

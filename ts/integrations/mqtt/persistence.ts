@@ -33,11 +33,11 @@ import { SubscribeCalls } from './subscribe-calls.js'
 import { matcherOf, type Subscription, Subscriptions } from './subscriptions.js'
 
 /** State key prefixes. Each is followed by the hash of a client ID, or of a topic. */
-const SESSION = 's/'
-const OUTGOING = 'o/'
-const INCOMING = 'i/'
-const WILL = 'w/'
-const RETAINED = 'r/'
+const SESSION_PREFIX = 's/'
+const OUTGOING_PREFIX = 'o/'
+const INCOMING_PREFIX = 'i/'
+const WILL_PREFIX = 'w/'
+const RETAINED_PREFIX = 'r/'
 /**
  * Capacity of the two tables for messages that arrive before their state entries: `#ackedEarly` and
  * `#retainedPreviews`.
@@ -58,15 +58,15 @@ const REDELIVERY_INTERVAL_MS = 1_000
  * A connected client's session is rewritten once it is older than this fraction of `sessionMs`. The check
  * runs at the same interval.
  */
-const RENEW_SHARE = 1 / 8
+const RENEW_FRACTION = 1 / 8
 const RENEW_INTERVAL_MAX_MS = 3_600_000
 /**
  * Write errors that only drop the packet. If they were thrown, aedes would close the publisher's connection.
  */
-const NO_ROOM = ['ERR_HEARSAY_VALUE', 'ERR_HEARSAY_STORE_FULL', 'ERR_HEARSAY_QUOTA']
+const CAPACITY_ERRORS = ['ERR_HEARSAY_VALUE', 'ERR_HEARSAY_STORE_FULL', 'ERR_HEARSAY_QUOTA']
 
 /** The warning for each cause in `metrics().dropped`. */
-const DROPS = {
+const DROP_WARNINGS = {
   mqttQueueFull: 'the queue of an MQTT client is full and drops new messages: see queueMax and queueBytesMax',
   mqttNotStored: 'an MQTT message is too large to store, or the state is full',
 }
@@ -75,7 +75,10 @@ const DROPS = {
  * By packet: resolves when its queue entries have replicated to another member. The emitter waits for it
  * before acknowledging the publisher.
  */
-export const copied: WeakMap<object, Promise<unknown>> = perProcess('copied packets', () => new WeakMap())
+export const pendingReplications: WeakMap<object, Promise<unknown>> = perProcess(
+  'copied packets',
+  () => new WeakMap(),
+)
 
 /** How long a retained message from another broker is served while its state entry has not arrived. */
 const RETAINED_PREVIEW_TTL_MS = 10_000
@@ -92,7 +95,7 @@ export const retainedListeners: WeakMap<object, (packet: Packet) => void> = perP
  * step between them lets later messages overtake it. aedes then takes its lower number for a duplicate, and
  * never delivers it.
  */
-function atOnce<T>(work: () => T): Promise<T> {
+function resolveSync<T>(work: () => T): Promise<T> {
   let value: T
   try {
     value = work()
@@ -181,7 +184,7 @@ interface Session {
 }
 
 /** A message in a client's outgoing queue. */
-interface Queued {
+interface QueuedMessage {
   packet: Packet
   /** When it was queued, in milliseconds since the Unix epoch. */
   at: number
@@ -202,7 +205,7 @@ const isPacket = recordOf<Packet>({
   clientId: optional(isString),
 })
 const isPubrel = recordOf<Packet>({ ...ids, cmd: oneOf('pubrel') })
-const isQueued = recordOf<Queued>({
+const isQueued = recordOf<QueuedMessage>({
   packet: either(isPacket, isPubrel),
   at: isNumber,
   matched: optional(isBoolean),
@@ -247,21 +250,21 @@ export class HearsayPersistence {
    * State keys of messages that were acknowledged here before their entries arrived from the publisher's
    * broker.
    */
-  readonly #early = new BoundedMap<string, true>(EARLY_MAX)
+  readonly #ackedEarly = new BoundedMap<string, true>(EARLY_MAX)
   /**
    * Retained messages from other brokers whose state entries have not arrived, with their arrival times. An
    * empty payload is a delete.
    */
-  readonly #fresh = new BoundedMap<string, { packet: Packet; at: number }>(EARLY_MAX)
+  readonly #retainedPreviews = new BoundedMap<string, { packet: Packet; at: number }>(EARLY_MAX)
   /** Redelivery deadlines, by state key, of messages that arrived while their client was connected here. */
-  readonly #due = new Map<string, number>()
+  readonly #redeliverAt = new Map<string, number>()
   /** The will messages of locally connected clients, by state key. */
   readonly #wills = new Map<string, Packet>()
   readonly #subscribes = new SubscribeCalls((id, added) => this.#add(id, added))
-  #looking: NodeJS.Timeout | undefined
-  #renewing: NodeJS.Timeout | undefined
-  readonly #end = new AbortController()
-  #at = 0
+  #redeliveryTimer: NodeJS.Timeout | undefined
+  #renewTimer: NodeJS.Timeout | undefined
+  readonly #destroyed = new AbortController()
+  #lastQueuedAt = 0
   readonly #warned = new Set<string>()
   /** The broker that uses this persistence. */
   broker: Broker | undefined
@@ -281,7 +284,7 @@ export class HearsayPersistence {
       shortenTombstones(cluster, name)
       this.#state = space.state
       this.#inbound = new Inbound(space)
-      for (const cause of Object.keys(DROPS)) countDropped(cluster, cause, 0)
+      for (const cause of Object.keys(DROP_WARNINGS)) countDropped(cluster, cause, 0)
       return space
     })
     this.#keepMs = keepMs
@@ -294,19 +297,19 @@ export class HearsayPersistence {
   async setup(broker: Broker): Promise<void> {
     this.broker = broker
     if (this.#member.running === undefined) await this.#member.use(() => {})
-    this.#follow(SESSION, isSession, (key, session) => this.#learn(key, session))
-    this.#follow(OUTGOING, isQueued, (key, queued) => {
+    this.#watch(SESSION_PREFIX, isSession, (key, session) => this.#indexSession(key, session))
+    this.#watch(OUTGOING_PREFIX, isQueued, (key, queued) => {
       if (queued === undefined) {
         this.#queues.delete(clientOf(key), key)
         this.#forgetSent(key)
-      } else if (this.#early.delete(key)) this.#dequeue(key)
+      } else if (this.#ackedEarly.delete(key)) this.#dequeue(key)
       else {
         this.#queues.set(clientOf(key), key, bytesOf(queued))
-        this.#expect(key)
+        this.#scheduleRedelivery(key)
       }
     })
-    this.#follow(RETAINED, isPacket, (key) => this.#fresh.delete(key))
-    this.#follow(WILL, isPacket, (key, will) => {
+    this.#watch(RETAINED_PREFIX, isPacket, (key) => this.#retainedPreviews.delete(key))
+    this.#watch(WILL_PREFIX, isPacket, (key, will) => {
       // Restore the will of a local client. Its previous broker deletes the will when it closes the old
       // connection, possibly before it has seen the new will.
       const own = this.#wills.get(key)
@@ -322,15 +325,16 @@ export class HearsayPersistence {
     // aedes accepts clients once `setup` resolves. A client whose session had not replicated yet would get a
     // new one.
     await untilWhole(this.#cluster)
-    for (const [key, session] of this.#inbound.entries(SESSION, isSession)) this.#learn(key, session)
+    for (const [key, session] of this.#inbound.entries(SESSION_PREFIX, isSession))
+      this.#indexSession(key, session)
     // Decode one message at a time, because all queues together may not fit in the heap.
-    for (const key of this.#state.keys({ prefix: OUTGOING })) {
+    for (const key of this.#state.keys({ prefix: OUTGOING_PREFIX })) {
       const queued = this.#inbound.get(key, isQueued)
       if (queued !== undefined) this.#queues.set(clientOf(key), key, bytesOf(queued))
     }
-    if (!Number.isFinite(this.#sessionMs) || this.#end.signal.aborted) return
-    const renewMs = Math.min(this.#sessionMs * RENEW_SHARE, RENEW_INTERVAL_MAX_MS)
-    this.#renewing ??= setInterval(() => attempt(() => this.#renewAll()), renewMs).unref()
+    if (!Number.isFinite(this.#sessionMs) || this.#destroyed.signal.aborted) return
+    const renewMs = Math.min(this.#sessionMs * RENEW_FRACTION, RENEW_INTERVAL_MAX_MS)
+    this.#renewTimer ??= setInterval(() => attempt(() => this.#renewAll()), renewMs).unref()
   }
 
   /**
@@ -344,7 +348,7 @@ export class HearsayPersistence {
 
   #renew(key: string): void {
     const session = this.#inbound.get(key, isSession)
-    if (session === undefined || epochMs() - (session.at ?? 0) < this.#sessionMs * RENEW_SHARE) return
+    if (session === undefined || epochMs() - (session.at ?? 0) < this.#sessionMs * RENEW_FRACTION) return
     // A full state must not keep the client out; the next check tries again.
     attempt(() => this.#save(key, session))
   }
@@ -354,7 +358,7 @@ export class HearsayPersistence {
    * renewal.
    */
   #save(key: string, session: Session): void {
-    const ttlMs = Math.ceil(this.#sessionMs * (1 + 2 * RENEW_SHARE))
+    const ttlMs = Math.ceil(this.#sessionMs * (1 + 2 * RENEW_FRACTION))
     this.#state.set(key, { ...session, at: epochMs() }, Number.isFinite(ttlMs) ? { ttlMs } : {})
   }
 
@@ -363,36 +367,39 @@ export class HearsayPersistence {
    * may arrive later.
    */
   #receiveRetained(packet: Packet): void {
-    const key = RETAINED + hash(packet.topic)
+    const key = RETAINED_PREFIX + hash(packet.topic)
     const known = this.#inbound.get(key, isPacket)
     if (known?.brokerId === packet.brokerId && known?.brokerCounter === packet.brokerCounter) return
     const now = performance.now()
-    this.#fresh.deleteWhile(({ at }) => at <= now - RETAINED_PREVIEW_TTL_MS)
-    if (this.#inbound.accepts(packet, isPacket)) this.#fresh.set(key, { packet, at: now })
+    this.#retainedPreviews.deleteWhile(({ at }) => at <= now - RETAINED_PREVIEW_TTL_MS)
+    if (this.#inbound.accepts(packet, isPacket)) this.#retainedPreviews.set(key, { packet, at: now })
   }
 
   /** Returns the client that a queued message is for, if it is connected to this broker. */
-  #connected(key: string): NonNullable<Broker['clients']>[string] | undefined {
-    const client = this.#sessions.get(SESSION + clientOf(key))?.client
+  #connectedClient(key: string): NonNullable<Broker['clients']>[string] | undefined {
+    const client = this.#sessions.get(SESSION_PREFIX + clientOf(key))?.client
     return client === undefined ? undefined : this.broker?.clients?.[client]
   }
 
-  #expect(key: string): void {
-    if (this.#connected(key) === undefined) return
-    this.#due.set(key, performance.now() + REDELIVERY_DELAY_MS)
-    this.#looking ??= setInterval(() => attempt(() => this.#sendLate()), REDELIVERY_INTERVAL_MS).unref()
+  #scheduleRedelivery(key: string): void {
+    if (this.#connectedClient(key) === undefined) return
+    this.#redeliverAt.set(key, performance.now() + REDELIVERY_DELAY_MS)
+    this.#redeliveryTimer ??= setInterval(
+      () => attempt(() => this.#redeliverOverdue()),
+      REDELIVERY_INTERVAL_MS,
+    ).unref()
   }
 
-  #sendLate(): void {
+  #redeliverOverdue(): void {
     const { current = 0, concurrency = 0 } = this.broker?.mq ?? {}
     // The emitter has a backlog, so overdue messages may still be in its queue.
     if (concurrency > 0 && current >= concurrency) return
     const now = performance.now()
     const matchers = new Map<object, (topic: string) => boolean>()
-    for (const [key, due] of this.#due) {
+    for (const [key, due] of this.#redeliverAt) {
       if (due > now) return
-      this.#due.delete(key)
-      const [client, queued] = [this.#connected(key), this.#inbound.get(key, isQueued)]
+      this.#redeliverAt.delete(key)
+      const [client, queued] = [this.#connectedClient(key), this.#inbound.get(key, isQueued)]
       const isSent = [...(this.#sent.get(clientOf(key))?.values() ?? [])].includes(key)
       if (client === undefined || queued === undefined || queued.packet.cmd === 'pubrel' || isSent) continue
       // aedes assigns a new broker ID and counter, and queues the message under a new key.
@@ -400,23 +407,25 @@ export class HearsayPersistence {
       this.#dequeue(key)
       if (getOrMake(matchers, client, () => grantedTo(client))(packet.topic)) client.publish(packet, () => {})
     }
-    clearInterval(this.#looking)
-    this.#looking = undefined
+    clearInterval(this.#redeliveryTimer)
+    this.#redeliveryTimer = undefined
   }
 
   /** Calls `listener` for each change of a key with this prefix, until `destroy`. */
-  #follow<T>(prefix: string, shape: Shape<T>, listener: (key: string, value: T | undefined) => void): void {
-    this.#inbound.watch(prefix, shape, listener, { signal: this.#end.signal }).catch((error: unknown) => {
-      if (!this.#end.signal.aborted) process.emitWarning(error as Error)
-    })
+  #watch<T>(prefix: string, shape: Shape<T>, listener: (key: string, value: T | undefined) => void): void {
+    this.#inbound
+      .watch(prefix, shape, listener, { signal: this.#destroyed.signal })
+      .catch((error: unknown) => {
+        if (!this.#destroyed.signal.aborted) process.emitWarning(error as Error)
+      })
   }
 
-  #learn(key: string, session: Session | undefined): void {
+  #indexSession(key: string, session: Session | undefined): void {
     const old = this.#sessions.get(key)
     for (const { topic } of old?.subscriptions ?? []) this.#subscriptions.remove(old?.client ?? '', topic)
     if (session === undefined) {
       this.#sessions.delete(key)
-      this.#forgetUnqueued(key.slice(SESSION.length))
+      this.#forgetUnqueued(key.slice(SESSION_PREFIX.length))
     } else this.#sessions.set(key, session)
     for (const one of session?.subscriptions ?? []) {
       if (one.qos > 0) this.#subscriptions.add(session?.client ?? '', one)
@@ -429,15 +438,15 @@ export class HearsayPersistence {
       this.#state.set(key, value, { ttlMs })
       return true
     } catch (error) {
-      if (!NO_ROOM.includes(codeOf(error))) throw error
+      if (!CAPACITY_ERRORS.includes(codeOf(error))) throw error
       return this.#drop('mqttNotStored', error)
     }
   }
 
   /** Counts a dropped packet, and warns once per cause. */
-  #drop(kind: keyof typeof DROPS, cause?: unknown): false {
+  #drop(kind: keyof typeof DROP_WARNINGS, cause?: unknown): false {
     countDropped(this.#cluster, kind)
-    if (!this.#warned.has(kind)) process.emitWarning(new Error(DROPS[kind], { cause }))
+    if (!this.#warned.has(kind)) process.emitWarning(new Error(DROP_WARNINGS[kind], { cause }))
     this.#warned.add(kind)
     return false
   }
@@ -446,8 +455,8 @@ export class HearsayPersistence {
    * Updates a client's subscriptions. Waits for replication to all brokers, because the client may reconnect
    * to any of them.
    */
-  async #write(client: string, change: (old: Subscription[]) => Subscription[]): Promise<void> {
-    const key = SESSION + hash(client)
+  async #updateSubscriptions(client: string, change: (old: Subscription[]) => Subscription[]): Promise<void> {
+    const key = SESSION_PREFIX + hash(client)
     const old = this.#inbound.get(key, isSession)?.subscriptions ?? []
     const subscriptions = change(old)
     if (isDeepStrictEqual(old, subscriptions)) return
@@ -461,7 +470,7 @@ export class HearsayPersistence {
     const session = subscriptions.length > 0 ? { client, subscriptions } : undefined
     if (session) this.#save(key, session)
     else this.#state.delete(key)
-    this.#learn(key, session)
+    this.#indexSession(key, session)
     await spreadToAll(this.#cluster, this.#state, key)
   }
 
@@ -471,7 +480,7 @@ export class HearsayPersistence {
   }
 
   #add(id: string, added: Subscription[]): Promise<void> {
-    return this.#write(id, (old) => {
+    return this.#updateSubscriptions(id, (old) => {
       const all = new Map(old.map((one) => [one.topic, one]))
       for (const one of added) all.set(one.topic, one)
       return [...all.values()]
@@ -481,7 +490,7 @@ export class HearsayPersistence {
   /** Removes subscriptions from the session of a client. */
   removeSubscriptions({ id }: Client, topics: string[]): Promise<void> {
     const removed = new Set(topics)
-    return this.#write(id, (old) => old.filter(({ topic }) => !removed.has(topic)))
+    return this.#updateSubscriptions(id, (old) => old.filter(({ topic }) => !removed.has(topic)))
   }
 
   /**
@@ -489,20 +498,22 @@ export class HearsayPersistence {
    * TTL.
    */
   async subscriptionsByClient({ id }: Client): Promise<Subscription[]> {
-    const key = SESSION + hash(id)
+    const key = SESSION_PREFIX + hash(id)
     this.#renew(key)
     return this.#inbound.get(key, isSession)?.subscriptions ?? []
   }
 
   /** Lists the QoS 1 and 2 subscriptions that match a topic, with their clients. */
   subscriptionsByTopic(topic: string): Promise<(Subscription & { clientId: string })[]> {
-    return atOnce(() => this.#subscriptions.match(topic).map(([clientId, one]) => ({ ...one, clientId })))
+    return resolveSync(() =>
+      this.#subscriptions.match(topic).map(([clientId, one]) => ({ ...one, clientId })),
+    )
   }
 
   /** Removes all subscriptions of a client. */
   async cleanSubscriptions({ id }: Client): Promise<void> {
     this.#sent.delete(hash(id))
-    await this.#write(id, () => [])
+    await this.#updateSubscriptions(id, () => [])
   }
 
   /** Counts the stored subscriptions and clients. */
@@ -532,23 +543,26 @@ export class HearsayPersistence {
    * already acknowledged it.
    */
   outgoingEnqueueCombi(to: { clientId: string; topic?: string }[], packet: Packet): Promise<void> {
-    return atOnce(() => {
-      this.#at = Math.max(this.#at, epochMs())
-      const queued: Queued = { packet: { ...storable(packet), messageId: undefined }, at: this.#at }
+    return resolveSync(() => {
+      this.#lastQueuedAt = Math.max(this.#lastQueuedAt, epochMs())
+      const queued: QueuedMessage = {
+        packet: { ...storable(packet), messageId: undefined },
+        at: this.#lastQueuedAt,
+      }
       // `client.publish` queues a message without a subscription.
       if (to.every(({ topic }) => topic !== undefined)) queued.matched = true
       const wanted = new Set(to.map(({ clientId }) => outgoingKey(clientId, packet)))
       const keys = [...wanted].filter((key) => this.#enqueue(key, queued))
       if (packet.qos !== 2 || keys.length === 0 || this.#cluster.members().length === 1) return
-      const copies = keys.map((key) =>
+      const replicated = keys.map((key) =>
         this.#state.spread(key, { others: 1, timeoutMs: REPLICATION_TIMEOUT_MS }),
       )
-      copied.set(packet, Promise.allSettled(copies))
+      pendingReplications.set(packet, Promise.allSettled(replicated))
     })
   }
 
   /** Adds a message to its client's queue. Returns false if it was dropped. */
-  #enqueue(key: string, queued: Queued): boolean {
+  #enqueue(key: string, queued: QueuedMessage): boolean {
     const [client, bytes] = [clientOf(key), bytesOf(queued)]
     if (!this.#queues.admits(client, key, bytes)) return this.#drop('mqttQueueFull')
     if (!this.#put(key, queued, this.#keepMs)) return false
@@ -577,7 +591,7 @@ export class HearsayPersistence {
 
   /** Forgets a message that has left its queue. The client may have acknowledged it at another broker. */
   #forgetSent(key: string): void {
-    this.#due.delete(key)
+    this.#redeliverAt.delete(key)
     const client = clientOf(key)
     const sent = this.#sent.get(client)
     for (const [messageId, one] of sent ?? []) if (one === key) sent?.delete(messageId)
@@ -591,7 +605,7 @@ export class HearsayPersistence {
     const isRelease = cmd === 'pubrel'
     const key = (isRelease ? sent.get(messageId) : undefined) ?? outgoingKey(id, packet)
     sent.set(messageId, key)
-    this.#due.delete(key)
+    this.#redeliverAt.delete(key)
     // QoS 1 allows duplicates, so its message ID is not stored: a redelivery can use a new one.
     if (!isRelease && qos !== 2) return
     this.#enqueue(key, { packet: storable(packet), at: this.#inbound.get(key, isQueued)?.at ?? epochMs() })
@@ -610,7 +624,7 @@ export class HearsayPersistence {
     if (sent?.size === 0) this.#sent.delete(hash(id))
     const queued = this.#inbound.get(key, isQueued)
     if (queued !== undefined) this.#dequeue(key)
-    else this.#early.set(key, true)
+    else this.#ackedEarly.set(key, true)
     return queued && { ...queued.packet, messageId }
   }
 
@@ -623,8 +637,8 @@ export class HearsayPersistence {
     // Messages that this broker has already sent keep their IDs, by which the client identifies them.
     const ids = new Map([...(this.#sent.get(hash(id)) ?? [])].map(([messageId, key]) => [key, messageId]))
     const isGranted = grantedTo(client)
-    const queued: [string, Queued][] = []
-    for (const [key, one] of this.#inbound.entries(`${OUTGOING}${hash(id)}/`, isQueued)) {
+    const queued: [string, QueuedMessage][] = []
+    for (const [key, one] of this.#inbound.entries(`${OUTGOING_PREFIX}${hash(id)}/`, isQueued)) {
       if (!one.matched || ids.has(key) || isGranted(one.packet.topic)) queued.push([key, one])
       else this.#dequeue(key)
     }
@@ -658,14 +672,14 @@ export class HearsayPersistence {
 
   /** Deletes all of a client's messages stored by `incomingStorePacket`. */
   async cleanIncoming({ id }: Client): Promise<void> {
-    for (const key of this.#state.keys({ prefix: `${INCOMING}${hash(id)}/` })) this.#state.delete(key)
+    for (const key of this.#state.keys({ prefix: `${INCOMING_PREFIX}${hash(id)}/` })) this.#state.delete(key)
   }
 
   /** Stores the retained message of a topic. An empty payload deletes it. */
   storeRetained(packet: Packet): Promise<void> {
-    return atOnce(() => {
-      const key = RETAINED + hash(packet.topic)
-      this.#fresh.delete(key)
+    return resolveSync(() => {
+      const key = RETAINED_PREFIX + hash(packet.topic)
+      this.#retainedPreviews.delete(key)
       // If the new message cannot be stored, later subscribers must not get the outdated one.
       if (packet.payload.length === 0 || !this.#put(key, storable(packet))) this.#state.delete(key)
     })
@@ -680,14 +694,14 @@ export class HearsayPersistence {
   createRetainedStreamCombi(patterns: string[]): Readable {
     const matches = matcherOf(patterns)
     const since = performance.now() - RETAINED_PREVIEW_TTL_MS
-    this.#fresh.deleteWhile(({ at }) => at <= since)
+    this.#retainedPreviews.deleteWhile(({ at }) => at <= since)
     const retained = new Map<string, Packet>()
     if (patterns.some((pattern) => /[+#]/.test(pattern))) {
-      for (const [key, packet] of this.#inbound.entries(RETAINED, isPacket)) retained.set(key, packet)
-      for (const [key, { packet }] of this.#fresh) retained.set(key, packet)
+      for (const [key, packet] of this.#inbound.entries(RETAINED_PREFIX, isPacket)) retained.set(key, packet)
+      for (const [key, { packet }] of this.#retainedPreviews) retained.set(key, packet)
     } else {
-      for (const key of patterns.map((topic) => RETAINED + hash(topic))) {
-        const packet = this.#fresh.get(key)?.packet ?? this.#inbound.get(key, isPacket)
+      for (const key of patterns.map((topic) => RETAINED_PREFIX + hash(topic))) {
+        const packet = this.#retainedPreviews.get(key)?.packet ?? this.#inbound.get(key, isPacket)
         if (packet !== undefined) retained.set(key, packet)
       }
     }
@@ -698,13 +712,13 @@ export class HearsayPersistence {
   /** Stores a client's will message. */
   async putWill({ id }: Client, packet: Packet): Promise<void> {
     Object.assign(packet, { brokerId: this.broker?.id ?? '', clientId: id })
-    const [key, will] = [WILL + hash(id), storable(packet)]
+    const [key, will] = [WILL_PREFIX + hash(id), storable(packet)]
     if (this.#put(key, will)) this.#wills.set(key, will)
   }
 
   /** Reads a client's will message; `undefined` if there is none. */
   async getWill({ id }: Client): Promise<Packet | undefined> {
-    return this.#inbound.get(WILL + hash(id), isPacket)
+    return this.#inbound.get(WILL_PREFIX + hash(id), isPacket)
   }
 
   /**
@@ -712,19 +726,19 @@ export class HearsayPersistence {
    * stays.
    */
   async delWill({ id, brokerId }: Client & { brokerId?: string }): Promise<Packet | undefined> {
-    const key = WILL + hash(id)
-    const isMeant = (will: Packet | undefined): boolean =>
+    const key = WILL_PREFIX + hash(id)
+    const isTarget = (will: Packet | undefined): boolean =>
       will !== undefined && (brokerId === undefined || will.brokerId === brokerId)
-    if (isMeant(this.#wills.get(key))) this.#wills.delete(key)
+    if (isTarget(this.#wills.get(key))) this.#wills.delete(key)
     const will = this.#inbound.get(key, isPacket)
-    if (!isMeant(will)) return undefined
+    if (!isTarget(will)) return undefined
     this.#state.delete(key)
     return will
   }
 
   /** Streams the will messages of clients whose brokers are not in `brokers`. */
   streamWill(brokers: Record<string, unknown> = {}): Readable {
-    const wills = this.#inbound.entries(WILL, isPacket)
+    const wills = this.#inbound.entries(WILL_PREFIX, isPacket)
     return Readable.from(
       wills.map(([, will]) => will).filter(({ brokerId = '' }) => brokers[brokerId] === undefined),
     )
@@ -732,9 +746,9 @@ export class HearsayPersistence {
 
   /** Stops following changes. The stored data stays. */
   async destroy(): Promise<void> {
-    clearInterval(this.#looking)
-    clearInterval(this.#renewing)
-    this.#end.abort()
+    clearInterval(this.#redeliveryTimer)
+    clearInterval(this.#renewTimer)
+    this.#destroyed.abort()
   }
 }
 
@@ -754,7 +768,7 @@ function storable(packet: Packet): Packet {
 }
 
 /** The size that counts towards `queueBytesMax`. A `pubrel` has neither topic nor payload. */
-function bytesOf({ packet: { topic, payload } }: Queued): number {
+function bytesOf({ packet: { topic, payload } }: QueuedMessage): number {
   const lengthOf = (part: unknown): number => (isString(part) || isBuffer(part) ? Buffer.byteLength(part) : 0)
   return lengthOf(topic) + lengthOf(payload)
 }
@@ -765,14 +779,14 @@ function hash(text: string): string {
 
 function outgoingKey(client: string, { brokerId, brokerCounter, messageId }: Packet): string {
   const name = brokerId === undefined ? `id ${messageId}` : `${brokerId} ${brokerCounter}`
-  return `${OUTGOING}${hash(client)}/${hash(name)}`
+  return `${OUTGOING_PREFIX}${hash(client)}/${hash(name)}`
 }
 
 /** Extracts the client hash from the state key of an outgoing message. */
 function clientOf(key: string): string {
-  return key.slice(OUTGOING.length, key.indexOf('/', OUTGOING.length))
+  return key.slice(OUTGOING_PREFIX.length, key.indexOf('/', OUTGOING_PREFIX.length))
 }
 
 function incomingKey(client: string, { messageId }: Packet): string {
-  return `${INCOMING}${hash(client)}/${messageId}`
+  return `${INCOMING_PREFIX}${hash(client)}/${messageId}`
 }

@@ -8,49 +8,50 @@ export interface Subscription {
  * A radix tree node. Topic levels that do not branch share one node, so memory grows with the number of
  * filters, not of levels.
  */
-interface Branch<T> {
+interface TreeNode<T> {
   /** The topic levels between the parent and this node. */
-  words: string[]
+  levels: string[]
   /** Child nodes, by their first level. */
-  next?: Map<string, Branch<T>> | undefined
+  children?: Map<string, TreeNode<T>> | undefined
   /** The subscriptions whose filter ends at this node, by client. */
-  here?: Map<string, T> | undefined
+  subscribers?: Map<string, T> | undefined
 }
 
 /** An index of subscriptions by topic filter, which matches a topic without scanning all of them. */
 export class Subscriptions<T extends Subscription> {
-  readonly #root: Branch<T> = { words: [] }
+  readonly #root: TreeNode<T> = { levels: [] }
 
   add(client: string, subscription: T): void {
-    const words = subscription.topic.split('/')
-    let at = this.#root
-    for (let depth = 0; depth < words.length; depth += at.words.length) {
-      const word = words[depth] as string
-      at.next ??= new Map()
-      const child: Branch<T> = at.next.get(word) ?? { words: words.slice(depth) }
-      at.next.set(word, child)
-      const differs = child.words.findIndex((own, index) => own !== words[depth + index])
-      if (differs !== -1) split(child, differs)
-      at = child
+    const levels = subscription.topic.split('/')
+    let node = this.#root
+    for (let depth = 0; depth < levels.length; depth += node.levels.length) {
+      const level = levels[depth] as string
+      node.children ??= new Map()
+      const child: TreeNode<T> = node.children.get(level) ?? { levels: levels.slice(depth) }
+      node.children.set(level, child)
+      const mismatchAt = child.levels.findIndex((expected, index) => expected !== levels[depth + index])
+      if (mismatchAt !== -1) split(child, mismatchAt)
+      node = child
     }
-    at.here ??= new Map()
-    at.here.set(client, subscription)
+    node.subscribers ??= new Map()
+    node.subscribers.set(client, subscription)
   }
 
   remove(client: string, topic: string): void {
-    const words = topic.split('/')
-    let [parent, at] = [this.#root, this.#root]
-    for (let depth = 0; depth < words.length; depth += at.words.length) {
-      const child = at.next?.get(words[depth] as string)
-      if (child === undefined || child.words.some((own, index) => own !== words[depth + index])) return
-      parent = at
-      at = child
+    const levels = topic.split('/')
+    let [parent, node] = [this.#root, this.#root]
+    for (let depth = 0; depth < levels.length; depth += node.levels.length) {
+      const child = node.children?.get(levels[depth] as string)
+      if (child === undefined || child.levels.some((expected, index) => expected !== levels[depth + index]))
+        return
+      parent = node
+      node = child
     }
-    if (!at.here?.delete(client) || at.here.size > 0) return
-    at.here = undefined
-    if (at.next?.size) merge(at)
+    if (!node.subscribers?.delete(client) || node.subscribers.size > 0) return
+    node.subscribers = undefined
+    if (node.children?.size) merge(node)
     else {
-      parent.next?.delete(at.words[0] as string)
+      parent.children?.delete(node.levels[0] as string)
       if (parent !== this.#root) merge(parent)
     }
   }
@@ -60,21 +61,22 @@ export class Subscriptions<T extends Subscription> {
    * (MQTT-4.7.2-1).
    */
   match(topic: string): [client: string, subscription: T][] {
-    const words = topic.split('/')
+    const levels = topic.split('/')
     const found: [string, T][] = []
-    const open: [Branch<T>, number][] = [[this.#root, 0]]
-    for (const [at, start] of open) {
-      const isRest = at.words.at(-1) === '#'
-      const depth = start + at.words.length - Number(isRest)
-      const fits = (own: string, index: number): boolean =>
-        own === '+' || own === words[start + index] || start + index === depth
-      if (depth > words.length || !at.words.every(fits)) continue
-      if (isRest || depth === words.length) for (const entry of at.here ?? []) found.push(entry)
-      if (isRest || at.next === undefined) continue
+    const queue: [TreeNode<T>, number][] = [[this.#root, 0]]
+    for (const [node, start] of queue) {
+      const isMultiLevel = node.levels.at(-1) === '#'
+      const depth = start + node.levels.length - Number(isMultiLevel)
+      const fits = (expected: string, index: number): boolean =>
+        expected === '+' || expected === levels[start + index] || start + index === depth
+      if (depth > levels.length || !node.levels.every(fits)) continue
+      if (isMultiLevel || depth === levels.length)
+        for (const entry of node.subscribers ?? []) found.push(entry)
+      if (isMultiLevel || node.children === undefined) continue
       const wildcards = depth === 0 && topic.startsWith('$') ? [] : ['+', '#']
-      for (const word of new Set([words[depth] ?? '#', ...wildcards])) {
-        const child = at.next.get(word)
-        if (child !== undefined) open.push([child, depth])
+      for (const level of new Set([levels[depth] ?? '#', ...wildcards])) {
+        const child = node.children.get(level)
+        if (child !== undefined) queue.push([child, depth])
       }
     }
     return found
@@ -89,16 +91,16 @@ export function matcherOf(filters: Iterable<string>): (topic: string) => boolean
 }
 
 /** Splits a node, moving its levels from `index` onward into a new child. */
-function split<T>(node: Branch<T>, index: number): void {
-  const rest = { ...node, words: node.words.slice(index) }
-  node.words = node.words.slice(0, index)
-  node.next = new Map([[rest.words[0] as string, rest]])
-  node.here = undefined
+function split<T>(node: TreeNode<T>, index: number): void {
+  const rest = { ...node, levels: node.levels.slice(index) }
+  node.levels = node.levels.slice(0, index)
+  node.children = new Map([[rest.levels[0] as string, rest]])
+  node.subscribers = undefined
 }
 
 /** Merges a node that has no subscriptions with its only child. */
-function merge<T>(node: Branch<T>): void {
-  if (node.here !== undefined || node.next?.size !== 1) return
-  const [{ words, next, here }] = [...node.next.values()] as [Branch<T>]
-  Object.assign(node, { words: node.words.concat(words), next, here })
+function merge<T>(node: TreeNode<T>): void {
+  if (node.subscribers !== undefined || node.children?.size !== 1) return
+  const [{ levels, children, subscribers }] = [...node.children.values()] as [TreeNode<T>]
+  Object.assign(node, { levels: node.levels.concat(levels), children, subscribers })
 }

@@ -5,8 +5,8 @@ import { shared } from '../common/shared.js'
 import { values } from '../common/values.js'
 
 /** Topics on which a client polls for an observable's next value, and cancels the observable. */
-export const NEXT = 'next'
-export const END = 'end'
+export const NEXT_TOPIC = 'next'
+export const CANCEL_TOPIC = 'end'
 
 /** One server's open observables, by stream ID. */
 export interface StreamOwner {
@@ -23,7 +23,7 @@ export interface StreamOwner {
 export class StreamRouter {
   readonly #inbound: Inbound
   readonly #owners = new Set<StreamOwner>()
-  #ends: (() => void)[] = []
+  #cleanups: (() => void)[] = []
 
   constructor(cluster: AnyCluster, name: string) {
     this.#inbound = new Inbound(cluster.namespace(name, { codec: values }))
@@ -32,14 +32,15 @@ export class StreamRouter {
   /** Adds a server. Returns a function that removes it. */
   add(owner: StreamOwner): () => void {
     if (this.#owners.size === 0) {
-      this.#ends = [
-        this.#inbound.respond(NEXT, isCount, (stream) => this.#ownerOf(stream)?.next(stream)),
-        this.#inbound.subscribe(END, isCount, (stream) => this.#ownerOf(stream)?.cancel(stream)),
+      this.#cleanups = [
+        this.#inbound.respond(NEXT_TOPIC, isCount, (stream) => this.#ownerOf(stream)?.next(stream)),
+        this.#inbound.subscribe(CANCEL_TOPIC, isCount, (stream) => this.#ownerOf(stream)?.cancel(stream)),
       ]
     }
     this.#owners.add(owner)
     return () => {
-      if (this.#owners.delete(owner) && this.#owners.size === 0) for (const end of this.#ends) end()
+      if (this.#owners.delete(owner) && this.#owners.size === 0)
+        for (const cleanup of this.#cleanups) cleanup()
     }
   }
 

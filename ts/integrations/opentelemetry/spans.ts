@@ -24,7 +24,7 @@ type Template = (topic: string, namespace: string | undefined) => string | undef
 const UNSAMPLED = /^traceparent:00-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a-f][02468ace]$/m
 
 /** A scope that activates a context without creating a span. */
-class Passing implements Scope {
+class ContextScope implements Scope {
   readonly context: Context
   readonly carrier: Carrier | undefined
 
@@ -33,15 +33,15 @@ class Passing implements Scope {
     this.carrier = carrier
   }
 
-  run<T>(act: () => T): T {
-    return context.with(this.context, act)
+  run<T>(fn: () => T): T {
+    return context.with(this.context, fn)
   }
 }
 
-const OUTSIDE = new Passing(ROOT_CONTEXT)
+const ROOT_SCOPE = new ContextScope(ROOT_CONTEXT)
 
 /** A scope that activates a span, and ends it when the operation finishes. */
-class Spanning extends Passing {
+class SpanScope extends ContextScope {
   readonly #span: Span
 
   constructor(span: Span, active: Context, carrier?: Carrier) {
@@ -104,8 +104,8 @@ export class SpanTracer implements Tracer {
    * Cached scopes of the last unsampled broadcasts sent and received, because the broadcasts of one trace
    * come in bursts.
    */
-  #sent: Passing = OUTSIDE
-  #received: { encoded: string; scope: Passing } | undefined
+  #sent: ContextScope = ROOT_SCOPE
+  #received: { encoded: string; scope: ContextScope } | undefined
 
   constructor(source: SpanSource, template: Template | undefined, counts: { malformed: number }) {
     this.#source = source
@@ -121,12 +121,12 @@ export class SpanTracer implements Tracer {
       const caller = trace.getSpanContext(parent)
       if (caller === undefined || !isSpanContextValid(caller)) return undefined
       if (isBroadcast && (caller.traceFlags & TraceFlags.SAMPLED) === 0) {
-        this.#sent = new Passing(parent, inject(parent))
+        this.#sent = new ContextScope(parent, inject(parent))
         return this.#sent
       }
       const span = this.#source.startSpan(...this.#describe(operation, true), parent)
       const active = trace.setSpan(parent, span)
-      return new Spanning(span, active, operation.topic === undefined ? undefined : inject(active))
+      return new SpanScope(span, active, operation.topic === undefined ? undefined : inject(active))
     } catch (error) {
       report(error)
       return undefined
@@ -134,22 +134,22 @@ export class SpanTracer implements Tracer {
   }
 
   handle(operation: Operation, encoded: string | undefined): Scope {
-    if (encoded === undefined) return OUTSIDE
+    if (encoded === undefined) return ROOT_SCOPE
     const isBroadcast = operation.operation === 'broadcast'
     if (isBroadcast && encoded === this.#received?.encoded) return this.#received.scope
     if (isBroadcast && UNSAMPLED.test(encoded)) {
-      this.#received = { encoded, scope: new Passing(new LazyContext(() => this.#extract(encoded))) }
+      this.#received = { encoded, scope: new ContextScope(new LazyContext(() => this.#extract(encoded))) }
       return this.#received.scope
     }
     const parent = this.#extract(encoded)
     const caller = trace.getSpanContext(parent)
     if (caller === undefined || (isBroadcast && (caller.traceFlags & TraceFlags.SAMPLED) === 0)) {
-      return new Passing(parent)
+      return new ContextScope(parent)
     }
     const [name, options] = this.#describe(operation, false)
     if (options.kind === SpanKind.CONSUMER) options.links = [{ context: caller }]
     const span = safely(() => this.#source.startSpan(name, options, parent))
-    return span === undefined ? new Passing(parent) : new Spanning(span, trace.setSpan(parent, span))
+    return span === undefined ? new ContextScope(parent) : new SpanScope(span, trace.setSpan(parent, span))
   }
 
   /**
@@ -212,9 +212,9 @@ function errorType(error: unknown): string {
  * Calls the SDK, a propagator or the template. Their exceptions go to the diagnostic log, so that tracing
  * never fails a call.
  */
-function safely<T>(act: () => T): T | undefined {
+function safely<T>(fn: () => T): T | undefined {
   try {
-    return act()
+    return fn()
   } catch (error) {
     report(error)
     return undefined

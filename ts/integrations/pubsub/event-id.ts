@@ -11,19 +11,21 @@ const ID_MAX = 2_048
  * From all other publishers, the client has every event published before `since` (milliseconds since the Unix
  * epoch).
  */
-export interface Had {
+export interface ReplayCursor {
   since: number
   numbers: Map<string, number>
 }
 
 /** Encodes a cursor as an event ID. Its characters are safe in server-sent events, headers and URLs. */
-export function formatId({ since, numbers }: Had): string {
-  const last = [...numbers].slice(-PUBLISHERS_MAX).map(([by, number]) => `${by}${number.toString(36)}`)
+export function formatId({ since, numbers }: ReplayCursor): string {
+  const last = [...numbers]
+    .slice(-PUBLISHERS_MAX)
+    .map(([publisher, number]) => `${publisher}${number.toString(36)}`)
   return [Math.floor(since).toString(36), ...last].join('.')
 }
 
 /** Parses an event ID from a client. Returns undefined if it is malformed. */
-export function parseId(id: string): Had | undefined {
+export function parseId(id: string): ReplayCursor | undefined {
   if (typeof id !== 'string' || id.length > ID_MAX || !/^[a-z\d]{1,10}(\.[\w-]{8}[a-z\d]{1,11})*$/.test(id))
     return undefined
   const [since = '', ...last] = id.split('.')

@@ -24,24 +24,24 @@ import type { Namespace } from '../../namespace.js'
 import { shared } from '../common/shared.js'
 import { topicOf } from '../common/topic.js'
 import { values } from '../common/values.js'
-import { formatId, type Had, parseId } from './event-id.js'
+import { formatId, parseId, type ReplayCursor } from './event-id.js'
 
-const HISTORY = 'history'
-const TAKE = 'take'
+const HISTORY_TOPIC = 'history'
+const TRANSFER_TOPIC = 'take'
 /** How long a server has to accept a page of events from a leaving one, before the next server is tried. */
 const TRANSFER_TIMEOUT_MS = 500
 /** Prefix of the broadcast topics that carry events. The application's topic name follows. */
-const TOPIC = 'topic '
+const EVENT_TOPIC_PREFIX = 'topic '
 /** How long topics are batched before their history is fetched, because clients often reconnect together. */
 const BATCH_DELAY_MS = 5
-const TOPICS_EACH = 1_000
+const BATCH_TOPICS_MAX = 1_000
 /** Timeout and maximum size of one page of history. A page with a single event can be larger. */
 const HISTORY_TIMEOUT_MS = 2_000
 const HISTORY_BYTES = 262_144
 /** Memory overhead per retained event, in bytes. It also covers an event's overhead in a page. */
-const EVENT_BYTES = 500
+const EVENT_OVERHEAD_BYTES = 500
 /** Maximum number of live events buffered for a slow reader. Replayed events are allowed in addition. */
-const WAITING_MAX = 10_000
+const BUFFERED_MAX = 10_000
 /** Minimum time between two sweeps for expired events. */
 const SWEEP_INTERVAL_MIN_MS = 1_000
 /**
@@ -51,7 +51,7 @@ const SWEEP_INTERVAL_MIN_MS = 1_000
 const DELIVERY_DELAY_MAX_MS = 10_000
 
 /** An event on the wire: its publisher, that publisher's sequence number, and its data. */
-type WireEvent = [by: string, number: number, data: Buffer]
+type WireEvent = [publisher: string, number: number, data: Buffer]
 
 interface RetainedEvent {
   topic: Topic
@@ -80,8 +80,8 @@ interface Reader {
   /** Whether the replay has finished, so that events are delivered as they arrive. */
   live: boolean
   /** The client's cursor when it resumed. It filters out late duplicates until `cursorExpiresAt`. */
-  had: Had | undefined
-  until: number
+  cursor: ReplayCursor | undefined
+  cursorExpiresAt: number
 }
 
 interface Topic {
@@ -92,20 +92,20 @@ interface Topic {
   last: Map<string, { number: number; at: number }>
   readers: Map<Events, Reader>
   /** Cancels the broadcast subscription, which outlives its last reader by the retention time. */
-  end: (() => void) | undefined
+  unsubscribe: (() => void) | undefined
   /** When the subscription started, in milliseconds since the Unix epoch. */
   subscribedAt: number
   /** When a reader last closed, by `performance.now()`. */
-  readAt: number
+  readerClosedAt: number
   /**
    * Resolves when this topic's history has been fetched from the other servers. Undefined if a fetch is
    * needed.
    */
-  whole: Promise<void> | undefined
+  historyFetched: Promise<void> | undefined
 }
 
 /** Requests a page of a server's retained events for these topics, starting after the position `from`. */
-interface Page {
+interface HistoryRequest {
   topics: string[]
   from: [topic: number, sequence: number]
 }
@@ -113,20 +113,20 @@ interface Page {
 /** An event that a leaving server hands over. */
 type TransferredEvent = [topic: string, ageMs: number, ...WireEvent]
 
-interface History {
+interface HistoryPage {
   events: [topic: number, ageMs: number, ...WireEvent][]
-  from?: Page['from']
+  from?: HistoryRequest['from']
 }
 
 /** Publisher IDs are restricted, because they become part of event IDs, which go into headers and URLs. */
 const isPublisher = (value: unknown): value is string => isString(value) && /^[\w-]{8}$/.test(value)
 const WIRE_EVENT = [isPublisher, isCount, isBuffer] as const
 const isWireEvent = tupleOf<WireEvent>(...WIRE_EVENT)
-const isPosition = tupleOf<Page['from']>(isCount, isCount)
-const isPage = recordOf<Page>({ topics: listOf(isString), from: isPosition })
+const isPosition = tupleOf<HistoryRequest['from']>(isCount, isCount)
+const isHistoryRequest = recordOf<HistoryRequest>({ topics: listOf(isString), from: isPosition })
 const isTransfer = listOf(tupleOf<TransferredEvent>(isString, isNumber, ...WIRE_EVENT))
-const isHistory = recordOf<History>({
-  events: listOf(tupleOf<History['events'][number]>(isCount, isNumber, ...WIRE_EVENT)),
+const isHistoryPage = recordOf<HistoryPage>({
+  events: listOf(tupleOf<HistoryPage['events'][number]>(isCount, isNumber, ...WIRE_EVENT)),
   from: optional(isPosition),
 })
 
@@ -145,30 +145,32 @@ export class EventLog {
   /** The retained events of all topics, oldest first. */
   readonly #retained = new BoundedMap<number, RetainedEvent>(0, {
     weigh: ({ wire }) => sizeOf(wire),
-    evicted: forget,
+    evicted: removeFromTopic,
   })
   #number = 0
   #lastSequence = 0
-  #gathering: { topics: string[]; done: Promise<void> } | undefined
+  #fetchBatch: { topics: string[]; done: Promise<void> } | undefined
   #sweeper: Timer | undefined
 
   constructor(cluster: AnyCluster, name: string) {
     this.#cluster = cluster
     this.#space = cluster.namespace(name, { codec: values })
     this.#inbound = new Inbound(this.#space)
-    this.#inbound.respond(HISTORY, isPage, (page) => this.#historyPage(page))
-    const stopTaking = this.#inbound.respond(TAKE, isTransfer, (batch) => this.#take(batch))
+    this.#inbound.respond(HISTORY_TOPIC, isHistoryRequest, (page) => this.#historyPage(page))
+    const stopAccepting = this.#inbound.respond(TRANSFER_TOPIC, isTransfer, (batch) =>
+      this.#acceptTransfer(batch),
+    )
     beforeLeaving(cluster, async (timeoutMs) => {
-      stopTaking()
+      stopAccepting()
       await this.#transferAll(performance.now() + timeoutMs)
     })
     // A member that was unreachable may have events that earlier fetches missed.
     cluster.on('memberRevived', () => this.#invalidateHistory(this.#topics.keys()))
-    void this.#follow()
+    void this.#abortOnStop()
   }
 
   /** Aborts all subscriptions when the cluster stops, so that their clients resume on other servers. */
-  async #follow(): Promise<void> {
+  async #abortOnStop(): Promise<void> {
     const changes = this.#space.state.watch()
     while (!(await changes.next()).done);
     for (const { readers } of this.#topics.values()) {
@@ -186,11 +188,11 @@ export class EventLog {
 
   publish(name: string, data: unknown): Sent {
     const wire: WireEvent = [this.#id, ++this.#number, Buffer.from(values.encode(data))]
-    const sent = this.#space.broadcast(topicOf(this.#space, TOPIC + name), wire)
+    const sent = this.#space.broadcast(topicOf(this.#space, EVENT_TOPIC_PREFIX + name), wire)
     const topic = this.#topic(name)
     // With a subscription, the event loops back to `#receive`, which retains it in order with other servers'
     // events.
-    if (topic.end === undefined) this.#keep(topic, wire, performance.now())
+    if (topic.unsubscribe === undefined) this.#retain(topic, wire, performance.now())
     return sent
   }
 
@@ -199,7 +201,7 @@ export class EventLog {
     this.#listen(topic)
     const { controller, unlink } = linkedTo(signal)
     const options: Reader['options'] = {
-      max: WAITING_MAX,
+      max: BUFFERED_MAX,
       map: ({ id, data }) => attempt(() => [id, this.#inbound.decode(() => values.decode(data))]),
       onDropped: () => {
         const text = `over ${options.max} events are buffered for a slow reader`
@@ -207,17 +209,24 @@ export class EventLog {
       },
       onClosed: (closed) => {
         unlink()
-        topic.readAt = performance.now()
+        topic.readerClosedAt = performance.now()
         topic.readers.delete(closed)
       },
       signal: controller.signal,
     }
     const stream: Events = new Stream(options)
     if (controller.signal.aborted) return stream
-    const had = lastEventId ? parseId(lastEventId) : undefined
-    const reader: Reader = { stream, options, controller, live: had === undefined, had, until: 0 }
+    const cursor = lastEventId ? parseId(lastEventId) : undefined
+    const reader: Reader = {
+      stream,
+      options,
+      controller,
+      live: cursor === undefined,
+      cursor,
+      cursorExpiresAt: 0,
+    }
     topic.readers.set(stream, reader)
-    if (had !== undefined) void this.#resume(topic, reader, had)
+    if (cursor !== undefined) void this.#resume(topic, reader, cursor)
     return stream
   }
 
@@ -228,36 +237,43 @@ export class EventLog {
       retained: new Map(),
       last: new Map(),
       readers: new Map(),
-      end: undefined,
+      unsubscribe: undefined,
       subscribedAt: 0,
-      readAt: 0,
-      whole: undefined,
+      readerClosedAt: 0,
+      historyFetched: undefined,
     }))
   }
 
   #listen(topic: Topic): void {
-    if (topic.end !== undefined) return
+    if (topic.unsubscribe !== undefined) return
     topic.subscribedAt = epochMs()
-    topic.end = this.#inbound.subscribe(topicOf(this.#space, TOPIC + topic.name), isWireEvent, (wire) => {
-      this.#receive(topic, wire)
-    })
+    topic.unsubscribe = this.#inbound.subscribe(
+      topicOf(this.#space, EVENT_TOPIC_PREFIX + topic.name),
+      isWireEvent,
+      (wire) => {
+        this.#receive(topic, wire)
+      },
+    )
   }
 
   #receive(topic: Topic, wire: WireEvent): void {
-    const [by, number, data] = wire
+    const [publisher, number, data] = wire
     const now = performance.now()
-    this.#keep(topic, wire, now)
-    topic.last.delete(by)
-    topic.last.set(by, { number, at: now })
+    this.#retain(topic, wire, now)
+    topic.last.delete(publisher)
+    topic.last.set(publisher, { number, at: now })
     // All readers without a cursor get the same ID, so format it only once.
-    let common: string | undefined
+    let sharedId: string | undefined
     for (const reader of topic.readers.values()) {
       if (!reader.live) continue
-      if (reader.had !== undefined && reader.until < now) reader.had = undefined
-      if (number <= (reader.had?.numbers.get(by) ?? 0)) continue
-      const { had, stream } = reader
-      if (had === undefined) common ??= formatId(this.#hadBy(topic))
-      stream.push({ id: had === undefined ? String(common) : formatId(this.#hadBy(topic, had)), data })
+      if (reader.cursor !== undefined && reader.cursorExpiresAt < now) reader.cursor = undefined
+      if (number <= (reader.cursor?.numbers.get(publisher) ?? 0)) continue
+      const { cursor, stream } = reader
+      if (cursor === undefined) sharedId ??= formatId(this.#cursorOf(topic))
+      stream.push({
+        id: cursor === undefined ? String(sharedId) : formatId(this.#cursorOf(topic, cursor)),
+        data,
+      })
     }
   }
 
@@ -265,38 +281,38 @@ export class EventLog {
    * Returns the cursor of a client that has every event received here so far, plus those covered by
    * `resumedFrom`.
    */
-  #hadBy({ last, subscribedAt: since }: Topic, more?: Had): Had {
+  #cursorOf({ last, subscribedAt: since }: Topic, resumedFrom?: ReplayCursor): ReplayCursor {
     const from = performance.now() - 2 * DELIVERY_DELAY_MAX_MS
-    const numbers = new Map(more?.numbers)
-    for (const [by, { number, at }] of last) {
-      if (at < from || number <= (numbers.get(by) ?? 0)) continue
-      numbers.delete(by)
-      numbers.set(by, number)
+    const numbers = new Map(resumedFrom?.numbers)
+    for (const [publisher, { number, at }] of last) {
+      if (at < from || number <= (numbers.get(publisher) ?? 0)) continue
+      numbers.delete(publisher)
+      numbers.set(publisher, number)
     }
     return { since: Math.max(since, epochMs() - DELIVERY_DELAY_MAX_MS), numbers }
   }
 
   /** Replays the events that a client missed, then switches its reader to live delivery. */
-  async #resume(topic: Topic, reader: Reader, had: Had): Promise<void> {
-    topic.whole ??= this.#gather(topic.name)
-    await topic.whole
-    const since = performance.now() - (epochMs() - had.since)
-    const missed = [...topic.retained.values()].filter(({ wire: [by, number], at }) => {
-      const last = had.numbers.get(by)
+  async #resume(topic: Topic, reader: Reader, cursor: ReplayCursor): Promise<void> {
+    topic.historyFetched ??= this.#fetchHistory(topic.name)
+    await topic.historyFetched
+    const since = performance.now() - (epochMs() - cursor.since)
+    const missed = [...topic.retained.values()].filter(({ wire: [publisher, number], at }) => {
+      const last = cursor.numbers.get(publisher)
       return last === undefined ? at > since : number > last
     })
     reader.options.max += missed.length
     for (const { wire } of inOrder(missed)) {
-      const [by, number, data] = wire
-      had.numbers.delete(by)
-      had.numbers.set(by, number)
-      reader.stream.push({ id: formatId(had), data })
+      const [publisher, number, data] = wire
+      cursor.numbers.delete(publisher)
+      cursor.numbers.set(publisher, number)
+      reader.stream.push({ id: formatId(cursor), data })
     }
-    reader.until = performance.now() + 2 * DELIVERY_DELAY_MAX_MS
+    reader.cursorExpiresAt = performance.now() + 2 * DELIVERY_DELAY_MAX_MS
     reader.live = true
   }
 
-  #keep(topic: Topic, wire: WireEvent, at: number): void {
+  #retain(topic: Topic, wire: WireEvent, at: number): void {
     const key = wire[0] + wire[1]
     if (topic.retained.has(key)) return
     const now = performance.now()
@@ -311,7 +327,7 @@ export class EventLog {
   #prune(now: number): void {
     this.#retained.deleteWhile((retained) => {
       const isDue = retained.retainedAt + this.#keepMs <= now
-      if (isDue) forget(retained)
+      if (isDue) removeFromTopic(retained)
       return isDue
     })
   }
@@ -321,11 +337,11 @@ export class EventLog {
     const now = performance.now()
     this.#prune(now)
     for (const [name, topic] of this.#topics) {
-      for (const [by, { at }] of topic.last) if (at + this.#keepMs < now) topic.last.delete(by)
-      if (topic.readers.size > 0 || topic.readAt + this.#keepMs > now) continue
-      topic.end?.()
-      topic.end = undefined
-      topic.whole = undefined
+      for (const [publisher, { at }] of topic.last) if (at + this.#keepMs < now) topic.last.delete(publisher)
+      if (topic.readers.size > 0 || topic.readerClosedAt + this.#keepMs > now) continue
+      topic.unsubscribe?.()
+      topic.unsubscribe = undefined
+      topic.historyFetched = undefined
       topic.last.clear()
       if (topic.retained.size === 0) this.#topics.delete(name)
     }
@@ -340,26 +356,26 @@ export class EventLog {
    * Fetches a topic's history from all other servers. Calls within `BATCH_DELAY_MS` share one request. Never
    * rejects.
    */
-  #gather(topic: string): Promise<void> {
-    let gathering = this.#gathering
-    if (gathering === undefined || gathering.topics.length === TOPICS_EACH) {
+  #fetchHistory(topic: string): Promise<void> {
+    let batch = this.#fetchBatch
+    if (batch === undefined || batch.topics.length === BATCH_TOPICS_MAX) {
       const topics: string[] = []
       const done = sleep(BATCH_DELAY_MS).then(async () => {
-        if (this.#gathering?.topics === topics) this.#gathering = undefined
+        if (this.#fetchBatch?.topics === topics) this.#fetchBatch = undefined
         if (!(await this.#fetchFromAll(topics))) this.#invalidateHistory(topics)
       })
-      gathering = { topics, done }
-      this.#gathering = gathering
+      batch = { topics, done }
+      this.#fetchBatch = batch
     }
-    gathering.topics.push(topic)
-    return gathering.done
+    batch.topics.push(topic)
+    return batch.done
   }
 
   /** Makes the next client that resumes one of these topics fetch its history from all servers again. */
   #invalidateHistory(topics: Iterable<string>): void {
     for (const name of topics) {
       const topic = this.#topics.get(name)
-      if (topic !== undefined) topic.whole = undefined
+      if (topic !== undefined) topic.historyFetched = undefined
     }
   }
 
@@ -367,12 +383,12 @@ export class EventLog {
   async #fetchFromAll(topics: string[]): Promise<boolean> {
     try {
       const own = this.#cluster.self.name
-      for (let isAgain = false; ; isAgain = true) {
+      for (let isRetry = false; ; isRetry = true) {
         const others = this.#cluster.members().filter(({ name }) => name !== own)
         const outcomes = await Promise.all(others.map(({ name }) => this.#fetchFrom(name, topics)))
         // Repeat once if a server has left: it handed its events to another server, which may have responded
         // before that.
-        if (isAgain || !outcomes.includes('gone')) return !outcomes.includes('late')
+        if (isRetry || !outcomes.includes('gone')) return !outcomes.includes('late')
       }
     } catch {
       // The cluster has stopped.
@@ -384,12 +400,12 @@ export class EventLog {
    * Fetches all pages of one server's history. `late` means that it timed out or was busy, and may respond to
    * a later fetch.
    */
-  async #fetchFrom(server: string, topics: string[]): Promise<'whole' | 'late' | 'gone'> {
-    let from: Page['from'] | undefined = [0, 0]
+  async #fetchFrom(server: string, topics: string[]): Promise<'complete' | 'late' | 'gone'> {
+    let from: HistoryRequest['from'] | undefined = [0, 0]
     try {
       while (from !== undefined) {
-        const page: Page = { topics, from }
-        const history: History = await this.#inbound.request(server, HISTORY, page, isHistory, {
+        const page: HistoryRequest = { topics, from }
+        const history: HistoryPage = await this.#inbound.request(server, HISTORY_TOPIC, page, isHistoryPage, {
           timeoutMs: HISTORY_TIMEOUT_MS,
         })
         // A position that does not advance would be requested forever.
@@ -397,22 +413,22 @@ export class EventLog {
         const now = performance.now()
         for (const [index, ageMs, ...wire] of history.events) {
           const topic = this.#topics.get(topics[index] ?? '')
-          if (topic !== undefined) this.#keep(topic, wire, now - ageMs)
+          if (topic !== undefined) this.#retain(topic, wire, now - ageMs)
         }
         from = history.from
       }
-      return 'whole'
+      return 'complete'
     } catch (error) {
       const code = codeOf(error)
       if (code === 'ERR_HEARSAY_UNKNOWN_MEMBER') return 'gone'
       // Treat any other error as an empty history. Other servers may have the same events.
-      return code === 'ERR_HEARSAY_TIMEOUT' || code === 'ERR_HEARSAY_BUSY' ? 'late' : 'whole'
+      return code === 'ERR_HEARSAY_TIMEOUT' || code === 'ERR_HEARSAY_BUSY' ? 'late' : 'complete'
     }
   }
 
-  #take(batch: readonly TransferredEvent[]): boolean {
+  #acceptTransfer(batch: readonly TransferredEvent[]): boolean {
     const now = performance.now()
-    for (const [name, ageMs, ...wire] of batch) this.#keep(this.#topic(name), wire, now - ageMs)
+    for (const [name, ageMs, ...wire] of batch) this.#retain(this.#topic(name), wire, now - ageMs)
     return true
   }
 
@@ -447,7 +463,7 @@ export class EventLog {
     if (server === undefined || now >= deadline) throw stoppedError()
     const batch = events.map(({ topic, wire, at }): TransferredEvent => [topic.name, now - at, ...wire])
     try {
-      await this.#inbound.request(server, TAKE, batch, oneOf(true), {
+      await this.#inbound.request(server, TRANSFER_TOPIC, batch, oneOf(true), {
         timeoutMs: Math.min(TRANSFER_TIMEOUT_MS, Math.ceil(deadline - now)),
       })
       return true
@@ -456,9 +472,9 @@ export class EventLog {
     }
   }
 
-  #historyPage({ topics, from: [first, after] }: Page): History {
+  #historyPage({ topics, from: [first, after] }: HistoryRequest): HistoryPage {
     const now = performance.now()
-    const events: History['events'] = []
+    const events: HistoryPage['events'] = []
     let bytes = 0
     for (let index = first; index < topics.length; index++) {
       for (const { wire, at, sequence } of this.#topics.get(topics[index] ?? '')?.retained.values() ?? []) {
@@ -472,13 +488,14 @@ export class EventLog {
   }
 }
 
-const isAfter = (a: Page['from'], b: Page['from']): boolean => a[0] > b[0] || (a[0] === b[0] && a[1] > b[1])
+const isAfter = (a: HistoryRequest['from'], b: HistoryRequest['from']): boolean =>
+  a[0] > b[0] || (a[0] === b[0] && a[1] > b[1])
 
-function forget({ topic, wire: [by, number] }: RetainedEvent): void {
-  topic.retained.delete(by + number)
+function removeFromTopic({ topic, wire: [publisher, number] }: RetainedEvent): void {
+  topic.retained.delete(publisher + number)
 }
 
-const sizeOf = ([, , data]: WireEvent): number => data.length + EVENT_BYTES
+const sizeOf = ([, , data]: WireEvent): number => data.length + EVENT_OVERHEAD_BYTES
 
 /** Divides events into pages of at most `HISTORY_BYTES`, or of one larger event. */
 function* pagesOf(events: readonly RetainedEvent[]): Generator<RetainedEvent[]> {
@@ -505,9 +522,9 @@ function inOrder(events: RetainedEvent[]): RetainedEvent[] {
   const sorted = events.sort((a, b) => a.wire[1] - b.wire[1])
   const latest = new Map<string, number>()
   const timed = sorted.map((retained) => {
-    const [by] = retained.wire
-    const at = Math.max(retained.at, latest.get(by) ?? 0)
-    latest.set(by, at)
+    const [publisher] = retained.wire
+    const at = Math.max(retained.at, latest.get(publisher) ?? 0)
+    latest.set(publisher, at)
     return { retained, at }
   })
   return timed.sort((a, b) => a.at - b.at).map(({ retained }) => retained)

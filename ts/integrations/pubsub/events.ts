@@ -86,13 +86,13 @@ export class HearsayEvents<Events extends object = Record<string, unknown>> {
 }
 
 /** Returns an iterator that forwards to the promised one. */
-function delegateTo<T>(coming: Promise<AsyncIterableIterator<T>>): AsyncIterableIterator<T> {
+function delegateTo<T>(promised: Promise<AsyncIterableIterator<T>>): AsyncIterableIterator<T> {
   // Prevent an unhandled rejection. A caller that iterates gets the error from `next`.
-  coming.catch(() => {})
+  promised.catch(() => {})
   return {
-    next: async () => (await coming).next(),
+    next: async () => (await promised).next(),
     async return(value) {
-      await (await coming.catch(() => undefined))?.return?.()
+      await (await promised.catch(() => undefined))?.return?.()
       return { done: true, value }
     },
     [Symbol.asyncIterator]() {

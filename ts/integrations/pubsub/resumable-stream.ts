@@ -5,7 +5,7 @@ import { either, isRecord, isString } from '../../common/shapes.js'
 import { checkVersion } from '../../common/supported.js'
 import { FirstUse } from '../../first-use.js'
 import { Inbound } from '../../messages/inbound.js'
-import { broadcastParts, isPart, isTooLarge, Parts } from '../common/parts.js'
+import { broadcastParts, isPart, isTooLarge, Reassembler } from '../common/parts.js'
 import { topicOf } from '../common/topic.js'
 import { values } from '../common/values.js'
 
@@ -25,7 +25,7 @@ const isMessage = either(isString, isPart)
  * Identifies the channels for resume requests. They are validated here, because resumable-stream parses them
  * unchecked.
  */
-const REQUESTS = ':rs:request:'
+const REQUEST_CHANNEL = ':rs:request:'
 
 function isRequest(message: unknown): message is string {
   const request: unknown = attempt(() => JSON.parse(message as string))
@@ -39,7 +39,7 @@ const isCount = (value: string): boolean => /^\d+$/.test(value)
  * Ignores `ERR_HEARSAY_STOPPED`. A stream keeps writing while its process shuts down, and resumable-stream
  * would leave the rejection unhandled.
  */
-function unlessStopped(error: unknown): void {
+function ignoreStopped(error: unknown): void {
   if (codeOf(error) !== 'ERR_HEARSAY_STOPPED') throw error
 }
 
@@ -99,14 +99,14 @@ export function resumableStream(
   return {
     publisher: {
       connect,
-      publish: (...given) => clients.use(({ publisher }) => publisher.publish(...given)),
-      set: (...given) => clients.use(({ publisher }) => publisher.set(...given)),
+      publish: (...args) => clients.use(({ publisher }) => publisher.publish(...args)),
+      set: (...args) => clients.use(({ publisher }) => publisher.set(...args)),
       get: (key) => clients.use(({ publisher }) => publisher.get(key)),
       incr: (key) => clients.use(({ publisher }) => publisher.incr(key)),
     },
     subscriber: {
       connect,
-      subscribe: (...given) => clients.use(({ subscriber }) => subscriber.subscribe(...given)),
+      subscribe: (...args) => clients.use(({ subscriber }) => subscriber.subscribe(...args)),
       unsubscribe: (channel) => clients.use(({ subscriber }) => subscriber.unsubscribe(channel)),
     },
   }
@@ -121,7 +121,7 @@ function clientsOf(cluster: AnyCluster, name: string): Clients {
   const space = cluster.namespace(name, { codec: values })
   const inbound = new Inbound(space)
   const sender = randomUUID()
-  const ends = new Map<string, (() => void)[]>()
+  const unsubscribers = new Map<string, (() => void)[]>()
   const topic = (channel: string): string => topicOf(space, channel)
 
   const read = (key: string): string | undefined => inbound.get(topic(key), isString)
@@ -156,10 +156,10 @@ function clientsOf(cluster: AnyCluster, name: string): Clients {
 
   const publisher: Clients['publisher'] = {
     async publish(channel, message) {
-      await send(channel, message).catch(unlessStopped)
+      await send(channel, message).catch(ignoreStopped)
     },
     async set(key, value, { EX } = {}) {
-      await write(key, String(value), EX).catch(unlessStopped)
+      await write(key, String(value), EX).catch(ignoreStopped)
       return 'OK'
     },
     async get(key) {
@@ -167,10 +167,10 @@ function clientsOf(cluster: AnyCluster, name: string): Clients {
       return read(key) ?? null
     },
     async incr(key) {
-      const mayBegin = read(key) === undefined && (await claim(key))
+      const mayStart = read(key) === undefined && (await claim(key))
       // Read again: a server that has just joined may have received the stream's key during the claim.
       const value = read(key)
-      if (value === undefined && mayBegin) {
+      if (value === undefined && mayStart) {
         space.state.set(topic(key), '1', { ephemeral: true })
         return 1
       }
@@ -183,17 +183,17 @@ function clientsOf(cluster: AnyCluster, name: string): Clients {
 
   const subscriber: Clients['subscriber'] = {
     async subscribe(channel, callback) {
-      const parts = new Parts()
-      const end = inbound.subscribe(topic(channel), isMessage, (payload) => {
+      const parts = new Reassembler()
+      const unsubscribe = inbound.subscribe(topic(channel), isMessage, (payload) => {
         const message = typeof payload === 'string' ? payload : parts.add(payload)?.toString()
         if (message === undefined) return
-        if (!channel.includes(REQUESTS) || inbound.accepts(message, isRequest)) callback(message)
+        if (!channel.includes(REQUEST_CHANNEL) || inbound.accepts(message, isRequest)) callback(message)
       })
-      ends.set(channel, [...(ends.get(channel) ?? []), end])
+      unsubscribers.set(channel, [...(unsubscribers.get(channel) ?? []), unsubscribe])
     },
     async unsubscribe(channel) {
-      for (const end of ends.get(channel) ?? []) end()
-      ends.delete(channel)
+      for (const unsubscribe of unsubscribers.get(channel) ?? []) unsubscribe()
+      unsubscribers.delete(channel)
     },
   }
   return { publisher, subscriber }

@@ -31,31 +31,31 @@ export interface RateLimitOptions {
   keysMax?: number | undefined
 }
 
-const COUNT = 'count'
-const HERE = 'here'
-const GONE = 'gone'
-const CLEAR = 'clear'
-const RESET = 'reset'
-const TAKE = 'take'
+const COUNT_TOPIC = 'count'
+const JOINED_TOPIC = 'here'
+const LEAVING_TOPIC = 'gone'
+const CLEAR_TOPIC = 'clear'
+const RESET_TOPIC = 'reset'
+const TRANSFER_TOPIC = 'take'
 /** Maximum number of members tried as a key's owner, not counting those known to have no limiter. */
 const OWNERS_MAX = 16
 /** How long an owner is skipped after a timeout. */
 const OWNER_BACKOFF_MS = 1_000
 /** How long a new owner waits for the former owner's count. */
 const FORMER_OWNER_TIMEOUT_MS = 100
-const NOTHING = Promise.resolve(undefined)
-/** A longer key is replaced by `HASHED` plus its hash. */
-const KEY_MAX = 64
-const HASHED = '#'
+const FETCHED = Promise.resolve(undefined)
+/** A longer key is replaced by `HASHED_PREFIX` plus its hash. */
+const KEY_LENGTH_MAX = 64
+const HASHED_PREFIX = '#'
 /** Timeout of one message that transfers counts. */
 const TRANSFER_TIMEOUT_MS = 1_000
 /** Maximum number of counts in one transfer message. */
-const TAKE_MAX = 200
+const TRANSFER_BATCH_MAX = 200
 /** How many counts are scanned without yielding. */
 const SCAN_BATCH = 1_000
 
 /** Limiter names are truncated to this length. */
-const LIMITER_MAX = 128
+const LIMITER_LENGTH_MAX = 128
 /** How long `health()` warns after an eviction. */
 const EVICTION_WARNING_TTL_MS = 60_000
 
@@ -77,24 +77,24 @@ export class Counters {
   readonly #ring: ClusterRing
   readonly #counts = new Counts()
   /** Members that run no limiter. */
-  readonly #idle = new Set<string>()
+  readonly #withoutLimiter = new Set<string>()
   /**
    * Number of limiter announcements received. If it changes during a request, a "no responder" error may be
    * out of date.
    */
-  #arrivals = 0
+  #announcements = 0
   /** Members that timed out, with the time until which they are skipped. */
-  readonly #doubted = new Map<string, number>()
+  readonly #skippedUntil = new Map<string, number>()
   /**
    * When this server started counting. For one window after that, a key's former owner may have hits that
    * this server lacks.
    */
   readonly #startedAt = performance.now()
   /** Requests in flight to each key's former owner. `FETCHED` marks a completed one. */
-  readonly #former = new BoundedMap<string, Promise<Count | undefined>>(0)
+  readonly #formerCounts = new BoundedMap<string, Promise<Count | undefined>>(0)
   /** Whether this member is leaving, and therefore hands over all its counts. */
   #isLeaving = false
-  #giving: Promise<void> | undefined
+  #transferring: Promise<void> | undefined
   #mustTransfer = false
 
   constructor(cluster: AnyCluster, space: string) {
@@ -105,30 +105,30 @@ export class Counters {
     this.#ring = cluster.ring()
     this.#ring.on('change', ({ removed }) => {
       for (const name of removed) {
-        this.#idle.delete(name)
-        this.#doubted.delete(name)
+        this.#withoutLimiter.delete(name)
+        this.#skippedUntil.delete(name)
       }
       void this.#transfer()
     })
-    this.#inbound.respond(COUNT, isAnything, (payload) => {
-      const request = this.#inbound.decode(() => check(payload))
+    this.#inbound.respond(COUNT_TOPIC, isAnything, (payload) => {
+      const request = this.#inbound.decode(() => checkRequest(payload))
       // Forward requests from members that do not know yet that this one is leaving.
       return this.#isLeaving && !request.isPassedOn
         ? this.#requestCount({ ...request, isPassedOn: true }, TRANSFER_TIMEOUT_MS)
-        : this.#own(request)
+        : this.#applyAsOwner(request)
     })
-    this.#inbound.respond(TAKE, isAnything, (batch) => this.#take(batch))
-    this.#inbound.subscribe(HERE, isAnything, (_payload, { from }) => {
-      this.#arrivals++
-      this.#idle.delete(from)
+    this.#inbound.respond(TRANSFER_TOPIC, isAnything, (batch) => this.#acceptTransfer(batch))
+    this.#inbound.subscribe(JOINED_TOPIC, isAnything, (_payload, { from }) => {
+      this.#announcements++
+      this.#withoutLimiter.delete(from)
       void this.#transfer()
     })
-    this.#inbound.subscribe(GONE, isAnything, (_payload, { from }) => this.#idle.add(from))
-    this.#inbound.subscribe(CLEAR, isString, (prefix) => this.#forget(prefix))
-    this.#inbound.subscribe(RESET, isString, (key, { from }) => {
-      if (from !== this.#name) this.#counts.forget(key)
+    this.#inbound.subscribe(LEAVING_TOPIC, isAnything, (_payload, { from }) => this.#withoutLimiter.add(from))
+    this.#inbound.subscribe(CLEAR_TOPIC, isString, (prefix) => this.#deletePrefix(prefix))
+    this.#inbound.subscribe(RESET_TOPIC, isString, (key, { from }) => {
+      if (from !== this.#name) this.#counts.delete(key)
     })
-    this.#space.broadcast(HERE, true)
+    this.#space.broadcast(JOINED_TOPIC, true)
     addProbe(cluster, () => {
       const { windows, blocks, at } = this.#counts.evicted
       if (performance.now() - at > EVICTION_WARNING_TTL_MS) return undefined
@@ -148,14 +148,14 @@ export class Counters {
 
   set keysMax(max: number) {
     this.#counts.max = max
-    this.#former.max = max
+    this.#formerCounts.max = max
   }
 
   /** Deletes all counts whose keys start with `prefix`, on all servers. Never rejects. */
   async clear(prefix: string): Promise<void> {
-    this.#forget(prefix)
+    this.#deletePrefix(prefix)
     try {
-      await this.#space.broadcast(CLEAR, prefix).reached()
+      await this.#space.broadcast(CLEAR_TOPIC, prefix).reached()
     } catch {
       // The cluster has stopped, so this process counts locally.
     }
@@ -165,9 +165,9 @@ export class Counters {
    * Deletes the local counts with this prefix. All hashed keys are deleted too, because their prefixes are
    * unknown.
    */
-  #forget(prefix: string): void {
+  #deletePrefix(prefix: string): void {
     for (const key of this.#counts.keys()) {
-      if (key.startsWith(prefix) || key.startsWith(HASHED)) this.#counts.forget(key)
+      if (key.startsWith(prefix) || key.startsWith(HASHED_PREFIX)) this.#counts.delete(key)
     }
   }
 
@@ -179,11 +179,13 @@ export class Counters {
    */
   async count(hit: Hit, timeoutMs: number, requiresOwner = false): Promise<Count> {
     const key =
-      hit.key.length > KEY_MAX ? HASHED + createHash('sha256').update(hit.key).digest('base64url') : hit.key
+      hit.key.length > KEY_LENGTH_MAX
+        ? HASHED_PREFIX + createHash('sha256').update(hit.key).digest('base64url')
+        : hit.key
     const { limiter = '', limit } = hit
     // Replace an infinite limit, which JSON cannot encode.
     const ranked = {
-      limiter: limiter.slice(0, LIMITER_MAX),
+      limiter: limiter.slice(0, LIMITER_LENGTH_MAX),
       limit: limit !== undefined && Number.isFinite(limit) ? limit : 1,
     }
     return this.#requestCount({ ...hit, key, ...ranked }, timeoutMs, requiresOwner)
@@ -191,96 +193,98 @@ export class Counters {
 
   /** Lists the candidates for a key's owner, in ring order. */
   #owners(key: string): string[] {
-    return this.#ring.owners(key, OWNERS_MAX + this.#idle.size)
+    return this.#ring.owners(key, OWNERS_MAX + this.#withoutLimiter.size)
   }
 
-  async #requestCount(mine: CountRequest, timeoutMs: number, requiresOwner = false): Promise<Count> {
-    const { key } = mine
+  async #requestCount(hit: CountRequest, timeoutMs: number, requiresOwner = false): Promise<Count> {
+    const { key } = hit
     // Throws if the cluster has stopped.
     if (requiresOwner) this.#cluster.member(this.#name)
     for (const owner of this.#owners(key)) {
-      if (owner === this.#name && !this.#isLeaving) return this.#own(mine)
-      if (owner === this.#name || this.#idle.has(owner)) continue
-      if ((this.#doubted.get(owner) ?? 0) > performance.now()) {
+      if (owner === this.#name && !this.#isLeaving) return this.#applyAsOwner(hit)
+      if (owner === this.#name || this.#withoutLimiter.has(owner)) continue
+      if ((this.#skippedUntil.get(owner) ?? 0) > performance.now()) {
         if (requiresOwner) throw new HearsayError('ERR_HEARSAY_TIMEOUT', `${owner} recently failed to answer`)
         break
       }
-      const request: CountRequest = { ...mine }
-      const arrivals = this.#arrivals
+      const request: CountRequest = { ...hit }
+      const announcements = this.#announcements
       const known = this.#counts.find(key)
       if (known !== undefined && known.by !== owner) {
         request.known = { hits: known.hits, leftMs: known.leftMs }
         request.alone = known.alone
       }
       try {
-        const count = await this.#inbound.request(owner, COUNT, request, isCounted, { timeoutMs })
-        this.#counts.learn(key, count, owner, mine)
+        const count = await this.#inbound.request(owner, COUNT_TOPIC, request, isCount, { timeoutMs })
+        this.#counts.store(key, count, owner, hit)
         return count
       } catch (error) {
         const code = codeOf(error)
-        if (code === 'ERR_HEARSAY_NO_ANSWER' && arrivals === this.#arrivals) this.#idle.add(owner)
+        if (code === 'ERR_HEARSAY_NO_ANSWER' && announcements === this.#announcements)
+          this.#withoutLimiter.add(owner)
         // The member has no limiter, has left or has died, so try the next candidate.
         if (code === 'ERR_HEARSAY_NO_ANSWER' || code === 'ERR_HEARSAY_UNKNOWN_MEMBER') continue
         if (requiresOwner && code !== 'ERR_HEARSAY_TIMEOUT') throw error
         if (code !== 'ERR_HEARSAY_TIMEOUT') break
-        this.#doubted.set(owner, performance.now() + OWNER_BACKOFF_MS)
+        this.#skippedUntil.set(owner, performance.now() + OWNER_BACKOFF_MS)
         if (requiresOwner) throw error
         // The owner will count this hit when it resumes, so do not report it again.
         this.#counts.markReported(key)
-        return this.#change(mine)
+        return this.#applyLocally(hit)
       }
     }
-    return this.#change(mine, true)
+    return this.#applyLocally(hit, true)
   }
 
   /**
    * Applies a request as the key's owner. During this server's first window, it first fetches the former
    * owner's count, once per key.
    */
-  #own(request: CountRequest): Count | Promise<Count> {
+  #applyAsOwner(request: CountRequest): Count | Promise<Count> {
     const { key, windowMs } = request
-    if (performance.now() - this.#startedAt >= windowMs) return this.#change(request)
-    const fetched = this.#former.get(key) ?? this.#fetchFromFormer(request)
-    if (fetched === NOTHING) return this.#change(request)
+    if (performance.now() - this.#startedAt >= windowMs) return this.#applyLocally(request)
+    const fetched = this.#formerCounts.get(key) ?? this.#fetchFromFormer(request)
+    if (fetched === FETCHED) return this.#applyLocally(request)
     return fetched.then((known) => {
       const { alone = 0 } = request
       if (known === undefined || known.hits <= (request.known?.hits ?? 0) - alone)
-        return this.#change(request)
-      return this.#change({ ...request, known: { hits: known.hits + alone, leftMs: known.leftMs } })
+        return this.#applyLocally(request)
+      return this.#applyLocally({ ...request, known: { hits: known.hits + alone, leftMs: known.leftMs } })
     })
   }
 
   #fetchFromFormer({ key, max, over }: CountRequest): Promise<Count | undefined> {
     const fetchCount = async (): Promise<Count | undefined> => {
       for (const owner of this.#owners(key)) {
-        if (owner === this.#name || this.#idle.has(owner)) continue
-        const arrivals = this.#arrivals
+        if (owner === this.#name || this.#withoutLimiter.has(owner)) continue
+        const announcements = this.#announcements
         try {
           // `windowMs: 0` keeps the former owner from querying its own predecessor.
           const request: CountRequest = { act: 'read', key, windowMs: 0, max, over, isPassedOn: true }
-          return await this.#inbound.request(owner, COUNT, request, isCounted, {
+          return await this.#inbound.request(owner, COUNT_TOPIC, request, isCount, {
             timeoutMs: FORMER_OWNER_TIMEOUT_MS,
           })
         } catch (error) {
           if (codeOf(error) !== 'ERR_HEARSAY_NO_ANSWER') return undefined
-          if (arrivals === this.#arrivals) this.#idle.add(owner)
+          if (announcements === this.#announcements) this.#withoutLimiter.add(owner)
         }
       }
       return undefined
     }
-    const fetched = fetchCount().finally(() => this.#former.set(key, NOTHING))
-    this.#former.set(key, fetched)
+    const fetched = fetchCount().finally(() => this.#formerCounts.set(key, FETCHED))
+    this.#formerCounts.set(key, fetched)
     return fetched
   }
 
-  #change(request: CountRequest, isAlone = false): Count {
-    const count = this.#counts.change(request, this.#name, isAlone)
+  #applyLocally(request: CountRequest, isLocalFallback = false): Count {
+    const count = this.#counts.apply(request, this.#name, isLocalFallback)
     // Clear cached copies too, or their servers would restore the hits at the key's next owner.
-    if (request.act === 'reset' && count.hits > 0) attempt(() => this.#space.broadcast(RESET, request.key))
+    if (request.act === 'reset' && count.hits > 0)
+      attempt(() => this.#space.broadcast(RESET_TOPIC, request.key))
     return count
   }
 
-  #take(batch: unknown): boolean {
+  #acceptTransfer(batch: unknown): boolean {
     for (const [key, hits, leftMs, limiter, limit] of this.#inbound.decode(() => checkTransferred(batch))) {
       this.#counts.take(key, { hits, leftMs, limiter, limit }, this.#name)
     }
@@ -291,28 +295,28 @@ export class Counters {
 
   async #leave(timeoutMs: number): Promise<void> {
     this.#isLeaving = true
-    attempt(() => this.#space.broadcast(GONE, true))
+    attempt(() => this.#space.broadcast(LEAVING_TOPIC, true))
     await Promise.race([this.#transfer(), sleep(timeoutMs, { ref: false })])
   }
 
   /** Transfers each count that now belongs to another server. */
   #transfer(): Promise<void> {
     this.#mustTransfer = true
-    this.#giving ??= this.#transferAll()
-    return this.#giving
+    this.#transferring ??= this.#transferAll()
+    return this.#transferring
   }
 
   async #transferAll(): Promise<void> {
     try {
       while (this.#mustTransfer) {
         this.#mustTransfer = false
-        const parcels = await this.#parcels()
-        await Promise.all([...parcels].map(([owner, batch]) => this.#transferTo(owner, batch)))
+        const byOwner = await this.#countsByNewOwner()
+        await Promise.all([...byOwner].map(([owner, batch]) => this.#transferTo(owner, batch)))
       }
     } catch {
       // The cluster has stopped.
     } finally {
-      this.#giving = undefined
+      this.#transferring = undefined
     }
   }
 
@@ -320,9 +324,9 @@ export class Counters {
    * Groups the counts to transfer by new owner. These are this server's own counts, and its cached counts
    * from dead owners.
    */
-  async #parcels(): Promise<Map<string, TransferredCount[]>> {
-    const parcels = new Map<string, TransferredCount[]>()
-    const isLost = new Map([[this.#name, true]])
+  async #countsByNewOwner(): Promise<Map<string, TransferredCount[]>> {
+    const byOwner = new Map<string, TransferredCount[]>()
+    const needsTransfer = new Map([[this.#name, true]])
     // Skip keys added during the scan. They come last, and their hits already went to the new owners.
     let left = this.#counts.size
     for (const key of this.#counts.keys()) {
@@ -331,34 +335,34 @@ export class Counters {
       const count = this.#counts.find(key)
       if (count === undefined) continue
       const { hits, leftMs, by, limiter, limit } = count
-      if (!isLost.has(by)) isLost.set(by, this.#cluster.member(by)?.liveness === 'dead')
-      const owner = isLost.get(by) ? this.#heir(key) : undefined
+      if (!needsTransfer.has(by)) needsTransfer.set(by, this.#cluster.member(by)?.liveness === 'dead')
+      const owner = needsTransfer.get(by) ? this.#nextOwner(key) : undefined
       if (owner === undefined || owner === this.#name) continue
-      getOrMake(parcels, owner, () => []).push([key, hits, leftMs, limiter, limit])
+      getOrMake(byOwner, owner, () => []).push([key, hits, leftMs, limiter, limit])
     }
-    return parcels
+    return byOwner
   }
 
   /** Returns the member that should take over a key, or undefined if there is none. */
-  #heir(key: string): string | undefined {
-    const may = (owner: string): boolean =>
-      owner === this.#name ? !this.#isLeaving : !this.#idle.has(owner)
+  #nextOwner(key: string): string | undefined {
+    const isEligible = (owner: string): boolean =>
+      owner === this.#name ? !this.#isLeaving : !this.#withoutLimiter.has(owner)
     const first = this.#ring.owner(key)
-    if (first === undefined || may(first)) return first
-    return this.#owners(key).find(may)
+    if (first === undefined || isEligible(first)) return first
+    return this.#owners(key).find(isEligible)
   }
 
   async #transferTo(owner: string, all: readonly TransferredCount[]): Promise<void> {
-    for (let from = 0; from < all.length; from += TAKE_MAX) {
-      const batch = all.slice(from, from + TAKE_MAX)
-      const arrivals = this.#arrivals
+    for (let from = 0; from < all.length; from += TRANSFER_BATCH_MAX) {
+      const batch = all.slice(from, from + TRANSFER_BATCH_MAX)
+      const announcements = this.#announcements
       try {
-        await this.#space.request(owner, TAKE, batch, { timeoutMs: TRANSFER_TIMEOUT_MS })
+        await this.#space.request(owner, TRANSFER_TOPIC, batch, { timeoutMs: TRANSFER_TIMEOUT_MS })
       } catch (error) {
         // After any other error, the member is gone or unresponsive. The next ring change restarts the
         // transfer.
         if (codeOf(error) !== 'ERR_HEARSAY_NO_ANSWER') return
-        if (arrivals === this.#arrivals) this.#idle.add(owner)
+        if (announcements === this.#announcements) this.#withoutLimiter.add(owner)
         this.#mustTransfer = true
         return
       }
@@ -368,13 +372,13 @@ export class Counters {
 }
 
 const isNumber = (value: unknown): value is number => typeof value === 'number' && value >= 0
-const isCounted = recordOf<Count>({ hits: (hits): hits is number => Number.isFinite(hits), leftMs: isNumber })
+const isCount = recordOf<Count>({ hits: (hits): hits is number => Number.isFinite(hits), leftMs: isNumber })
 
 const isRanked = (limiter: unknown = '', limit: unknown = 1): boolean =>
-  typeof limiter === 'string' && limiter.length <= LIMITER_MAX && Number.isFinite(limit)
+  typeof limiter === 'string' && limiter.length <= LIMITER_LENGTH_MAX && Number.isFinite(limit)
 
 /** Validates a request from another server. Throws `ERR_HEARSAY_ARGUMENT` if it is malformed. */
-function check(request: unknown): CountRequest {
+function checkRequest(request: unknown): CountRequest {
   const {
     key,
     windowMs,
@@ -386,7 +390,7 @@ function check(request: unknown): CountRequest {
     limiter,
     limit,
   } = (request ?? {}) as Partial<CountRequest>
-  const right =
+  const isValid =
     typeof key === 'string' &&
     isNumber(windowMs) &&
     isNumber(max) &&
@@ -395,19 +399,19 @@ function check(request: unknown): CountRequest {
     isNumber(blockMs) &&
     isRanked(limiter, limit) &&
     (known === undefined || (Number.isFinite(known?.hits) && isNumber(known.leftMs)))
-  if (right) return request as CountRequest
+  if (isValid) return request as CountRequest
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'malformed rate limit request')
 }
 
 /** Validates counts that another server hands over. Throws `ERR_HEARSAY_ARGUMENT` if they are malformed. */
 function checkTransferred(batch: unknown): TransferredCount[] {
-  const isRight = (one: unknown): boolean =>
+  const isValid = (one: unknown): boolean =>
     Array.isArray(one) &&
     typeof one[0] === 'string' &&
     Number.isFinite(one[1]) &&
     isNumber(one[2]) &&
     isRanked(one[3], one[4])
-  if (Array.isArray(batch) && batch.every(isRight)) return batch
+  if (Array.isArray(batch) && batch.every(isValid)) return batch
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'malformed rate limit counts')
 }
 

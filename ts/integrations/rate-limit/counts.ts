@@ -8,7 +8,7 @@ import { LimiterTable, type Window } from './limiter-table.js'
  * - `reset` closes the window, so that the next hit starts a new one.
  * - `set` starts a new window with `points` hits.
  */
-export type Act = 'add' | 'undo' | 'read' | 'reset' | 'set'
+export type CounterOp = 'add' | 'undo' | 'read' | 'reset' | 'set'
 /**
  * How a hit over the limit changes its window:
  * - `nothing` leaves it unchanged.
@@ -16,13 +16,13 @@ export type Act = 'add' | 'undo' | 'read' | 'reset' | 'set'
  * - `double` doubles its length with each hit.
  * - `block` makes it expire after `blockMs`. Further hits are not counted until then.
  */
-export type Over = 'nothing' | 'renew' | 'double' | 'block'
+export type OverLimitPolicy = 'nothing' | 'renew' | 'double' | 'block'
 
 /** The length of a window that never expires. */
 export const FOREVER_MS: number = Number.MAX_SAFE_INTEGER
 
 /** The fields by which a full table chooses the keys to evict. */
-export interface Ranked {
+export interface EvictionRank {
   /** The limiter that the key belongs to. */
   limiter?: string | undefined
   /**
@@ -32,12 +32,12 @@ export interface Ranked {
 }
 
 /** A request to change or read the count of a key. */
-export interface Hit extends Ranked {
-  act: Act
+export interface Hit extends EvictionRank {
+  act: CounterOp
   key: string
   windowMs: number
   max: number
-  over: Over
+  over: OverLimitPolicy
   /** The number of hits for `add` and `set`. A negative number removes hits. Default 1. */
   points?: number
   /** With `over: 'block'`: how long the key is blocked. */
@@ -109,16 +109,16 @@ export class Counts {
   }
 
   /** Stores a count that belongs to the member `by`. */
-  learn(key: string, { hits, leftMs }: Count, by: string, { limiter = '', limit = 1 }: Ranked): void {
+  store(key: string, { hits, leftMs }: Count, by: string, { limiter = '', limit = 1 }: EvictionRank): void {
     // A read of an unknown key must not evict an open window.
     if (leftMs <= 0) this.#entries.delete(key)
     else this.#entries.set(key, { hits, endsAt: performance.now() + leftMs, by, alone: 0, limiter, limit })
   }
 
   /** Takes over a count from another member. The local count is kept if it is higher. */
-  take(key: string, received: Count & Ranked, by: string): void {
+  take(key: string, received: Count & EvictionRank, by: string): void {
     const known = this.find(key)
-    this.learn(
+    this.store(
       key,
       known !== undefined && known.hits > received.hits ? known : received,
       by,
@@ -140,7 +140,7 @@ export class Counts {
     if (entry) entry.alone = 0
   }
 
-  forget(key: string): void {
+  delete(key: string): void {
     this.#entries.delete(key)
   }
 
@@ -148,7 +148,7 @@ export class Counts {
    * Applies a request, and records `by` as the count's owner. `isLocalFallback` means that the real owner is
    * unresponsive.
    */
-  change(request: CountRequest, by: string, isAlone = false): Count {
+  apply(request: CountRequest, by: string, isLocalFallback = false): Count {
     const { act, key, windowMs, max, over, known, alone = 0, points = 1, blockMs = 0 } = request
     const now = performance.now()
     const live = this.#live(key, now)
@@ -162,9 +162,9 @@ export class Counts {
       limit,
     }
     if (known !== undefined) {
-      const shared = known.hits - alone
-      if (shared > entry.hits || entry.endsAt === 0) {
-        entry.hits = shared
+      const reported = known.hits - alone
+      if (reported > entry.hits || entry.endsAt === 0) {
+        entry.hits = reported
         entry.endsAt = now + known.leftMs
       }
       entry.hits += alone
@@ -176,15 +176,15 @@ export class Counts {
     } else if (act === 'add' && !(over === 'block' && hits > max)) {
       entry.hits += points
       const excess = entry.hits - max
-      const begins = entry.endsAt === 0 || (over === 'renew' && excess > 0)
+      const startsWindow = entry.endsAt === 0 || (over === 'renew' && excess > 0)
       if (over === 'block' && excess > 0) entry.endsAt = now + blockMs
-      else if (begins) entry.endsAt = now + windowMs
+      else if (startsWindow) entry.endsAt = now + windowMs
       else if (over === 'double' && excess > 0) {
         entry.endsAt = now + Math.min(windowMs * 2 ** (excess - 1), FOREVER_MS)
       }
     } else if (act === 'undo') entry.hits = Math.max(0, hits - 1)
     else if (act === 'reset') entry.endsAt = 0
-    entry.alone = isAlone && act !== 'set' ? entry.alone + entry.hits - hits : 0
+    entry.alone = isLocalFallback && act !== 'set' ? entry.alone + entry.hits - hits : 0
     if (entry.endsAt === 0) this.#entries.delete(key)
     else this.#entries.set(key, entry)
     return { hits: entry.hits, leftMs: Math.max(0, entry.endsAt - now) }

@@ -4,12 +4,12 @@ import { performance } from '../../common/timers.js'
 /**
  * Entries checked for expiry at each insertion. This keeps expired entries to at most a quarter of the table.
  */
-const SWEEP = 4
+const SWEEP_BATCH = 4
 /**
  * Maximum fraction of a limiter's keys that stay protected for being over their limit. Without it, new
  * clients would evict each other before reaching the limit.
  */
-const OVER_SHARE = 0.9
+const OVER_LIMIT_FRACTION_MAX = 0.9
 
 /** The fields of an entry that {@link LimiterTable} reads. */
 export interface Window {
@@ -23,12 +23,12 @@ export interface Window {
 }
 
 /** One limiter's keys, split by whether they exceed the limit. Least recently used first. */
-interface Share<W> {
+interface LimiterKeys<W> {
   within: BoundedMap<string, W>
   over: BoundedMap<string, W>
 }
 
-const sizeOf = <W>({ within, over }: Share<W>): number => within.size + over.size
+const sizeOf = <W>({ within, over }: LimiterKeys<W>): number => within.size + over.size
 
 /**
  * A bounded table of the rate limit windows of several limiters, by key.
@@ -49,7 +49,7 @@ export class LimiterTable<W extends Window> {
     at: Number.NEGATIVE_INFINITY,
   }
   readonly #windows = new Map<string, W>()
-  readonly #shares = new Map<string, Share<W>>()
+  readonly #byLimiter = new Map<string, LimiterKeys<W>>()
   /** Cycles through all entries, so that a long window cannot shield the expired ones behind it. */
   #sweep = this.#windows.entries()
 
@@ -71,35 +71,35 @@ export class LimiterTable<W extends Window> {
    * modified.
    */
   set(key: string, window: W): void {
-    const held = this.#windows.get(key)
-    if (held === undefined) this.#makeRoom()
-    else if (held.limiter !== window.limiter) this.delete(key)
+    const stored = this.#windows.get(key)
+    if (stored === undefined) this.#evictIfFull()
+    else if (stored.limiter !== window.limiter) this.delete(key)
     this.#windows.set(key, window)
-    let share = this.#shares.get(window.limiter)
-    if (share === undefined) {
-      share = {
+    let keys = this.#byLimiter.get(window.limiter)
+    if (keys === undefined) {
+      keys = {
         within: new BoundedMap(Number.POSITIVE_INFINITY),
         over: new BoundedMap(Number.POSITIVE_INFINITY),
       }
-      this.#shares.set(window.limiter, share)
+      this.#byLimiter.set(window.limiter, keys)
     }
-    const [to, from] = window.hits > window.limit ? [share.over, share.within] : [share.within, share.over]
+    const [to, from] = window.hits > window.limit ? [keys.over, keys.within] : [keys.within, keys.over]
     from.delete(key)
     to.set(key, window)
   }
 
   delete(key: string): void {
     const window = this.#windows.get(key)
-    const share = window && this.#shares.get(window.limiter)
-    if (window === undefined || share === undefined) return
+    const keys = window && this.#byLimiter.get(window.limiter)
+    if (window === undefined || keys === undefined) return
     this.#windows.delete(key)
-    if (!share.within.delete(key)) share.over.delete(key)
-    if (sizeOf(share) === 0) this.#shares.delete(window.limiter)
+    if (!keys.within.delete(key)) keys.over.delete(key)
+    if (sizeOf(keys) === 0) this.#byLimiter.delete(window.limiter)
   }
 
-  #makeRoom(): void {
+  #evictIfFull(): void {
     const now = performance.now()
-    for (let scanned = 0; scanned < SWEEP; scanned++) {
+    for (let scanned = 0; scanned < SWEEP_BATCH; scanned++) {
       const next = this.#sweep.next()
       if (next.done) {
         this.#sweep = this.#windows.entries()
@@ -121,11 +121,13 @@ export class LimiterTable<W extends Window> {
   }
 
   #victim(): [string, W] | undefined {
-    let largest: Share<W> | undefined
-    for (const share of this.#shares.values()) {
-      if (largest === undefined || sizeOf(share) > sizeOf(largest)) largest = share
+    let largest: LimiterKeys<W> | undefined
+    for (const keys of this.#byLimiter.values()) {
+      if (largest === undefined || sizeOf(keys) > sizeOf(largest)) largest = keys
     }
     if (largest === undefined) return undefined
-    return (largest.over.size > OVER_SHARE * sizeOf(largest) ? largest.over : largest.within).oldest()
+    return (
+      largest.over.size > OVER_LIMIT_FRACTION_MAX * sizeOf(largest) ? largest.over : largest.within
+    ).oldest()
   }
 }

@@ -1,22 +1,22 @@
 import { after, type Timer } from '../../common/timers.js'
 
 /** Callbacks for the responses to one request. */
-interface AnswerHandlers {
-  answer: (answer: unknown) => void
+interface ResponseHandlers {
+  onResponse: (response: unknown) => void
   /** Called once per server, with its number of responses, when it has sent them all or is gone. */
-  settled: (answers: number) => void
+  onSettled: (responses: number) => void
   /** Called if some servers have not finished by the timeout. */
-  late?: () => void
+  onTimeout?: () => void
   /** Whether exactly one client will respond, from an unknown server. */
   single?: boolean
 }
 
-interface Open extends AnswerHandlers {
+interface PendingRequest extends ResponseHandlers {
   /**
    * The servers that have not finished, with their expected (undefined until announced) and received numbers
    * of responses.
    */
-  missing: Map<string, { expected: number | undefined; heard: number }>
+  unfinished: Map<string, { expected: number | undefined; received: number }>
   timer: Timer
 }
 
@@ -24,11 +24,11 @@ interface Open extends AnswerHandlers {
  * Tracks pending Socket.IO requests: it collects other servers' responses, and their clients'
  * acknowledgements of broadcasts. When a server dies, requests stop waiting for its remaining responses.
  */
-export class Answers {
-  readonly #open = new Map<string, Open>()
+export class PendingRequests {
+  readonly #pending = new Map<string, PendingRequest>()
 
   get size(): number {
-    return this.#open.size
+    return this.#pending.size
   }
 
   /**
@@ -39,23 +39,23 @@ export class Answers {
     id: string,
     servers: Iterable<string>,
     timeoutMs: number,
-    handlers: AnswerHandlers,
-  ): AnswerHandlers['answer'] {
-    const missing: Open['missing'] = new Map()
-    for (const server of servers) missing.set(server, { expected: undefined, heard: 0 })
-    const answer = (value: unknown): void => {
-      handlers.answer(value)
+    handlers: ResponseHandlers,
+  ): ResponseHandlers['onResponse'] {
+    const unfinished: PendingRequest['unfinished'] = new Map()
+    for (const server of servers) unfinished.set(server, { expected: undefined, received: 0 })
+    const onResponse = (value: unknown): void => {
+      handlers.onResponse(value)
       // The only client has responded, so stop waiting for the other servers.
-      if (handlers.single) for (const server of [...missing.keys()]) this.#settle(id, server)
+      if (handlers.single) for (const server of [...unfinished.keys()]) this.#settle(id, server)
     }
     const timer = after(timeoutMs, () => {
-      this.#open.delete(id)
-      handlers.late?.()
+      this.#pending.delete(id)
+      handlers.onTimeout?.()
     })
     // For a broadcast this timer only cleans up. Socket.IO's own timer reports the timeout to the caller.
-    if (handlers.late === undefined) timer.unref()
-    this.#open.set(id, { ...handlers, answer, missing, timer })
-    return answer
+    if (handlers.onTimeout === undefined) timer.unref()
+    this.#pending.set(id, { ...handlers, onResponse, unfinished, timer })
+    return onResponse
   }
 
   /**
@@ -66,58 +66,58 @@ export class Answers {
     id: string,
     servers: readonly string[],
     timeoutMs: number,
-    done: (error: Error | null, answers: unknown[]) => void,
+    done: (error: Error | null, responses: unknown[]) => void,
   ): void {
-    const answers: unknown[] = []
+    const responses: unknown[] = []
     let settled = 0
     this.open(id, servers, timeoutMs, {
-      answer: (answer) => answers.push(answer),
-      settled: () => {
-        if (++settled === servers.length) done(null, answers)
+      onResponse: (response) => responses.push(response),
+      onSettled: () => {
+        if (++settled === servers.length) done(null, responses)
       },
-      late: () => {
+      onTimeout: () => {
         // Same message as in the Redis adapter.
         const text = `timeout reached: only ${settled} responses received out of ${servers.length}`
-        done(new Error(text), answers)
+        done(new Error(text), responses)
       },
     })
   }
 
   /** Records responses from a server. `isLast` means that it will send no more. */
-  take(id: string, server: string, answers: readonly unknown[], isLast = false): void {
-    const open = this.#open.get(id)
-    const from = open?.missing.get(server)
+  addResponses(id: string, server: string, responses: readonly unknown[], isLast = false): void {
+    const open = this.#pending.get(id)
+    const from = open?.unfinished.get(server)
     if (open === undefined || from === undefined) return
-    for (const answer of answers) {
-      from.heard++
-      open.answer(answer)
+    for (const response of responses) {
+      from.received++
+      open.onResponse(response)
     }
-    if (isLast || from.heard === from.expected) this.#settle(id, server)
+    if (isLast || from.received === from.expected) this.#settle(id, server)
   }
 
   /** Records how many of a server's clients will acknowledge a broadcast. */
   expect(id: string, server: string, clients: number): void {
-    const from = this.#open.get(id)?.missing.get(server)
+    const from = this.#pending.get(id)?.unfinished.get(server)
     if (from === undefined) return
     from.expected = clients
-    if (from.heard >= clients) this.#settle(id, server)
+    if (from.received >= clients) this.#settle(id, server)
   }
 
-  gone(server: string): void {
+  removeServer(server: string): void {
     // A request to a single client stays pending. The client may have been on that server, and the caller
     // must then get Socket.IO's timeout.
-    for (const [id, { single }] of [...this.#open]) if (!single) this.#settle(id, server)
+    for (const [id, { single }] of [...this.#pending]) if (!single) this.#settle(id, server)
   }
 
   #settle(id: string, server: string): void {
-    const open = this.#open.get(id)
-    const from = open?.missing.get(server)
+    const open = this.#pending.get(id)
+    const from = open?.unfinished.get(server)
     if (open === undefined || from === undefined) return
-    open.missing.delete(server)
-    if (open.missing.size === 0) {
-      this.#open.delete(id)
+    open.unfinished.delete(server)
+    if (open.unfinished.size === 0) {
+      this.#pending.delete(id)
       open.timer.cancel()
     }
-    open.settled(from.heard)
+    open.onSettled(from.received)
   }
 }

@@ -7,16 +7,23 @@ import { after, clearInterval, performance, setInterval, sleep } from '../../com
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { values } from '../common/values.js'
-import type { Broken, Wanted } from './recovery.js'
+import type { DisconnectedSession, ResumeRequest } from './recovery.js'
 import { Turns } from './turns.js'
-import { type Answer, type Introduced, isAnswer, isIntroductions, isWanted, type Takes } from './wire.js'
+import {
+  type AddressedResponse,
+  type Announcement,
+  isAddressedResponse,
+  isAnnouncements,
+  isResumeRequest,
+  type RoomInterest,
+} from './wire.js'
 
 /** Topic for responses to Socket.IO requests. */
-export const ANSWERS = 'answers'
+export const RESPONSES_TOPIC = 'answers'
 /** Topic on which a server requests the session of a client that has reconnected from another server. */
-export const SESSIONS = 'sessions'
-const ALIVE = 'alive'
-const SERVERS = 'servers'
+export const SESSIONS_TOPIC = 'sessions'
+const HEARTBEAT_TOPIC = 'alive'
+const ANNOUNCE_TOPIC = 'servers'
 /**
  * How long adapters are batched before they are announced to a member, because members and namespaces often
  * appear together.
@@ -25,33 +32,33 @@ const BATCH_DELAY_MS = 10
 /** Delay before an unanswered announcement is retried. */
 const RETRY_DELAY_MS = 1_000
 /** Maximum number of servers in one announcement. */
-const SERVERS_EACH = 1_000
+const SERVERS_PER_MESSAGE = 1_000
 
 /**
  * The methods that the hub calls on each adapter. An adapter serves one Socket.IO namespace on one server.
  */
 export interface HubAdapter {
-  readonly introduction: Introduced
+  readonly announcement: Announcement
   /** Records that the member `from` runs the server `uid`. */
-  meet(uid: string, from: string, takes: Takes): void
+  addServer(uid: string, from: string, takes: RoomInterest): void
   /** Handles a response that this member received. Ignores it if it is for another adapter. */
-  answered(answer: Answer): void
+  handleResponse(answer: AddressedResponse): void
   /** Removes the servers that match `isGone`, and stops waiting for their responses. */
-  forget(isGone: (run: string | undefined, from: string) => boolean): void
+  removeServers(isGone: (instanceId: string | undefined, from: string) => boolean): void
   /** Sends all packets to all servers for `JOIN_GRACE_MS`, because some servers may not be known yet. */
-  expect(): void
+  startJoinGrace(): void
   /**
    * Removes and returns the session of a client that has reconnected elsewhere; undefined if the session is
    * not here.
    */
-  handOver(wanted: Wanted): Broken | undefined
+  takeSession(request: ResumeRequest): DisconnectedSession | undefined
   /**
    * Fetches a session that originated on this server from the member that took it last, unless that is this
    * member, `self`.
    */
-  follow(wanted: Wanted, self: string): Promise<Broken | undefined>
+  fetchMovedSession(request: ResumeRequest, self: string): Promise<DisconnectedSession | undefined>
   /** Records that the member `to` has taken a session that originated on this server. */
-  gone(wanted: Wanted, to: string): void
+  recordDeparture(request: ResumeRequest, to: string): void
 }
 
 /**
@@ -69,9 +76,9 @@ export class Hub {
   /** When each member last sent a heartbeat or an announcement. */
   readonly #lastSeen = new Map<string, number>()
   /** The adapters that are batched for announcement, by recipient. */
-  readonly #introductions = new Map<string, Set<HubAdapter>>()
-  #end: (() => void) | undefined
-  #beat: { timer: NodeJS.Timeout; ms: number } | undefined
+  readonly #pendingAnnouncements = new Map<string, Set<HubAdapter>>()
+  #unsubscribe: (() => void) | undefined
+  #heartbeat: { timer: NodeJS.Timeout; ms: number } | undefined
 
   constructor(cluster: AnyCluster, name: string) {
     this.#cluster = cluster
@@ -81,24 +88,24 @@ export class Hub {
 
   /** Adds an adapter. The shared heartbeat uses the shortest `heartbeatMs` of all adapters. */
   add(adapter: HubAdapter, heartbeatMs: number): void {
-    const [namespace] = adapter.introduction
+    const [namespace] = adapter.announcement
     getOrMake(this.#adapters, namespace, () => new Set()).add(adapter)
-    this.#end ??= this.#listen()
-    if (this.#beat !== undefined && this.#beat.ms <= heartbeatMs) return
-    clearInterval(this.#beat?.timer)
-    const heartbeat = (): unknown => attempt(() => this.space.broadcast(ALIVE, true))
-    this.#beat = { ms: heartbeatMs, timer: setInterval(heartbeat, heartbeatMs).unref() }
+    this.#unsubscribe ??= this.#listen()
+    if (this.#heartbeat !== undefined && this.#heartbeat.ms <= heartbeatMs) return
+    clearInterval(this.#heartbeat?.timer)
+    const heartbeat = (): unknown => attempt(() => this.space.broadcast(HEARTBEAT_TOPIC, true))
+    this.#heartbeat = { ms: heartbeatMs, timer: setInterval(heartbeat, heartbeatMs).unref() }
   }
 
   remove(adapter: HubAdapter): void {
-    const [namespace] = adapter.introduction
+    const [namespace] = adapter.announcement
     const adapters = this.#adapters.get(namespace)
     if (adapters?.delete(adapter) && adapters.size === 0) this.#adapters.delete(namespace)
     if (this.#adapters.size > 0) return
-    clearInterval(this.#beat?.timer)
-    this.#beat = undefined
-    this.#end?.()
-    this.#end = undefined
+    clearInterval(this.#heartbeat?.timer)
+    this.#heartbeat = undefined
+    this.#unsubscribe?.()
+    this.#unsubscribe = undefined
   }
 
   /** Returns a member's instance ID, which changes at each restart; undefined for an unknown member. */
@@ -118,13 +125,13 @@ export class Hub {
   }
 
   /** Announces adapters to a member, in a batch that is sent after `BATCH_DELAY_MS`. */
-  introduce(member: string, adapters: Iterable<HubAdapter>): void {
-    const waiting = this.#introductions.get(member) ?? new Set()
+  announce(member: string, adapters: Iterable<HubAdapter>): void {
+    const waiting = this.#pendingAnnouncements.get(member) ?? new Set()
     for (const adapter of adapters) waiting.add(adapter)
-    if (this.#introductions.has(member)) return
-    this.#introductions.set(member, waiting)
+    if (this.#pendingAnnouncements.has(member)) return
+    this.#pendingAnnouncements.set(member, waiting)
     after(BATCH_DELAY_MS, () => {
-      this.#introductions.delete(member)
+      this.#pendingAnnouncements.delete(member)
       void this.#send(member, [...waiting])
     }).unref()
   }
@@ -133,7 +140,7 @@ export class Hub {
    * Announces an adapter to all members. Resolves when they have responded with their servers, or after
    * `timeoutMs`.
    */
-  async introduceToAll(adapter: HubAdapter, timeoutMs: number): Promise<void> {
+  async announceToAll(adapter: HubAdapter, timeoutMs: number): Promise<void> {
     // After the member has stopped, the server continues alone.
     const members = attempt(() => this.#cluster.members({ liveness: 'alive' })) ?? []
     const sent = members.map(({ name }) => this.#send(name, [adapter]))
@@ -145,16 +152,16 @@ export class Hub {
   }
 
   async #send(member: string, adapters: HubAdapter[]): Promise<void> {
-    const introductions = adapters.map(({ introduction }) => introduction)
+    const announcements = adapters.map(({ announcement }) => announcement)
     if (member === this.#cluster.self.name) {
-      this.#meet([...introductions, ...this.#beside(introductions)], member)
+      this.#addServers([...announcements, ...this.#localAnnouncements(announcements)], member)
       return
     }
-    for (let sent = 0; sent < introductions.length; ) {
+    for (let sent = 0; sent < announcements.length; ) {
       try {
-        const some = introductions.slice(sent, sent + SERVERS_EACH)
-        this.#meet(await this.inbound.request(member, SERVERS, some, isIntroductions), member)
-        sent += SERVERS_EACH
+        const batch = announcements.slice(sent, sent + SERVERS_PER_MESSAGE)
+        this.#addServers(await this.inbound.request(member, ANNOUNCE_TOPIC, batch, isAnnouncements), member)
+        sent += SERVERS_PER_MESSAGE
       } catch (error) {
         // Any other error means that the member is gone, or has no Socket.IO server.
         if (!['ERR_HEARSAY_TIMEOUT', 'ERR_HEARSAY_BUSY'].includes(codeOf(error))) return
@@ -164,10 +171,10 @@ export class Hub {
     }
   }
 
-  #meet(introductions: readonly Introduced[], from: string): void {
+  #addServers(announcements: readonly Announcement[], from: string): void {
     this.#lastSeen.set(from, performance.now())
-    for (const [namespace, uid, takes] of introductions) {
-      for (const adapter of this.#adapters.get(namespace) ?? []) adapter.meet(uid, from, takes)
+    for (const [namespace, uid, takes] of announcements) {
+      for (const adapter of this.#adapters.get(namespace) ?? []) adapter.addServer(uid, from, takes)
     }
   }
 
@@ -175,57 +182,60 @@ export class Hub {
    * Lists the local adapters of the announced namespaces, as the response. The sender may have declared this
    * member dead during a pause and forgotten its servers, without this member noticing.
    */
-  #beside(introductions: readonly Introduced[]): Introduced[] {
-    const namespaces = new Set(introductions.map(([namespace]) => namespace))
+  #localAnnouncements(announcements: readonly Announcement[]): Announcement[] {
+    const namespaces = new Set(announcements.map(([namespace]) => namespace))
     return [...namespaces].flatMap((namespace) =>
-      [...(this.#adapters.get(namespace) ?? [])].map(({ introduction }) => introduction),
+      [...(this.#adapters.get(namespace) ?? [])].map(({ announcement }) => announcement),
     )
   }
 
   #listen(): () => void {
     const cluster = this.#cluster
-    const gone = ({ id, name }: Member): void => {
+    const onGone = ({ id, name }: Member): void => {
       this.#lastSeen.delete(name)
-      for (const adapter of this.#all()) adapter.forget((run) => run === id)
+      for (const adapter of this.#all()) adapter.removeServers((instanceId) => instanceId === id)
     }
     // A restarted member has a new ID, so remove the servers of its previous instance.
-    const came = ({ name, id }: Member): void => {
+    const onJoined = ({ name, id }: Member): void => {
       for (const adapter of this.#all()) {
-        adapter.forget((run, from) => from === name && run !== id)
-        adapter.expect()
+        adapter.removeServers((instanceId, from) => from === name && instanceId !== id)
+        adapter.startJoinGrace()
       }
-      this.introduce(name, this.#all())
+      this.announce(name, this.#all())
     }
-    cluster.on('memberDied', gone).on('memberLeft', gone)
-    cluster.on('memberJoined', came).on('memberRevived', came)
-    const ends = [
-      this.inbound.subscribe(ALIVE, isAnything, (_payload, { from }) =>
+    cluster.on('memberDied', onGone).on('memberLeft', onGone)
+    cluster.on('memberJoined', onJoined).on('memberRevived', onJoined)
+    const cleanups = [
+      this.inbound.subscribe(HEARTBEAT_TOPIC, isAnything, (_payload, { from }) =>
         this.#lastSeen.set(from, performance.now()),
       ),
-      this.inbound.respond(SERVERS, isIntroductions, (introductions, { from }) => {
-        this.#meet(introductions, from)
-        return this.#beside(introductions)
+      this.inbound.respond(ANNOUNCE_TOPIC, isAnnouncements, (announcements, { from }) => {
+        this.#addServers(announcements, from)
+        return this.#localAnnouncements(announcements)
       }),
-      this.inbound.subscribe(ANSWERS, isAnswer, (answer) => {
-        for (const adapter of this.#all()) adapter.answered(answer)
+      this.inbound.subscribe(RESPONSES_TOPIC, isAddressedResponse, (answer) => {
+        for (const adapter of this.#all()) adapter.handleResponse(answer)
       }),
-      this.inbound.respond(SESSIONS, isWanted, (wanted, { from }) => this.#handOver(wanted, from)),
+      this.inbound.respond(SESSIONS_TOPIC, isResumeRequest, (request, { from }) =>
+        this.#takeSession(request, from),
+      ),
     ]
     return () => {
-      for (const end of ends) end()
-      cluster.off('memberDied', gone).off('memberLeft', gone)
-      cluster.off('memberJoined', came).off('memberRevived', came)
+      for (const cleanup of cleanups) cleanup()
+      cluster.off('memberDied', onGone).off('memberLeft', onGone)
+      cluster.off('memberJoined', onJoined).off('memberRevived', onJoined)
     }
   }
 
-  async #handOver(wanted: Wanted, from: string): Promise<Broken | null> {
-    const here = [...this.#all()]
-    let found: Broken | undefined
-    for (const adapter of here) found ??= adapter.handOver(wanted)
+  async #takeSession(request: ResumeRequest, from: string): Promise<DisconnectedSession | null> {
+    const adapters = [...this.#all()]
+    let found: DisconnectedSession | undefined
+    for (const adapter of adapters) found ??= adapter.takeSession(request)
     // Skip sessions that this member took itself, because the loop above has checked all its servers.
-    for (const adapter of here) found ??= await adapter.follow(wanted, this.#cluster.self.name)
+    for (const adapter of adapters)
+      found ??= await adapter.fetchMovedSession(request, this.#cluster.self.name)
     if (found === undefined) return null
-    for (const adapter of here) adapter.gone(wanted, from)
+    for (const adapter of adapters) adapter.recordDeparture(request, from)
     return found
   }
 }

@@ -7,20 +7,20 @@ const RETAINED_MAX = 100_000
 /** How often expired packets and sessions are removed. */
 const SWEEP_INTERVAL_MS = 5_000
 /** Memory overhead per retained packet, in bytes. */
-const PACKET_BYTES = 300
+const PACKET_OVERHEAD_BYTES = 300
 /** Maximum number of servers whose last packet number is tracked. */
 const SERVERS_MAX = 10_000
 /** Maximum length of a session ID or offset accepted from a client. Valid ones are shorter. */
-const ID_MAX = 64
+const ID_LENGTH_MAX = 64
 
 /** Maximum number of closed servers whose sessions are retained. */
-const ESTATES_MAX = 100
+const HANDOVERS_MAX = 100
 /** Limits of a handover: the number of packets whose order it includes, and the sessions per message. */
 const ORDER_MAX = 20_000
-const SESSIONS_EACH = 100
+const SESSIONS_PER_MESSAGE = 100
 
 /** The session of a disconnected client, and which packets the client had received. */
-export interface Broken {
+export interface DisconnectedSession {
   session: Omit<Session, 'missedPackets'>
   /** By sending server: the packet number up to which the client received everything addressed to it. */
   had: [server: string, number: number][]
@@ -40,7 +40,7 @@ export interface Broken {
  * One message of the handover that a closing server broadcasts, so that other servers can restore its
  * sessions.
  */
-export interface Estate {
+export interface SessionHandover {
   server: string
   /** The number of the last packet received from each server. */
   heard: [server: string, number: number][]
@@ -48,17 +48,17 @@ export interface Estate {
   order: [index: number, number: number][]
   /** The position of the first packet of `order`. */
   first: number
-  sessions: Broken['session'][]
+  sessions: DisconnectedSession['session'][]
   /** The uptime of the closing server. */
   uptimeMs: number
 }
 
-interface Inherited extends Omit<Estate, 'sessions'> {
-  sessions: Map<string, Broken['session']>
+interface ReceivedHandover extends Omit<SessionHandover, 'sessions'> {
+  sessions: Map<string, DisconnectedSession['session']>
 }
 
 /** A client's request to resume its session. */
-export interface Wanted {
+export interface ResumeRequest {
   /** The server that issued the client's offset. */
   server: string
   pid: string
@@ -106,16 +106,21 @@ export class Recovery {
    * missing.
    */
   readonly #received = new BoundedMap<string, { last: number; at: number; since: number }>(SERVERS_MAX)
-  readonly #estates = new BoundedMap<string, Inherited & { until: number }>(ESTATES_MAX)
-  readonly #sessions = new BoundedMap<string, { session: Broken['session']; until: number }>(RETAINED_MAX)
+  readonly #handovers = new BoundedMap<string, ReceivedHandover & { until: number }>(HANDOVERS_MAX)
+  readonly #sessions = new BoundedMap<string, { session: DisconnectedSession['session']; until: number }>(
+    RETAINED_MAX,
+  )
   /**
    * The resume requests of clients that came from another server, by session ID. A client that disconnects
    * again before it receives a packet here repeats the same request.
    */
-  readonly #arrived = new BoundedMap<string, { wanted: Wanted; broken: Broken; until: number }>(RETAINED_MAX)
+  readonly #arrived = new BoundedMap<
+    string,
+    { request: ResumeRequest; disconnected: DisconnectedSession; until: number }
+  >(RETAINED_MAX)
   /** The member that took each of this server's sessions, by session ID. */
   readonly #departed = new BoundedMap<string, { to: string; until: number }>(RETAINED_MAX)
-  readonly #tables = [this.#sessions, this.#arrived, this.#departed, this.#estates]
+  readonly #tables = [this.#sessions, this.#arrived, this.#departed, this.#handovers]
   /** The content of packets that Socket.IO could not encode. */
   readonly #discarded = new WeakSet<unknown[]>()
 
@@ -154,12 +159,12 @@ export class Recovery {
   }
 
   /** Retains a packet that is about to be delivered. Returns the offset from which a client can resume. */
-  keep(server: string, number: number, data: unknown[], { rooms, except }: Audience): string {
+  retain(server: string, number: number, data: unknown[], { rooms, except }: Audience): string {
     const received = this.#received.get(server)
     const since = received?.last === number - 1 ? received.since : number
     const now = performance.now()
     this.#received.set(server, { last: number, at: now, since })
-    const bytes = PACKET_BYTES + bytesOf(data)
+    const bytes = PACKET_OVERHEAD_BYTES + bytesOf(data)
     this.#packets.push({ server, number, data, rooms, except, at: now, bytes })
     this.bytes += bytes
     this.#prune(now)
@@ -178,22 +183,22 @@ export class Recovery {
   }
 
   /** Retains the session of a client that has disconnected from this server. */
-  persist(session: Broken['session']): void {
+  persist(session: DisconnectedSession['session']): void {
     this.#remember(this.#sessions, session.pid, { session })
   }
 
   /** Records a session that came from another server, with its client's resume request. */
-  arrive(wanted: Wanted, broken: Broken): void {
-    this.#remember(this.#arrived, wanted.pid, { wanted, broken })
+  recordArrival(request: ResumeRequest, disconnected: DisconnectedSession): void {
+    this.#remember(this.#arrived, request.pid, { request, disconnected })
   }
 
   /** Records that the member `to` has taken one of this server's sessions. */
-  depart(pid: string, to: string): void {
+  recordDeparture(pid: string, to: string): void {
     this.#remember(this.#departed, pid, { to })
   }
 
   /** Returns the member that last took one of this server's sessions. */
-  takerOf(pid: string): string | undefined {
+  lastTakerOf(pid: string): string | undefined {
     const found = this.#departed.get(pid)
     return found !== undefined && found.until > performance.now() ? found.to : undefined
   }
@@ -206,7 +211,7 @@ export class Recovery {
   }
 
   /** Whether the client may still be connected here: its offset names this server, or it has resumed here. */
-  mayHave({ server, pid }: Wanted): boolean {
+  mayHave({ server, pid }: ResumeRequest): boolean {
     return server === this.#server || this.#arrived.has(pid)
   }
 
@@ -214,25 +219,26 @@ export class Recovery {
    * Removes and returns a local or handed-over session. Returns undefined if it is not here, or the offset is
    * too old.
    */
-  take(wanted: Wanted): Broken | undefined {
-    const { server, pid, position } = wanted
+  take(request: ResumeRequest): DisconnectedSession | undefined {
+    const { server, pid, position } = request
     if (!Number.isInteger(position)) return undefined
-    if (server !== this.#server) return this.#takeAgain(wanted) ?? this.#takeInherited(wanted)
+    if (server !== this.#server) return this.#takeResumed(request) ?? this.#takeFromHandover(request)
     const found = this.#sessions.get(pid)
     if (found === undefined || found.until < performance.now()) return undefined
     if (position < this.#first || position >= this.#end) return undefined
     this.#sessions.delete(pid)
-    const after = this.#from(position + 1)
+    const after = this.#packetsFrom(position + 1)
     const received = [...this.#received].map(([name, { last }]): [string, number] => [name, last])
     const { session } = found
     const now = performance.now()
     const missed = new Map<string, number>()
     for (const packet of after) {
-      if (!missed.has(packet.server) && isFor(session, packet)) missed.set(packet.server, now - packet.at)
+      if (!missed.has(packet.server) && isAddressedTo(session, packet))
+        missed.set(packet.server, now - packet.at)
     }
     return {
       session,
-      had: hadBefore(received, after),
+      had: numbersBefore(received, after),
       uptimeMs: now - this.#startedAt,
       missedMs: [...missed],
     }
@@ -241,7 +247,7 @@ export class Recovery {
   /**
    * Adds the time that a session has spent in a table to its ages. `until` is when its table entry expires.
    */
-  #aged({ uptimeMs, missedMs, ...rest }: Broken, until: number): Broken {
+  #withElapsedTime({ uptimeMs, missedMs, ...rest }: DisconnectedSession, until: number): DisconnectedSession {
     const ms = performance.now() - (until - this.#keepMs)
     return {
       ...rest,
@@ -254,64 +260,66 @@ export class Recovery {
    * Takes the session of a client that resumed here and disconnected before receiving a packet, so that its
    * position has not changed.
    */
-  #takeAgain({ server, pid, position }: Wanted): Broken | undefined {
+  #takeResumed({ server, pid, position }: ResumeRequest): DisconnectedSession | undefined {
     const [arrival, found] = [this.#arrived.get(pid), this.#sessions.get(pid)]
     const now = performance.now()
     if (arrival === undefined || arrival.until < now || found === undefined || found.until < now)
       return undefined
-    if (arrival.wanted.server !== server || arrival.wanted.position !== position) return undefined
+    if (arrival.request.server !== server || arrival.request.position !== position) return undefined
     this.#arrived.delete(pid)
     this.#sessions.delete(pid)
-    return this.#aged({ ...arrival.broken, session: found.session }, arrival.until)
+    return this.#withElapsedTime({ ...arrival.disconnected, session: found.session }, arrival.until)
   }
 
-  #takeInherited({ server, pid, position }: Wanted): Broken | undefined {
-    const estate = this.#estates.get(server)
-    const session = estate?.sessions.get(pid)
-    if (estate === undefined || session === undefined || estate.until < performance.now()) return undefined
-    const { heard: received, order, first, uptimeMs, until } = estate
+  #takeFromHandover({ server, pid, position }: ResumeRequest): DisconnectedSession | undefined {
+    const handover = this.#handovers.get(server)
+    const session = handover?.sessions.get(pid)
+    if (handover === undefined || session === undefined || handover.until < performance.now())
+      return undefined
+    const { heard: received, order, first, uptimeMs, until } = handover
     if (position < first || position >= first + order.length) return undefined
-    estate.sessions.delete(pid)
+    handover.sessions.delete(pid)
     const after = order.slice(position + 1 - first).map(([index, number]) => {
       return { server: received[index]?.[0] ?? '', number }
     })
-    return this.#aged({ session, had: hadBefore(received, after), uptimeMs }, until)
+    return this.#withElapsedTime({ session, had: numbersBefore(received, after), uptimeMs }, until)
   }
 
   /** Builds the handover messages that let other servers restore this server's sessions after it closes. */
-  leave(): Estate[] {
+  createHandover(): SessionHandover[] {
     const sessions = [...this.#sessions.values()].map(({ session }) => session)
     if (sessions.length === 0) return []
     const names = [...this.#received.keys()]
     const indexes = new Map(names.map((name, index) => [name, index]))
     const first = Math.max(this.#first, this.#end - ORDER_MAX)
-    const whole: Estate = {
+    const handover: SessionHandover = {
       server: this.#server,
       heard: names.map((name) => [name, this.#received.get(name)?.last ?? 0]),
-      order: this.#from(first).map(({ server, number }) => [indexes.get(server) ?? -1, number]),
+      order: this.#packetsFrom(first).map(({ server, number }) => [indexes.get(server) ?? -1, number]),
       first,
       uptimeMs: performance.now() - this.#startedAt,
-      sessions: sessions.splice(0, SESSIONS_EACH),
+      sessions: sessions.splice(0, SESSIONS_PER_MESSAGE),
     }
-    const parts = [whole]
+    const parts = [handover]
     while (sessions.length > 0) {
-      parts.push({ ...whole, heard: [], order: [], sessions: sessions.splice(0, SESSIONS_EACH) })
+      parts.push({ ...handover, heard: [], order: [], sessions: sessions.splice(0, SESSIONS_PER_MESSAGE) })
     }
     return parts
   }
 
   /** Stores one handover message from a closing server. */
-  inherit({ sessions, ...rest }: Estate): void {
+  acceptHandover({ sessions, ...rest }: SessionHandover): void {
     const { server } = rest
-    if (!this.#estates.has(server)) this.#remember(this.#estates, server, { ...rest, sessions: new Map() })
-    for (const session of sessions) this.#estates.get(server)?.sessions.set(session.pid, session)
+    if (!this.#handovers.has(server))
+      this.#remember(this.#handovers, server, { ...rest, sessions: new Map() })
+    for (const session of sessions) this.#handovers.get(server)?.sessions.set(session.pid, session)
   }
 
   /**
    * Returns a session with the packets that its client missed, or undefined if some of them are not retained
    * here.
    */
-  restore({ session, had, uptimeMs, missedMs = [] }: Broken): Session | undefined {
+  restore({ session, had, uptimeMs, missedMs = [] }: DisconnectedSession): Session | undefined {
     const now = performance.now()
     // For an unknown sender, a packet sent after this server started is still in flight. An earlier one will
     // never arrive.
@@ -322,9 +330,9 @@ export class Recovery {
       const number = numbers.get(server) ?? 0
       if (number < last && number + 1 < since) return undefined
     }
-    const missedPackets = this.#from(this.#first)
+    const missedPackets = this.#packetsFrom(this.#first)
       .filter(({ server, number }) => number > (numbers.get(server) ?? 0))
-      .filter((packet) => isFor(session, packet))
+      .filter((packet) => isAddressedTo(session, packet))
       .map(({ data }) => data)
       .filter((data) => !this.#discarded.has(data))
     return { ...session, missedPackets }
@@ -333,7 +341,7 @@ export class Recovery {
   /** Returns the number of each server's last packet that arrived before `time`, where it is still known. */
   #numbersAt(time: number): Map<string, number> {
     const numbers = new Map<string, number>()
-    for (const { server, number, at } of this.#from(this.#first)) {
+    for (const { server, number, at } of this.#packetsFrom(this.#first)) {
       if (at >= time) break
       numbers.set(server, number)
     }
@@ -346,7 +354,7 @@ export class Recovery {
   }
 
   /** Returns the packets from `position` onward, which must be at least `#first`. */
-  #from(position: number): RetainedPacket[] {
+  #packetsFrom(position: number): RetainedPacket[] {
     return this.#packets.slice(position - this.#begin) as RetainedPacket[]
   }
 
@@ -368,7 +376,10 @@ export class Recovery {
   }
 }
 
-function isFor({ rooms: joined }: Broken['session'], { rooms, except }: Audience): boolean {
+function isAddressedTo(
+  { rooms: joined }: DisconnectedSession['session'],
+  { rooms, except }: Audience,
+): boolean {
   const isIn = (room: string): boolean => joined.includes(room)
   return (rooms.length === 0 || rooms.some(isIn)) && !except.some(isIn)
 }
@@ -384,10 +395,10 @@ function bytesOf(value: unknown): number {
 }
 
 /** Rewinds each server's last packet number to just before the packets in `after`. */
-function hadBefore(
-  received: Broken['had'],
+function numbersBefore(
+  received: DisconnectedSession['had'],
   after: readonly { server: string; number: number }[],
-): Broken['had'] {
+): DisconnectedSession['had'] {
   const had = new Map(received)
   for (const { server, number } of after.toReversed()) had.set(server, number - 1)
   return [...had]
@@ -396,8 +407,8 @@ function hadBefore(
 /**
  * Parses the session ID and offset that a client sends to resume. Returns undefined if they are malformed.
  */
-export function wantedOf(pid: string, offset: string): Wanted | undefined {
-  if (pid.length > ID_MAX || offset.length > ID_MAX) return undefined
+export function parseResumeRequest(pid: string, offset: string): ResumeRequest | undefined {
+  if (pid.length > ID_LENGTH_MAX || offset.length > ID_LENGTH_MAX) return undefined
   const [, server, position] = /^([0-9a-f]+) (\d+)$/.exec(offset) ?? []
   return server === undefined ? undefined : { server, pid, position: Number(position) }
 }

@@ -3,7 +3,7 @@ import { performance } from '../../common/timers.js'
 import type { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { topicOf } from '../common/topic.js'
-import { isMessage, type Numbered } from './wire.js'
+import { type AdapterMessage, isMessage } from './wire.js'
 
 /** Maximum number of room topics for one packet. A packet for more rooms goes to all servers. */
 const ROOMS_MAX = 8
@@ -14,7 +14,7 @@ const ROOMS_MAX = 8
 const JOIN_GRACE_MS = 3_000
 const JOINING_MAX = 10_000
 
-type RoomListener = (message: Numbered, sender: { from: string }) => void
+type RoomListener = (message: AdapterMessage, sender: { from: string }) => void
 
 /**
  * Maps the rooms of a Socket.IO namespace to topics. A server subscribes to the rooms in which it has
@@ -23,44 +23,44 @@ type RoomListener = (message: Numbered, sender: { from: string }) => void
 export class Rooms {
   readonly #space: Namespace
   readonly #inbound: Inbound
-  readonly #before: string
+  readonly #topicPrefix: string
   readonly #listener: RoomListener
-  readonly #ends = new Map<unknown, () => void>()
+  readonly #unsubscribers = new Map<unknown, () => void>()
   /** Rooms of recent `socketsJoin` calls, with the end of their grace period, oldest first. */
   readonly #joining = new BoundedMap<string, number>(JOINING_MAX, {
     evicted: (until) => {
-      this.#anyUntil = until
+      this.#allJoiningUntil = until
     },
   })
   /** After `#joining` overflows, every room counts as being in its grace period until this time. */
-  #anyUntil = 0
+  #allJoiningUntil = 0
 
   constructor(space: Namespace, inbound: Inbound, topic: string, listener: RoomListener) {
     this.#inbound = inbound
     this.#space = space
     // Include the length, because one namespace's name can start with another's name and a space.
-    this.#before = `room ${topic.length} ${topic} `
+    this.#topicPrefix = `room ${topic.length} ${topic} `
     this.#listener = listener
   }
 
   /** Subscribes to a room when its first local client joins. Throws like `subscribe`. */
   enter(room: unknown): void {
-    this.#ends.set(room, this.#inbound.subscribe(this.#topic(room), isMessage, this.#listener))
+    this.#unsubscribers.set(room, this.#inbound.subscribe(this.#topic(room), isMessage, this.#listener))
   }
 
   /** Unsubscribes from a room when its last local client leaves. */
   leave(room: unknown): void {
-    this.#ends.get(room)?.()
-    this.#ends.delete(room)
+    this.#unsubscribers.get(room)?.()
+    this.#unsubscribers.delete(room)
   }
 
   close(): void {
-    for (const end of this.#ends.values()) end()
-    this.#ends.clear()
+    for (const unsubscribe of this.#unsubscribers.values()) unsubscribe()
+    this.#unsubscribers.clear()
   }
 
   /** Starts the grace period for the rooms of a `socketsJoin`. */
-  fill(rooms: readonly unknown[]): void {
+  startJoinGrace(rooms: readonly unknown[]): void {
     const now = performance.now()
     this.#joining.deleteWhile((until) => until <= now)
     for (const room of rooms) this.#joining.set(String(room), now + JOIN_GRACE_MS)
@@ -69,13 +69,13 @@ export class Rooms {
   /** Returns the topics for a packet to these rooms, or undefined if it must go to all servers. */
   topics(rooms: readonly unknown[]): string[] | undefined {
     const now = performance.now()
-    if (rooms.length === 0 || rooms.length > ROOMS_MAX || this.#anyUntil > now) return undefined
+    if (rooms.length === 0 || rooms.length > ROOMS_MAX || this.#allJoiningUntil > now) return undefined
     if (rooms.some((room) => (this.#joining.get(String(room)) ?? 0) > now)) return undefined
     return rooms.map((room) => this.#topic(room))
   }
 
   #topic(room: unknown): string {
     // Include the type, because Socket.IO treats 5 and '5' as different rooms.
-    return topicOf(this.#space, `${this.#before}${typeof room} ${String(room)}`)
+    return topicOf(this.#space, `${this.#topicPrefix}${typeof room} ${String(room)}`)
   }
 }

@@ -14,29 +14,29 @@ import {
   type Shape,
   tupleOf,
 } from '../../common/shapes.js'
-import type { Broken, Estate, Wanted } from './recovery.js'
+import type { DisconnectedSession, ResumeRequest, SessionHandover } from './recovery.js'
 
 /**
  * Which room packets a server needs: those for its own rooms, or all of them, as for connection state
  * recovery.
  */
-export type Takes = 'rooms' | 'all'
+export type RoomInterest = 'rooms' | 'all'
 
 /** Announces an adapter to other members. */
-export type Introduced = [namespace: string, uid: string, takes: Takes]
+export type Announcement = [namespace: string, uid: string, takes: RoomInterest]
 
 /** A Socket.IO cluster message, with the fields that this adapter adds. */
-export type Numbered = ClusterMessage & {
+export type AdapterMessage = ClusterMessage & {
   /** The sender's sequence number for the packet, if recovering clients can have it replayed. */
   number?: number
   /** In a heartbeat: which room packets the sender needs. */
-  takes?: Takes
+  takes?: RoomInterest
   /** Identifies a packet that is sent on several room topics, so that receivers can drop duplicates. */
   copy?: number
 }
 
 /** A response to one server. */
-export interface Answer {
+export interface AddressedResponse {
   /** The uid of the requesting server. */
   to: string
   response: ClusterResponse
@@ -58,7 +58,7 @@ type Fields = Record<string, unknown>
 export const EVENT = 2
 
 /** An unknown value counts as `all`. */
-const isTakes = isString as Shape<Takes>
+const isRoomInterest = isString as Shape<RoomInterest>
 /** Rooms may be any values, as in Socket.IO. */
 const opts = recordOf<Fields>({ rooms: isList, except: isList, flags: optional(isRecord) })
 const packet = (value: unknown): value is Fields =>
@@ -96,44 +96,46 @@ const isEnvelope = recordOf<Fields>({
   nsp: isString,
   number: optional(isCount),
   copy: optional(isCount),
-  takes: optional(isTakes),
+  takes: optional(isRoomInterest),
 })
 
-export const isMessage = (value: unknown): value is Numbered =>
+export const isMessage = (value: unknown): value is AdapterMessage =>
   isEnvelope(value) && MESSAGES.get(value.type)?.(value.data) === true
 
 const isResponse = (value: unknown): value is ClusterResponse =>
   isEnvelope(value) && RESPONSES.get(value.type)?.(value.data) === true
 
-export const isAnswer: Shape<Answer> = recordOf<Answer>({
+export const isAddressedResponse: Shape<AddressedResponse> = recordOf<AddressedResponse>({
   to: isString,
   response: isResponse,
   more: optional(isBoolean),
 })
 
-export const isIntroductions: Shape<Introduced[]> = listOf(tupleOf<Introduced>(isString, isString, isTakes))
+export const isAnnouncements: Shape<Announcement[]> = listOf(
+  tupleOf<Announcement>(isString, isString, isRoomInterest),
+)
 
-export const isWanted: Shape<Wanted> = recordOf<Wanted>({
+export const isResumeRequest: Shape<ResumeRequest> = recordOf<ResumeRequest>({
   server: isString,
   pid: isString,
   position: isNumber,
 })
 
-const isSession = recordOf<Broken['session']>({
+const isSession = recordOf<DisconnectedSession['session']>({
   sid: isString,
   pid: isString,
   rooms: isList as Shape<string[]>,
 })
 const isNumbers = listOf(tupleOf<[string, number]>(isString, isNumber))
 
-export const isBroken: Shape<Broken> = recordOf<Broken>({
+export const isDisconnectedSession: Shape<DisconnectedSession> = recordOf<DisconnectedSession>({
   session: isSession,
   had: isNumbers,
   uptimeMs: isNumber,
   missedMs: optional(isNumbers),
 })
 
-export const isEstate: Shape<Estate> = recordOf<Estate>({
+export const isSessionHandover: Shape<SessionHandover> = recordOf<SessionHandover>({
   server: isString,
   heard: isNumbers,
   order: listOf(tupleOf<[number, number]>(isNumber, isNumber)),

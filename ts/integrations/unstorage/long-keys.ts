@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import { either, isString, recordOf, type Shape } from '../../common/shapes.js'
 
 /** How many leading characters of a long key are preserved, so that listing by prefix finds it. */
-const HEAD = 64
+const HEAD_LENGTH = 64
 /**
  * Matches a shortened key. unstorage truncates keys at the first question mark, so no user key has this form.
  */
@@ -18,7 +18,7 @@ export const isStored: Shape<Stored> = either(
 
 /** Returns the stored prefix of all keys that start with `base`, including shortened ones. */
 export function headOf(base: string): string {
-  const head = base.slice(0, HEAD).toWellFormed()
+  const head = base.slice(0, HEAD_LENGTH).toWellFormed()
   // The cut may have split a surrogate pair.
   return head.split('\ufffd', 1)[0] ?? ''
 }
