@@ -1,23 +1,23 @@
 import test from 'ava'
 import { PendingRequests } from '../../ts/integrations/socket-io/answers.js'
 
-test('a request ends when the last server has answered or gone', (t) => {
+test('request() completes when every server has responded or been removed', (t) => {
   const requests = new PendingRequests()
-  const ends: unknown[] = []
-  requests.request('1', ['a', 'b', 'c'], 600_000, (error, answers) => ends.push([error, answers]))
+  const results: unknown[] = []
+  requests.request('1', ['a', 'b', 'c'], 600_000, (error, answers) => results.push([error, answers]))
   requests.addResponses('1', 'a', [1, 2])
   requests.addResponses('1', 'b', [3])
   requests.addResponses('1', 'a', [4], true)
   requests.addResponses('1', 'a', ['again'], true)
   requests.addResponses('1', 'unknown', ['other'], true)
   requests.removeServer('b')
-  t.deepEqual(ends, [])
+  t.deepEqual(results, [])
   requests.addResponses('1', 'c', [], true)
-  t.deepEqual(ends, [[null, [1, 2, 3, 4]]])
+  t.deepEqual(results, [[null, [1, 2, 3, 4]]])
   t.is(requests.size, 0)
 })
 
-test('a request that is not answered ends with an error and what there is', async (t) => {
+test('request() reports a timeout together with the responses received so far', async (t) => {
   const requests = new PendingRequests()
   const [error, answers] = await new Promise<[Error | null, unknown[]]>((resolve) => {
     requests.request('1', ['a', 'b'], 1, (...end) => resolve(end))
@@ -27,22 +27,22 @@ test('a request that is not answered ends with an error and what there is', asyn
   t.deepEqual(answers, [1])
 })
 
-/** Acknowledgements of one broadcast to the servers `a` and `b`. */
+/** Opens a broadcast that waits for acknowledgements from the servers `a` and `b`. */
 function broadcast(single: boolean): {
   open: PendingRequests
   received: unknown[]
-  own: (answer: unknown) => void
+  acknowledgeLocally: (answer: unknown) => void
 } {
   const open = new PendingRequests()
   const received: unknown[] = []
-  const hear = (given: unknown): number => received.push(given)
-  const asked = { onResponse: hear, onSettled: hear, single }
-  return { open, received, own: open.open('1', ['a', 'b'], 600_000, asked) }
+  const record = (given: unknown): number => received.push(given)
+  const handlers = { onResponse: record, onSettled: record, single }
+  return { open, received, acknowledgeLocally: open.open('1', ['a', 'b'], 600_000, handlers) }
 }
 
-test('clients of a server that dies are left out of a broadcast', (t) => {
-  const { open, received, own } = broadcast(false)
-  own('own')
+test('a broadcast stops waiting for the clients of a server that dies', (t) => {
+  const { open, received, acknowledgeLocally } = broadcast(false)
+  acknowledgeLocally('own')
   open.expect('1', 'a', 2)
   open.addResponses('1', 'a', ['first'])
   t.deepEqual(received, ['own', 'first'])
@@ -55,7 +55,7 @@ test('clients of a server that dies are left out of a broadcast', (t) => {
   t.is(open.size, 0)
 })
 
-test('a single client whose server dies has not acknowledged', (t) => {
+test('a broadcast to a single client stays pending if its server dies', (t) => {
   const lost = broadcast(true)
   lost.open.expect('1', 'a', 1)
   lost.open.expect('1', 'b', 0)

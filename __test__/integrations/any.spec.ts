@@ -21,7 +21,7 @@ const MAKERS: Readonly<Record<string, (cluster: never) => unknown>> = {
 }
 
 for (const [name, make] of Object.entries(MAKERS)) {
-  test(`${name} says that Cluster.start was not awaited, or that there is no cluster`, async (t) => {
+  test(`${name} throws for a missing cluster or an unawaited Cluster.start`, async (t) => {
     const starting = Cluster.start()
     const code = 'ERR_HEARSAY_ARGUMENT'
     t.throws(() => make(starting as never), { code, message: /got a promise: await Cluster\.start\(\)$/ })

@@ -11,7 +11,7 @@ const LIST = 'api-key:by-ref:ada'
 
 type Fields = Record<string, unknown>
 
-/** The calls of `@better-auth/api-key`. The deployment scenario runs the plugin itself. */
+/** Imitates the storage calls of `@better-auth/api-key`. The deployment scenario runs the real plugin. */
 function plugin(storage: AuthStorage) {
   const ids = async (): Promise<string[]> => JSON.parse((await storage.get(LIST)) ?? '[]')
   const read = async (key: string): Promise<Fields | null> =>
@@ -65,7 +65,7 @@ test('an API key stays deleted or disabled although the other side of a partitio
   }
 })
 
-test('a request that is still running cannot write a deleted API key again, even at the quota', async (t) => {
+test('a request in progress cannot restore a deleted API key, even when the quota is full', async (t) => {
   await using tc = await createTestCluster(1)
   const [cluster] = tc.clusters
   const server = plugin(hearsayStorage(cluster as never, { quota: { entriesMax: 3 } }))
@@ -80,7 +80,7 @@ test('a request that is still running cannot write a deleted API key again, even
   t.like(await server.read('key'), { id: 'another ID' })
 })
 
-test('a change of a deleted API key on the other side of a partition is removed from the state', async (t) => {
+test('a deleted API key that was updated across a partition is purged after the heal', async (t) => {
   await using tc = await createTestCluster(2)
   const [a, b] = tc.clusters.map((cluster) => plugin(hearsayStorage(cluster))) as [Plugin, Plugin]
   await a.create('key')

@@ -14,7 +14,7 @@ import { until } from '../support/until.js'
 const PASSWORD = 'password123'
 const WAIT = { timeoutMs: 60_000 }
 
-/** One better-auth on each member, over one database. All users begin as administrators. */
+/** Creates a better-auth instance on each member, sharing one database. New users are administrators. */
 function sites(
   clusters: readonly Cluster[],
   more: Pick<BetterAuthOptions, 'session' | 'rateLimit'> = {},
@@ -77,7 +77,7 @@ test('after a crash, demoted administrators have no rights and each reset link w
   }
 })
 
-test('one rate limit holds for all servers, and requests are answered without a quorum', async (t) => {
+test('a rate limit applies across servers, and a partitioned server enforces it without a quorum', async (t) => {
   await using tc = await createTestCluster(3)
   const rateLimit = { enabled: true, storage: 'secondary-storage', window: 600, max: 4 } as const
   const { all, signUp } = sites(tc.clusters, { rateLimit }, { timeoutMs: 5_000 })
@@ -99,7 +99,7 @@ test('one rate limit holds for all servers, and requests are answered without a 
   t.deepEqual(alone, ['ada', 'ada', 'ada', 'ada', 429])
 })
 
-test('a sign-out holds although the other side of a partition renews the session', async (t) => {
+test('a sign-out survives a renewal of the session across a partition', async (t) => {
   await using tc = await createTestCluster(2)
   const { all, signUp } = sites(tc.clusters)
   const { headers, token } = await signUp('ada')
@@ -113,7 +113,7 @@ test('a sign-out holds although the other side of a partition renews the session
   for (const site of all) t.is(await site.api.getSession({ headers }), null)
 })
 
-test('sessions of 400 days and keys of any length work', async (t) => {
+test('the storage accepts 400-day sessions and keys of any length', async (t) => {
   await using tc = await createTestCluster(1)
   const rateLimit = { enabled: true, storage: 'secondary-storage' } as const
   const { all, signUp } = sites(tc.clusters, { session: { expiresIn: 400 * 86_400 }, rateLimit })
@@ -127,7 +127,7 @@ test('sessions of 400 days and keys of any length work', async (t) => {
   })
 })
 
-test('a full quota rejects sign-ups, but no revocation, and keeps no outdated session', async (t) => {
+test('a full quota rejects sign-ups, allows revocations, and destroys a session that it cannot update', async (t) => {
   await using tc = await createTestCluster(1)
   const [cluster] = tc.clusters as [Cluster]
   const { all, signUp } = sites(tc.clusters, {}, { quota: { entriesMax: 4 } })
@@ -142,7 +142,7 @@ test('a full quota rejects sign-ups, but no revocation, and keeps no outdated se
   t.is(await all[0].api.getSession({ headers: bob.headers }), null)
 })
 
-test('values expire, guessed tokens leave nothing, and a DPoP proof is accepted once', async (t) => {
+test('values expire, guessed tokens leave no tombstones, and DPoP proofs are counted exactly', async (t) => {
   await using tc = await createTestCluster(2)
   const [a, b] = tc.clusters.map((cluster) => hearsayStorage(cluster)) as [AuthStorage, AuthStorage]
   for (let n = 0; n < 20; n++) {

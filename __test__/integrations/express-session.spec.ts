@@ -3,9 +3,9 @@ import { readFileSync } from 'node:fs'
 import type { AddressInfo } from 'node:net'
 import { promisify } from 'node:util'
 import test, { type ExecutionContext } from 'ava'
-// @ts-expect-error: its types are a package of their own
+// @ts-expect-error: its types are in a separate package
 import express from 'express'
-// @ts-expect-error: its types are a package of their own
+// @ts-expect-error: its types are in a separate package
 import session from 'express-session'
 import type { Cluster } from '../../ts/index.js'
 import { HearsaySessions, type SessionData } from '../../ts/integrations/express-session.js'
@@ -13,24 +13,24 @@ import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
-/** Busy machines answer late. */
+/** A long timeout, because busy machines respond slowly. */
 const PATIENT = { timeoutMs: 20_000 }
 const IDS = Array.from({ length: 30 }, (_, n) => `session ${n}`)
 
 type Call = 'get' | 'set' | 'touch' | 'destroy' | 'all' | 'ids' | 'length' | 'clear'
 
-/** Calls a store, and gives what it calls back with. */
-function ask(store: HearsaySessions, call: Call, ...given: unknown[]): Promise<SessionData> {
+/** Calls a store method, and resolves with the result that it passes to its callback. */
+function invoke(store: HearsaySessions, call: Call, ...args: unknown[]): Promise<SessionData> {
   return new Promise((resolve, reject) => {
     const done = (error: unknown, result: unknown) => (error ? reject(error) : resolve(result))
-    Reflect.apply(store[call], store, [...given, done])
+    Reflect.apply(store[call], store, [...args, done])
   })
 }
 
 const stores = (clusters: readonly Cluster[]): HearsaySessions[] =>
   clusters.map((cluster) => new HearsaySessions(cluster, PATIENT))
 
-/** A server with sessions; gives its address. */
+/** Starts an Express server with sessions, and returns its URL. */
 async function serve(t: ExecutionContext, cluster: Cluster, gate: EventEmitter): Promise<string> {
   const app = express()
   const store = new HearsaySessions(cluster, PATIENT)
@@ -60,7 +60,7 @@ async function serve(t: ExecutionContext, cluster: Cluster, gate: EventEmitter):
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`
 }
 
-test('a session is known to all Express servers, outlives its own, and does not come back after a logout', async (t) => {
+test('all Express servers share a session, which survives a crash and stays destroyed after a logout', async (t) => {
   await using tc = await createTestCluster(3)
   const gate = new EventEmitter()
   const begun = once(gate, 'begun')
@@ -87,87 +87,88 @@ test('a session is known to all Express servers, outlives its own, and does not 
   t.deepEqual([await again(`${b}/`), await again(`${c}/`)], ['ada', 'ada'])
 })
 
-test('the next call on any server finds what was written or destroyed', async (t) => {
+test('get() on any server sees a completed set(), destroy() or clear()', async (t) => {
   await using tc = await createTestCluster(3)
   const [a, b, c] = stores(tc.clusters) as [HearsaySessions, HearsaySessions, HearsaySessions]
   for (const [n, sid] of IDS.entries()) {
-    await ask(a, 'set', sid, { cookie: {}, n })
-    t.deepEqual(await ask(b, 'get', sid), { cookie: {}, n })
-    await ask(b, 'set', sid, { cookie: {}, n: n + 100, left: undefined })
-    t.deepEqual(await ask(c, 'get', sid), { cookie: {}, n: n + 100 })
-    t.deepEqual(await ask(a, 'get', sid), { cookie: {}, n: n + 100 })
+    await invoke(a, 'set', sid, { cookie: {}, n })
+    t.deepEqual(await invoke(b, 'get', sid), { cookie: {}, n })
+    await invoke(b, 'set', sid, { cookie: {}, n: n + 100, left: undefined })
+    t.deepEqual(await invoke(c, 'get', sid), { cookie: {}, n: n + 100 })
+    t.deepEqual(await invoke(a, 'get', sid), { cookie: {}, n: n + 100 })
   }
-  t.deepEqual([await ask(a, 'length'), await ask(c, 'length')], [30, 30])
-  const all: SessionData[] = await ask(c, 'all')
+  t.deepEqual([await invoke(a, 'length'), await invoke(c, 'length')], [30, 30])
+  const all: SessionData[] = await invoke(c, 'all')
   t.deepEqual(all.map(({ id }) => id).sort(), IDS.toSorted())
 
-  // Destroyed on one server while others write.
+  // One server destroys a session while the others write it.
   const [first = '', second = ''] = IDS
   await Promise.all([
-    ask(a, 'set', first, { cookie: {} }),
-    ask(b, 'destroy', first),
-    ask(c, 'set', first, { cookie: {} }),
+    invoke(a, 'set', first, { cookie: {} }),
+    invoke(b, 'destroy', first),
+    invoke(c, 'set', first, { cookie: {} }),
   ])
-  await ask(c, 'set', first, { cookie: {} })
-  for (const store of [a, b, c]) t.is(await ask(store, 'get', first), null)
-  // Nor is it there once the mark of the destroyed one has ended.
+  await invoke(c, 'set', first, { cookie: {} })
+  for (const store of [a, b, c]) t.is(await invoke(store, 'get', first), null)
+  // The session itself is deleted too, so it cannot reappear when its marker expires.
   const { state } = (tc.clusters[2] as Cluster).namespace('express-session')
   await until(() => !state.has(`+${first}`))
-  // As it comes from the other side of a partition.
+  // Simulate a marker that arrives from across a partition.
   const [last = ''] = IDS.slice(-1)
   tc.clusters[0]?.namespace('express-session').state.set(`-${last}`, 1)
   await until(() => !state.has(`+${last}`))
 
   const other = new HearsaySessions(tc.clusters[0] as Cluster, { ...PATIENT, name: 'other' })
-  await ask(other, 'set', second, { cookie: {} })
-  await ask(b, 'clear')
-  for (const store of [a, b, c]) t.deepEqual([await ask(store, 'length'), await ask(store, 'all')], [0, []])
-  await ask(a, 'set', second, { cookie: {} })
-  t.is(await ask(a, 'get', second), null)
-  t.is(await ask(other, 'length'), 1)
+  await invoke(other, 'set', second, { cookie: {} })
+  await invoke(b, 'clear')
+  for (const store of [a, b, c])
+    t.deepEqual([await invoke(store, 'length'), await invoke(store, 'all')], [0, []])
+  await invoke(a, 'set', second, { cookie: {} })
+  t.is(await invoke(a, 'get', second), null)
+  t.is(await invoke(other, 'length'), 1)
 })
 
-test('a session ends with its cookie, and is touched only if it gains a tenth of its time', async (t) => {
+test('a session expires with its cookie, and touch() skips changes below a tenth of the TTL', async (t) => {
   await using tc = await createTestCluster(1)
   const [store] = stores(tc.clusters) as [HearsaySessions]
   const now = Date.now()
   const cookie = (ms: number) => ({ expires: new Date(now + ms).toISOString() })
-  await ask(store, 'set', 'a', { cookie: cookie(1_000_000), user: 'ada' })
-  await ask(store, 'touch', 'a', { cookie: cookie(1_050_000), user: 'not read' })
-  t.deepEqual(await ask(store, 'get', 'a'), { cookie: cookie(1_000_000), user: 'ada' })
+  await invoke(store, 'set', 'a', { cookie: cookie(1_000_000), user: 'ada' })
+  await invoke(store, 'touch', 'a', { cookie: cookie(1_050_000), user: 'not read' })
+  t.deepEqual(await invoke(store, 'get', 'a'), { cookie: cookie(1_000_000), user: 'ada' })
   for (const ms of [1_200_000, 600_000]) {
-    await ask(store, 'touch', 'a', { cookie: cookie(ms) })
-    t.deepEqual(await ask(store, 'get', 'a'), { cookie: cookie(ms), user: 'ada' })
+    await invoke(store, 'touch', 'a', { cookie: cookie(ms) })
+    t.deepEqual(await invoke(store, 'get', 'a'), { cookie: cookie(ms), user: 'ada' })
   }
-  await ask(store, 'touch', 'unknown', { cookie: cookie(600_000) })
-  t.is(await ask(store, 'get', 'unknown'), null)
+  await invoke(store, 'touch', 'unknown', { cookie: cookie(600_000) })
+  t.is(await invoke(store, 'get', 'unknown'), null)
 
-  await ask(store, 'set', 'a', { cookie: cookie(-1) })
-  t.is(await ask(store, 'get', 'a'), null)
+  await invoke(store, 'set', 'a', { cookie: cookie(-1) })
+  t.is(await invoke(store, 'get', 'a'), null)
   const brief = new HearsaySessions(tc.clusters[0] as Cluster, { ttlMs: 50 })
-  await ask(brief, 'set', 'b', { cookie: { expires: null } })
-  await until(async () => (await ask(brief, 'get', 'b')) === null)
-  t.is(await ask(brief, 'length'), 0)
+  await invoke(brief, 'set', 'b', { cookie: { expires: null } })
+  await until(async () => (await invoke(brief, 'get', 'b')) === null)
+  t.is(await invoke(brief, 'length'), 0)
 })
 
-test('errors reach the callback, and wrong options are refused', async (t) => {
+test('the store passes errors to the callback, and rejects invalid options', async (t) => {
   await using tc = await createTestCluster(1, { limits: { entriesMax: 5, valueBytesMax: 1_024 } })
   const cluster = tc.clusters[0] as Cluster
   const [store] = stores(tc.clusters) as [HearsaySessions]
   const circular: SessionData = { cookie: {} }
   circular.self = circular
-  await t.throwsAsync(ask(store, 'set', 'a', circular), { instanceOf: TypeError })
-  await t.throwsAsync(ask(store, 'set', 'a', 5), { code: 'ERR_HEARSAY_ARGUMENT' })
-  await t.throwsAsync(ask(store, 'get', 5), { code: 'ERR_HEARSAY_ARGUMENT' })
+  await t.throwsAsync(invoke(store, 'set', 'a', circular), { instanceOf: TypeError })
+  await t.throwsAsync(invoke(store, 'set', 'a', 5), { code: 'ERR_HEARSAY_ARGUMENT' })
+  await t.throwsAsync(invoke(store, 'get', 5), { code: 'ERR_HEARSAY_ARGUMENT' })
   const large = { cookie: {}, text: 'x'.repeat(1_024) }
-  await t.throwsAsync(ask(store, 'set', 'a', large), { code: 'ERR_HEARSAY_VALUE' })
-  await t.throwsAsync(ask(store, 'set', 'x'.repeat(1_000), { cookie: {} }), { code: 'ERR_HEARSAY_KEY' })
-  const filled = Promise.all(IDS.map((sid) => ask(store, 'set', sid, { cookie: {} })))
+  await t.throwsAsync(invoke(store, 'set', 'a', large), { code: 'ERR_HEARSAY_VALUE' })
+  await t.throwsAsync(invoke(store, 'set', 'x'.repeat(1_000), { cookie: {} }), { code: 'ERR_HEARSAY_KEY' })
+  const filled = Promise.all(IDS.map((sid) => invoke(store, 'set', sid, { cookie: {} })))
   await t.throwsAsync(filled, { code: 'ERR_HEARSAY_STORE_FULL' })
-  // A logout works in a full store too, and says that a slow request could undo it.
+  // A logout works in a full store too. Its error means that no marker protects it from a slow request.
   const [first = ''] = IDS
-  await t.throwsAsync(ask(store, 'destroy', first), { code: 'ERR_HEARSAY_STORE_FULL' })
-  t.is(await ask(store, 'get', first), null)
+  await t.throwsAsync(invoke(store, 'destroy', first), { code: 'ERR_HEARSAY_STORE_FULL' })
+  t.is(await invoke(store, 'get', first), null)
 
   for (const [options, message] of [
     [{ ttlMs: 0 }, /^ttlMs must be/],
@@ -179,7 +180,7 @@ test('errors reach the callback, and wrong options are refused', async (t) => {
     t.throws(make, { code: 'ERR_HEARSAY_OPTION', message })
   }
   await tc.stopAll()
-  await t.throwsAsync(ask(store, 'get', 'a'), { code: 'ERR_HEARSAY_STOPPED' })
+  await t.throwsAsync(invoke(store, 'get', 'a'), { code: 'ERR_HEARSAY_STOPPED' })
 })
 
 const inDays = (days: number) => ({
@@ -187,17 +188,17 @@ const inDays = (days: number) => ({
   user: 'ada',
 })
 
-test('logouts without a session leave nothing in the state', async (t) => {
+test('destroy() of an unknown session writes nothing to the state', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = stores(tc.clusters) as [HearsaySessions, HearsaySessions]
-  for (const sid of IDS) await ask(a, 'destroy', sid)
-  // A slow first request of the same visitor.
-  await ask(b, 'set', IDS[0], inDays(1))
-  t.is(await ask(b, 'get', IDS[0]), null)
+  for (const sid of IDS) await invoke(a, 'destroy', sid)
+  // The same visitor's slow first request finishes only now.
+  await invoke(b, 'set', IDS[0], inDays(1))
+  t.is(await invoke(b, 'get', IDS[0]), null)
   for (const cluster of tc.clusters) t.like(cluster.metrics().store, { keys: 0, tombstones: 0 })
 })
 
-test('a logout holds after a partition, with a mark that outlasts the session', async (t) => {
+test('a logout survives a partition, because its marker outlives the session', async (t) => {
   await using tc = await createTestCluster(2)
   const [a, b] = tc.clusters.map((cluster) => new HearsaySessions(cluster)) as [
     HearsaySessions,
@@ -211,58 +212,58 @@ test('a logout holds after a partition, with a mark that outlasts the session', 
     ttls.set(key, options?.ttlMs)
     return set(key, value, options)
   }
-  await ask(a, 'set', 'known', inDays(7))
+  await invoke(a, 'set', 'known', inDays(7))
   await tc.converged({ timeoutMs: 60_000 })
   tc.partition([0], [1])
   for (const sid of ['known', 'unknown']) {
-    await ask(a, 'destroy', sid)
-    await ask(b, 'set', sid, { ...inDays(7), page: 2 })
+    await invoke(a, 'destroy', sid)
+    await invoke(b, 'set', sid, { ...inDays(7), page: 2 })
   }
   tc.heal()
   await until(() => !there.has('+known') && !there.has('+unknown'))
   for (const sid of ['known', 'unknown']) {
-    t.deepEqual([await ask(a, 'get', sid), await ask(b, 'get', sid)], [null, null])
+    t.deepEqual([await invoke(a, 'get', sid), await invoke(b, 'get', sid)], [null, null])
   }
   t.true((ttls.get('-known') ?? 0) > 7 * 86_400_000)
 })
 
-test('a quota rejects new sessions, but no logout', async (t) => {
+test('a full quota rejects new sessions, but allows logouts', async (t) => {
   await using tc = await createTestCluster(1)
   const [cluster] = tc.clusters as [Cluster]
   const store = new HearsaySessions(cluster, { quota: { entriesMax: 2 } })
-  for (const sid of ['a', 'b']) await ask(store, 'set', sid, inDays(1))
-  await t.throwsAsync(ask(store, 'set', 'c', inDays(1)), { code: 'ERR_HEARSAY_QUOTA' })
-  await ask(store, 'set', 'b', { ...inDays(1), page: 2 })
+  for (const sid of ['a', 'b']) await invoke(store, 'set', sid, inDays(1))
+  await t.throwsAsync(invoke(store, 'set', 'c', inDays(1)), { code: 'ERR_HEARSAY_QUOTA' })
+  await invoke(store, 'set', 'b', { ...inDays(1), page: 2 })
   cluster.namespace('express-session', { quota: { entriesMax: 1 } })
-  await ask(store, 'destroy', 'a')
+  await invoke(store, 'destroy', 'a')
   t.deepEqual(cluster.namespace('express-session').state.keys(), ['+b', '-a'])
-  t.deepEqual(await ask(store, 'ids'), ['b'])
+  t.deepEqual(await invoke(store, 'ids'), ['b'])
 })
 
-test('a set that only moves the expiry a little is not written', async (t) => {
+test('set() skips a write that only extends the expiry slightly', async (t) => {
   await using tc = await createTestCluster(1)
   const [store] = stores(tc.clusters) as [HearsaySessions]
   const now = Date.now()
-  // As @fastify/session writes it for each request.
+  // @fastify/session writes a session like this for each request.
   const rolled = (hours: number, page = 1) => {
     const [expires, originalExpires] = [hours, hours - 1].map((h) =>
       new Date(now + h * 3_600_000).toISOString(),
     )
     return { cookie: { expires, originalExpires, path: '/' }, page }
   }
-  for (const [given, stored] of [
+  for (const [args, stored] of [
     [rolled(100), rolled(100)],
     [rolled(105), rolled(100)],
     [rolled(106, 2), rolled(106, 2)],
     [rolled(130, 2), rolled(130, 2)],
     [rolled(129, 2), rolled(129, 2)],
   ]) {
-    await ask(store, 'set', 'a', given)
-    t.deepEqual(await ask(store, 'get', 'a'), stored)
+    await invoke(store, 'set', 'a', args)
+    t.deepEqual(await invoke(store, 'get', 'a'), stored)
   }
 })
 
-test.serial('an error of a call without a callback is a warning', async (t) => {
+test.serial('a failed call without a callback emits a warning', async (t) => {
   await using tc = await createTestCluster(1)
   const warned = once(process, 'warning')
   stores(tc.clusters)[0]?.set('a', 5)
@@ -275,7 +276,7 @@ interface KoaStore {
   destroy(id: string, options: object): Promise<unknown>
 }
 
-test('the store of the page about Koa takes the calls of koa-session, which have more arguments than those of Express', async (t) => {
+test('the Koa example in the manual accepts the extra arguments of koa-session', async (t) => {
   const page = readFileSync(new URL('../../docs/integrations/express-session.md', import.meta.url), 'utf8')
   const [, code = ''] = /## Koa[\s\S]*?```js\n([\s\S]*?)```/.exec(page) ?? []
   const run = new Function(

@@ -28,7 +28,10 @@ import { until } from '../support/until.js'
 
 type Source = () => Promise<Cluster>
 
-/** Each sets an integration up, as a module does when it is loaded, and returns its first use with the expected result. */
+/**
+ * Each case creates an integration, as a module would at load time, and returns its first call with the
+ * expected result.
+ */
 const CASES: Readonly<Record<string, (cluster: Source) => [use: () => Promise<unknown>, expected: unknown]>> =
   {
     'better-auth'(cluster) {
@@ -83,11 +86,11 @@ const CASES: Readonly<Record<string, (cluster: Source) => [use: () => Promise<un
     'GraphQL Yoga'(cluster) {
       const target = eventTarget(cluster)
       const use = async (): Promise<unknown> => {
-        const heard: unknown[] = []
-        target.addEventListener('a', ({ detail }: { detail: unknown }) => heard.push(detail))
+        const received: unknown[] = []
+        target.addEventListener('a', ({ detail }: { detail: unknown }) => received.push(detail))
         for (const detail of [1, 2, 3]) target.dispatchEvent({ type: 'a', detail })
-        await until(() => heard.length === 3)
-        return heard
+        await until(() => received.length === 3)
+        return received
       }
       return [use, [1, 2, 3]]
     },
@@ -204,18 +207,18 @@ test.serial('a failed start rejects the waiting calls, warns for subscribers, an
     if (failure) throw failure
     return tc.clusters[0] as Cluster
   })
-  const heard: unknown[] = []
+  const received: unknown[] = []
   const warned = once(process, 'warning')
-  void pubsub.subscribe('a', (payload) => heard.push(payload))
+  void pubsub.subscribe('a', (payload) => received.push(payload))
   await t.throwsAsync(pubsub.publish('a', 1), { message: 'no port' })
   t.regex((await warned)[0].message, /subscribers get no messages .* no port/)
   await pubsub.publish('a', 2)
-  await until(() => heard.length > 0)
-  t.deepEqual(heard, [2])
+  await until(() => received.length > 0)
+  t.deepEqual(received, [2])
   await t.throwsAsync(hearsayStorage((() => 'cluster') as never).get('a'), { code: 'ERR_HEARSAY_ARGUMENT' })
 })
 
-test('10,000 calls wait for the start in order, and further ones are rejected', async (t) => {
+test('up to 10,000 calls queue for the start in order, and further calls are rejected', async (t) => {
   await using tc = await createPatientCluster(1)
   const order: number[] = []
   const part = new FirstUse(
@@ -232,7 +235,7 @@ test('10,000 calls wait for the start in order, and further ones are rejected', 
   t.deepEqual(order, numbers)
 })
 
-test('calls that wait for the start keep the context of their own request', async (t) => {
+test('calls that wait for the start keep their own async context', async (t) => {
   await using tc = await createPatientCluster(1)
   const request = new AsyncLocalStorage<string>()
   const part = new FirstUse(

@@ -10,8 +10,8 @@ import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
-/** What a database would hold. */
-class Stored implements Extension {
+/** An in-memory database for one document. */
+class Database implements Extension {
   state: Uint8Array | undefined
   times = 0
   async onLoadDocument({ document }: { document: Doc }): Promise<void> {
@@ -37,13 +37,13 @@ const contextIn = (payload: object): unknown =>
 function serve(
   t: ExecutionContext,
   clusters: readonly Cluster[],
-  database: Stored = new Stored(),
+  database: Database = new Database(),
   debounce = 20,
 ): Hocuspocus[] {
   return clusters.map((cluster) => {
     const extensions = [new HearsayDocuments(cluster, hocuspocus, { timeoutMs: 60_000 }), database]
     const server = new Hocuspocus({ extensions, debounce, quiet: true })
-    // Debounced stores and open documents have timers that hold the process.
+    // Debounced stores and open documents have timers that keep the process alive.
     t.teardown(() => {
       flushStores(server)
       for (const document of server.documents.values()) document.destroy()
@@ -66,9 +66,9 @@ const textOf = (connection: DirectConnection): string => {
 }
 const sorted = (text: string): string => [...text].sort().join('')
 
-test('people on several servers edit one document', async (t) => {
+test('concurrent edits on several servers converge, and the last store has them all', async (t) => {
   await using tc = await createPatientCluster(3)
-  const database = new Stored()
+  const database = new Database()
   const servers = serve(t, tc.clusters, database)
   const all = await Promise.all(servers.map((server) => server.openDirectConnection('notes')))
   await Promise.all(all.map((one, i) => write(one, 'abc'[i] ?? '')))
@@ -76,12 +76,12 @@ test('people on several servers edit one document', async (t) => {
   t.is(new Set(all.map(textOf)).size, 1, 'all have the same order')
   t.is(sorted(textOf(all[0] as DirectConnection)), 'abc')
 
-  // Larger than a message may be.
+  // This exceeds the size limit of one message.
   await write(all[1] as DirectConnection, 'x'.repeat(1_500_000))
   await until(() => !all.some((one) => textOf(one).length < 1_500_003))
 
   const stateless: string[] = []
-  servers[2]?.documents.get('notes')?.on('update', () => stateless.push('no change is told twice'))
+  servers[2]?.documents.get('notes')?.on('update', () => stateless.push('an update was applied twice'))
   servers[0]?.documents.get('notes')?.awareness.setLocalState({ name: 'Ann' })
   const id = servers[0]?.documents.get('notes')?.awareness.clientID ?? 0
   await until(() => servers[2]?.documents.get('notes')?.awareness.getStates().get(id)?.name === 'Ann')
@@ -90,19 +90,19 @@ test('people on several servers edit one document', async (t) => {
   await Promise.all(all.map((one) => one.disconnect()))
   await until(() => !servers.some((server) => server.documents.size > 0))
   const [again] = await Promise.all([servers[1]?.openDirectConnection('notes')])
-  t.is(textOf(again as DirectConnection).length, 1_500_003, 'the last one that stored it had all changes')
+  t.is(textOf(again as DirectConnection).length, 1_500_003, 'the last store had all changes')
 })
 
-test('a document that is opened has what others have not stored yet', async (t) => {
+test('opening a document fetches the changes that other servers have not stored yet', async (t) => {
   await using tc = await createPatientCluster(2)
-  const [a, b] = serve(t, tc.clusters, new Stored(), 60_000) as [Hocuspocus, Hocuspocus]
+  const [a, b] = serve(t, tc.clusters, new Database(), 60_000) as [Hocuspocus, Hocuspocus]
   const first = await a.openDirectConnection('notes')
   await write(first, 'x'.repeat(1_200_000))
   const second = await b.openDirectConnection('notes')
   t.is(textOf(second).length, 1_200_000)
 })
 
-test('a server lets go of a document that only people on other servers go on writing', async (t) => {
+test('a server unloads a closed document while other servers keep writing to it', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = serve(t, tc.clusters) as [Hocuspocus, Hocuspocus]
   const [writer, reader] = await Promise.all([
@@ -118,7 +118,7 @@ test('a server lets go of a document that only people on other servers go on wri
   t.is(textOf(again), textOf(writer))
 })
 
-test('the module of Hocuspocus is asked for by name', async (t) => {
+test('HearsayDocuments throws unless it is passed the Hocuspocus module', async (t) => {
   await using tc = await createTestCluster(1)
   const [cluster] = tc.clusters as [Cluster]
   t.throws(() => new HearsayDocuments(cluster, {} as never), {
@@ -127,7 +127,7 @@ test('the module of Hocuspocus is asked for by name', async (t) => {
   })
 })
 
-test('after a partition both sides have all changes', async (t) => {
+test('both sides of a partition have all changes after the heal', async (t) => {
   await using tc = await createTestCluster(2)
   const [a, b] = (await Promise.all(
     serve(t, tc.clusters).map((server) => server.openDirectConnection('notes')),
@@ -145,43 +145,43 @@ test('after a partition both sides have all changes', async (t) => {
   t.is(textOf(a), textOf(b))
 })
 
-test('what is lost while a server asks the others is asked for again', async (t) => {
-  const questions: (() => void)[] = []
+test('a lagged event during a fetch triggers exactly one more fetch', async (t) => {
+  const queries: (() => void)[] = []
   const space = {
     name: 'hocuspocus',
     subscribe: () => () => {},
     respond: () => () => {},
     broadcast: () => {},
     async *query() {
-      await new Promise<void>((answered) => questions.push(answered))
+      await new Promise<void>((respond) => queries.push(respond))
     },
   }
   const cluster = Object.assign(new EventEmitter(), { self: { name: 'a' }, namespace: () => space })
   const [server] = serve(t, [cluster as unknown as Cluster])
   const opening = server?.openDirectConnection('notes')
-  await until(() => questions.length >= 2)
+  await until(() => queries.length >= 2)
   cluster.emit('lagged', { source: 'broadcasts', dropped: 1 })
-  for (const answered of questions.splice(0)) answered()
+  for (const respond of queries.splice(0)) respond()
   await opening
-  await until(() => questions.length >= 2)
-  for (const answered of questions.splice(0)) answered()
+  await until(() => queries.length >= 2)
+  for (const respond of queries.splice(0)) respond()
   // The fake cluster uses no timers, so a third fetch would start in this turn of the event loop.
   await setImmediate()
-  t.is(questions.length, 0)
+  t.is(queries.length, 0)
 })
 
-/** Less time than a store waits for its lock. */
+/** Shorter than a store's lock timeout, so that a store that waits for it fails the test. */
 const PROMPTLY = { timeoutMs: 20_000 }
 
-function storedText({ state }: Stored): string {
+function storedText({ state }: Database): string {
   const document = new Doc()
   if (state !== undefined) applyUpdate(document, state)
   return document.getText('t').toString()
 }
 
-test('a document that is closed on one server while another reads the database loses nothing', async (t) => {
+test('no change is lost if one server closes a document while another reads it from the database', async (t) => {
   await using tc = await createTestCluster(2)
-  const database = new Stored()
+  const database = new Database()
   const [a, b] = serve(t, tc.clusters, database, 60_000) as [Hocuspocus, Hocuspocus]
   const first = await a.openDirectConnection('notes')
   await write(first, 'first ')
@@ -202,7 +202,7 @@ test('a document that is closed on one server while another reads the database l
 
 withFailedStores('a failed store releases the lock of its document', async (t) => {
   await using tc = await createTestCluster(2)
-  const database = new Stored()
+  const database = new Database()
   const [server] = serve(t, tc.clusters, database) as [Hocuspocus]
   const connection = await server.openDirectConnection('notes')
   let hasFailed = false
@@ -214,7 +214,7 @@ withFailedStores('a failed store releases the lock of its document', async (t) =
   await until(() => hasFailed, PROMPTLY)
   const space = (tc.clusters[1] as Cluster).namespace('hocuspocus')
   t.true(await space.lock('notes', () => true, { timeoutMs: 20_000 }))
-  database.onStoreDocument = Stored.prototype.onStoreDocument
+  database.onStoreDocument = Database.prototype.onStoreDocument
   await write(connection, 'b')
   await until(() => storedText(database) === 'ab', PROMPTLY)
   t.is(storedText(database), 'ab')
@@ -224,7 +224,7 @@ withFailedStores(
   'a closed document whose store failed is stored and unloaded after a change on another server',
   async (t) => {
     await using tc = await createTestCluster(2)
-    const database = new Stored()
+    const database = new Database()
     const [a] = serve(t, tc.clusters.slice(0, 1), database) as [Hocuspocus]
     const [b] = serve(t, tc.clusters.slice(1)) as [Hocuspocus]
     const [closed, writer] = [await a.openDirectConnection('notes'), await b.openDirectConnection('notes')]
@@ -234,22 +234,22 @@ withFailedStores(
       hasFailed = true
       throw new Error('the database is down, as this test expects')
     }
-    // As when a WebSocket closes: `disconnect` would unload the document even after a failed store.
+    // Imitate a closing WebSocket. `disconnect` would unload the document even after a failed store.
     document.removeDirectConnection()
     await write(writer, 'a')
     await until(() => hasFailed, PROMPTLY)
     await document.saveMutex.waitForUnlock()
     t.is(a.getDocumentsCount(), 1)
-    database.onStoreDocument = Stored.prototype.onStoreDocument
+    database.onStoreDocument = Database.prototype.onStoreDocument
     await write(writer, 'b')
     await until(() => a.getDocumentsCount() === 0, PROMPTLY)
     t.deepEqual([storedText(database), a.getDocumentsCount()], ['ab', 0])
   },
 )
 
-test('servers store a document with a long name one after the other', async (t) => {
+test('servers store a document one at a time, even if its name is too long for a lock', async (t) => {
   await using tc = await createPatientCluster(2)
-  const database = new Stored()
+  const database = new Database()
   let [running, most] = [0, 0]
   database.onStoreDocument = async () => {
     most = Math.max(most, ++running)
@@ -267,9 +267,9 @@ test('servers store a document with a long name one after the other', async (t) 
   t.is(most, 1)
 })
 
-test('a server that stores the change of another server gets the context of its author', async (t) => {
+test('a server that stores a remote change gets the context of its author', async (t) => {
   await using tc = await createPatientCluster(3)
-  const database = new Stored()
+  const database = new Database()
   const contexts: unknown[] = []
   database.onStoreDocument = async (payload) => void contexts.push(contextIn(payload))
   const [a, b, c] = serve(t, tc.clusters, database) as [Hocuspocus, Hocuspocus, Hocuspocus]
@@ -283,7 +283,7 @@ test('a server that stores the change of another server gets the context of its 
   t.deepEqual(contexts, Array(3).fill({ user: { id: 'writer' } }))
 })
 
-test('a change whose predecessor never comes does not make later changes expensive', async (t) => {
+test('a change whose predecessor never arrives is not resent with every later change', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = (await Promise.all(
     serve(t, tc.clusters).map((server) => server.openDirectConnection('notes')),
@@ -303,30 +303,30 @@ test('a change whose predecessor never comes does not make later changes expensi
   }
   t.true(received() - before < 200_000, `${received() - before} bytes`)
 
-  // The predecessor arrives at the other server, and both get the change that waited.
+  // The predecessor arrives at the other server, and both servers apply the pending change.
   await b.transact((document) => applyUpdate(document, updates[0] as Uint8Array))
   await until(() => textOf(b).length === 200_041, PROMPTLY)
   t.deepEqual([textOf(a).length, textOf(b).length], [200_041, 200_041])
 })
 
-test('a document whose load has failed is no longer served to other servers', async (t) => {
+test('a document that failed to load is not served to other servers', async (t) => {
   await using tc = await createTestCluster(1)
   const [cluster] = tc.clusters as [Cluster]
-  const database = Object.assign(new Stored(), {
+  const database = Object.assign(new Database(), {
     async afterLoadDocument({ document }: { document: Doc }) {
       t.teardown(() => document.destroy())
       throw new Error('the load fails, as this test expects')
     },
   })
   await t.throwsAsync((serve(t, [cluster], database)[0] as Hocuspocus).openDirectConnection('notes'))
-  const asked = cluster.namespace('hocuspocus').request(cluster.self.name, 'state notes', Buffer.of())
-  await t.throwsAsync(asked, { code: 'ERR_HEARSAY_NO_ANSWER' })
+  const request = cluster.namespace('hocuspocus').request(cluster.self.name, 'state notes', Buffer.of())
+  await t.throwsAsync(request, { code: 'ERR_HEARSAY_NO_ANSWER' })
 })
 
-test('changes of a server that crashes before it stores are stored by another one', async (t) => {
+test('another server stores the changes of a server that crashes before its store', async (t) => {
   await using tc = await createTestCluster(3)
-  const database = new Stored()
-  const [a] = serve(t, tc.clusters.slice(0, 1), new Stored(), 60_000) as [Hocuspocus]
+  const database = new Database()
+  const [a] = serve(t, tc.clusters.slice(0, 1), new Database(), 60_000) as [Hocuspocus]
   const [b] = serve(t, tc.clusters.slice(1, 2), database, 60_000) as [Hocuspocus]
   const [writer, reader] = [await a.openDirectConnection('notes'), await b.openDirectConnection('notes')]
   await write(writer, 'a')
@@ -337,14 +337,14 @@ test('changes of a server that crashes before it stores are stored by another on
   t.is(storedText(database), 'a')
 })
 
-test('an update of another server keeps its origin where Hocuspocus drops it, as version 3 does', async (t) => {
+test('a remote update keeps its origin when Hocuspocus drops it, as version 3 does', async (t) => {
   await using tc = await createPatientCluster(2)
   class MessageReceiver extends hocuspocus.MessageReceiver {
     override defaultTransactionOrigin = undefined as never
   }
   const { IncomingMessage, OutgoingMessage } = hocuspocus
   const [a, b] = tc.clusters as [Cluster, Cluster]
-  const database = new Stored()
+  const database = new Database()
   const contexts: unknown[] = []
   database.onStoreDocument = async (payload) => void contexts.push(contextIn(payload))
   const extension = new HearsayDocuments(b, { IncomingMessage, MessageReceiver, OutgoingMessage })

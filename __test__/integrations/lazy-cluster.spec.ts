@@ -8,11 +8,11 @@ import { hearsayDriver } from '../../ts/integrations/unstorage.js'
 import { processMember } from '../../ts/lazy-cluster.js'
 import { until } from '../support/until.js'
 
-// The member belongs to the process, so these tests run in order.
+// The member is global to the process, so these tests run serially.
 const OPTIONS = { bind: '127.0.0.1:0', name: 'configured' }
 test.afterEach.always(() => lazyCluster().leave())
 
-test.serial('next build starts no member, whatever it uses', async (t) => {
+test.serial('no integration starts a member during next build', async (t) => {
   process.env.NEXT_PHASE = 'phase-production-build'
   t.teardown(() => delete process.env.NEXT_PHASE)
   const cluster = lazyCluster()
@@ -59,7 +59,7 @@ test.serial('all calls share one member, also from another copy of the library',
   t.regex((await warned)[0].message, /ignores its options.*: cluster\./)
 })
 
-test.serial('options are checked at the start, and a failed start is tried again', async (t) => {
+test.serial('options are validated at the start, and the next call retries a failed start', async (t) => {
   const cluster = lazyCluster({ ...OPTIONS, keys: [''] })
   await cluster.leave()
   await t.throwsAsync(cluster(), { code: 'ERR_HEARSAY_OPTION', message: /^keys/ })
@@ -67,7 +67,7 @@ test.serial('options are checked at the start, and a failed start is tried again
   t.is((await cluster()).self.name, 'configured')
 })
 
-test.serial('after leave an integration uses a new member, and after a shutdown none starts', async (t) => {
+test.serial('an integration uses a new member after leave(), and starts none after shutdown()', async (t) => {
   await using seed = await Cluster.start({ bind: '127.0.0.1:0' })
   const cluster = lazyCluster({ bind: '127.0.0.1:0', seeds: [seed.self.address] })
   const storage = hearsayStorage(cluster)

@@ -7,7 +7,7 @@ import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
-/** For tests in which all servers answer, however busy the machine is. */
+/** A timeout long enough that every server responds, however busy the machine is. */
 const PATIENT = { timeoutMs: 60_000 }
 
 /** Enough keys that each of two servers owns some. */
@@ -19,15 +19,15 @@ const limiters = (
 ): [RateLimiterHearsay, RateLimiterHearsay] =>
   clusters.map((storeClient) => new RateLimiterHearsay({ storeClient, ...options })) as never
 
-test('points of rate-limiter-flexible hold for all servers', async (t) => {
+test('rate-limiter-flexible shares points and blocks between servers', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = limiters(tc.clusters, { points: 3, duration: 100, ...PATIENT })
   for (const key of KEYS) {
     t.like(await a.consume(key), { consumedPoints: 1, remainingPoints: 2, isFirstInDuration: true })
     t.like(await b.consume(key, 2), { consumedPoints: 3, remainingPoints: 0, isFirstInDuration: false })
-    const refused = (await t.throwsAsync(a.consume(key), { any: true })) as unknown as RateLimiterRes
-    t.like(refused, { consumedPoints: 4, remainingPoints: 0 })
-    t.true(refused.msBeforeNext > 90_000 && refused.msBeforeNext <= 100_000)
+    const rejected = (await t.throwsAsync(a.consume(key), { any: true })) as unknown as RateLimiterRes
+    t.like(rejected, { consumedPoints: 4, remainingPoints: 0 })
+    t.true(rejected.msBeforeNext > 90_000 && rejected.msBeforeNext <= 100_000)
     t.like(await b.reward(key, 3), { consumedPoints: 1 })
     t.like(await a.penalty(key), { consumedPoints: 2 })
     t.like(await b.get(key), { consumedPoints: 2, remainingPoints: 1 })
@@ -42,12 +42,12 @@ test('points of rate-limiter-flexible hold for all servers', async (t) => {
   }
 })
 
-test('the insurance limiter takes over while a server does not answer; without one counting goes on', async (t) => {
+test('when an owner is unreachable, the insurance limiter takes over, or else the server counts locally', async (t) => {
   await using tc = await createPatientCluster(2)
   const insuranceLimiter = new RateLimiterMemory({ points: 100, duration: 100 })
   const [insured] = limiters(tc.clusters, { points: 100, duration: 100, insuranceLimiter })
   const [bare] = limiters(tc.clusters, { points: 100, duration: 100, keyPrefix: 'bare' })
-  // Limiters of one prefix share their counts.
+  // Limiters with the same prefix share their counts.
   const [patient] = limiters(tc.clusters, { points: 100, duration: 100, ...PATIENT })
   const [patientBare] = limiters(tc.clusters, { points: 100, duration: 100, keyPrefix: 'bare', ...PATIENT })
   for (const key of KEYS) {
@@ -61,15 +61,15 @@ test('the insurance limiter takes over while a server does not answer; without o
     insuredBy.push((await insured.consume(key)).consumedPoints)
   }
   t.true(insuredBy.includes(1), 'keys of the other server are counted by the insurance')
-  t.true(insuredBy.includes(6), 'own keys need none')
+  t.true(insuredBy.includes(6), 'local keys need no insurance')
   await tc.clusters[0]?.stop()
   for (const [i, key] of KEYS.entries()) {
-    t.is((await insured.consume(key)).consumedPoints, insuredBy[i] === 1 ? 2 : 1, `${key} after the end`)
+    t.is((await insured.consume(key)).consumedPoints, insuredBy[i] === 1 ? 2 : 1, `${key} after the stop`)
     t.like(await bare.consume(key), { consumedPoints: 7 }, key)
   }
 })
 
-test('who is blocked for long stays so, however many others come and go', async (t) => {
+test('a long block survives while many short windows expire', async (t) => {
   await using tc = await createTestCluster(1)
   const [storeClient] = tc.clusters as [Cluster]
   const limiter = new RateLimiterHearsay({ storeClient, points: 1, duration: 0.02, keysMax: 100 })
@@ -81,7 +81,7 @@ test('who is blocked for long stays so, however many others come and go', async 
   for (const key of KEYS) await t.throwsAsync(limiter.consume(key), { any: true }, key)
 })
 
-test('the throttler of NestJS blocks a client on all servers for a while, and then lets it in again', async (t) => {
+test('the NestJS throttler blocks a client on all servers until the block expires', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters.map((cluster) => new HearsayThrottlerStorage(cluster, PATIENT)) as [
     HearsayThrottlerStorage,
@@ -101,7 +101,7 @@ test('the throttler of NestJS blocks a client on all servers for a while, and th
       t.true(blocked.timeToBlockExpire > 300 && blocked.timeToBlockExpire <= 400)
     }
     t.like(await b.increment(key, 100_000, 1, 0, 'other'), { totalHits: 1, isBlocked: false })
-    // Without a duration of its own the block ends with the window.
+    // Without a block duration, the block expires with the window.
     const { isBlocked, timeToBlockExpire } = await a.increment(key, 100_000, 1, 0, 'other')
     t.true(isBlocked && timeToBlockExpire > 0 && timeToBlockExpire <= 100)
   }
@@ -116,7 +116,7 @@ test('the throttler of NestJS blocks a client on all servers for a while, and th
   t.like(record, { totalHits: 1, timeToBlockExpire: 0 }, 'a new window starts after the block')
 })
 
-test('a flood of keys ends no block and no count of another limiter, and health reports it', async (t) => {
+test('a flood of keys evicts neither blocks nor the counts of another limiter, and health() reports it', async (t) => {
   await using tc = await createTestCluster(2)
   const limiters = (keyPrefix: string) =>
     tc.clusters.map(

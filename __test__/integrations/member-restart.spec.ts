@@ -1,4 +1,5 @@
-// After `leave`, `lazyCluster` starts a new member. Integrations that only listen must move to that member too.
+// After `leave`, `lazyCluster` starts a new member. Integrations that only listen must move to that member
+// too.
 import * as hocuspocus from '@hocuspocus/server'
 import test from 'ava'
 import { type Namespace, Server } from 'socket.io'
@@ -37,26 +38,28 @@ async function openDocument(cluster: Cluster | typeof lazy, name: string) {
   return { server, connection, append, read: () => text?.toString() }
 }
 
-test.serial('subscribers and watchers get the messages of the next member', async (t) => {
-  const heard: unknown[] = []
-  await new HearsayPubSub(lazy).subscribe('topic', (payload) => void heard.push(payload))
+test.serial('subscribers and watchers keep receiving after the member is replaced', async (t) => {
+  const received: unknown[] = []
+  await new HearsayPubSub(lazy).subscribe('topic', (payload) => void received.push(payload))
   new HearsayEmitter(lazy).on('room/+', ({ topic }, done) => {
-    heard.push(topic)
+    received.push(topic)
     done()
   })
-  const unwatch = await hearsayDriver({ cluster: lazy }).watch((event, key) => heard.push(`${event} ${key}`))
+  const unwatch = await hearsayDriver({ cluster: lazy }).watch((event, key) =>
+    received.push(`${event} ${key}`),
+  )
   await restart()
   await new HearsayPubSub(peer).publish('topic', 'event')
   new HearsayEmitter(peer).emit({ topic: 'room/1' })
   // The watch resumes when the member has received the state.
   await hearsayDriver({ cluster: lazy }).getItem('item')
   await hearsayDriver({ cluster: peer }).setItem('item', '1')
-  await until(() => heard.length >= 3)
-  t.deepEqual(heard.sort(), ['event', 'room/1', 'update item'])
+  await until(() => received.length >= 3)
+  t.deepEqual(received.sort(), ['event', 'room/1', 'update item'])
   unwatch()
 })
 
-test.serial('the next member is instrumented, unless that was undone', async (t) => {
+test.serial('instrument() applies to a replacement member, unless it was stopped', async (t) => {
   const stop = instrument(lazy)
   const member = await restart()
   t.throws(() => instrument(member), { message: /already instrumented/ })
@@ -65,7 +68,7 @@ test.serial('the next member is instrumented, unless that was undone', async (t)
 })
 
 test.serial(
-  'a Socket.IO server answers on the next member, and starts one for a request but not to close',
+  'a Socket.IO server moves to a replacement member, and starts one for a request but not for close()',
   async (t) => {
     const [here, there] = [lazy, peer].map((cluster, n) =>
       new Server({ adapter: createAdapter(cluster, PATIENT) }).of('/').on('who', (answer) => answer(n)),
@@ -78,20 +81,23 @@ test.serial(
     await lazy.leave()
     const known = peer.members({ liveness: 'all' }).length
     await here.adapter.close()
-    // This waits for a start that has begun.
+    // `leave` waits for any start in progress.
     await lazy.leave()
     t.is(peer.members({ liveness: 'all' }).length, known)
   },
 )
 
-test.serial('an open document catches up on the next member, which the next document starts', async (t) => {
-  const [here, there] = [await openDocument(lazy, 'notes'), await openDocument(peer, 'notes')]
-  await lazy.leave()
-  await there.append('1')
-  const other = await here.server.openDirectConnection('other')
-  await until(() => here.read() === '1')
-  await here.append('2')
-  await until(() => there.read()?.length === 2)
-  t.is(there.read(), '12')
-  await Promise.all([other, here.connection, there.connection].map((one) => one.disconnect()))
-})
+test.serial(
+  'an open document catches up when opening another document starts a replacement member',
+  async (t) => {
+    const [here, there] = [await openDocument(lazy, 'notes'), await openDocument(peer, 'notes')]
+    await lazy.leave()
+    await there.append('1')
+    const other = await here.server.openDirectConnection('other')
+    await until(() => here.read() === '1')
+    await here.append('2')
+    await until(() => there.read()?.length === 2)
+    t.is(there.read(), '12')
+    await Promise.all([other, here.connection, there.connection].map((one) => one.disconnect()))
+  },
+)

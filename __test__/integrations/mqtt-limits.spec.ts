@@ -59,8 +59,8 @@ async function brokers(
   return (await Promise.all(tc.clusters.map((cluster) => broker(t, cluster, options)))) as [Broker, Broker]
 }
 
-/** Leaves a session that subscribes to a filter. */
-async function goAway({ login }: Broker, id: string, filter = '#'): Promise<void> {
+/** Subscribes a client to a filter and disconnects it, which leaves an offline session. */
+async function createOfflineSession({ login }: Broker, id: string, filter = '#'): Promise<void> {
   const client = await login(id)
   await client.subscribeAsync(filter, { qos: 1 })
   await client.endAsync()
@@ -80,7 +80,7 @@ async function publish({ login }: Broker, payloads: string[], retain = false): P
 
 test('a full queue drops and counts new messages on every broker, and disconnects no publisher', async (t) => {
   const [a, b] = await brokers(t, { queueMax: 3 })
-  await goAway(a, 'away')
+  await createOfflineSession(a, 'away')
   await publish(a, ['1', '2', '3', '4'])
   await until(async () => (await b.queued('away')).length === 3)
   const late = await broker(t, b.cluster, { queueMax: 3 })
@@ -94,23 +94,23 @@ test('a full queue drops and counts new messages on every broker, and disconnect
   await until(async () => (await b.queued('away')).length === 0)
   await back.endAsync()
   await publish(b, ['7'])
-  t.deepEqual(await b.queued('away'), ['7'], 'acknowledged messages make room')
+  t.deepEqual(await b.queued('away'), ['7'], 'acknowledged messages free their slots')
 })
 
-test('with default options one absent client does not fill the state', async (t) => {
+test('with default options, one offline client cannot fill the state', async (t) => {
   const [a] = await brokers(t, {}, { storeBytesMax: 8_000_000 })
-  await goAway(a, 'away')
+  await createOfflineSession(a, 'away')
   await publish(a, Array(100).fill('x'.repeat(99_999)))
   t.is((await a.queued('away')).length, 40)
   t.is(a.cluster.metrics().dropped.mqttQueueFull, 60)
   t.notThrows(() => a.cluster.state.set('login', 'x'.repeat(500_000)))
 })
 
-test('at its quota MQTT drops messages and rejects sessions, and the application still writes', async (t) => {
+test('a full MQTT quota drops messages and rejects sessions, but the application can still write', async (t) => {
   const [a] = await brokers(t, { quota: { entriesMax: 5 } })
-  await goAway(a, 'away')
+  await createOfflineSession(a, 'away')
   await publish(a, ['1', '2', '3', '4', '5', '6'])
-  // The session is one entry, and the message that is being received another.
+  // The session takes one entry, and the incoming QoS 2 message takes another.
   t.deepEqual(await a.queued('away'), ['1', '2', '3'])
   await a.persistence.storeRetained({ topic: 'last', payload: 'entry' })
   await publish(a, ['7'], true)
@@ -124,17 +124,20 @@ test('at its quota MQTT drops messages and rejects sessions, and the application
   await t.notThrowsAsync(a.persistence.addSubscriptions({ id: 'new' }, [{ topic: 't', qos: 1 }]))
 })
 
-test('a session has a limit of subscriptions', async (t) => {
+test('a subscription beyond subscriptionsMax is rejected', async (t) => {
   const [a, b] = await brokers(t)
   const client = (await a.login('many')).on('error', () => {})
   await client.subscribeAsync(
     Array.from({ length: 1_000 }, (_, i) => `topic/${i}`),
     { qos: 1 },
   )
-  const refused = new Promise((resolve) => a.aedes.once('clientError', (_client, error) => resolve(error)))
-  t.like(await Promise.race([refused, client.subscribeAsync('one/more', { qos: 1 }).catch(() => refused)]), {
-    code: 'ERR_HEARSAY_VALUE',
-  })
+  const rejected = new Promise((resolve) => a.aedes.once('clientError', (_client, error) => resolve(error)))
+  t.like(
+    await Promise.race([rejected, client.subscribeAsync('one/more', { qos: 1 }).catch(() => rejected)]),
+    {
+      code: 'ERR_HEARSAY_VALUE',
+    },
+  )
   await until(async () => (await b.persistence.subscriptionsByClient({ id: 'many' })).length > 0)
   t.is((await b.persistence.subscriptionsByClient({ id: 'many' })).length, 1_000)
   t.throws(() => new HearsayPersistence(a.cluster, { queueMax: 0 }), { code: 'ERR_HEARSAY_OPTION' })
@@ -157,17 +160,17 @@ for (const [how, later] of Object.entries({
       later(() => done(null, Object.defineProperty(subscription, 'topic', { get })))
     }
     const client = (await a.login('many')).on('error', () => {})
-    const refused = new Promise((resolve) => a.aedes.once('clientError', (_client, error) => resolve(error)))
+    const rejected = new Promise((resolve) => a.aedes.once('clientError', (_client, error) => resolve(error)))
     const topics = Array.from({ length: count }, (_, i) => `topic/${i}`)
     client.subscribeAsync(topics, { qos: 1 }).catch(() => {})
-    t.like(await refused, { code: 'ERR_HEARSAY_VALUE' })
+    t.like(await rejected, { code: 'ERR_HEARSAY_VALUE' })
     await new Promise(setImmediate)
     t.true(reads < 20 * count, `${reads} reads`)
     t.deepEqual(await a.persistence.subscriptionsByClient({ id: 'many' }), [])
   })
 }
 
-test('a client gets no message of a denied topic, nor of a $ topic through a wildcard', async (t) => {
+test('a client receives no messages on a denied topic, or on a $ topic through a wildcard', async (t) => {
   const [a, b] = await brokers(t)
   for (const { aedes } of [a, b])
     aedes.authorizeSubscribe = (_client, one, done) => done(null, one.topic.startsWith('secret') ? null : one)
@@ -201,18 +204,18 @@ test('a client gets no message of a denied topic, nor of a $ topic through a wil
   t.deepEqual(got, ['public/audit away'])
 })
 
-test('a message for one client needs no subscription to wait for it', async (t) => {
+test('a message queued directly for a client needs no subscription', async (t) => {
   const [a] = await brokers(t)
   const packet = { cmd: 'publish', topic: 'direct', payload: 'kept', qos: 1, brokerId: 'x', brokerCounter: 1 }
   await a.persistence.outgoingEnqueue({ clientId: 'guest' }, packet)
   t.like(await a.persistence.outgoingStream({ id: 'guest', subscriptions: {} }).toArray(), [packet])
 })
 
-test('the session of an absent client expires, and that of a connected one is renewed', async (t) => {
+test('the session of an offline client expires, and that of a connected client is renewed', async (t) => {
   const [a, b] = await brokers(t, { sessionMs: 4_000 })
   await (await a.login('here')).subscribeAsync('t', { qos: 1 })
-  await goAway(a, 'away', 't')
-  // As an older version writes it.
+  await createOfflineSession(a, 'away', 't')
+  // Older releases stored sessions without a write time or TTL.
   a.cluster.namespace('mqtt').state.set('s/old', { client: 'old', subscriptions: [{ topic: 't', qos: 1 }] })
   const clients = async (): Promise<string[]> =>
     (await b.persistence.subscriptionsByTopic('t')).map(({ clientId }) => clientId)
@@ -221,7 +224,7 @@ test('the session of an absent client expires, and that of a connected one is re
   t.deepEqual(await clients(), ['here'])
 })
 
-test('the will of a client survives the close of its connection to the previous broker', async (t) => {
+test('a client keeps its new will when its previous broker closes the old connection', async (t) => {
   const [a, b] = await brokers(t)
   const will = (payload: string): IClientOptions => ({
     will: { topic: 'gone', payload: Buffer.from(payload) },
@@ -236,14 +239,14 @@ test('the will of a client survives the close of its connection to the previous 
   await until(async () => (await wills()) === 'new,new,new,new,new')
   t.is(await wills(), 'new,new,new,new,new')
 
-  // As an older version does, whichever broker wrote the will.
+  // Delete the wills, as a previous broker does if it has not seen the new ones yet.
   const { state } = a.cluster.namespace('mqtt')
   for (const key of state.keys({ prefix: 'w/' })) state.delete(key)
   await until(async () => (await wills()) === 'new,new,new,new,new')
   t.is(await wills(), 'new,new,new,new,new')
 })
 
-test('a packet of an unknown kind from another broker disconnects no subscriber', async (t) => {
+test('a malformed packet from another broker is dropped without disconnecting subscribers', async (t) => {
   const [a, b] = await brokers(t)
   const client = await b.login('display')
   await client.subscribeAsync('t', { qos: 1 })
@@ -274,7 +277,7 @@ test.serial('subscriptions with many levels take little memory', (t) => {
   t.is(all.match(`7${'/'.repeat(98)}1`).length, 1)
 })
 
-test('subscriptions match as a plain comparison does, while they come and go', (t) => {
+test('Subscriptions.match() agrees with a naive matcher under random adds and removes', (t) => {
   const random = seeded(1)
   const words = (from: string[]): string[] =>
     Array.from(

@@ -11,7 +11,7 @@ import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
-/** Starts a broker; returns its port and its persistence. */
+/** Starts a broker, and returns its port and persistence. */
 async function broker(t: ExecutionContext, cluster: Cluster): Promise<[number, HearsayPersistence]> {
   const persistence = new HearsayPersistence(cluster)
   const aedes = await Aedes.createBroker({ mq: new HearsayEmitter(cluster), persistence })
@@ -29,36 +29,36 @@ async function broker(t: ExecutionContext, cluster: Cluster): Promise<[number, H
 const login = (port: number, clientId: string): Promise<MqttClient> =>
   connectAsync(`mqtt://127.0.0.1:${port}`, { clientId, clean: false, reconnectPeriod: 0 })
 
-test('a client with a session gets all messages of other brokers, and those it missed at any broker', async (t) => {
+test('a client with a session receives messages from other brokers, and its missed messages at any broker', async (t) => {
   await using tc = await createTestCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const [[first, near], [second]] = await Promise.all([broker(t, a), broker(t, b)])
   const sensor = await login(first, 'sensor')
-  const heard: number[] = []
-  const hear = (display: MqttClient): void => {
-    display.on('message', (_topic, payload) => heard.push(Number(payload)))
+  const received: number[] = []
+  const listen = (display: MqttClient): void => {
+    display.on('message', (_topic, payload) => received.push(Number(payload)))
   }
   const display = await login(second, 'display')
-  hear(display)
+  listen(display)
   await display.subscribeAsync('rooms/+', { qos: 1 })
   await until(async () => (await near.subscriptionsByTopic('rooms/1')).length > 0)
 
-  const say = async (from: number, to: number): Promise<void> => {
+  const publishRange = async (from: number, to: number): Promise<void> => {
     for (let n = from; n < to; n++) await sensor.publishAsync('rooms/1', `${n}`, { qos: 1 })
   }
-  await say(0, 50)
-  await until(() => heard.length >= 50)
+  await publishRange(0, 50)
+  await until(() => received.length >= 50)
   await display.endAsync()
-  t.deepEqual(heard, [...Array(50).keys()])
-  // What was acknowledged waits no longer.
+  t.deepEqual(received, [...Array(50).keys()])
+  // Acknowledged messages leave the queue.
   await until(async () => (await near.outgoingStream({ id: 'display' }).toArray()).length === 0)
-  await say(50, 60)
+  await publishRange(50, 60)
   await sensor.publishAsync('rooms/2', '60', { qos: 2, retain: true })
 
   const back = connect(`mqtt://127.0.0.1:${first}`, { clientId: 'display', clean: false, reconnectPeriod: 0 })
-  hear(back)
-  await until(() => heard.length >= 61)
-  t.deepEqual(heard, [...Array(61).keys()])
+  listen(back)
+  await until(() => received.length >= 61)
+  t.deepEqual(received, [...Array(61).keys()])
 
   const retained = once(sensor as never, 'message')
   await sensor.subscribeAsync('rooms/#')
@@ -66,7 +66,7 @@ test('a client with a session gets all messages of other brokers, and those it m
   await Promise.all([back.endAsync(), sensor.endAsync()])
 })
 
-test('what a publisher takes for safe is held by another process already', async (t) => {
+test('a QoS 2 message is replicated to another member before its publisher is acknowledged', async (t) => {
   await using tc = await createTestCluster(2)
   const [near, far] = tc.clusters.map((cluster) => new HearsayPersistence(cluster))
   const emitter = new HearsayEmitter(tc.clusters[0] as Cluster)
@@ -78,12 +78,12 @@ test('what a publisher takes for safe is held by another process already', async
   }
 })
 
-test('no message is lost whatever is under way beside it', async (t) => {
+test('no message is lost when publishers mix QoS levels and retained messages', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const [[first], [second, there]] = await Promise.all([broker(t, a), broker(t, b)])
   const displays = [await login(first, 'near'), await login(second, 'far')]
-  const heard = displays.map((display) => {
+  const received = displays.map((display) => {
     const numbers: number[] = []
     display.on('message', (_topic, payload) => numbers.push(Number(payload)))
     return numbers
@@ -93,13 +93,13 @@ test('no message is lost whatever is under way beside it', async (t) => {
 
   const sensors = [await login(first, 'one'), await login(first, 'two')]
   const count = 300
-  const said = Array.from({ length: count }, (_, n) =>
+  const published = Array.from({ length: count }, (_, n) =>
     sensors[n % 2]?.publishAsync('rooms/1', `${n}`, { qos: (n % 3) as 0 | 1 | 2, retain: n % 7 === 0 }),
   )
-  await Promise.all(said)
-  await until(() => heard.every(({ length }) => length >= count))
+  await Promise.all(published)
+  await until(() => received.every(({ length }) => length >= count))
   const all = [...Array(count).keys()]
-  for (const numbers of heard)
+  for (const numbers of received)
     t.deepEqual(
       numbers.sort((a, b) => a - b),
       all,
@@ -107,13 +107,13 @@ test('no message is lost whatever is under way beside it', async (t) => {
   await Promise.all([...displays, ...sensors].map((client) => client.endAsync()))
 })
 
-test('a connected client also gets what came to its broker after it, or only by way of the state', async (t) => {
+test('a connected client receives a queued message that the emitter never delivered', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const [[, near], [port, far]] = await Promise.all([broker(t, a), broker(t, b)])
   const display = await login(port, 'display')
-  const heard: string[] = []
-  display.on('message', (_topic, payload) => heard.push(String(payload)))
+  const received: string[] = []
+  display.on('message', (_topic, payload) => received.push(String(payload)))
   await display.subscribeAsync('rooms/+', { qos: 2 })
   for (const qos of [1, 2]) {
     const packet = {
@@ -125,14 +125,14 @@ test('a connected client also gets what came to its broker after it, or only by 
     }
     await near.outgoingEnqueueCombi([{ clientId: 'display' }], packet)
   }
-  await until(() => heard.length >= 2)
-  t.deepEqual(heard.sort(), ['QoS 1', 'QoS 2'])
+  await until(() => received.length >= 2)
+  t.deepEqual(received.sort(), ['QoS 1', 'QoS 2'])
   await until(async () => (await far.outgoingStream({ id: 'display' }).toArray()).length === 0)
-  t.is(heard.length, 2)
+  t.is(received.length, 2)
   await display.endAsync()
 })
 
-test('what a client does at one broker holds at the next', async (t) => {
+test('subscription changes and retained messages are visible at other brokers', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const [[, near], [, far]] = await Promise.all([broker(t, a), broker(t, b)])
@@ -147,7 +147,7 @@ test('what a client does at one broker holds at the next', async (t) => {
     t.deepEqual(await near.subscriptionsByClient(client), [])
   }
 
-  // Its entry of the state comes later.
+  // These retained messages have no state entries, as if replication were slow.
   const emitter = new HearsayEmitter(a)
   const retained = async (): Promise<string[]> =>
     (await far.createRetainedStream('doors/+').toArray()).map(({ payload }) => String(payload))
@@ -162,7 +162,7 @@ test('what a client does at one broker holds at the next', async (t) => {
   t.deepEqual(await retained(), ['marker'], 'an empty payload deletes the retained message')
 })
 
-test('subscriptions match as in MQTT, and leave nothing behind', (t) => {
+test('Subscriptions matches MQTT wildcards, and is empty after all removals', (t) => {
   const all = new Subscriptions()
   const topics = ['a/b', 'a/+', 'a/#', '#', '+/b', 'a', 'a/b/c', '+']
   for (const topic of topics) all.add('c', { topic, qos: 1 })

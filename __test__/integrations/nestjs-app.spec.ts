@@ -1,4 +1,5 @@
-// Runs the calls of the NestJS guide in real applications. Decorators are applied as functions, because the tests compile without them.
+// Runs the calls of the NestJS guide in real applications. Decorators are applied as functions, because the
+// tests compile without them.
 import 'reflect-metadata'
 import { Controller, type DynamicModule } from '@nestjs/common'
 import { NestFactory } from '@nestjs/core'
@@ -37,22 +38,22 @@ for (const [name, source] of Object.entries({ cluster: a, 'async function': asyn
     app.useWebSocketAdapter(new HearsayIoAdapter(app, source, { name }))
     await app.listen(0, '127.0.0.1')
     const client = io(`${await app.getUrl()}/chat`, { transports: ['websocket'], reconnection: false })
-    const heard: unknown[] = []
-    client.on('said', (text) => heard.push(text))
+    const received: unknown[] = []
+    client.on('said', (text) => received.push(text))
     await until(() => client.connected)
 
     const other = new Server({ adapter: createAdapter(b, { name, requestsTimeout: timeoutMs }) }).of('/chat')
     await until(async () => (await other.fetchSockets()).length === 1)
     other.emit('said', 'hello')
-    await until(() => heard.length)
-    t.deepEqual(heard, ['hello'])
+    await until(() => received.length)
+    t.deepEqual(received, ['hello'])
     client.close()
     await other.adapter.close()
     await app.close()
   })
 }
 
-test('createMicroservice takes a HearsayServer, which a client in a provider selects by tags', async (t) => {
+test('a HearsayClient in a provider selects a HearsayServer microservice by tags', async (t) => {
   for (const member of [b, c]) {
     class Service {
       where(data: string, context: HearsayContext): string[] {

@@ -27,7 +27,7 @@ import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
-/** Starts a service as NestJS does. */
+/** Starts a microservice in the way that NestJS does. */
 async function serve(
   cluster: Cluster,
   handlers: Record<string, (data: never, context: HearsayContext) => unknown>,
@@ -41,7 +41,7 @@ async function serve(
   return server
 }
 
-test('the module starts a cluster, gives it to providers, and leaves at the end', async (t) => {
+test('HearsayModule starts a member, injects it into providers, and leaves when the application closes', async (t) => {
   await using other = await Cluster.start({ profile: 'local' })
   const settings = { provide: 'SEEDS', useValue: [other.self.address] }
   const options = HearsayModule.forRootAsync({
@@ -61,7 +61,7 @@ test('the module starts a cluster, gives it to providers, and leaves at the end'
   await until(() => other.member(name)?.liveness === 'left')
 })
 
-test('after a signal the application still serves, while its readiness fails', async (t) => {
+test('after a signal, readiness fails for delayMs before the servers close', async (t) => {
   await using other = await Cluster.start({ profile: 'local' })
   const seen: unknown[] = []
   const start = async (delayMs: number): Promise<INestApplicationContext> => {
@@ -74,12 +74,12 @@ test('after a signal the application still serves, while its readiness fails', a
   const app = await start(200)
   const cluster = app.get(Cluster)
   t.true(cluster.health().ready)
-  // What NestJS does between the hooks, where it closes the servers.
+  // NestJS calls `dispose` between the shutdown hooks, to close the servers.
   Object.assign(app, { dispose: async () => void seen.push(cluster.health().ready, cluster.health().live) })
   const began = performance.now()
   const closed = (app.close as (signal?: string) => Promise<void>)('SIGTERM')
   await until(() => !cluster.health().ready)
-  t.deepEqual(seen, [], 'the servers are open while load balancers find out')
+  t.deepEqual(seen, [], 'the servers are open until load balancers have noticed')
   await closed
   t.true(performance.now() - began >= 199)
   t.deepEqual(seen, [false, true], 'the member leaves after the servers have closed')
@@ -93,38 +93,42 @@ test('after a signal the application still serves, while its readiness fails', a
   t.false(member.health().live)
 })
 
-test('connections that are kept alive end with an answer, before the servers close', async (t) => {
+test('during the shutdown delay, responses close keep-alive connections', async (t) => {
   const module = HearsayModule.forRoot({ profile: 'local' }, { delayMs: 3_000 })
   const app = await NestFactory.create({ module: class App {}, imports: [module] }, { logger: false })
   await app.listen(0, '127.0.0.1')
   const { port } = app.getHttpServer().address()
   const agent = new Agent({ keepAlive: true })
   t.teardown(() => agent.destroy())
-  const ask = (): Promise<string | undefined> =>
+  const request = (): Promise<string | undefined> =>
     new Promise((resolve, reject) => {
       get({ host: '127.0.0.1', port, agent }, (answer) => {
         answer.resume().on('end', () => resolve(answer.headers.connection))
       }).on('error', reject)
     })
-  t.is(await ask(), 'keep-alive')
+  t.is(await request(), 'keep-alive')
   const cluster = app.get(Cluster)
   const closed = (app.close as (signal?: string) => Promise<void>)('SIGTERM')
   await until(() => !cluster.health().ready)
-  t.is(await ask(), 'close')
+  t.is(await request(), 'close')
   await closed
 })
 
-test('a message is handled by one service that has its pattern, an event by all', async (t) => {
+test('one matching service handles a message, and all of them handle an event', async (t) => {
   await using tc = await createTestCluster(4)
   const [a, b, c, d] = tc.clusters as [Cluster, Cluster, Cluster, Cluster]
   const ran: string[] = []
-  const told: string[] = []
+  const handled: string[] = []
   for (const cluster of [a, b]) {
     const sum = async (numbers: number[], context: HearsayContext): Promise<object> => {
       ran.push(cluster.self.name)
       return { sum: numbers.reduce((x, y) => x + y), by: context.getSender(), for: context.getPattern() }
     }
-    await serve(cluster, { sum }, { created: (id: number) => void told.push(`${cluster.self.name} ${id}`) })
+    await serve(
+      cluster,
+      { sum },
+      { created: (id: number) => void handled.push(`${cluster.self.name} ${id}`) },
+    )
   }
   await serve(c, { other: () => t.fail() })
   const client = new HearsayClient(d)
@@ -135,14 +139,14 @@ test('a message is handled by one service that has its pattern, an event by all'
   t.is(ran.length, 40)
   t.deepEqual([...new Set(ran)].sort(), [a.self.name, b.self.name])
   const emitted = client.emit('created', 7)
-  // As if a controller returned it.
+  // Subscribe late, as NestJS does when a controller returns the observable.
   for (let i = 0; i < 50; i++) await null
   t.is(await lastValueFrom(emitted), undefined)
-  await until(() => told.length >= 2)
-  t.deepEqual(told.sort(), [`${a.self.name} 7`, `${b.self.name} 7`].sort())
+  await until(() => handled.length >= 2)
+  t.deepEqual(handled.sort(), [`${a.self.name} 7`, `${b.self.name} 7`].sort())
 })
 
-test('observables arrive value by value, end with their reader, and errors as they are', async (t) => {
+test('send() streams the values and errors of an observable, and unsubscribing cancels it', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   let ended = 0
@@ -189,7 +193,7 @@ test('observables arrive value by value, end with their reader, and errors as th
   await t.throwsAsync(firstValueFrom(hasty.send({ cmd: 'three' }, {})), { code: 'ERR_HEARSAY_BUSY' })
 })
 
-test('a server that closes takes no more messages, and lets handlers finish', async (t) => {
+test('close() rejects new messages and waits for running handlers', async (t) => {
   await using tc = await createTestCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const running: ((value: string) => void)[] = []
@@ -197,14 +201,14 @@ test('a server that closes takes no more messages, and lets handlers finish', as
   const answer = firstValueFrom(new HearsayClient(b).send('slow', {}))
   await until(() => running.length > 0)
   const closed = server.close()
-  const refused = firstValueFrom(new HearsayClient(b, { timeoutMs: 3_000 }).send('slow', {}))
-  await t.throwsAsync(refused, { code: 'ERR_HEARSAY_BUSY' })
+  const rejected = firstValueFrom(new HearsayClient(b, { timeoutMs: 3_000 }).send('slow', {}))
+  await t.throwsAsync(rejected, { code: 'ERR_HEARSAY_BUSY' })
   running[0]?.('done')
   await closed
   t.is(await answer, 'done')
   t.is(running.length, 1)
 
-  // An observable that goes on longer is not taken for a whole one.
+  // An observable that outlasts the grace period fails, instead of appearing complete.
   const hasty = await serve(a, { endless: () => interval(5) }, {}, { gracePeriod: 0 })
   const [got, whole] = [new Set(), new HearsayClient(b).send('endless', {})]
   const ended = lastValueFrom(whole.pipe(tap((n) => got.add(n))))
@@ -217,7 +221,7 @@ test('a server that closes takes no more messages, and lets handlers finish', as
 const withDispatchHook = 'setOnDispatchHook' in HearsayClient.prototype ? test : test.skip
 const withProcessingHooks = 'setOnProcessingStartHook' in HearsayServer.prototype ? test : test.skip
 
-withDispatchHook('a hook of the client adds metadata that handlers see', async (t) => {
+withDispatchHook('handlers receive the metadata that a client hook adds', async (t) => {
   await using tc = await createTestCluster(1)
   const [cluster] = tc.clusters as [Cluster]
   await serve(cluster, { trace: async (_: unknown, context: HearsayContext) => context.getMetadata() })
@@ -226,7 +230,7 @@ withDispatchHook('a hook of the client adds metadata that handlers see', async (
   t.deepEqual(await firstValueFrom(client.send('trace', {})), { trace: '7' })
 })
 
-withProcessingHooks('the processing hooks of NestJS run around the handler of a message', async (t) => {
+withProcessingHooks('the NestJS processing hooks run around a message handler', async (t) => {
   await using tc = await createTestCluster(1)
   const [cluster] = tc.clusters as [Cluster]
   const calls: string[] = []

@@ -7,8 +7,8 @@ import { type Broker, HearsayPersistence } from '../../ts/integrations/mqtt/pers
 import { resumableStream } from '../../ts/integrations/pubsub/resumable-stream.js'
 import { hearsayDriver } from '../../ts/integrations/unstorage.js'
 
-/** What a server reads through each integration that keeps its data in the shared state. */
-async function readBy(cluster: Cluster): Promise<unknown[]> {
+/** Reads from each integration that stores its data in the shared state. */
+async function readAll(cluster: Cluster): Promise<unknown[]> {
   const sessions = new HearsaySessions(cluster)
   const mqtt = new HearsayPersistence(cluster)
   const session = promisify(sessions.get).bind(sessions)('sid')
@@ -24,7 +24,7 @@ async function readBy(cluster: Cluster): Promise<unknown[]> {
   return [(await session)?.user, length, item, keys, stream, clientsCount]
 }
 
-test('a server that joins answers when it has what the others keep', async (t) => {
+test('reads on a joining server wait until it has the shared state', async (t) => {
   await using old = await Cluster.start()
   for (let i = 0; i < 10_000; i++) old.state.set(`fill/${i}`, 'x'.repeat(1_000))
   const sessions = new HearsaySessions(old)
@@ -34,8 +34,8 @@ test('a server that joins answers when it has what the others keep', async (t) =
   const mqtt = new HearsayPersistence(old)
   await mqtt.addSubscriptions({ id: 'client' }, [{ topic: 'news', qos: 1 }])
 
-  await using young = await Cluster.start({ seeds: [old.self.address], joinTimeoutMs: 10 })
-  await young.waitFor({ members: 2 })
-  t.deepEqual(await readBy(young), ['Ann', 1, 7, ['config'], 'DONE', 1])
-  t.deepEqual(await readBy(old), ['Ann', 1, 7, ['config'], 'DONE', 1])
+  await using joining = await Cluster.start({ seeds: [old.self.address], joinTimeoutMs: 10 })
+  await joining.waitFor({ members: 2 })
+  t.deepEqual(await readAll(joining), ['Ann', 1, 7, ['config'], 'DONE', 1])
+  t.deepEqual(await readAll(old), ['Ann', 1, 7, ['config'], 'DONE', 1])
 })

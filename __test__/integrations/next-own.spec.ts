@@ -9,7 +9,7 @@ function nextMillisecond(): Promise<void> {
   return until(() => Date.now() > now)
 }
 
-test('one line of configuration names the handlers, and keeps what is there', async (t) => {
+test('withHearsay() sets the cache handlers and preserves the existing configuration', async (t) => {
   const given = { cacheComponents: true, cacheHandlers: { remote: 'own.js' }, serverExternalPackages: ['pg'] }
   const config = await withHearsay(async () => given)('phase')
   const handler = config.cacheHandler
@@ -25,43 +25,43 @@ test('one line of configuration names the handlers, and keeps what is there', as
     t.is(typeof CacheHandler[method], 'function')
 })
 
-test('a tag that was revalidated earlier concerns only older pages', async (t) => {
-  const told: unknown[] = []
-  class Own {
+test('a past revalidation is recorded with its original time, so it affects only older pages', async (t) => {
+  const calls: unknown[] = []
+  class CustomHandler {
     async get(): Promise<unknown> {
       return null
     }
     async set(): Promise<void> {}
     async revalidateTag(...given: unknown[]): Promise<void> {
-      told.push(given)
+      calls.push(given)
     }
     resetRequestCache(): void {}
   }
   const manifest = new Map([['b', { expired: 9_000 }]])
-  const cache = new (dated(Own, manifest))({})
+  const cache = new (dated(CustomHandler, manifest))({})
   await cache.revalidateTag('a')
   await cache.revalidateTag(['a'], undefined, 5_000)
   await cache.revalidateTag(['b'], { expire: 1 }, 6_000)
-  t.deepEqual(told, [['a', undefined]])
+  t.deepEqual(calls, [['a', undefined]])
   t.deepEqual([...manifest] as unknown[], [
     ['b', { expired: 9_000, stale: 6_000 }],
     ['a', { expired: 5_000 }],
   ])
 })
 
-test('a page whose tags are revalidated while it is rendered is not kept', async (t) => {
-  const kept = new Map<string, { lastModified: number; value: unknown }>()
-  class Own {
+test('a page is not cached if its tags are revalidated while it renders', async (t) => {
+  const entries = new Map<string, { lastModified: number; value: unknown }>()
+  class CustomHandler {
     async get(key: string): Promise<unknown> {
-      return kept.get(key) ?? null
+      return entries.get(key) ?? null
     }
     async set(key: string, value: unknown): Promise<void> {
-      kept.set(key, { lastModified: Date.now(), value })
+      entries.set(key, { lastModified: Date.now(), value })
     }
     async revalidateTag(): Promise<void> {}
     resetRequestCache(): void {}
   }
-  const cache = new (dated(Own, new Map()))({})
+  const cache = new (dated(CustomHandler, new Map()))({})
   const page = (text: string): object => ({ text, headers: { 'x-next-cache-tags': 'news,prices' } })
   const textOf = async (): Promise<unknown> =>
     ((await cache.get('/', {})) as { value: { text: string } } | null)?.value.text
@@ -78,15 +78,15 @@ test('a page whose tags are revalidated while it is rendered is not kept', async
   t.is(await textOf(), 'new prices')
 })
 
-test('a cache handler of your own needs only the methods that it uses', async (t) => {
-  const kept = new Map<string, unknown>()
+test('shareTags() accepts a handler that implements only some methods', async (t) => {
+  const entries = new Map<string, unknown>()
   const Sharing = shareTags(
     class {
       async get(key: string): Promise<unknown> {
-        return kept.get(key)
+        return entries.get(key)
       }
       async set(key: string, data: unknown): Promise<void> {
-        kept.set(key, data)
+        entries.set(key, data)
       }
     },
   )

@@ -12,7 +12,7 @@ test.serial("a failed read of 'use cache' is a miss", async (t) => {
   t.is(await nextUseCacheHandler(async () => ({ cluster, pages })).get('page', []), undefined)
 })
 
-test.serial("an instance serves no entry of 'use cache' before it has the revalidated tags", async (t) => {
+test.serial("an instance serves no 'use cache' entry until it has the revalidated tags", async (t) => {
   await using old = await Cluster.start()
   await using young = await Cluster.start({ seeds: [old.self.address] })
   await young.ready({ members: 2, timeoutMs: 60_000 })
@@ -33,9 +33,9 @@ test.serial("an instance serves no entry of 'use cache' before it has the revali
   await until(async () => (await handler.get('page', [])) !== undefined)
 })
 
-test('a member that cannot share tags is stopped, as another one is started in its place', async (t) => {
+test('a member that fails to share tags is stopped, so that another can replace it', async (t) => {
   const tags = new SharedTags()
-  // JSON has no such number, so writing the tag fails once the member runs.
+  // JSON cannot encode a BigInt, so writing the tag fails once the member runs.
   await tags.publish(['prices'], { expire: 1n as unknown as number })
   const members: Cluster[] = []
   tags.keep(async () => {

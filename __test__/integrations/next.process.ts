@@ -1,4 +1,4 @@
-// An instance of an application whose cache handler shares its tags, without Next.js around it.
+// An application instance with a tag-sharing cache handler, but without Next.js itself.
 
 import type { NextCacheHandler } from '../../ts/cache/next-static.js'
 import { Cluster } from '../../ts/index.js'
@@ -7,10 +7,10 @@ import { serve } from '../support/process.js'
 
 const pages = new Map<string, { tags: string[]; text: string; madeAt: number }>()
 const heard: unknown[] = []
-/** Whether `'use cache'` had its part of a tag when its static pages were to be rendered anew. */
+/** For each revalidation of static pages: whether `'use cache'` had already received the tags. */
 const known: boolean[] = []
 
-/** As the one of Next.js: made for each request, with a store that they share. */
+/** Like the Next.js handler, it is created for each request, and all instances share one store. */
 class Handler implements NextCacheHandler {
   async get(key: string): Promise<unknown> {
     return pages.get(key)?.text ?? null
@@ -41,7 +41,7 @@ serve({
   set: (key: string, text: string, tags: string[]) => new Sharing({}).set(key, text, { tags }),
   revalidate: (tags: string[], durations?: { expire?: number }) =>
     new Sharing({}).revalidateTag(tags, durations),
-  /** As Next.js does it with `withHearsay`. */
+  /** Makes the calls that Next.js makes under `withHearsay`. */
   revalidateAll: (tags: string[]) =>
     Promise.all([CacheHandler.updateTags(tags), new Sharing({}).revalidateTag(tags)]),
   heard: () => heard,

@@ -6,7 +6,7 @@ import { until } from '../support/until.js'
 const instance = (t: ExecutionContext, env: NodeJS.ProcessEnv): Promise<Process> =>
   Process.start(t, new URL('./next.process.ts', import.meta.url), env)
 
-test('a tag is revalidated on every instance, also on one that starts after its writer was killed', async (t) => {
+test('a revalidation reaches every instance, including one that starts after its origin was killed', async (t) => {
   const a = await instance(t, { HEARSAY_BIND: '127.0.0.1:0' })
   t.is(await a.call('get', '/prices'), 'as built')
   const HEARSAY_SEEDS = await a.call<string>('address')
@@ -29,16 +29,16 @@ test('a tag is revalidated on every instance, also on one that starts after its 
 
   t.deepEqual(await a.end('SIGKILL'), [null, 'SIGKILL'])
   const c = await instance(t, { ...near, HEARSAY_SEEDS: `${HEARSAY_SEEDS},${await b.call('address')}` })
-  t.is(await c.call('get', '/prices'), null, 'what was built is older than the revalidation')
+  t.is(await c.call('get', '/prices'), null, 'the built page is older than the revalidation')
   t.is(await b.call('get', '/prices'), 'rendered anew')
   const built = { ...near, HEARSAY_SEEDS: await b.call<string>('address'), BUILT_AT: `${Date.now()}` }
   const newer = await instance(t, built)
   t.is(await newer.call('get', '/prices'), 'as built', 'a build that is newer than the revalidation stays')
   t.is((await newer.call<unknown[]>('heard')).length, 3)
-  t.deepEqual(await c.end('SIGTERM'), [null, 'SIGTERM'], 'it ends as a process without a cluster does')
+  t.deepEqual(await c.end('SIGTERM'), [null, 'SIGTERM'], 'it exits like a process without a cluster')
 })
 
-test("'use cache' knows of a tag on each instance before its static pages are rendered anew", async (t) => {
+test("'use cache' receives a tag before any instance re-renders its static pages", async (t) => {
   const a = await instance(t, { HEARSAY_BIND: '127.0.0.1:0' })
   await a.call('get', '/')
   const b = await instance(t, {
@@ -54,29 +54,32 @@ test("'use cache' knows of a tag on each instance before its static pages are re
   t.deepEqual(await known(), Array(count).fill(true))
 })
 
-unix('a member leaves when Next.js ends the process, and not while it still answers requests', async (t) => {
-  const a = await instance(t, { HEARSAY_BIND: '127.0.0.1:0' })
-  await a.call('get', '/')
-  const HEARSAY_SEEDS = await a.call<string>('address')
-  const b = await instance(t, { HEARSAY_BIND: '127.0.0.1:0', HEARSAY_NAME: 'b', HEARSAY_SEEDS })
-  await b.call('get', '/')
-  const members = (): Promise<number> => a.call('members')
-  await until(async () => (await members()) === 2)
-  const asked = b.call('asked')
-  // Answered in order, so it listens for the signal.
-  await b.call('members')
-  const ended = b.end('SIGTERM')
-  await asked
-  await b.call('revalidate', ['prices'])
-  await until(async () => (await a.call('get', '/prices')) === null)
-  t.is(await members(), 2)
-  await b.call('exit')
-  t.deepEqual(await ended, [0, null])
-  await until(async () => (await members()) === 1)
-  t.is(await a.call('liveness', 'b'), 'left')
-})
+unix(
+  'a member stays while Next.js drains requests after SIGTERM, and leaves when the process exits',
+  async (t) => {
+    const a = await instance(t, { HEARSAY_BIND: '127.0.0.1:0' })
+    await a.call('get', '/')
+    const HEARSAY_SEEDS = await a.call<string>('address')
+    const b = await instance(t, { HEARSAY_BIND: '127.0.0.1:0', HEARSAY_NAME: 'b', HEARSAY_SEEDS })
+    await b.call('get', '/')
+    const members = (): Promise<number> => a.call('members')
+    await until(async () => (await members()) === 2)
+    const asked = b.call('asked')
+    // Calls are handled in order, so this one proves that the signal listener is installed.
+    await b.call('members')
+    const ended = b.end('SIGTERM')
+    await asked
+    await b.call('revalidate', ['prices'])
+    await until(async () => (await a.call('get', '/prices')) === null)
+    t.is(await members(), 2)
+    await b.call('exit')
+    t.deepEqual(await ended, [0, null])
+    await until(async () => (await members()) === 1)
+    t.is(await a.call('liveness', 'b'), 'left')
+  },
+)
 
-test("it works over the application's own cluster, and alone without one", async (t) => {
+test('tags are shared over a cluster passed to setCluster(), and stay local without a cluster', async (t) => {
   const a = await instance(t, { HEARSAY_BIND: '127.0.0.1:0' })
   await a.call('get', '/')
   const b = await instance(t, { OWN_CLUSTER: await a.call<string>('address') })

@@ -1,4 +1,4 @@
-// A server that schedules a task for each second.
+// A server that runs a distributed task every second.
 import { setTimeout as sleep } from 'node:timers/promises'
 import cron from 'node-cron'
 import { Cluster } from '../../ts/index.js'
@@ -23,7 +23,7 @@ serve({
   },
   runs: () => runs,
   skipped: () => skipped,
-  /** Leaves right after a time at which the task is due. */
+  /** Leaves just after a run is due. This waits in real time, because node-cron follows the wall clock. */
   leave: async () => {
     await sleep(1_001 - (Date.now() % 1_000))
     await cluster.leave()

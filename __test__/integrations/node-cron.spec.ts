@@ -5,40 +5,40 @@ import { createTestCluster } from '../../ts/testing.js'
 import { Process } from '../support/process.js'
 import { until } from '../support/until.js'
 
-test('a task of node-cron runs once for each time, also after a server was killed and while one leaves', async (t) => {
+test('each scheduled run happens once, even when a server is killed or leaves', async (t) => {
   const a = await Process.start(t, new URL('./node-cron.process.ts', import.meta.url))
-  const near = { SEED: await a.call<string>('address') }
+  const env = { SEED: await a.call<string>('address') }
   const [b, c] = await Promise.all([
-    Process.start(t, new URL('./node-cron.process.ts', import.meta.url), near),
-    Process.start(t, new URL('./node-cron.process.ts', import.meta.url), near),
+    Process.start(t, new URL('./node-cron.process.ts', import.meta.url), env),
+    Process.start(t, new URL('./node-cron.process.ts', import.meta.url), env),
   ])
-  const living = [a, b, c]
-  await Promise.all(living.map((server) => server.call('members', 3)))
-  await Promise.all(living.map((server) => server.call('schedule')))
+  const live = [a, b, c]
+  await Promise.all(live.map((server) => server.call('members', 3)))
+  await Promise.all(live.map((server) => server.call('schedule')))
 
-  /** Runs of servers that have ended. */
+  /** The runs of servers that were killed. */
   const before: string[] = []
-  const runs = async (least: number): Promise<string[]> => {
+  const runs = async (count: number): Promise<string[]> => {
     const all = async (): Promise<string[]> =>
-      before.concat(...(await Promise.all(living.map((one) => one.call<string[]>('runs')))))
-    await until(async () => (await all()).length >= least, { everyMs: 50 })
+      before.concat(...(await Promise.all(live.map((one) => one.call<string[]>('runs')))))
+    await until(async () => (await all()).length >= count, { everyMs: 50 })
     return all()
   }
-  const whole = await runs(3)
-  t.is(new Set(whole).size, whole.length)
+  const initial = await runs(3)
+  t.is(new Set(initial).size, initial.length)
 
   before.push(...(await a.call<string[]>('runs')))
   await a.end('SIGKILL')
-  living.shift()
-  const later = await runs(whole.length + 3)
+  live.shift()
+  const later = await runs(initial.length + 3)
   t.is(new Set(later).size, later.length)
 
-  // What a server leaves out runs on another one, also if one leaves at that time.
+  // A run that one server skips happens on another, even if a server leaves at that moment.
   await b.call('leave')
   await runs(later.length + 2)
-  const skipped = (await Promise.all(living.map((one) => one.call<string[]>('skipped')))).flat()
+  const skipped = (await Promise.all(live.map((one) => one.call<string[]>('skipped')))).flat()
   t.true(skipped.length > 0)
-  // Runs of earlier times have ended by then.
+  // Wait for later runs, by which time the skipped ones have finished elsewhere.
   const all = await runs(later.length + 5)
   t.is(new Set(all).size, all.length)
   t.deepEqual(
@@ -47,7 +47,7 @@ test('a task of node-cron runs once for each time, also after a server was kille
   )
 })
 
-test('with noOverlap a run is left out while an earlier one goes on elsewhere', async (t) => {
+test('noOverlap skips a run while the previous one is still running on another server', async (t) => {
   await using tc = await createTestCluster(3)
   const [a, b, c] = tc.clusters.map((cluster: Cluster) => runCoordinator(cluster, { noOverlap: true })) as [
     ReturnType<typeof runCoordinator>,
@@ -61,7 +61,7 @@ test('with noOverlap a run is left out while an earlier one goes on elsewhere', 
   await a.onComplete(key('sync', 1))
   await a.onComplete(key('unknown', 1))
   t.true(await b.shouldRun(key('sync', 3), 0))
-  // It ends with its server.
+  // The lock is released when its holder dies.
   await tc.kill(1)
   let minute = 4
   while (!(await c.shouldRun(key('sync', minute), 0))) minute++

@@ -28,7 +28,7 @@ import { presence } from '../../ts/presence/index.js'
 import { faults } from '../../ts/testing.js'
 import { until } from '../support/until.js'
 
-// The SDK is global.
+// The SDK is global, so the tests run serially.
 const test = anyTest.serial
 const exporter = new InMemorySpanExporter()
 const provider = new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] })
@@ -36,7 +36,7 @@ provider.register()
 const tracer = trace.getTracer('test')
 test.beforeEach(() => exporter.reset())
 
-/** Instrumented members m0, m1 and so on, with default options. */
+/** Starts instrumented members named m0, m1 and so on. */
 async function start(
   t: ExecutionContext,
   count: number,
@@ -58,7 +58,7 @@ async function start(
 const traceId = (): string | undefined => trace.getSpanContext(context.active())?.traceId
 const baggage = (): string | undefined => propagation.getActiveBaggage()?.getEntry('user')?.value
 
-/** Runs `act` in a new trace, whose id it gets. */
+/** Runs `act` in a new trace, and passes it the trace ID. */
 const inTrace = <T>(act: (id: string) => T): T =>
   tracer.startActiveSpan('root', { root: true }, (span) => {
     span.end()
@@ -71,7 +71,7 @@ function withBaggage<T>(entries: Record<string, string>, act: () => T): T {
   return context.with(propagation.setBaggage(context.active(), bag), act)
 }
 
-/** The finished spans of hearsay, once there are so many, as `parent > name KIND error`. */
+/** Waits for `count` finished hearsay spans, and formats each as `parent > name KIND error`. */
 async function spans(count: number): Promise<string[]> {
   const own = () => exporter.getFinishedSpans().filter(({ name }) => name !== 'root')
   await until(() => own().length >= count)
@@ -87,7 +87,10 @@ async function spans(count: number): Promise<string[]> {
 const attributesOf = (name: string) =>
   exporter.getFinishedSpans().find((span) => span.name === name)?.attributes
 
-/** Has `to` handle a topic, and returns a function that makes all four calls and collects what `read` returns in the handlers. */
+/**
+ * Adds handlers on `to`. Returns a function that makes a request, send, query and broadcast, and collects the
+ * results of `read` in the handlers.
+ */
 function everyCall<T>(from: Cluster, to: Cluster, read: (payload: unknown) => T) {
   const seen: T[] = []
   const note = (payload: unknown): Buffer => {
@@ -107,7 +110,7 @@ function everyCall<T>(from: Cluster, to: Cluster, read: (payload: unknown) => T)
   }
 }
 
-test('each call and handler has a span with the parent, kind, name and attributes of the conventions', async (t) => {
+test('calls and handlers create spans that follow the semantic conventions', async (t) => {
   const [a, b] = await start(t, 2, {}, { template: (topic) => topic.replace(/\d+/g, '{id}') })
   b.respond('price/7', () => 1)
   for (const cluster of [a, b]) {
@@ -203,7 +206,7 @@ test('failures set the status and error.type, and record no message', async (t) 
   )
 })
 
-test('spans in a namespace have its name, and internal traffic has none', async (t) => {
+test('spans in a namespace are named after it, and internal traffic creates no spans', async (t) => {
   const [a, b] = await start(t, 2)
   const [from, to] = [a.namespace('shop', { codec: 'bytes' }), b.namespace('shop', { codec: 'bytes' })]
   to.respond('cart/7', (payload) => payload)
@@ -245,7 +248,7 @@ test("a handler runs in its caller's context, with baggage and the sampling deci
   t.deepEqual(await spans(0), [])
 })
 
-test('a handler that was added within a span does not join that trace, and keeps other stores', async (t) => {
+test('a handler registered within a span does not join that trace, but keeps other async stores', async (t) => {
   const [a, b] = await start(t, 2)
   const store = new AsyncLocalStorage<string>()
   const call = store.run('at subscribe', () =>
@@ -256,11 +259,11 @@ test('a handler that was added within a span does not join that trace, and keeps
   await inTrace(async (id) => t.deepEqual(await call(), new Array(4).fill([id, 'at subscribe'])))
 })
 
-test('no broadcast gets the context of another one, across chunks and a partition', async (t) => {
+test('each broadcast keeps its own context, across chunks and a partition', async (t) => {
   const [a, b] = await start(t, 2)
   const sent: (string | undefined)[] = []
-  const heard: (string | undefined)[] = []
-  b.subscribe('news', () => void heard.push(traceId()))
+  const received: (string | undefined)[] = []
+  b.subscribe('news', () => void received.push(traceId()))
   const burst = (): void => {
     for (let n = 0; n < 300; n++) {
       const say = (): void => {
@@ -277,24 +280,24 @@ test('no broadcast gets the context of another one, across chunks and a partitio
     }
   }
   burst()
-  await until(() => heard.length === sent.length)
+  await until(() => received.length === sent.length)
   faults(a).cut([b.self.address])
   burst()
   const dropped = a.metrics().dropped.fault ?? 0
   await until(() => (a.metrics().dropped.fault ?? 0) > dropped)
   faults(a).heal()
-  await until(() => heard.length === sent.length)
-  t.deepEqual(heard, sent)
+  await until(() => received.length === sent.length)
+  t.deepEqual(received, sent)
 })
 
-test('a call outside any span sends no further byte', async (t) => {
+test('a call outside any span sends no extra bytes', async (t) => {
   const [a, b] = await start(t, 2)
-  const heard: unknown[] = []
-  b.subscribe('news', (payload) => void heard.push(payload))
+  const received: unknown[] = []
+  b.subscribe('news', (payload) => void received.push(payload))
   const keptBy = async (say: () => void): Promise<number> => {
-    const [before, count] = [a.metrics().messages.bytesKept, heard.length]
+    const [before, count] = [a.metrics().messages.bytesKept, received.length]
     say()
-    await until(() => heard.length > count)
+    await until(() => received.length > count)
     return a.metrics().messages.bytesKept - before
   }
   const bare = await keptBy(() => {
@@ -305,7 +308,7 @@ test('a call outside any span sends no further byte', async (t) => {
   t.true((await keptBy(() => inTrace(() => a.broadcast('news', 1)))) > bare)
 })
 
-test('a member that subscribes to nothing gets no more chunks with tracing than without', async (t) => {
+test('tracing sends no extra chunks to members without subscribers', async (t) => {
   const [a, ...others] = await start(t, 5)
   const round = async (): Promise<number[]> => {
     const before = others.map((cluster) => cluster.metrics().messages.chunksReceived)
@@ -319,7 +322,7 @@ test('a member that subscribes to nothing gets no more chunks with tracing than 
   t.deepEqual(await inTrace(round), plain)
 })
 
-test('a payload of exactly limits.valueBytesMax arrives, if need be without context', async (t) => {
+test('a payload of exactly limits.valueBytesMax arrives, without its context if necessary', async (t) => {
   const valueBytesMax = 4_096
   const [a, b] = await start(t, 2, { codec: 'bytes', limits: { valueBytesMax } })
   const call = everyCall(a, b, (payload) => [(payload as Buffer).length, traceId()])
@@ -344,7 +347,10 @@ test('a payload of exactly limits.valueBytesMax arrives, if need be without cont
   })
 })
 
-/** The most that W3C Baggage requires of a carrier: 64 members in 8,192 bytes. The first one is `user`. */
+/**
+ * The largest baggage that W3C Baggage requires a carrier to support: 64 members in 8,192 bytes. The first is
+ * `user`.
+ */
 const FULL_BAGGAGE = Object.fromEntries([
   ['user', 'a'.repeat(123)],
   ...Array.from({ length: 63 }, (_, n) => [`k${100 + n}`, 'x'.repeat(122)]),
@@ -364,7 +370,7 @@ test('baggage of 64 members and 8,192 bytes reaches every handler', async (t) =>
   for (const member of [a, b]) t.deepEqual(member.metrics().tracing, { malformed: 0, oversized: 0 })
 })
 
-test('a request or send without room for the baggage keeps its trace', async (t) => {
+test('a request or send keeps its trace when its baggage does not fit', async (t) => {
   const [a, b] = await start(t, 2, { limits: { valueBytesMax: 4_096 } })
   const call = everyCall(a, b, () => [traceId(), baggage()?.length])
   await inTrace(async (id) => {
@@ -383,7 +389,8 @@ test('a propagator that reads the active context continues the trace', async (t)
     propagation.disable()
     provider.register()
   })
-  // Like Sentry's set-up: the manager activates a copy of a context, and the propagator injects only the active one.
+  // Imitate Sentry: its manager activates a copy of a context, and its propagator injects only the active
+  // one.
   const store = new AsyncLocalStorage<Context>()
   const copy = createContextKey('copy')
   context.disable()
@@ -477,8 +484,8 @@ test('100 KiB of baggage is dropped and counted, and the trace continues', async
 
 test('a malformed context is dropped and counted, and its message is handled', async (t) => {
   const [a, b] = await start(t, 2)
-  const heard: unknown[] = []
-  const note = (payload: unknown): void => void heard.push([payload, traceId(), baggage()])
+  const received: unknown[] = []
+  const note = (payload: unknown): void => void received.push([payload, traceId(), baggage()])
   b.subscribe('topic', note)
   b.respond('topic', note)
   const native = nativeOf(a)
@@ -506,13 +513,13 @@ test('a malformed context is dropped and counted, and its message is handled', a
   native.flushMessages()
   const handled = contexts.length * 4 + 1
   const malformed = handled + envelopes.length * 2
-  await until(() => heard.length >= handled && b.metrics().tracing.malformed >= malformed)
-  t.deepEqual(heard, new Array(handled).fill([1, undefined, undefined]))
+  await until(() => received.length >= handled && b.metrics().tracing.malformed >= malformed)
+  t.deepEqual(received, new Array(handled).fill([1, undefined, undefined]))
   t.true(b.prometheus().includes(`hearsay_events_total{part="tracing",event="malformed"} ${malformed}\n`))
   t.throws(() => a.broadcast(CONTEXT_TOPIC), { code: 'ERR_HEARSAY_TOPIC' })
 })
 
-test('a propagator or template that throws fails no call', async (t) => {
+test('an exception in a propagator or template does not fail the call', async (t) => {
   const fail = (): never => {
     throw new Error('broken')
   }
@@ -535,7 +542,7 @@ test('a propagator or template that throws fails no call', async (t) => {
   t.is(b.metrics().tracing.malformed, 4)
 })
 
-test('a traced request obeys concurrency, runs once when it is repeated, and is rejected without a responder', async (t) => {
+test('a traced request respects concurrency, runs once despite retries, and is rejected without a responder', async (t) => {
   const [a, b] = await start(t, 2)
   const runs: unknown[] = []
   let finish = (): void => {}
@@ -548,9 +555,9 @@ test('a traced request obeys concurrency, runs once when it is repeated, and is 
     return n
   }
   b.respond('slow', slow, { concurrency: 1, queueMax: 1 })
-  const ask = (n: number) =>
+  const request = (n: number) =>
     inTrace((id) => ({ id, answer: a.request('m1', 'slow', n, { timeoutMs: 60_000 }) }))
-  const [first, second, third] = [ask(1), ask(2), ask(3)]
+  const [first, second, third] = [request(1), request(2), request(3)]
   await t.throwsAsync(third.answer, { code: 'ERR_HEARSAY_BUSY' })
   await until(() => b.metrics().talk.mailReceived >= 2)
   t.deepEqual(runs, [[1, first.id]])
@@ -584,7 +591,7 @@ test('instrument can be undone, and rejects wrong arguments', async (t) => {
   t.is((await spans(2)).length, 2)
 })
 
-test('the SDK collects the metrics of Prometheus, with histograms and the leader gauge', async (t) => {
+test('the SDK collects all Prometheus metrics, including histograms and the leader gauge', async (t) => {
   const reader = new (class extends MetricReader {
     async onForceFlush() {}
     async onShutdown() {}

@@ -15,7 +15,7 @@ interface Posts {
 }
 type Events = AsyncIterableIterator<[string, number]>
 
-/** The next events with their ids. */
+/** Reads the next `count` events with their IDs. */
 async function take(events: Events, count: number): Promise<[string, number][]> {
   const taken: [string, number][] = []
   while (taken.length < count) {
@@ -28,7 +28,7 @@ async function take(events: Events, count: number): Promise<[string, number][]> 
 
 const numbers = (events: [string, number][]): number[] => events.map(([, n]) => n)
 
-/** What three servers have for resumable streams, and a stream of text that `text.write` writes. */
+/** Creates resumable-stream contexts for three servers, and a source stream that `text.write` feeds. */
 function streams({ clusters }: TestCluster) {
   const text: { write?: ReadableStreamDefaultController<string> } = {}
   const make = (): ReadableStream<string> =>
@@ -48,7 +48,10 @@ function streams({ clusters }: TestCluster) {
 }
 type Context = ReturnType<typeof createResumableStreamContext>
 
-/** resumable-stream gives the server that writes a second to answer, which is too short on a busy machine: then a browser tries again. */
+/**
+ * Resumes a stream, and retries as a browser would. resumable-stream gives the writer one second to respond,
+ * which is too short on a busy machine.
+ */
 async function resume(from: () => Promise<Text>): Promise<Text> {
   for (;;) {
     try {
@@ -66,51 +69,51 @@ async function read(stream: Text): Promise<string> {
   return text
 }
 
-test('createPubSub of GraphQL Yoga hears all servers', async (t) => {
+test('createPubSub() of GraphQL Yoga receives events from all servers', async (t) => {
   await using tc = await createTestCluster(2)
   const [a, b] = tc.clusters.map((cluster) =>
     createPubSub<{ said: [to: string, text: string]; ended: [] }>({ eventTarget: eventTarget(cluster) }),
   ) as [ReturnType<typeof createPubSub>, ReturnType<typeof createPubSub>]
-  const heard = a.subscribe('said', '1')
-  const first = heard.next()
+  const reader = a.subscribe('said', '1')
+  const first = reader.next()
   const ended = b.subscribe('ended').next()
   b.publish('said', '2', 'not to 1')
   b.publish('said', '1', 'by b')
   t.like(await first, { value: 'by b' })
   a.publish('said', '1', 'by a')
-  t.like(await heard.next(), { value: 'by a' })
-  await heard.return()
+  t.like(await reader.next(), { value: 'by a' })
+  await reader.return()
   a.publish('ended')
   t.like(await ended, { value: null })
 })
 
-test('an event target knows once, signal and objects, as others do', async (t) => {
+test('eventTarget() supports once, signal and listener objects', async (t) => {
   await using tc = await createTestCluster(1)
   const target = eventTarget(tc.clusters[0] as Cluster)
   const ending = new AbortController()
-  const heard: string[] = []
-  const twice = { handleEvent: ({ detail }: { detail: number }) => heard.push(`object ${detail}`) }
+  const reader: string[] = []
+  const twice = { handleEvent: ({ detail }: { detail: number }) => reader.push(`object ${detail}`) }
   target.addEventListener('t', twice)
   target.addEventListener('t', twice)
-  target.addEventListener('t', () => heard.push('once'), { once: true })
+  target.addEventListener('t', () => reader.push('once'), { once: true })
   target.addEventListener('t', () => t.fail(), { signal: ending.signal })
   ending.abort()
-  const say = async (detail: number): Promise<void> => {
+  const dispatch = async (detail: number): Promise<void> => {
     const done = new Promise((resolve) => target.addEventListener('t', resolve, { once: true }))
     target.dispatchEvent({ type: 't', detail })
     await done
   }
-  await say(1)
-  await say(2)
+  await dispatch(1)
+  await dispatch(2)
   target.removeEventListener('t', twice)
-  await say(3)
-  t.deepEqual(heard, ['object 1', 'once', 'object 2'])
+  await dispatch(3)
+  t.deepEqual(reader, ['object 1', 'once', 'object 2'])
 })
 
 test.serial('a client resumes after its last event, on any server, once and in order', async (t) => {
   await using tc = await createTestCluster(4)
   const servers = tc.clusters.map((cluster) => new HearsayEvents<Posts>(cluster))
-  // A second one on a server is the same.
+  // A second instance on the same server shares the log of the first.
   new HearsayEvents<Posts>(tc.clusters[0] as Cluster)
   const [a, b, c] = servers as [HearsayEvents<Posts>, HearsayEvents<Posts>, HearsayEvents<Posts>]
   await a.publish('posts', -1)
@@ -122,7 +125,7 @@ test.serial('a client resumes after its last event, on any server, once and in o
   t.deepEqual(sorted, [...Array(40).keys()])
   await first.return?.()
 
-  // The client is away. The server that published a part of it is killed, but another one heard that.
+  // While the client is away, one publisher is killed. Another server has received its events.
   const other = take(c.subscribe('posts'), 20)
   for (let n = 40; n < 60; n++) await (n % 2 ? a : b).publish('posts', n)
   await other
@@ -139,7 +142,7 @@ test.serial('a client resumes after its last event, on any server, once and in o
     [...Array(70).keys()],
   )
 
-  // From any of these ids on, exactly the rest comes, on yet another server.
+  // Resuming from a later ID on a third server yields exactly the remaining events.
   const last = 37
   const rest = await take(c.subscribe('posts', { lastEventId: got[last]?.[0] }), got.length - last - 1)
   t.deepEqual(
@@ -148,7 +151,7 @@ test.serial('a client resumes after its last event, on any server, once and in o
   )
 })
 
-test('the events of a server that could not be asked come once it can be', async (t) => {
+test('the events of an unreachable server are replayed once it is reachable again', async (t) => {
   await using tc = await createTestCluster(2)
   const [a, b] = tc.clusters.map((cluster) => new HearsayEvents<Posts>(cluster)) as [
     HearsayEvents<Posts>,
@@ -161,7 +164,7 @@ test('the events of a server that could not be asked come once it can be', async
   tc.partition([0], [1])
   const early = b.subscribe('posts', { lastEventId })
   const alone = take(early, 1)
-  // Its own events come when no other server is waited for any more.
+  // The local event arrives after the history request to the other server has timed out.
   await b.publish('posts', 2)
   t.deepEqual(numbers(await alone), [2])
   tc.heal()
@@ -169,13 +172,13 @@ test('the events of a server that could not be asked come once it can be', async
   const late = b.subscribe('posts', { lastEventId })
   t.deepEqual(numbers(await take(late, 2)).sort(), [1, 2])
 
-  // A cluster that ends meanwhile does no harm.
+  // Stopping the member during a replay aborts the subscription.
   const last = b.subscribe('others' as 'posts', { lastEventId })
   await tc.clusters[1]?.stop()
   await t.throwsAsync(last.next(), { name: 'AbortError' })
 })
 
-test('what a client says as its last id does no harm', async (t) => {
+test('subscribe() tolerates a malformed or forged lastEventId', async (t) => {
   await using tc = await createTestCluster(1)
   const events = new HearsayEvents<Posts>(tc.clusters[0] as Cluster)
   for (const lastEventId of ['', '\0', '.', 'a.b', 'x'.repeat(5_000), `zzzzzzzzzz.${'A'.repeat(8)}zzz`]) {
@@ -194,7 +197,7 @@ test('what a client says as its last id does no harm', async (t) => {
 })
 
 test.serial(
-  'a slow reader resumes where it was, however much it missed, and ends with the cluster',
+  'a reader that falls too far behind is aborted and can resume, and a stopped member aborts its readers',
   async (t) => {
     await using tc = await createPatientCluster(2)
     const [a, b] = tc.clusters.map((cluster) => new HearsayEvents<Posts>(cluster)) as [
@@ -202,14 +205,14 @@ test.serial(
       HearsayEvents<Posts>,
     ]
     const slow = a.subscribe('posts')
-    const heard = a.subscribe('posts')
+    const reader = a.subscribe('posts')
     await a.publish('posts', 0)
     const [[lastEventId] = []] = await take(slow, 1)
     const count = 20_000
-    await take(heard, 1)
+    await take(reader, 1)
     for (let n = 1; n <= count; n++) {
       await a.publish('posts', n)
-      if (n % 1_000 === 0) await take(heard, 1_000)
+      if (n % 1_000 === 0) await take(reader, 1_000)
     }
     const tooSlow = await t.throwsAsync(slow.next(), { name: 'AbortError' })
     t.like(tooSlow?.cause, { code: 'ERR_HEARSAY_BUSY' })
@@ -254,44 +257,47 @@ const withCrashDetection = /^2\.2\.1[0-2]$/.test(versionFrom(import.meta.url, 'r
   ? test.skip
   : test
 
-withCrashDetection('a resumable stream ends with its process, and can then begin anew', async (t) => {
-  await using tc = await createTestCluster(3)
-  const { a, b, c, text, make } = streams(tc)
-  const original = await a.createNewResumableStream('s', make)
-  text.write?.enqueue('half')
-  const resumed = await resume(() => b.resumeExistingStream('s'))
-  const half = read(resumed)
-  await tc.clusters[0]?.leave()
-  t.is(await half, 'half', 'whoever read it elsewhere does not wait for ever')
-  t.is(await c.hasExistingStream('s'), null)
+withCrashDetection(
+  'a resumable stream closes when its writer leaves, and can then be restarted',
+  async (t) => {
+    await using tc = await createTestCluster(3)
+    const { a, b, c, text, make } = streams(tc)
+    const original = await a.createNewResumableStream('s', make)
+    text.write?.enqueue('half')
+    const resumed = await resume(() => b.resumeExistingStream('s'))
+    const half = read(resumed)
+    await tc.clusters[0]?.leave()
+    t.is(await half, 'half', 'a reader on another server does not wait forever')
+    t.is(await c.hasExistingStream('s'), null)
 
-  // The process may go on for a while. An error here would end it.
-  text.write?.enqueue('unheard')
-  text.write?.close()
-  t.is(await read(original), 'halfunheard')
+    // The writer's process may keep running, and an unhandled rejection here would crash it.
+    text.write?.enqueue('unheard')
+    text.write?.close()
+    t.is(await read(original), 'halfunheard')
 
-  const anew = await c.resumableStream('s', make)
-  text.write?.enqueue('whole')
-  text.write?.close()
-  t.is(await read(anew), 'whole')
-})
+    const anew = await c.resumableStream('s', make)
+    text.write?.enqueue('whole')
+    text.write?.close()
+    t.is(await read(anew), 'whole')
+  },
+)
 
 type Room = HearsayEvents<{ room: number }>
 
 const eventsOf = (cluster: Cluster): Room => new HearsayEvents(cluster)
 
 test.serial(
-  'a client gets what it missed though all servers have been replaced since, and only one had the events',
+  'a client can resume after all servers were replaced, even if only one had the events',
   async (t) => {
     await using tc = await createTestCluster(2)
     const [first, second] = tc.clusters as [Cluster, Cluster]
     const a = eventsOf(first)
     eventsOf(second)
-    const heard = a.subscribe('room')
+    const reader = a.subscribe('room')
     await a.publish('room', 0)
-    const { value } = await heard.next()
-    await heard.return?.()
-    // More than one page of them.
+    const { value } = await reader.next()
+    await reader.return?.()
+    // Publish more than one page of events.
     for (let n = 1; n <= 2_000; n++) await a.publish('room', n)
 
     const third = await tc.add()
@@ -310,7 +316,7 @@ test.serial(
   },
 )
 
-test.serial('a server whose events nobody takes leaves at once', async (t) => {
+test.serial('leave() does not wait when no other server accepts the retained events', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const events = eventsOf(a)

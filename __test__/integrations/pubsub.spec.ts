@@ -10,18 +10,18 @@ import { createPatientCluster } from '../support/cluster.js'
 
 type Listener = (message: Message, done: () => void) => void
 
-/** The next message of a topic. */
+/** Resolves with the next message on a topic. */
 const next = (emitter: HearsayEmitter, topic: string): Promise<Message> =>
   new Promise((resolve) => {
-    const hear: Listener = (message, done) => {
-      emitter.removeListener(topic, hear)
+    const listener: Listener = (message, done) => {
+      emitter.removeListener(topic, listener)
       resolve(message)
       done()
     }
-    emitter.on(topic, hear)
+    emitter.on(topic, listener)
   })
 
-test('a GraphQL subscription hears all servers ', async (t) => {
+test('a GraphQL subscription receives events from all servers', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters.map((cluster) => new HearsayPubSub(cluster)) as [HearsayPubSub, HearsayPubSub]
   const schema = buildSchema(`type Query { ok: Boolean } type Subscription { said(to: ID!): String }`)
@@ -40,7 +40,7 @@ test('a GraphQL subscription hears all servers ', async (t) => {
   t.like(await results.return(undefined), { done: true })
 })
 
-test('payloads keep dates and bytes; names are apart; a wrong trigger rejects', async (t) => {
+test('HearsayPubSub preserves dates and bytes, isolates names, and rejects invalid triggers', async (t) => {
   await using tc = await createTestCluster(2)
   const [one, two] = tc.clusters as [Cluster, Cluster]
   const [a, b] = [new HearsayPubSub(one), new HearsayPubSub(two)]
@@ -60,7 +60,7 @@ test('payloads keep dates and bytes; names are apart; a wrong trigger rejects', 
   await t.throwsAsync(a.publish('t', 1), { code: 'ERR_HEARSAY_STOPPED' })
 })
 
-test('a trigger may be long, is no pattern, and has a type if the events have', async (t) => {
+test('HearsayPubSub accepts long triggers, rejects patterns, and types its payloads', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters.map((cluster) => new HearsayPubSub<Record<string, number>>(cluster)) as [
     HearsayPubSub<Record<string, number>>,
@@ -85,20 +85,20 @@ test('a trigger may be long, is no pattern, and has a type if the events have', 
       message: /t\*/,
     })
   }
-  const heard = a.asyncIterator<number>('last')
-  const next = heard.next()
+  const received = a.asyncIterator<number>('last')
+  const next = received.next()
   await setImmediate()
   await b.publish('last', 5)
   t.is((await next).value, 5)
 })
 
-test('an MQEmitter brings each message once to the listeners of all members, in order', async (t) => {
+test('HearsayEmitter delivers each message once and in order to the listeners of all members', async (t) => {
   await using tc = await createTestCluster(2)
   const [a, b] = tc.clusters.map((cluster) => new HearsayEmitter(cluster)) as [HearsayEmitter, HearsayEmitter]
-  const heard: unknown[][] = [[], []]
+  const received: unknown[][] = [[], []]
   for (const [i, emitter] of [a, b].entries()) {
     emitter.on('rooms/+/n', ({ payload }, done) => {
-      heard[i]?.push(payload)
+      received[i]?.push(payload)
       done()
     })
   }
@@ -106,15 +106,15 @@ test('an MQEmitter brings each message once to the listeners of all members, in 
   for (let n = 0; n < 500; n++) a.emit({ topic: 'rooms/1/n', payload: n })
   a.emit({ topic: 'end', payload: Buffer.from([0, 255]), retain: false })
   t.deepEqual(await ended, { topic: 'end', payload: Buffer.from([0, 255]), retain: false })
-  t.deepEqual(heard, [[...Array(500).keys()], [...Array(500).keys()]])
+  t.deepEqual(received, [[...Array(500).keys()], [...Array(500).keys()]])
 })
 
-test('an MQEmitter brings messages that are too large for one broadcast, in order', async (t) => {
+test('HearsayEmitter delivers messages that exceed the broadcast limit, in order', async (t) => {
   await using tc = await createPatientCluster(2, { limits: { valueBytesMax: 1_000 } })
   const [a, b] = tc.clusters.map((cluster) => new HearsayEmitter(cluster)) as [HearsayEmitter, HearsayEmitter]
-  const heard: unknown[] = []
+  const received: unknown[] = []
   b.on('t', ({ payload }, done) => {
-    heard.push(payload)
+    received.push(payload)
     done()
   })
   const ended = next(b, 'end')
@@ -122,24 +122,24 @@ test('an MQEmitter brings messages that are too large for one broadcast, in orde
   for (const payload of payloads) a.emit({ topic: 't', payload })
   a.emit({ topic: 'end' })
   await ended
-  t.deepEqual(heard, payloads)
+  t.deepEqual(received, payloads)
 })
 
-test('a closed MQEmitter is silent; errors reach the callback of emit', async (t) => {
+test('a closed HearsayEmitter receives nothing, and emit() passes errors to its callback', async (t) => {
   await using tc = await createPatientCluster(2, { limits: { valueBytesMax: 1_000 } })
   const [a, b] = tc.clusters.map((cluster) => new HearsayEmitter(cluster)) as [HearsayEmitter, HearsayEmitter]
   const third = new HearsayEmitter(tc.clusters[1] as Cluster)
   b.on('#', () => t.fail())
   await new Promise<void>((resolve) => b.close(resolve))
-  const heard = next(third, 't')
+  const received = next(third, 't')
   a.emit({ topic: 't' })
-  t.deepEqual(await heard, { topic: 't' })
+  t.deepEqual(await received, { topic: 't' })
 
   const emit = (emitter: HearsayEmitter, message: Message): Promise<Error | undefined> =>
     new Promise((resolve) => emitter.emit(message, resolve))
   t.is((await emit(b, { topic: 't' }))?.message, 'mqemitter is closed')
   t.like(await emit(a, { topic: 't', payload: Buffer.alloc(33 * 1_048_576) }), { code: 'ERR_HEARSAY_VALUE' })
-  // MQEmitter throws for so many levels: others must not get them.
+  // MQEmitter throws for too many levels, so such a message must not reach other members.
   t.throws(() => a.emit({ topic: 'a/'.repeat(200) }))
   t.is(await emit(a, { topic: 't' }), undefined)
   await tc.stopAll()

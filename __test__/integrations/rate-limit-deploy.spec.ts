@@ -6,7 +6,7 @@ import { createTestCluster } from '../../ts/testing.js'
 import { until } from '../support/until.js'
 
 const KEYS = Array.from({ length: 60 }, (_, n) => `client ${n}`)
-/** Busy machines answer late. */
+/** A long timeout, because busy machines respond slowly. */
 const PATIENT = { timeoutMs: 20_000 }
 
 function storeOf(cluster: Cluster | undefined): HearsayStore {
@@ -15,12 +15,12 @@ function storeOf(cluster: Cluster | undefined): HearsayStore {
   return store
 }
 
-/** Waits until the last member sees only `count` members, and all of these see each other. */
-async function settled(clusters: readonly Cluster[], count: number): Promise<void> {
+/** Waits until each of these members sees exactly `count` live members. */
+async function untilMemberCount(clusters: readonly Cluster[], count: number): Promise<void> {
   await until(() => !clusters.some((cluster) => cluster.members({ liveness: 'alive' }).length !== count))
 }
 
-test('counts that nobody asks for, and blocks, outlast the replacement of all servers', async (t) => {
+test('idle counts and blocks survive the replacement of all servers', async (t) => {
   await using tc = await createTestCluster(2)
   const block = { points: 1, duration: 0.001, ...PATIENT }
   const [first, second] = tc.clusters.map(storeOf) as [HearsayStore, HearsayStore]
@@ -30,7 +30,7 @@ test('counts that nobody asks for, and blocks, outlast the replacement of all se
     await second.increment(key)
     await limiters[0]?.block(key, 1_000)
   }
-  // Whoever has failed to log in and then succeeds is not blocked by what others remember.
+  // A reset, as after a successful login, must not be undone by the cached counts of other servers.
   const [forgiven = '', ...rest] = KEYS
   await second.resetKey(forgiven)
 
@@ -39,9 +39,9 @@ test('counts that nobody asks for, and blocks, outlast the replacement of all se
     const fresh = [await tc.add(), await tc.add()]
     const stores = fresh.map(storeOf)
     const added = fresh.map((storeClient) => new RateLimiterHearsay({ storeClient, ...block }))
-    await settled([...old, ...fresh], 4)
+    await untilMemberCount([...old, ...fresh], 4)
     for (const cluster of old) await cluster.leave()
-    await settled(fresh, 2)
+    await untilMemberCount(fresh, 2)
     old = fresh
     for (const key of rest) {
       t.is((await stores[0]?.get(key))?.totalHits, 2, key)
@@ -51,17 +51,17 @@ test('counts that nobody asks for, and blocks, outlast the replacement of all se
   }
 })
 
-test('a server dies: all go on from what those remember that have asked it', async (t) => {
+test('when an owner dies, its counts are restored from the caches of other servers', async (t) => {
   await using tc = await createTestCluster(3)
-  // After the short duration no server asks former owners any more.
+  // The window is short, so servers no longer fetch counts from former owners.
   const [a, b] = tc.clusters.map((storeClient) => {
     return new RateLimiterHearsay({ storeClient, points: 1, duration: 0.001, ...PATIENT })
   }) as [RateLimiterHearsay, RateLimiterHearsay]
   for (const key of KEYS) await a.block(key, 1_000)
   await tc.kill(2)
-  await settled(tc.clusters.slice(0, 2), 2)
+  await untilMemberCount(tc.clusters.slice(0, 2), 2)
   const blocked = async (): Promise<number> => {
-    const refused = await Promise.all(
+    const rejected = await Promise.all(
       KEYS.map((key) =>
         b.consume(key).then(
           () => false,
@@ -69,31 +69,35 @@ test('a server dies: all go on from what those remember that have asked it', asy
         ),
       ),
     )
-    return refused.filter(Boolean).length
+    return rejected.filter(Boolean).length
   }
-  // The last of them are told by the other server a moment later.
+  // The other server transfers the remaining counts asynchronously.
   await until(async () => (await blocked()) === KEYS.length, { everyMs: 50 })
   t.is(await blocked(), KEYS.length)
 })
 
-test.serial('hits that servers count alone are added up when the owner answers again', async (t) => {
-  await using tc = await createTestCluster(3)
-  const [a, b, c] = tc.clusters.map((cluster) => {
-    const store = new HearsayStore(cluster, { timeoutMs: 1_000 })
-    store.init({ windowMs: 600_000 })
-    return store
-  }) as [HearsayStore, HearsayStore, HearsayStore]
-  const ring = (tc.clusters[0] as Cluster).ring()
-  const key = KEYS.find((one) => ring.owner(one) === 'm2') ?? ''
-  for (const store of [a, b, c]) await store.increment(key)
-  tc.partition([0], [1], [2])
-  // The first hit of each is sent to the owner, which may get it later or not at all. The others are not sent.
-  for (const store of [a, b]) for (let n = 0; n < 11; n++) await store.increment(key)
-  tc.heal()
-  const hits = async (): Promise<number> => {
-    await a.get(key)
-    return (await b.get(key))?.totalHits ?? 0
-  }
-  await until(async () => (await hits()) >= 3 + 20, { everyMs: 50 })
-  t.true([23, 24, 25].includes(await hits()), `${await hits()} hits`)
-})
+test.serial(
+  'hits counted locally during a partition are added up when the owner is reachable again',
+  async (t) => {
+    await using tc = await createTestCluster(3)
+    const [a, b, c] = tc.clusters.map((cluster) => {
+      const store = new HearsayStore(cluster, { timeoutMs: 1_000 })
+      store.init({ windowMs: 600_000 })
+      return store
+    }) as [HearsayStore, HearsayStore, HearsayStore]
+    const ring = (tc.clusters[0] as Cluster).ring()
+    const key = KEYS.find((one) => ring.owner(one) === 'm2') ?? ''
+    for (const store of [a, b, c]) await store.increment(key)
+    tc.partition([0], [1], [2])
+    // Each server's first hit is sent to the owner, which may get it late or never. The rest are counted
+    // locally.
+    for (const store of [a, b]) for (let n = 0; n < 11; n++) await store.increment(key)
+    tc.heal()
+    const hits = async (): Promise<number> => {
+      await a.get(key)
+      return (await b.get(key))?.totalHits ?? 0
+    }
+    await until(async () => (await hits()) >= 3 + 20, { everyMs: 50 })
+    t.true([23, 24, 25].includes(await hits()), `${await hits()} hits`)
+  },
+)

@@ -11,7 +11,7 @@ import { until } from '../support/until.js'
 
 const KEYS = Array.from({ length: 40 }, (_, n) => `client ${n}`)
 
-/** Busy machines answer late. */
+/** A long timeout, because busy machines respond slowly. */
 const PATIENT = { timeoutMs: 20_000 }
 
 function stores(clusters: readonly Cluster[], options?: RateLimitOptions): Store[] {
@@ -24,7 +24,7 @@ function stores(clusters: readonly Cluster[], options?: RateLimitOptions): Store
 
 const hits = async (store: Store, key: string): Promise<number> => (await store.increment(key)).totalHits
 
-test('all servers count together, on from there when an owner dies or is cut off', async (t) => {
+test('servers share their counts, and continue from them when an owner dies', async (t) => {
   await using tc = await createTestCluster(3)
   const [a, b, c] = stores(tc.clusters) as [Store, Store, Store]
   for (const key of KEYS) {
@@ -40,26 +40,26 @@ test('all servers count together, on from there when an owner dies or is cut off
   t.is(await b.get?.(other), undefined)
   t.is(await hits(a, other), 1)
 
-  // Some keys belong to the one that dies. Nobody knows of it yet.
+  // This member owns some of the keys, and the others have not detected its death yet.
   await tc.kill(2)
   const rest = KEYS.slice(2)
   const alone = await Promise.all(rest.map((one) => hits(a, one)))
   t.deepEqual(new Set(alone), new Set([4]))
   await until(() => tc.clusters[0]?.size === 2 && tc.clusters[1]?.size === 2)
-  // The new owner goes on from the last that it was told, and from what the others know when they ask it.
+  // A new owner continues from its cached count, and from the cached counts that arrive with requests.
   for (const one of rest) t.true([3, 4, 5].includes(await hits(b, one)))
   for (const one of rest) t.true([5, 6].includes(await hits(a, one)))
   await tc.stopAll()
   t.true((await hits(a, key)) > 3)
 })
 
-test('members without a limiter are passed over until they have one', async (t) => {
+test('a member owns no keys until it creates a limiter', async (t) => {
   await using tc = await createPatientCluster(3)
   const [a, b] = stores(tc.clusters.slice(0, 2), { prefix: 'login ' }) as [Store, Store]
   for (const key of KEYS) t.deepEqual([await hits(a, key), await hits(b, key)], [1, 2])
   const [c] = stores(tc.clusters.slice(2), { prefix: 'login ' }) as [Store]
   await tc.clusters[2]?.broadcast('are you there', 1).reached()
-  // Whoever owned a key tells the new server what it knows, once: a reset holds.
+  // The new owner fetches each count from the former owner only once, so a reset is not undone.
   for (const key of KEYS) {
     t.deepEqual(await Promise.all([hits(c, key), hits(c, key)]), [3, 4])
     t.deepEqual([await hits(a, key), await hits(b, key), await hits(c, key)], [5, 6, 7])
@@ -68,19 +68,19 @@ test('members without a limiter are passed over until they have one', async (t) 
   }
 })
 
-test('servers count together however many members without a limiter come first for a key', async (t) => {
+test('servers share a count even if many members without a limiter precede them on the ring', async (t) => {
   await using tc = await createPatientCluster(18)
   const [a, b] = stores(tc.clusters.slice(0, 2)) as [Store, Store]
   const ring = (tc.clusters[0] as Cluster).ring()
   let key = ''
   for (let n = 0; ring.owners(key, 18)[16] !== 'm1' || ring.owners(key, 18)[17] !== 'm0'; n++)
     key = `key ${n}`
-  // At first each server learns who has no limiter, and counts alone.
+  // Each server counts its first hit locally, while it discovers which members have no limiter.
   t.deepEqual([await hits(a, key), await hits(b, key)], [1, 1])
   t.deepEqual([await hits(a, key), await hits(b, key), await hits(a, key)], [3, 4, 5])
 })
 
-test('a full table forgets the oldest window, a window ends, and long keys are told apart', async (t) => {
+test('a full table evicts the oldest window, windows expire, and long keys stay distinct', async (t) => {
   await using tc = await createTestCluster(1)
   const store = new HearsayStore(tc.clusters[0] as Cluster, { keysMax: 10 })
   store.init({ windowMs: 600_000 })
@@ -98,7 +98,7 @@ test('a full table forgets the oldest window, a window ends, and long keys are t
   t.is(await hits(store, 'short'), 1)
 })
 
-test('all hits of a limiter are forgotten on all servers, and no answer names more time than the window has', async (t) => {
+test('resetAll() clears one limiter on all servers, and no TTL exceeds the window', async (t) => {
   await using tc = await createPatientCluster(3)
   const [a, b] = stores(tc.clusters, { prefix: 'a ' }) as [Store, Store]
   const [other] = stores(tc.clusters, { prefix: 'b ' }) as [Store]
@@ -132,10 +132,10 @@ async function app(t: ExecutionContext, cluster: Cluster): Promise<FastifyInstan
   return server
 }
 
-test.serial('Fastify servers count together, each route for itself', async (t) => {
+test.serial('Fastify servers share their counts, with a separate limit for each route', async (t) => {
   await using tc = await createPatientCluster(2)
   const servers = await Promise.all(tc.clusters.map((cluster) => app(t, cluster)))
-  const ask = async (url: string): Promise<unknown[][]> => {
+  const request = async (url: string): Promise<unknown[][]> => {
     const found: unknown[][] = []
     for (const server of [...servers, ...servers]) {
       const { statusCode, headers } = await server.inject(url)
@@ -145,13 +145,13 @@ test.serial('Fastify servers count together, each route for itself', async (t) =
     }
     return found
   }
-  t.deepEqual(await ask('/'), [
+  t.deepEqual(await request('/'), [
     [200, '2', 10],
     [200, '1', 10],
     [200, '0', 10],
     [429, '0', 10],
   ])
-  t.deepEqual(await ask('/own'), [
+  t.deepEqual(await request('/own'), [
     [200, '0', 10],
     [429, '0', 10],
     [429, '0', 20],

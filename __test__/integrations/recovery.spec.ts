@@ -7,7 +7,7 @@ import {
 } from '../../ts/integrations/socket-io/recovery.js'
 import { until } from '../support/until.js'
 
-// Recovery compares ages, so a pause of this process between two calls would change its results.
+// Freeze the clock. Recovery compares ages, so a pause between two calls would change its results.
 let now = 0
 performance.now = () => now
 
@@ -23,7 +23,7 @@ const session = (pid: string): DisconnectedSession['session'] => ({
   data: 1,
 })
 
-test('servers that heard packets in another order agree on what a client missed', (t) => {
+test('servers that received packets in different orders agree on which ones a client missed', (t) => {
   const [a, b] = [new Recovery('a', 60_000), new Recovery('b', 60_000)]
   const offsets = ['x1', 'y1', 'x2', 'y2'].map((text) =>
     a.retain(text[0] ?? '', Number(text[1]), [text], ALL),
@@ -37,7 +37,7 @@ test('servers that heard packets in another order agree on what a client missed'
   t.deepEqual(missed, [['y1', 'y2', 'x2', 'x3'], ['y2', 'x2', 'x3'], ['y2', 'x3'], ['x3']])
 })
 
-test('a session is given away once, and not for an offset that is made up or too old', (t) => {
+test('take() returns a session once, and rejects an invalid or expired offset', (t) => {
   const a = new Recovery('a', 60_000)
   const offset = a.retain('a', a.next, [1], ALL)
   t.is(a.next, 2)
@@ -59,7 +59,7 @@ test('a session is given away once, and not for an offset that is made up or too
   t.is(parseResumeRequest('p'.repeat(70), 'ab01 7'), undefined)
 })
 
-test('what a server leaves behind serves as well as the server itself', (t) => {
+test('a handover restores the same sessions as the server that closed', (t) => {
   const [a, b] = [new Recovery('a', 60_000), new Recovery('b', 60_000)]
   t.deepEqual(a.createHandover(), [])
   const texts = ['x1', 'y1', 'x2', 'y2']
@@ -79,7 +79,7 @@ test('what a server leaves behind serves as well as the server itself', (t) => {
   t.is(take(b, 'p1', 'a 4'), undefined)
 })
 
-test('a server that has not heard all of it restores nothing', (t) => {
+test('restore() fails on a server that lacks some of the missed packets', (t) => {
   const [a, late, gap] = [1, 2, 3].map((n) => new Recovery(`${n}`, 60_000)) as [Recovery, Recovery, Recovery]
   const [first = '', second = ''] = [1, 2, 3].map((n) => a.retain('x', n, [n], ALL))
   for (const n of [3]) late.retain('x', n, [n], ALL)
@@ -94,7 +94,7 @@ test('a server that has not heard all of it restores nothing', (t) => {
   t.is(restored(gap, first), undefined)
 })
 
-test('a client of a new server is not sent what was emitted before that server started', (t) => {
+test("restore() omits packets emitted before the client's server started", (t) => {
   const [old, expired] = [new Recovery('b', 60_000), new Recovery('c', 60_000, 1_000)]
   for (const n of [1, 2, 3, 4]) for (const one of [old, expired]) one.retain('x', n, [`x${n}`], ALL)
   now += 1_000
@@ -102,7 +102,7 @@ test('a client of a new server is not sent what was emitted before that server s
   const offset = young.retain('a', 1, ['a1'], ALL)
   for (const one of [old, expired]) {
     one.retain('a', 1, ['a1'], ALL)
-    // Has not reached the new server yet.
+    // This packet has not reached the new server yet.
     one.retain('y', 1, ['y1'], ALL)
   }
   young.persist(session('q'))
@@ -114,7 +114,7 @@ test('a client of a new server is not sent what was emitted before that server s
   }
 })
 
-test('a server that started after a missed packet restores nothing, also if it never heard its sender', (t) => {
+test('restore() fails on a server that started after a missed packet, even if the sender is unknown to it', (t) => {
   const a = new Recovery('a', 60_000)
   const [first = '', second = ''] = [1, 2].map((n) => a.retain('x', n, [n], ALL))
   a.retain('x', 3, [3], { rooms: ['another'], except: [] })
@@ -128,7 +128,7 @@ test('a server that started after a missed packet restores nothing, also if it n
   t.deepEqual(restored(second), [])
 })
 
-test('packets take no more memory than they may, and none when their time is over', async (t) => {
+test('retained packets stay within the byte limit, and are freed when they expire', async (t) => {
   const a = new Recovery('a', 60_000, 1_000_000)
   const offsets = [...Array(40).keys()].map((n) => a.retain('a', n + 1, ['\u6f22'.repeat(20_000)], ALL))
   t.true(a.bytes > 900_000 && a.bytes <= 1_000_000, `${a.bytes}`)
@@ -138,12 +138,12 @@ test('packets take no more memory than they may, and none when their time is ove
   const short = new Recovery('a', 10)
   short.retain('a', 1, ['x'.repeat(1_000)], ALL)
   t.true(short.bytes > 1_000)
-  // No later packet frees the memory here, only the timer.
+  // No further packet arrives, so only the sweep timer can free the memory.
   now += 10
   await until(() => short.bytes === 0, { everyMs: 50 })
 })
 
-test('rooms decide, and the table has an end', (t) => {
+test('restore() filters packets by room, and fails once missed packets have been evicted', (t) => {
   const a = new Recovery('a', 600_000)
   const offset = a.retain('a', 1, [1], ALL)
   a.retain('a', 2, [2], { rooms: ['room', 'other'], except: [] })

@@ -14,7 +14,7 @@ process.removeAllListeners('warning').on('warning', ({ message }) => warnings.pu
 
 const urlOf = (io: Server): string => `http://127.0.0.1:${(io.httpServer.address() as AddressInfo).port}`
 
-/** Two servers with connection state recovery that know each other. */
+/** Starts two servers with connection state recovery, and waits until they know each other. */
 async function servers(t: ExecutionContext): Promise<[Server, Server]> {
   const tc = await createTestCluster(2)
   t.teardown(() => tc[Symbol.asyncDispose]())
@@ -38,7 +38,7 @@ async function client(t: ExecutionContext, io: Server): Promise<[Socket, ServerS
 }
 
 /** Breaks a connection, calls `meanwhile`, and reconnects the client to a server. */
-async function comeBack(
+async function reconnect(
   [socket, served]: [Socket, ServerSocket],
   to: Server,
   meanwhile: () => unknown,
@@ -81,7 +81,7 @@ test('a socket that cannot be encoded does not fail fetchSockets for the others'
   t.true(warnings.some((text) => text.includes('without its auth or data')))
 })
 
-test('fetchSockets answers whatever the depth of a socket with binary data', async (t) => {
+test('fetchSockets() succeeds for binary socket data at any nesting depth', async (t) => {
   const [a, b] = await servers(t)
   const [, served] = await client(t, b)
   for (let depth = 500; depth < 12_000; depth = Math.ceil(depth * 1.15)) {
@@ -93,16 +93,16 @@ test('fetchSockets answers whatever the depth of a socket with binary data', asy
 test('a broadcast that cannot be encoded is dropped with a warning, and later ones are recovered', async (t) => {
   const [a, b] = await servers(t)
   const both = await client(t, b)
-  const heard: unknown[] = []
-  both[0].on('said', (what) => heard.push(what))
+  const received: unknown[] = []
+  both[0].on('said', (what) => received.push(what))
   a.emit('said', 'first')
-  await until(() => heard.length >= 1)
-  await comeBack(both, b, async () => {
+  await until(() => received.length >= 1)
+  await reconnect(both, b, async () => {
     for (const what of [nested(30_000), 1n, 'last']) a.emit('said', what)
     await a.fetchSockets()
   })
-  await until(() => heard.length >= 2)
-  t.deepEqual(heard, ['first', 'last'])
+  await until(() => received.length >= 2)
+  t.deepEqual(received, ['first', 'last'])
   t.true(both[0].recovered)
   t.true(warnings.some((text) => text.includes('could not be encoded')))
 })
@@ -113,6 +113,6 @@ test('a server that closes hands over the other sessions if one cannot be encode
   odd[1].data = { deep: nested(30_000) }
   b.emit('said')
   await once(plain[0] as never, 'said')
-  await comeBack(plain, a, () => b.close())
+  await reconnect(plain, a, () => b.close())
   t.true(plain[0].recovered)
 })

@@ -30,13 +30,13 @@ async function client(t: ExecutionContext, url: string): Promise<Socket> {
 
 const countOf = (io: Server): Promise<number> => io.of('/').adapter.serverCount()
 
-/** As Socket.IO up to 4.8.1, which never calls `init`. */
+/** Imitates Socket.IO up to 4.8.1, which never calls `init`. */
 const withoutInit = (create: Factory): Factory =>
   function adapter(namespace) {
     return Object.assign(create(namespace), { init() {} })
   }
 
-test('a server that is created after its member has joined finds the others without a call of init', async (t) => {
+test('a server created after its member has joined discovers the others without init()', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const first = await server(t, withoutInit(createAdapter(a, PATIENT)))
@@ -51,7 +51,7 @@ test('a server that is created after its member has joined finds the others with
   await until(async () => (await countOf(first.io)) === 1)
 })
 
-test('the first client starts a cluster that starts on first use, and gets broadcasts to its room', async (t) => {
+test('the first client starts a lazy cluster, and receives broadcasts to its room', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const emitter = new Server({ adapter: createAdapter(a, PATIENT) })
@@ -62,9 +62,9 @@ test('the first client starts a cluster that starts on first use, and gets broad
   await once(http, 'listening')
   const socket = await client(t, `http://127.0.0.1:${(http.address() as AddressInfo).port}`)
   await until(async () => (await countOf(emitter)) === 2)
-  const heard = once(socket as never, 'say')
+  const received = once(socket as never, 'say')
   emitter.to('room').emit('say', 1)
-  t.deepEqual(await heard, [1])
+  t.deepEqual(await received, [1])
 })
 
 test.serial(
@@ -78,11 +78,11 @@ test.serial(
     ]
     await until(async () => (await countOf(from.io)) === 2 && (await countOf(to.io)) === 2)
     const clients = await Promise.all(Array.from({ length: 40 }, () => client(t, from.url)))
-    const heard = clients.map((socket) => once(socket as never, 'say'))
+    const received = clients.map((socket) => once(socket as never, 'say'))
     from.io.emit('say')
-    await Promise.all(heard)
+    await Promise.all(received)
 
-    // While handlers run in one turn, this server cannot answer the requests of others for their clients' sessions.
+    // If all handlers ran in one turn, this server could not respond to other servers' session requests.
     const turns = new Set<number>()
     let turn = 0
     const count = (): void => {

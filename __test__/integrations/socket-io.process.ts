@@ -1,4 +1,4 @@
-// A server of its own, which the test kills.
+// A Socket.IO server in a separate process, so that a test can kill it.
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { Server } from 'socket.io'

@@ -16,11 +16,13 @@ import { createPatientCluster } from '../support/cluster.js'
 import { Process } from '../support/process.js'
 import { until } from '../support/until.js'
 
-/** A heartbeat that tells nothing during a test: what is known of other servers comes from the cluster. */
+/**
+ * Heartbeats are too rare to occur during a test, so servers learn of each other only through the cluster.
+ */
 const SLOW: AdapterOptions = {
   heartbeatInterval: 600_000,
   heartbeatTimeout: 3_600_000,
-  // Busy machines answer late.
+  // Busy machines respond slowly.
   requestsTimeout: 60_000,
 }
 
@@ -44,14 +46,17 @@ async function client(t: ExecutionContext, port: number, path = ''): Promise<Soc
   return socket
 }
 
-/** Resolves when the servers of these know `count` servers in all. */
-async function known(count: number, ...servers: Server[]): Promise<void> {
+/** Waits until each of these servers counts `count` servers. */
+async function untilServerCount(count: number, ...servers: Server[]): Promise<void> {
   for (const io of servers) {
     await until(async () => (await io.of('/').adapter.serverCount()) === count)
   }
 }
 
-/** Moves the library's clock forward until the test ends. The test must be serial, because the whole file shares that clock. */
+/**
+ * Moves the library's clock forward until the test ends. The test must be serial, because the whole file
+ * shares that clock.
+ */
 function advanceClock(t: ExecutionContext, ms: number): void {
   const { now } = performance
   performance.now = () => now() + ms
@@ -60,13 +65,13 @@ function advanceClock(t: ExecutionContext, ms: number): void {
   })
 }
 
-test('two processes: whole messages in order, answers of all, and no wait for a server that was killed', async (t) => {
+test('two processes exchange ordered messages and acknowledgements, and stop waiting for a killed server', async (t) => {
   await using cluster = await Cluster.start({ profile: 'local' })
   const [io, port] = await server(t, cluster)
   const other = await Process.start(t, new URL('./socket-io.process.ts', import.meta.url), {
     SEED: cluster.self.address,
   })
-  await known(2, io)
+  await untilServerCount(2, io)
   const [near, far] = await Promise.all([client(t, port), client(t, await other.call<number>('port'))])
 
   const numbers: number[] = []
@@ -91,12 +96,12 @@ test('two processes: whole messages in order, answers of all, and no wait for a 
 
   near.on('ask', (answer) => answer('near'))
   far.on('ask', () => {})
-  // The client of the other server does not answer, and then its server is killed.
-  const asked = io.timeout(110_000).emitWithAck('ask')
+  // The other server's client never acknowledges, and then its server is killed.
+  const acknowledged = io.timeout(110_000).emitWithAck('ask')
   await once(far as never, 'ask')
   await other.end('SIGKILL')
-  t.deepEqual(await asked, ['near'])
-  // It ends when the member is declared dead, long before this time is over.
+  t.deepEqual(await acknowledged, ['near'])
+  // This resolves when the member is declared dead, long before the timeout.
   const left = await io.timeout(110_000).fetchSockets()
   t.deepEqual(
     left.map(({ id }) => id),
@@ -105,7 +110,7 @@ test('two processes: whole messages in order, answers of all, and no wait for a 
   t.is(await io.of('/').adapter.serverCount(), 1)
 })
 
-test('namespaces of any name, each for itself; what is closed leaves nothing behind', async (t) => {
+test('namespaces with any name are isolated, and close() removes the listeners of an adapter', async (t) => {
   await using tc = await createTestCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const before = a.listenerCount('memberDied')
@@ -113,70 +118,70 @@ test('namespaces of any name, each for itself; what is closed leaves nothing beh
   const names = ['/admin', `/${'ü'.repeat(200)}`]
   for (const name of names) for (const io of [near, far]) io.of(name)
   const sockets = await Promise.all(['', ...names].map((name) => client(t, port, name)))
-  await known(2, near, far)
-  const heard: string[] = []
-  for (const [i, socket] of sockets.entries()) socket.on('to', (name) => heard.push(`${i} ${name}`))
-  // Each has a connection of its own.
+  await untilServerCount(2, near, far)
+  const received: string[] = []
+  for (const [i, socket] of sockets.entries()) socket.on('to', (name) => received.push(`${i} ${name}`))
+  // Each client has its own connection, so wait for all of them.
   const all = sockets.map((socket) => once(socket as never, 'to'))
   for (const name of [...names, '/']) near.of(name).emit('to', name.slice(0, 6))
   await Promise.all(all)
-  t.deepEqual(heard.sort(), ['0 /', '1 /admin', '2 /üüüüü'])
+  t.deepEqual(received.sort(), ['0 /', '1 /admin', '2 /üüüüü'])
 
   t.is(a.listenerCount('memberDied'), before + 1)
   await near.close()
   t.is(a.listenerCount('memberDied'), before)
-  await known(1, far)
+  await untilServerCount(1, far)
 })
 
-test('a member that stops, comes back under its name, and is cut off for a while', async (t) => {
+test('serverCount() follows a partition, a pause, a crash and a restart under the same name', async (t) => {
   await using tc = await createTestCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const [[near], [far, port]] = await Promise.all([server(t, a), server(t, b)])
   await client(t, port)
-  await known(2, near, far)
+  await untilServerCount(2, near, far)
 
   tc.isolate(1)
-  await known(1, near, far)
+  await untilServerCount(1, near, far)
   tc.heal()
-  await known(2, near, far)
+  await untilServerCount(2, near, far)
 
-  // A process that stands still is taken for dead, and does not learn that when it goes on.
+  // Simulate a paused process: it is declared dead, and does not find that out when it resumes.
   const stopped = a.member('m1') as Member
   a.emit('memberDied', stopped)
-  await known(1, near)
+  await untilServerCount(1, near)
   a.emit('memberRevived', stopped)
-  await known(2, near)
+  await untilServerCount(2, near)
   t.is((await near.fetchSockets()).length, 1)
 
-  // Its clients stay, and hear what it says itself.
+  // A server whose member has stopped still serves its own clients.
   await tc.kill(1)
   t.is((await far.fetchSockets()).length, 1)
-  await known(1, far)
+  await untilServerCount(1, far)
   const again = await tc.add({ name: 'm1' })
-  const [anew] = await server(t, again)
-  await known(2, near, anew)
+  const [restarted] = await server(t, again)
+  await untilServerCount(2, near, restarted)
 })
 
 for (const [what, leave] of [
   ['whose connection breaks', async (_io: Server, socket: Socket) => void socket.io.engine.close()],
   ['whose server closes', async (io: Server) => io.close()],
 ] as const) {
-  test(`a client ${what} comes back to another server and gets what it missed`, async (t) => {
+  test(`a client ${what} reconnects to another server and receives its missed packets`, async (t) => {
     await using tc = await createTestCluster(3)
     const options = { connectionStateRecovery: { maxDisconnectionDuration: 600_000 } }
     const started = await Promise.all(tc.clusters.map((cluster) => server(t, cluster, options)))
     const [[a, from], [b, to], [c]] = started as [[Server, number], [Server, number], [Server, number]]
-    await known(3, a, b, c)
+    await untilServerCount(3, a, b, c)
     const socket = connect(`http://127.0.0.1:${from}`, { transports: ['websocket'], reconnection: false })
     t.teardown(() => socket.disconnect())
-    const heard: unknown[] = []
-    /** Resolves when the client hears the word. */
-    const hears = (last: string): Promise<void> =>
+    const received: unknown[] = []
+    /** Resolves when the client receives the word `last`. */
+    const untilReceived = (last: string): Promise<void> =>
       new Promise((resolve) => {
-        socket.on('say', function hear(word) {
-          heard.push(word)
+        socket.on('say', function listener(word) {
+          received.push(word)
           if (word !== last) return
-          socket.off('say', hear)
+          socket.off('say', listener)
           resolve()
         })
       })
@@ -186,7 +191,7 @@ for (const [what, leave] of [
     })
     await once(socket as never, 'connect')
     const { id = '' } = socket
-    const first = hears('first')
+    const first = untilReceived('first')
     b.emit('say', 'first')
     await first
 
@@ -199,7 +204,7 @@ for (const [what, leave] of [
     b.to('room').emit('say', 'by b')
 
     const there = new Promise<ServerSocket>((resolve) => b.once('connection', resolve))
-    const rest = hears('now')
+    const rest = untilReceived('now')
     Object.assign(socket.io, { uri: `http://127.0.0.1:${to}` })
     socket.connect()
     const again = await there
@@ -210,7 +215,7 @@ for (const [what, leave] of [
     await rest
     t.true(socket.recovered)
     t.deepEqual(
-      [...heard.slice(0, 1), ...heard.slice(1, 3).sort(), ...heard.slice(3)],
+      [...received.slice(0, 1), ...received.slice(1, 3).sort(), ...received.slice(3)],
       ['first', 'by b', 'by c', 'now'],
     )
   })
@@ -221,12 +226,12 @@ const PLACES = [
   ['two members, one of which has two servers', [0, 0, 1]],
 ] as const
 for (const [where, places] of PLACES) {
-  test(`a client that gets nothing between its breaks is recovered by one server after the other, of ${where}`, async (t) => {
+  test(`a client that receives nothing between reconnects is recovered each time, with ${where}`, async (t) => {
     await using tc = await createTestCluster(Math.max(...places) + 1)
     const options = { connectionStateRecovery: { maxDisconnectionDuration: 600_000 } }
     const started = await Promise.all(places.map((at) => server(t, tc.clusters[at] as Cluster, options)))
     const [a, b, c] = started as [[Server, number], [Server, number], [Server, number]]
-    await known(3, ...started.map(([io]) => io))
+    await untilServerCount(3, ...started.map(([io]) => io))
     const socket = connect(`http://127.0.0.1:${a[1]}`, { transports: ['websocket'], reconnection: false })
     t.teardown(() => socket.disconnect())
     await once(socket as never, 'connect')
@@ -250,7 +255,7 @@ for (const [where, places] of PLACES) {
   })
 }
 
-test('the clients of a server are told in as many messages as they need', async (t) => {
+test('fetchSockets() splits a response that exceeds the message size limit', async (t) => {
   await using tc = await createPatientCluster(2, { limits: { valueBytesMax: 5_000 } })
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const [[near], [far, port]] = await Promise.all([server(t, a), server(t, b)])
@@ -258,24 +263,24 @@ test('the clients of a server are told in as many messages as they need', async 
     socket.data.text = 'x'.repeat(2_000)
   })
   const clients = await Promise.all(Array.from({ length: 7 }, () => client(t, port)))
-  await known(2, near, far)
+  await untilServerCount(2, near, far)
   const sockets = await near.fetchSockets()
   t.deepEqual(sockets.map(({ id }) => id).sort(), clients.map(({ id }) => id).sort())
   t.true(sockets.every(({ data }) => data.text.length === 2_000))
 })
 
-test('a client is recovered whose last message came from a server without recovery', async (t) => {
+test('a client is recovered when its last packet came from a server without recovery', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const [io, port] = await server(t, a, { connectionStateRecovery: {} })
   const emitter = new Server({ adapter: createAdapter(b, SLOW) })
   t.teardown(() => emitter.of('/').adapter.close())
-  await known(2, io, emitter)
+  await untilServerCount(2, io, emitter)
   const socket = await client(t, port)
   const { id } = socket
-  const said = once(socket as never, 'say')
+  const delivered = once(socket as never, 'say')
   emitter.emit('say', 1)
-  await said
+  await delivered
   const gone = once(io.of('/').sockets.get(id ?? '') as never, 'disconnect')
   const missed = once(socket as never, 'say')
   socket.io.engine.close()
@@ -286,14 +291,15 @@ test('a client is recovered whose last message came from a server without recove
   t.is(socket.id, id)
 })
 
-test('what cannot be sent to others is a warning, once, and reaches the own clients', async (t) => {
+test('an oversized broadcast warns once, and still reaches the local clients', async (t) => {
   await using tc = await createPatientCluster(2, { limits: { valueBytesMax: 1_000 } })
   const [io, port] = await server(t, tc.clusters[0] as Cluster)
   const socket = await client(t, port)
   const warnings: Error[] = []
-  const hear = (warning: Error): unknown => warning.message.startsWith('Socket.IO') && warnings.push(warning)
-  process.on('warning', hear)
-  t.teardown(() => process.off('warning', hear))
+  const listener = (warning: Error): unknown =>
+    warning.message.startsWith('Socket.IO') && warnings.push(warning)
+  process.on('warning', listener)
+  t.teardown(() => process.off('warning', listener))
   const texts: string[] = []
   socket.on('text', (text) => texts.push(text))
   const done = once(socket as never, 'done')
@@ -308,20 +314,20 @@ test('what cannot be sent to others is a warning, once, and reaches the own clie
   t.like(warnings[0]?.cause, { code: 'ERR_HEARSAY_VALUE' })
 })
 
-test('a client is recovered that is back before its server has noticed the end of its connection', async (t) => {
+test('a client is recovered if it reconnects before its old server notices the disconnect', async (t) => {
   await using tc = await createPatientCluster(2)
   const options = { connectionStateRecovery: {} }
   const [[a, from], [b, to]] = (await Promise.all(
     tc.clusters.map((cluster) => server(t, cluster, options)),
   )) as [[Server, number], [Server, number]]
-  await known(2, a, b)
+  await untilServerCount(2, a, b)
   const before = await client(t, from)
   const { id } = before
-  const said = once(before as never, 'say')
+  const delivered = once(before as never, 'say')
   b.emit('say', 1)
-  await said
+  await delivered
   const { _pid, _lastOffset } = before as unknown as { _pid: string; _lastOffset: string }
-  // What a client sends that comes back.
+  // Each new client sends the session ID and offset of the first one, as in a reconnect.
   for (const [port, io] of [
     [to, b],
     [from, a],
@@ -342,95 +348,86 @@ test('a client is recovered that is back before its server has noticed the end o
   t.false(before.connected)
 })
 
-test.serial(
-  'what is said to a room goes to the servers that have clients there, and to no others',
-  async (t) => {
-    await using tc = await createPatientCluster(6)
-    const started = await Promise.all(tc.clusters.map((cluster) => server(t, cluster)))
-    const [[near], [far, port], ...rest] = started as [
-      [Server, number],
-      [Server, number],
-      ...[Server, number][],
-    ]
-    for (const io of [near, far]) for (const name of ['/x', '/x y']) io.of(name)
-    await known(6, ...started.map(([io]) => io))
-    const [one, two] = await Promise.all([client(t, port), client(t, port)])
-    near.in(one.id ?? '').socketsJoin('a')
-    near.in(two.id ?? '').socketsJoin(['a', 'b'])
-    const heard: number[] = []
-    for (const socket of [one, two]) socket.on('say', (n) => heard.push(n))
-    const told = async (rooms: string | string[], n: number): Promise<void> => {
-      const last = [one, two].map((socket) => once(socket as never, 'last'))
-      near.to(rooms).emit('say', n)
-      near.to('a').emit('last')
-      await Promise.all(last)
-    }
-    // The clients have just been let in, and the members are new: this goes to all.
-    await told('a', 0)
-    await tc.clusters[1]?.broadcast('barrier').reached()
-    advanceClock(t, 3_100)
+test.serial('a room broadcast goes only to the servers that have clients in the room', async (t) => {
+  await using tc = await createPatientCluster(6)
+  const started = await Promise.all(tc.clusters.map((cluster) => server(t, cluster)))
+  const [[near], [far, port], ...rest] = started as [
+    [Server, number],
+    [Server, number],
+    ...[Server, number][],
+  ]
+  for (const io of [near, far]) for (const name of ['/x', '/x y']) io.of(name)
+  await untilServerCount(6, ...started.map(([io]) => io))
+  const [one, two] = await Promise.all([client(t, port), client(t, port)])
+  near.in(one.id ?? '').socketsJoin('a')
+  near.in(two.id ?? '').socketsJoin(['a', 'b'])
+  const received: number[] = []
+  for (const socket of [one, two]) socket.on('say', (n) => received.push(n))
+  const emitTo = async (rooms: string | string[], n: number): Promise<void> => {
+    const last = [one, two].map((socket) => once(socket as never, 'last'))
+    near.to(rooms).emit('say', n)
+    near.to('a').emit('last')
+    await Promise.all(last)
+  }
+  // The members and room memberships are new, so during the grace periods this goes to all servers.
+  await emitTo('a', 0)
+  await tc.clusters[1]?.broadcast('barrier').reached()
+  advanceClock(t, 3_100)
 
-    const delivered = (): number[] => tc.clusters.map((cluster) => cluster.metrics().messages.delivered)
-    const before = delivered()
-    for (let n = 1; n <= 100; n++) near.to('a').emit('say', n)
-    near.to('nobody').emit('say', 102)
-    await told(['a', 'b'], 101)
-    const after = delivered()
-    t.deepEqual(
-      heard.sort((x, y) => x - y),
-      [...Array(102).keys()].flatMap((n) => [n, n]),
-    )
-    const got = after.map((count, i) => count - (before[i] ?? 0))
-    t.true((got[1] ?? 0) >= 102, `${got}`)
-    for (const count of got.slice(2)) t.true(count < 10, `${got}`)
-    t.log(`messages that each server got: ${got}`)
+  const delivered = (): number[] => tc.clusters.map((cluster) => cluster.metrics().messages.delivered)
+  const before = delivered()
+  for (let n = 1; n <= 100; n++) near.to('a').emit('say', n)
+  near.to('nobody').emit('say', 102)
+  await emitTo(['a', 'b'], 101)
+  const after = delivered()
+  t.deepEqual(
+    received.sort((x, y) => x - y),
+    [...Array(102).keys()].flatMap((n) => [n, n]),
+  )
+  const got = after.map((count, i) => count - (before[i] ?? 0))
+  t.true((got[1] ?? 0) >= 102, `${got}`)
+  for (const count of got.slice(2)) t.true(count < 10, `${got}`)
+  t.log(`messages that each server got: ${got}`)
 
-    // Rooms are told apart, whatever they are called.
-    const odd: unknown[] = []
-    one.on('odd', (name) => odd.push(name))
-    far.sockets.sockets.get(one.id ?? '')?.join([5, '5', '\ud800'] as string[])
-    const beside = await client(t, port, '/x y')
-    far
-      .of('/x y')
-      .sockets.get(beside.id ?? '')
-      ?.join('z')
-    near.of('/x').to('y z').emit('odd', 'of another namespace')
-    near.to(5 as never).emit('odd', 5)
-    near.to('\ud800').emit('odd', 'half')
-    await told('a', 103)
-    // The client has just come into these rooms: what is said to them may be late, also later than the rest, but is never lost.
-    await until(() => odd.length >= 2)
-    await told('a', 104)
-    t.deepEqual(odd.sort(), [5, 'half'])
-    const rooms = await (near.of('/').adapter as ClusterWideAdapter).allRooms()
-    const names = [
-      ...[one, two].map(({ id }) => id as string),
-      'a',
-      'b',
-      5 as unknown as string,
-      '5',
-      '\ud800',
-    ]
-    t.deepEqual([...rooms].sort(), names.sort())
-    t.is(await far.of('/x y').adapter.serverCount(), 2)
+  // Rooms stay distinct, whatever their names and types.
+  const odd: unknown[] = []
+  one.on('odd', (name) => odd.push(name))
+  far.sockets.sockets.get(one.id ?? '')?.join([5, '5', '\ud800'] as string[])
+  const beside = await client(t, port, '/x y')
+  far
+    .of('/x y')
+    .sockets.get(beside.id ?? '')
+    ?.join('z')
+  near.of('/x').to('y z').emit('odd', 'of another namespace')
+  near.to(5 as never).emit('odd', 5)
+  near.to('\ud800').emit('odd', 'half')
+  await emitTo('a', 103)
+  // The client has just joined these rooms, so their packets may arrive late or out of order, but are never
+  // lost.
+  await until(() => odd.length >= 2)
+  await emitTo('a', 104)
+  t.deepEqual(odd.sort(), [5, 'half'])
+  const rooms = await (near.of('/').adapter as ClusterWideAdapter).allRooms()
+  const names = [...[one, two].map(({ id }) => id as string), 'a', 'b', 5 as unknown as string, '5', '\ud800']
+  t.deepEqual([...rooms].sort(), names.sort())
+  t.is(await far.of('/x y').adapter.serverCount(), 2)
 
-    // One that recovers its clients needs everything.
-    const [io] = rest[0] as [Server, number]
-    await io.close()
-    const [keeper, at] = await server(t, tc.clusters[2] as Cluster, { connectionStateRecovery: {} })
-    await known(6, near, keeper)
-    const socket = await client(t, at)
-    near.emit('all')
-    await once(socket as never, 'all')
-    const { id = '' } = socket
-    const gone = once(keeper.of('/').sockets.get(id) as never, 'disconnect')
-    // Ends the grace period in which all packets go to all servers anyway.
-    advanceClock(t, 2_100)
-    const missed = once(socket as never, 'missed')
-    socket.io.engine.close()
-    await gone
-    near.to(id).emit('missed', 1)
-    t.is((await missed)[0], 1)
-    t.true(socket.recovered)
-  },
-)
+  // A server with connection state recovery receives all packets.
+  const [io] = rest[0] as [Server, number]
+  await io.close()
+  const [recovering, at] = await server(t, tc.clusters[2] as Cluster, { connectionStateRecovery: {} })
+  await untilServerCount(6, near, recovering)
+  const socket = await client(t, at)
+  near.emit('all')
+  await once(socket as never, 'all')
+  const { id = '' } = socket
+  const gone = once(recovering.of('/').sockets.get(id) as never, 'disconnect')
+  // Ends the grace period in which all packets go to all servers anyway.
+  advanceClock(t, 2_100)
+  const missed = once(socket as never, 'missed')
+  socket.io.engine.close()
+  await gone
+  near.to(id).emit('missed', 1)
+  t.is((await missed)[0], 1)
+  t.true(socket.recovered)
+})

@@ -8,24 +8,24 @@ import { HOST_TESTS } from '../package/host-tests.mjs'
 
 const range = ['4.4.0', '6.0.0'] as const
 
-test('a version that is too old is refused, one that is too new gives a warning', (t) => {
-  const told = (...found: string[]) => judge('cron', 'a-cron', range, found)
-  for (const good of ['4.4.0', '4.10.1', '5.0.0-rc.1', '5.99.0+build']) t.is(told(good), undefined, good)
+test('judge() throws for a version that is too old, and warns for one that is too new', (t) => {
+  const verdict = (...found: string[]) => judge('cron', 'a-cron', range, found)
+  for (const good of ['4.4.0', '4.10.1', '5.0.0-rc.1', '5.99.0+build']) t.is(verdict(good), undefined, good)
   for (const old of ['4.3.9', '3.99.99', '0.1.0']) {
-    t.throws(() => told(old), {
+    t.throws(() => verdict(old), {
       code: 'ERR_HEARSAY_VERSION',
       message: `hearsay/cron supports a-cron >=4.4.0 <6.0.0, and found ${old}`,
     })
   }
-  t.is(told('6.0.0'), 'hearsay/cron supports a-cron >=4.4.0 <6.0.0, and found 6.0.0')
-  t.is(told(), undefined, 'not found')
-  t.is(told('3.0.0', '4.4.0'), undefined, 'the application has another one')
+  t.is(verdict('6.0.0'), 'hearsay/cron supports a-cron >=4.4.0 <6.0.0, and found 6.0.0')
+  t.is(verdict(), undefined, 'not found')
+  t.is(verdict('3.0.0', '4.4.0'), undefined, 'the application has another one')
 })
 
-test('the version is found beside a file, whatever the library exports', (t) => {
-  const folder = mkdtempSync(join(tmpdir(), 'hearsay-supported-'))
-  t.teardown(() => rmSync(folder, { recursive: true, force: true }))
-  const library = join(folder, 'node_modules', '@some', 'library')
+test('versionFrom() finds the version of a library that does not export its package.json', (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'hearsay-supported-'))
+  t.teardown(() => rmSync(directory, { recursive: true, force: true }))
+  const library = join(directory, 'node_modules', '@some', 'library')
   mkdirSync(join(library, 'dist'), { recursive: true })
   writeFileSync(
     join(library, 'package.json'),
@@ -33,8 +33,8 @@ test('the version is found beside a file, whatever the library exports', (t) => 
   )
   writeFileSync(join(library, 'dist', 'package.json'), '{"type":"commonjs"}')
   writeFileSync(join(library, 'dist', 'a.js'), '')
-  t.is(versionFrom(join(folder, 'program.js'), '@some/library'), '1.2.3')
-  t.is(versionFrom(join(folder, 'program.js'), '@some/other'), undefined)
+  t.is(versionFrom(join(directory, 'program.js'), '@some/library'), '1.2.3')
+  t.is(versionFrom(join(directory, 'program.js'), '@some/other'), undefined)
   t.is(versionFrom('', '@some/library'), undefined)
 })
 

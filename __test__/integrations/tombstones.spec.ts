@@ -1,4 +1,4 @@
-// Expired and deleted keys of integrations leave the state soon after their TTL.
+// The integrations' expired and deleted keys are removed from the state soon after their TTL.
 import { promisify } from 'node:util'
 import test from 'ava'
 import type { Cluster } from '../../ts/index.js'
@@ -8,8 +8,8 @@ import { hearsayDriver } from '../../ts/integrations/unstorage.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { until } from '../support/until.mjs'
 
-/** Waits until each member holds exactly so many keys and tombstones. */
-async function levelOff(clusters: readonly Cluster[], keys: number, tombstones: number): Promise<void> {
+/** Waits until each member has exactly these numbers of keys and tombstones. */
+async function untilStoreHas(clusters: readonly Cluster[], keys: number, tombstones: number): Promise<void> {
   const counts = () => clusters.map((cluster) => cluster.metrics().store)
   const isDone = () => counts().every((of) => of.keys === keys && of.tombstones === tombstones)
   await until('tombstones to go', 120_000, async () => isDone() || JSON.stringify(counts()))
@@ -26,7 +26,7 @@ test('expired sessions, items, verifications and claims leave nothing in the sta
   t.true(await a.claim('job', { ttlMs: 1_000 }))
   // The application's own keys keep their tombstones.
   a.state.set('own', 1, { ttlMs: 1 })
-  await levelOff(tc.clusters, 0, 1)
+  await untilStoreHas(tc.clusters, 0, 1)
 })
 
 test('an item that replaces one without a TTL keeps its tombstone, and watchers know its writer', async (t) => {
@@ -38,5 +38,5 @@ test('an item that replaces one without a TTL keeps its tombstone, and watchers 
   await items.setItem?.('replaced', 'text', { ttl: 1 })
   await items.setItem?.('short', 'text', { ttl: 5 })
   t.is((await changes.next()).value?.origin, a.self.name)
-  await levelOff(tc.clusters, 0, 1)
+  await untilStoreHas(tc.clusters, 0, 1)
 })

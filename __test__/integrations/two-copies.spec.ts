@@ -115,7 +115,7 @@ test('another copy instruments a member, whose callbacks then leave the trace', 
   t.deepEqual(entered, [undefined])
 })
 
-test('instanceof recognizes the errors of another copy, and still tells classes apart', async (t) => {
+test('instanceof recognizes the errors of another copy, and still distinguishes classes', async (t) => {
   class Special extends HearsayError {}
   const errors = [
     new copy.HearsayError('ERR_HEARSAY_BUSY', ''),
@@ -144,14 +144,14 @@ test('Socket.IO servers of two copies find each other and a server of another me
       .of('/')
       .on('who', (bytes: Buffer, answer: (text: string) => void) => answer(`${n} ${bytes.toString()}`)),
   )
-  const askFrom = async (n: number, others: number) => {
+  const queryFrom = async (n: number, others: number) => {
     await until(async () => (await servers[n]?.adapter.serverCount()) === others + 1)
     return (await servers[n]?.serverSideEmitWithAck('who', Buffer.from('asked')))?.sort()
   }
-  t.deepEqual(await askFrom(1, 2), ['0 asked', '2 asked'])
-  t.deepEqual(await askFrom(2, 2), ['0 asked', '1 asked'])
+  t.deepEqual(await queryFrom(1, 2), ['0 asked', '2 asked'])
+  t.deepEqual(await queryFrom(2, 2), ['0 asked', '1 asked'])
   await servers[0]?.adapter.close()
-  t.deepEqual(await askFrom(2, 1), ['1 asked'])
+  t.deepEqual(await queryFrom(2, 1), ['1 asked'])
 })
 
 test('MQTT brokers of two copies get each message once, also with an emitter of the other copy', async (t) => {
@@ -166,20 +166,20 @@ test('MQTT brokers of two copies get each message once, also with an emitter of 
       persistence: new HearsayPersistence(cluster),
     }),
   ])
-  const heard: string[][] = [[], []]
+  const messages: string[][] = [[], []]
   for (const [n, broker] of brokers.entries()) {
-    const hear = ({ payload }: { payload: unknown }, done: () => void): void => {
-      heard[n]?.push(String(payload))
+    const listener = ({ payload }: { payload: unknown }, done: () => void): void => {
+      messages[n]?.push(String(payload))
       done()
     }
-    await new Promise<void>((subscribed) => broker.subscribe('room/+', hear, subscribed))
+    await new Promise<void>((subscribed) => broker.subscribe('room/+', listener, subscribed))
   }
   for (const [n, broker] of brokers.entries()) {
     const packet = { cmd: 'publish', topic: `room/${n}`, payload: Buffer.from(`${n}`), qos: 1, retain: true }
     await promisify(broker.publish).call(broker, packet as never)
-    await until(() => heard.every(({ length }) => length > n))
+    await until(() => messages.every(({ length }) => length > n))
   }
-  t.deepEqual(heard, [
+  t.deepEqual(messages, [
     ['0', '1'],
     ['0', '1'],
   ])
@@ -203,7 +203,7 @@ test('Hocuspocus servers of two copies share a document with each other and with
   await second.append('2')
   await first.has('12')
 
-  // The remaining server answers for the member.
+  // The remaining server must keep responding for this member.
   await first.connection.disconnect()
   await second.append('3')
   const remote = await open(HearsayDocuments, b)

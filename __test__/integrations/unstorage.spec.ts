@@ -8,7 +8,7 @@ import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
-/** For each place where items can be held, the options of a server. */
+/** The driver options for each kind of backing store. */
 const PLACES: Readonly<Record<string, (cluster: Cluster) => DriverOptions>> = {
   'the shared state': (cluster) => ({ cluster }),
   'a cluster that still starts': (cluster) => ({ cluster: Promise.resolve(cluster) }),
@@ -16,7 +16,7 @@ const PLACES: Readonly<Record<string, (cluster: Cluster) => DriverOptions>> = {
 }
 
 for (const [place, options] of Object.entries(PLACES)) {
-  test(`what one server stores, all have: ${place}`, async (t) => {
+  test(`items written on one server are visible on all: ${place}`, async (t) => {
     await using tc = await createTestCluster(3)
     const all = tc.clusters.map((cluster) => createStorage({ driver: hearsayDriver(options(cluster)) }))
     const [a, b, c] = all as [Storage, Storage, Storage]
@@ -43,22 +43,22 @@ for (const [place, options] of Object.entries(PLACES)) {
   })
 }
 
-test('a server hears what others store, until it ends that', async (t) => {
+test('watch() reports the changes of other servers until it is stopped', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters.map((cluster) => createStorage({ driver: hearsayDriver({ cluster }) })) as [
     Storage,
     Storage,
   ]
-  const heard: string[] = []
-  const end = await b.watch((event, key) => void heard.push(`${event} ${key}`))
+  const received: string[] = []
+  const end = await b.watch((event, key) => void received.push(`${event} ${key}`))
   await a.setItem('x', 1)
   await a.removeItem('x')
-  await until(() => heard.length >= 2)
-  t.deepEqual(heard, ['update x', 'remove x'])
+  await until(() => received.length >= 2)
+  t.deepEqual(received, ['update x', 'remove x'])
   await end()
   await a.setItem('y', 1)
   t.is(await b.getItem('y'), 1)
-  t.is(heard.length, 2)
+  t.is(received.length, 2)
 })
 
 for (const [place, options] of Object.entries(PLACES)) {
@@ -79,7 +79,7 @@ for (const [place, options] of Object.entries(PLACES)) {
   })
 }
 
-test('a key that fits is stored as it is, under the quota and the default TTL', async (t) => {
+test('a key within the limit is stored unchanged, and the quota and default TTL apply', async (t) => {
   await using tc = await createTestCluster(1)
   const [cluster] = tc.clusters as [Cluster]
   const driver = hearsayDriver({ cluster, quota: { entriesMax: 2 }, ttl: 0.05 })
@@ -91,7 +91,7 @@ test('a key that fits is stored as it is, under the quota and the default TTL', 
   await until(async () => !(await driver.hasItem(over)))
 })
 
-test('a server whose seeds are slow reads nothing before it has the items', async (t) => {
+test('getItem() waits for the join when the seeds resolve slowly', async (t) => {
   await using old = await Cluster.start()
   await hearsayDriver({ cluster: old }).setItem('settings', 'real')
   let answer = (_seeds: string[]): void => {}
@@ -106,7 +106,7 @@ test('a server whose seeds are slow reads nothing before it has the items', asyn
   t.is(await read, 'real')
 })
 
-test.serial('a watcher that throws is reported and hears later changes, until dispose', async (t) => {
+test.serial('a watcher that throws is reported, and receives later changes until dispose()', async (t) => {
   await using tc = await createTestCluster(1)
   const [cluster] = tc.clusters as [Cluster]
   const thrown: string[] = []
@@ -118,10 +118,10 @@ test.serial('a watcher that throws is reported and hears later changes, until di
   ]
   const long = 'k'.repeat(600)
   await storage.setItem(long, 1)
-  const [heard, witnessed]: [string[], string[]] = [[], []]
+  const [received, witnessed]: [string[], string[]] = [[], []]
   await storage.watch((event, key) => {
     if (key === 'bad') throw new Error('in the watcher')
-    heard.push(`${event} ${key}`)
+    received.push(`${event} ${key}`)
   })
   await witness.watch((_event, key) => witnessed.push(key))
   const write = async (key: string) => {
@@ -133,7 +133,7 @@ test.serial('a watcher that throws is reported and hears later changes, until di
   await write('good')
   await storage.dispose()
   await write('late')
-  t.deepEqual(heard, [`remove ${long}`, 'update good'])
+  t.deepEqual(received, [`remove ${long}`, 'update good'])
   t.deepEqual(thrown, ['in the watcher'])
 })
 
