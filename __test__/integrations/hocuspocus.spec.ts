@@ -201,7 +201,7 @@ test('no change is lost if one server closes a document while another reads it f
 })
 
 withFailedStores('a failed store releases the lock of its document', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const database = new Database()
   const [server] = serve(t, tc.clusters, database) as [Hocuspocus]
   const connection = await server.openDirectConnection('notes')
@@ -223,7 +223,7 @@ withFailedStores('a failed store releases the lock of its document', async (t) =
 withFailedStores(
   'a closed document whose store failed is stored and unloaded after a change on another server',
   async (t) => {
-    await using tc = await createTestCluster(2)
+    await using tc = await createPatientCluster(2)
     const database = new Database()
     const [a] = serve(t, tc.clusters.slice(0, 1), database) as [Hocuspocus]
     const [b] = serve(t, tc.clusters.slice(1)) as [Hocuspocus]

@@ -3,6 +3,7 @@ import type { Cluster } from '../../ts/index.js'
 import { HearsayStore } from '../../ts/integrations/rate-limit.js'
 import { RateLimiterHearsay } from '../../ts/integrations/rate-limiter-flexible.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
 const KEYS = Array.from({ length: 60 }, (_, n) => `client ${n}`)
@@ -21,7 +22,7 @@ async function untilMemberCount(clusters: readonly Cluster[], count: number): Pr
 }
 
 test('idle counts and blocks survive the replacement of all servers', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const block = { points: 1, duration: 0.001, ...PATIENT }
   const [first, second] = tc.clusters.map(storeOf) as [HearsayStore, HearsayStore]
   const limiters = tc.clusters.map((storeClient) => new RateLimiterHearsay({ storeClient, ...block }))
