@@ -1,71 +1,71 @@
 import test from 'ava'
-import { Answers } from '../../ts/integrations/socket-io/answers.js'
+import { PendingRequests } from '../../ts/integrations/socket-io/answers.js'
 
-test('a request ends when the last server has answered or gone', (t) => {
-  const requests = new Answers()
-  const ends: unknown[] = []
-  requests.request('1', ['a', 'b', 'c'], 600_000, (error, answers) => ends.push([error, answers]))
-  requests.take('1', 'a', [1, 2])
-  requests.take('1', 'b', [3])
-  requests.take('1', 'a', [4], true)
-  requests.take('1', 'a', ['again'], true)
-  requests.take('1', 'unknown', ['other'], true)
-  requests.gone('b')
-  t.deepEqual(ends, [])
-  requests.take('1', 'c', [], true)
-  t.deepEqual(ends, [[null, [1, 2, 3, 4]]])
+test('request() completes when every server has responded or been removed', (t) => {
+  const requests = new PendingRequests()
+  const results: unknown[] = []
+  requests.request('1', ['a', 'b', 'c'], 600_000, (error, answers) => results.push([error, answers]))
+  requests.addResponses('1', 'a', [1, 2])
+  requests.addResponses('1', 'b', [3])
+  requests.addResponses('1', 'a', [4], true)
+  requests.addResponses('1', 'a', ['again'], true)
+  requests.addResponses('1', 'unknown', ['other'], true)
+  requests.removeServer('b')
+  t.deepEqual(results, [])
+  requests.addResponses('1', 'c', [], true)
+  t.deepEqual(results, [[null, [1, 2, 3, 4]]])
   t.is(requests.size, 0)
 })
 
-test('a request that is not answered ends with an error and what there is', async (t) => {
-  const requests = new Answers()
+test('request() reports a timeout together with the responses received so far', async (t) => {
+  const requests = new PendingRequests()
   const [error, answers] = await new Promise<[Error | null, unknown[]]>((resolve) => {
     requests.request('1', ['a', 'b'], 1, (...end) => resolve(end))
-    requests.take('1', 'a', [1], true)
+    requests.addResponses('1', 'a', [1], true)
   })
   t.is(error?.message, 'timeout reached: only 1 responses received out of 2')
   t.deepEqual(answers, [1])
 })
 
-/** Acknowledgements of one broadcast to the servers `a` and `b`. */
+/** Opens a broadcast that waits for acknowledgements from the servers `a` and `b`. */
 function broadcast(single: boolean): {
-  open: Answers
-  heard: unknown[]
-  own: (answer: unknown) => void
+  open: PendingRequests
+  received: unknown[]
+  acknowledgeLocally: (answer: unknown) => void
 } {
-  const open = new Answers()
-  const heard: unknown[] = []
-  const hear = (given: unknown): number => heard.push(given)
-  const asked = { answer: hear, settled: hear, single }
-  return { open, heard, own: open.open('1', ['a', 'b'], 600_000, asked) }
+  const open = new PendingRequests()
+  const received: unknown[] = []
+  const record = (given: unknown): number => received.push(given)
+  const handlers = { onResponse: record, onSettled: record, single }
+  return { open, received, acknowledgeLocally: open.open('1', ['a', 'b'], 600_000, handlers) }
 }
 
-test('clients of a server that dies are left out of a broadcast', (t) => {
-  const { open, heard, own } = broadcast(false)
-  own('own')
+test('a broadcast stops waiting for the clients of a server that dies', (t) => {
+  const { open, received, acknowledgeLocally } = broadcast(false)
+  acknowledgeLocally('own')
   open.expect('1', 'a', 2)
-  open.take('1', 'a', ['first'])
-  t.deepEqual(heard, ['own', 'first'])
-  open.gone('a')
-  open.take('1', 'a', ['late'])
-  t.deepEqual(heard, ['own', 'first', 1])
-  open.take('1', 'b', ['b'])
+  open.addResponses('1', 'a', ['first'])
+  t.deepEqual(received, ['own', 'first'])
+  open.removeServer('a')
+  open.addResponses('1', 'a', ['late'])
+  t.deepEqual(received, ['own', 'first', 1])
+  open.addResponses('1', 'b', ['b'])
   open.expect('1', 'b', 1)
-  t.deepEqual(heard, ['own', 'first', 1, 'b', 1])
+  t.deepEqual(received, ['own', 'first', 1, 'b', 1])
   t.is(open.size, 0)
 })
 
-test('a single client whose server dies has not acknowledged', (t) => {
+test('a broadcast to a single client stays pending if its server dies', (t) => {
   const lost = broadcast(true)
   lost.open.expect('1', 'a', 1)
   lost.open.expect('1', 'b', 0)
-  lost.open.gone('a')
-  t.deepEqual(lost.heard, [0])
+  lost.open.removeServer('a')
+  t.deepEqual(lost.received, [0])
 
-  const { open, heard } = broadcast(true)
-  open.gone('a')
+  const { open, received } = broadcast(true)
+  open.removeServer('a')
   open.expect('1', 'b', 1)
-  open.take('1', 'b', ['yes'])
-  t.deepEqual(heard, ['yes', 0, 1])
+  open.addResponses('1', 'b', ['yes'])
+  t.deepEqual(received, ['yes', 0, 1])
   t.is(open.size, 0)
 })

@@ -4,7 +4,7 @@
  * @packageDocumentation
  */
 import type { EventEmitter } from 'node:events'
-// @ts-expect-error: its types are a package of their own
+// @ts-expect-error: its types are in a separate package
 import session from 'express-session'
 import { type AnyCluster, type ClusterSource, untilWhole } from '../any-cluster.js'
 import { integer, object, text } from '../common/check.js'
@@ -19,18 +19,27 @@ checkVersion('express-session')
 
 /** Options of {@link HearsaySessions}. */
 export interface SessionsOptions {
-  /** Stores with the same name (1 to 64 bytes) share their sessions, so use one name per application. Default `express-session`. */
+  /**
+   * Stores with the same name (1 to 64 bytes) share their sessions, so use one name per application. Default
+   * `express-session`.
+   */
   name?: string | undefined
-  /** Idle TTL of sessions whose cookie has no `maxAge`, in milliseconds: 1 to 31,536,000,000,000. Default one day. */
+  /**
+   * Idle TTL of sessions whose cookie has no `maxAge`, in milliseconds: 1 to 31,536,000,000,000. Default one
+   * day.
+   */
   ttlMs?: number | undefined
-  /** How long a write waits for other servers, in milliseconds: 1 to 60,000. Slower servers get it by replication. Default 500. */
+  /**
+   * How long a write waits for other servers, in milliseconds: 1 to 60,000. Slower servers get it by
+   * replication. Default 500.
+   */
   timeoutMs?: number | undefined
   /** Limits what sessions add to the shared state. A logout is never rejected. Default: no limit. */
   quota?: Quota | undefined
 }
 
 /** `SessionData` of express-session, which applications extend. */
-// biome-ignore lint/suspicious/noExplicitAny: its types are a package of their own, which need not be installed
+// biome-ignore lint/suspicious/noExplicitAny: its types are in a separate package, which may not be installed
 export type SessionData = any
 
 /** The completion callback of a store method. */
@@ -48,14 +57,14 @@ export interface SessionStore extends EventEmitter {
 
 const Store: new () => SessionStore = session.Store
 
-const check = object({
+const checkOptions = object({
   name: text,
   ttlMs: integer(1, 31_536_000_000_000),
   timeoutMs: integer(1, 60_000),
   quota: checkQuota,
 })
 
-/** Stands in for a missing callback, so that a lost write does not go unnoticed. */
+/** The default callback. It emits a warning, so that a lost write does not go unnoticed. */
 function warn(error: unknown): void {
   if (error) process.emitWarning(`a call of the session store failed: ${messageOf(error)}`, 'HearsayWarning')
 }
@@ -63,8 +72,8 @@ function warn(error: unknown): void {
 /**
  * A session store for express-session that replicates sessions to all servers.
  *
- * Errors go to the callbacks: `ERR_HEARSAY_VALUE` for an oversized session, `ERR_HEARSAY_KEY` for an oversized ID, `ERR_HEARSAY_QUOTA`,
- * `ERR_HEARSAY_STORE_FULL` or `ERR_HEARSAY_STOPPED`.
+ * Errors go to the callbacks: `ERR_HEARSAY_VALUE` for an oversized session, `ERR_HEARSAY_KEY` for an
+ * oversized ID, `ERR_HEARSAY_QUOTA`, `ERR_HEARSAY_STORE_FULL` or `ERR_HEARSAY_STOPPED`.
  *
  * @example
  * ```ts
@@ -86,7 +95,7 @@ export class HearsaySessions extends Store {
    */
   constructor(cluster: ClusterSource, options: SessionsOptions = {}) {
     super()
-    const { name = 'express-session', ttlMs = 86_400_000, timeoutMs = 500, quota } = check(options, '')
+    const { name = 'express-session', ttlMs = 86_400_000, timeoutMs = 500, quota } = checkOptions(options, '')
     this.#store = new FirstUse(cluster, (started) => {
       const sessions = sessionsOf(started, name)
       sessions.ttlMs = Math.max(sessions.ttlMs, ttlMs)
@@ -99,27 +108,30 @@ export class HearsaySessions extends Store {
 
   /** Reads a session; `null` if there is none. */
   get(sid: string, callback: (error: unknown, session?: SessionData | null) => void): void {
-    this.#answer((sessions) => sessions.get(sid) ?? null, callback)
+    this.#run((sessions) => sessions.get(sid) ?? null, callback)
   }
 
-  /** Writes a session. Calls back when all servers have it, or after `timeoutMs`. A session that was destroyed stays destroyed. */
+  /**
+   * Writes a session. Calls back when all servers have it, or after `timeoutMs`. A session that was destroyed
+   * stays destroyed.
+   */
   set(sid: string, session: SessionData, callback?: SessionCallback): void {
-    this.#answer((sessions) => sessions.set(sid, session, this.#ttlMs, this.#timeoutMs), callback)
+    this.#run((sessions) => sessions.set(sid, session, this.#ttlMs, this.#timeoutMs), callback)
   }
 
   /** Extends a session's TTL. It writes only if that adds at least a tenth of the TTL. */
   touch(sid: string, session: SessionData, callback?: SessionCallback): void {
-    this.#answer((sessions) => sessions.touch(sid, session, this.#ttlMs), callback)
+    this.#run((sessions) => sessions.touch(sid, session, this.#ttlMs), callback)
   }
 
   /** Destroys a session. Calls back when all servers have removed it, or after `timeoutMs`. */
   destroy(sid: string, callback?: SessionCallback): void {
-    this.#answer((sessions) => sessions.destroy(sid, this.#timeoutMs), callback)
+    this.#run((sessions) => sessions.destroy(sid, this.#timeoutMs), callback)
   }
 
   /** Lists all sessions, each with its ID in `id`. */
   all(callback: (error: unknown, sessions?: SessionData[]) => void): void {
-    this.#answer((sessions) => {
+    this.#run((sessions) => {
       return sessions.ids().flatMap((id) => {
         const found = sessions.get(id)
         return found === undefined ? [] : [{ ...found, id }]
@@ -129,33 +141,35 @@ export class HearsaySessions extends Store {
 
   /** Lists the IDs of all sessions. */
   ids(callback: (error: unknown, ids?: string[]) => void): void {
-    this.#answer((sessions) => sessions.ids(), callback)
+    this.#run((sessions) => sessions.ids(), callback)
   }
 
   /** Counts the sessions. */
   length(callback: (error: unknown, length?: number) => void): void {
-    this.#answer((sessions) => sessions.ids().length, callback)
+    this.#run((sessions) => sessions.ids().length, callback)
   }
 
   /** Destroys all sessions. */
   clear(callback?: SessionCallback): void {
-    this.#answer((sessions) => sessions.clear(this.#timeoutMs), callback)
+    this.#run((sessions) => sessions.clear(this.#timeoutMs), callback)
   }
 
   /**
-   * Calls back with the result or the error of `work`, outside of the promise: what the callback throws is thrown to the application. A server
-   * that joins waits until it has the sessions of the others, because a missing one ends the login of its user.
+   * Runs `work` and passes its result or error to `callback`. The callback runs outside the promise chain, so
+   * its exceptions reach the application.
+   *
+   * A joining server first waits for the shared state, because a missing session would log its user out.
    */
-  #answer<T>(
+  #run<T>(
     work: (sessions: Sessions) => T | Promise<T>,
     callback?: (error: unknown, result?: T) => void,
   ): void {
     const done = callback ?? warn
-    const begun = this.#store.use(({ cluster, sessions }) => {
+    const pending = this.#store.use(({ cluster, sessions }) => {
       const wait = untilWhole(cluster)
       return wait === undefined ? work(sessions) : wait.then(() => work(sessions))
     })
-    begun.then(
+    pending.then(
       (result) => nextTick(done, null, result),
       (error) => nextTick(done, error),
     )

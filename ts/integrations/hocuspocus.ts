@@ -19,6 +19,7 @@ import type {
 } from '@hocuspocus/server'
 import type { AnyCluster, ClusterSource } from '../any-cluster.js'
 import { nameOf } from '../cache/names.js'
+import { Backoff } from '../common/backoff.js'
 import { show } from '../common/check.js'
 import { attempt, HearsayError } from '../common/errors.js'
 import { either, isBuffer, isRecord } from '../common/shapes.js'
@@ -28,7 +29,7 @@ import type { Held } from '../coordination/lock.js'
 import { FirstUse } from '../first-use.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
-import { broadcastParts, isPart, isTooLarge, Parts, sendParts } from './common/parts.js'
+import { broadcastParts, isPart, isTooLarge, Reassembler, sendParts } from './common/parts.js'
 import { topicOf } from './common/topic.js'
 import { values } from './common/values.js'
 import { type LocalCopies, localCopiesOf, type Receive } from './hocuspocus/copies.js'
@@ -36,20 +37,24 @@ import { contextOf, inspect, STATE_VECTOR, UPDATE, withContext } from './hocuspo
 
 checkVersion('@hocuspocus/server')
 
-/** Prefix of the topic by which a server asks the others for what it lacks of a document. */
-const STATE = 'state '
-/** Marks the changes that came from other servers. Version 4 expects an object of this form. */
-const ORIGIN = { source: 'local' } as const
-/** Marks those that this server does not store, in version 4 and in version 3. */
-const UNSTORED = { source: 'local', skipStoreHooks: true } as const
-const UNSTORED_3 = '__hocuspocus__redis__origin__'
-const isForeign = (origin: unknown): boolean => [ORIGIN, UNSTORED, UNSTORED_3].includes(origin as never)
-/** The longest time that a store holds the lock of its document, and that it waits for it. */
+/** Prefix of the topic on which a server requests the changes that its copy of a document lacks. */
+const STATE_TOPIC_PREFIX = 'state '
+/** The Yjs transaction origin of changes from other servers. Hocuspocus 4 expects an object of this shape. */
+const REMOTE_ORIGIN = { source: 'local' } as const
+/** Origins of remote changes that must not trigger a store, for Hocuspocus 4 and 3. */
+const SKIP_STORE_ORIGIN = { source: 'local', skipStoreHooks: true } as const
+const SKIP_STORE_ORIGIN_V3 = '__hocuspocus__redis__origin__'
+const isRemote = (origin: unknown): boolean =>
+  [REMOTE_ORIGIN, SKIP_STORE_ORIGIN, SKIP_STORE_ORIGIN_V3].includes(origin as never)
+/** Limits both how long a store waits for its document's lock, and how long it holds the lock. */
 const STORE_TIMEOUT_MS = 30_000
 const LOCK_BYTES_MAX = 256
-/** Bytes of messages that are queued while a document is read from the database. Beyond that they are applied immediately. */
+/**
+ * Maximum bytes of messages queued while a document loads from the database. Beyond it, the queue is applied
+ * immediately.
+ */
 const QUEUED_BYTES_MAX = 64 * 1_048_576
-/** The pause between two fetches for gaps doubles from the first value to the second, as long as the document has a gap. */
+/** Initial and maximum delay between fetches, while a document has a gap. */
 const GAP_BACKOFF_MS = 500
 const GAP_BACKOFF_MAX_MS = 30_000
 
@@ -69,32 +74,42 @@ export interface HocuspocusModule {
 export interface DocumentsOptions {
   /** Servers with the same name share their documents. Default `hocuspocus`. */
   name?: string | undefined
-  /** How long opening a document waits for unsaved changes from other servers, in milliseconds. Default 1,000. */
+  /**
+   * How long opening a document waits for unsaved changes from other servers, in milliseconds. Default 1,000.
+   */
   timeoutMs?: number | undefined
 }
 
-/** A document that is open here. */
-interface Open {
+/** A document that is open on this server. */
+interface OpenDocument {
   name: string
   topic: string
   /** The topic on which servers fetch the document. */
   stateTopic: string
   document: Document
   receive: Receive
-  /** Messages of other servers that wait until the document has been read from the database; undefined after that. */
+  /**
+   * Messages from other servers, held until the document has loaded from the database. Undefined afterwards.
+   */
   queued: { messages: [bytes: Buffer, from: string][]; bytes: number } | undefined
-  /** The encoded context of the last change that had one, from any server. */
+  /** The encoded connection context of the latest change that had one, from any server. */
   context: Uint8Array | undefined
-  /** The last gap that was seen, and when the next fetch for a gap may start. */
-  gap: { missing: string; pauseMs: number; nextAt: number; timer?: Timer | undefined }
+  /** The last gap seen (changes that Yjs is waiting for), and the earliest time of the next fetch for it. */
+  gap: { missing: string; backoff: Backoff; nextAt: number; timer?: Timer | undefined }
   isFetching: boolean
-  /** Whether changes were lost while it was being fetched, which the answers may lack. */
-  isOutdated: boolean
-  /** Each removes a subscription or listener. */
-  ends: (() => void)[]
+  /**
+   * Whether changes were lost during the current fetch. Its replies may lack them, so another fetch must
+   * follow.
+   */
+  needsRefetch: boolean
+  /** Functions that remove the document's subscriptions and listeners. */
+  cleanups: (() => void)[]
 }
 
-/** Hides the changes that wait behind a gap from a synchronous call. Yjs would add them to every reply, however large they are. */
+/**
+ * Runs a synchronous call with Yjs's pending changes hidden. Yjs would otherwise add them to every reply,
+ * however large they are.
+ */
 function withoutPending<T>({ store }: Document, call: () => T): T {
   const { pendingStructs, pendingDs } = store
   Object.assign(store, { pendingStructs: null, pendingDs: null })
@@ -106,7 +121,8 @@ function withoutPending<T>({ store }: Document, call: () => T): T {
 }
 
 /**
- * A Hocuspocus extension that syncs documents between servers. Use it together with an extension that stores them.
+ * A Hocuspocus extension that syncs documents between servers. Use it together with an extension that stores
+ * them.
  *
  * @example
  * ```ts
@@ -120,7 +136,10 @@ export class HearsayDocuments implements Extension {
   /** Runs before the extensions that store documents. */
   priority = 1_000
   readonly #member: FirstUse<AnyCluster>
-  /** Set when the member has started. Hocuspocus calls `onLoadDocument`, which waits for that, before the other hooks of a document. */
+  /**
+   * Set once the member has started. Hocuspocus calls `onLoadDocument`, which waits for the start, before a
+   * document's other hooks.
+   */
   #cluster!: AnyCluster
   #space!: Namespace
   #inbound!: Inbound
@@ -129,21 +148,22 @@ export class HearsayDocuments implements Extension {
   readonly #module: HocuspocusModule
   readonly #isVersion3: boolean
   readonly #timeoutMs: number
-  readonly #open = new Map<string, Open>()
+  readonly #open = new Map<string, OpenDocument>()
   readonly #locks = new Map<string, { held: Held; timer: Timer }>()
-  /** Documents that were stored when nobody had them open here any more. */
-  readonly #left = new WeakSet<Document>()
-  /** Documents whose last store has started and not succeeded. */
+  /** Documents that had no local connections when they were last stored. */
+  readonly #withoutConnections = new WeakSet<Document>()
+  /** Documents whose latest store is in progress or has failed. */
   readonly #storing = new WeakSet<Document>()
-  /** After a partition or an overflow this server may lack changes. */
-  readonly #renew = (): void => {
+  /** Fetches all open documents again, because a partition or a queue overflow may have lost changes. */
+  readonly #fetchAll = (): void => {
     for (const open of this.#open.values()) void this.#fetch(open)
   }
 
   /**
    * Creates the extension. After the member stops, the server continues on its own.
    *
-   * Pass `@hocuspocus/server` as your application imported it, because `import` and `require` load incompatible copies of Yjs.
+   * Pass `@hocuspocus/server` as your application imported it, because `import` and `require` load
+   * incompatible copies of Yjs.
    */
   constructor(cluster: ClusterSource, module: HocuspocusModule, options: DocumentsOptions = {}) {
     const { name = 'hocuspocus', timeoutMs = 1_000 } = options
@@ -163,49 +183,50 @@ export class HearsayDocuments implements Extension {
     this.#space = cluster.namespace(name, { codec: values })
     this.#inbound = new Inbound(this.#space)
     this.#copies = localCopiesOf(cluster, name)
-    // These documents were opened on an earlier member of `lazyCluster`.
+    // Resubscribe the documents that were opened before `lazyCluster` replaced its member.
     for (const open of this.#open.values()) this.#listen(open)
-    this.#renew()
-    cluster.on('memberRevived', this.#renew).on('lagged', this.#renew)
-    return () => cluster.off('memberRevived', this.#renew).off('lagged', this.#renew)
+    this.#fetchAll()
+    cluster.on('memberRevived', this.#fetchAll).on('lagged', this.#fetchAll)
+    return () => cluster.off('memberRevived', this.#fetchAll).off('lagged', this.#fetchAll)
   }
 
   /**
    * Hocuspocus hook: fetches the document from other servers before the database is read.
    *
-   * A server that no longer has the document has finished storing it by then, and later changes arrive by subscription.
+   * A server that no longer has the document has finished storing it by then, and later changes arrive by
+   * subscription.
    */
   async onLoadDocument({ documentName: name, document, instance }: onLoadDocumentPayload): Promise<void> {
     if (this.#member.running === undefined) await this.#member.use(() => {})
     this.#close(this.#open.get(name))
-    const open: Open = {
+    const open: OpenDocument = {
       name,
       topic: topicOf(this.#space, name),
-      stateTopic: topicOf(this.#space, STATE + name),
+      stateTopic: topicOf(this.#space, STATE_TOPIC_PREFIX + name),
       document,
-      receive: (bytes, from) => this.#take(open, bytes, from),
+      receive: (bytes, from) => this.#receive(open, bytes, from),
       queued: { messages: [], bytes: 0 },
       context: undefined,
-      gap: { missing: '', pauseMs: 0, nextAt: 0 },
+      gap: { missing: '', backoff: new Backoff(GAP_BACKOFF_MS, GAP_BACKOFF_MAX_MS), nextAt: 0 },
       isFetching: false,
-      isOutdated: false,
-      ends: [],
+      needsRefetch: false,
+      cleanups: [],
     }
     this.#open.set(name, open)
-    // No hook reports a load that failed.
+    // Hocuspocus has no hook for a failed load.
     instance.loadingDocuments.get(name)?.catch(() => this.#close(open))
-    // After the cluster has stopped, this server works alone.
+    // This throws if the cluster has stopped; the server then continues on its own.
     attempt(() => this.#listen(open))
     await this.#fetch(open)
   }
 
-  #listen(open: Open): void {
-    const parts = new Parts()
+  #listen(open: OpenDocument): void {
+    const parts = new Reassembler()
     const own = this.#cluster.self.name
-    open.ends.push(
+    open.cleanups.push(
       this.#inbound.subscribe(open.topic, isPayload, (payload, { from }) => {
         const bytes = isBuffer(payload) ? payload : parts.add(payload)
-        if (bytes !== undefined && from !== own) void this.#take(open, bytes, from)
+        if (bytes !== undefined && from !== own) void this.#receive(open, bytes, from)
       }),
       this.#copies.add(open.stateTopic, open.receive),
     )
@@ -217,54 +238,56 @@ export class HearsayDocuments implements Extension {
     const open = this.#open.get(name)
     if (open?.document !== document) return
     let hasReceived = false
-    const changed = (update: Uint8Array, origin: unknown): void => {
-      hasReceived ||= origin === ORIGIN
-      if (isForeign(origin)) return
+    const onUpdate = (update: Uint8Array, origin: unknown): void => {
+      hasReceived ||= origin === REMOTE_ORIGIN
+      if (isRemote(origin)) return
       const context = contextOf(origin)
       open.context = context ?? open.context
       const message = this.#message(name).createSyncMessage().writeUpdate(update).toUint8Array()
-      // The others answer a fetch by asking for what they lack, and replies may have any size.
+      // If the broadcast fails, start a fetch. Other servers respond by requesting the changes they lack, and
+      // replies have no size limit.
       if (!this.#publish(name, withContext(message, context))) void this.#fetch(open)
     }
-    const moved = ({ added, updated, removed }: Record<string, number[]>, origin: unknown): void => {
-      // Version 3 gives no origin to what came from other servers.
-      if (isForeign(origin) || origin === undefined) return
+    const onAwareness = ({ added, updated, removed }: Record<string, number[]>, origin: unknown): void => {
+      // In Hocuspocus 3, awareness updates from other servers have no origin.
+      if (isRemote(origin) || origin === undefined) return
       const clients = [added, updated, removed].flatMap((some) => some ?? [])
       const message = this.#message(name).createAwarenessUpdateMessage(document.awareness, clients)
       this.#publish(name, message.toUint8Array())
     }
-    document.on('update', changed)
-    document.awareness.on('update', moved)
-    open.ends.push(() => {
-      document.off('update', changed)
-      document.awareness.off('update', moved)
+    document.on('update', onUpdate)
+    document.awareness.on('update', onAwareness)
+    open.cleanups.push(() => {
+      document.off('update', onUpdate)
+      document.awareness.off('update', onAwareness)
     })
     await this.#flush(open)
     if (!this.#isVersion3 || !hasReceived) return
-    // Early releases of version 3 listen for changes only after this hook, and would never store these.
-    const store = { ...payload, context: {}, clientsCount: 0, transactionOrigin: ORIGIN }
+    // Early releases of Hocuspocus 3 start listening for changes after this hook, so they would never store
+    // the queued ones.
+    const store = { ...payload, context: {}, clientsCount: 0, transactionOrigin: REMOTE_ORIGIN }
     void instance.storeDocumentHooks(document, store as never)
   }
 
   /** Applies the queued messages. Hocuspocus stores only changes that are applied after the load. */
-  async #flush(open: Open): Promise<void> {
+  async #flush(open: OpenDocument): Promise<void> {
     const messages = open.queued?.messages ?? []
     open.queued = undefined
     await Promise.all(messages.map(([bytes, from]) => this.#apply(open, bytes, from)))
   }
 
-  #close(open: Open | undefined): void {
+  #close(open: OpenDocument | undefined): void {
     if (open === undefined) return
-    for (const end of open.ends.splice(0)) end()
+    for (const cleanup of open.cleanups.splice(0)) cleanup()
     open.gap.timer?.cancel()
     if (this.#open.get(open.name) === open) this.#open.delete(open.name)
   }
 
-  /** Asks the others for what they have and this server lacks, and gives them what they lack. */
-  async #fetch(open: Open): Promise<void> {
+  /** Syncs a document with all other servers, in both directions. */
+  async #fetch(open: OpenDocument): Promise<void> {
     const { name, document } = open
     if (this.#open.get(name) !== open) return
-    open.isOutdated = open.isFetching
+    open.needsRefetch = open.isFetching
     if (open.isFetching) return
     open.isFetching = true
     const options = { timeoutMs: this.#timeoutMs }
@@ -277,40 +300,46 @@ export class HearsayDocuments implements Extension {
         messages.map(async (message) => {
           const bytes = Buffer.from(message.toUint8Array())
           await this.#copies.deliver(open.stateTopic, bytes, open.receive)
-          // Each answers when this server has all that it lacked.
+          // A server responds to the query only after it has sent the missing changes.
           for await (const _ of this.#space.query(open.stateTopic, bytes, options));
         }),
       )
     } catch {
-      // The cluster has ended.
+      // The cluster has stopped.
     }
     open.isFetching = false
-    if (open.isOutdated) void this.#fetch(open)
+    if (open.needsRefetch) void this.#fetch(open)
   }
 
   /**
-   * Fetches once for each new gap: a change that builds on others that this server lacks. A client can send changes whose predecessors never
-   * come, so the pauses grow. Also fetches when a gap closes, because the changes that waited for it have not been broadcast.
+   * Schedules one fetch for each new gap. A gap exists when a change depends on others that this server
+   * lacks.
+   *
+   * Fetches back off, because a client can send changes whose predecessors never arrive. A gap that closes
+   * also triggers a fetch, because the changes that were waiting for it have not been broadcast.
    */
-  #watchGap(open: Open): void {
+  #watchGap(open: OpenDocument): void {
     const { gap } = open
     const { pendingStructs, pendingDs } = open.document.store
     const missing = `${[...(pendingStructs?.missing ?? [])].sort().join(' ')}${pendingDs?.length ?? ''}`
     if (missing === gap.missing) return
     gap.missing = missing
-    if (missing === '') Object.assign(gap, { pauseMs: 0, nextAt: 0 })
+    if (missing === '') {
+      gap.backoff.reset()
+      gap.nextAt = 0
+    }
     gap.timer?.cancel()
     gap.timer = after(Math.max(0, gap.nextAt - performance.now()), () => {
-      if (gap.missing !== '') {
-        gap.pauseMs = Math.min(2 * gap.pauseMs || GAP_BACKOFF_MS, GAP_BACKOFF_MAX_MS)
-        gap.nextAt = performance.now() + gap.pauseMs
-      }
+      if (gap.missing !== '') gap.nextAt = performance.now() + gap.backoff.next()
       void this.#fetch(open)
     }).unref()
   }
 
-  /** Takes a message of another server. Resolves when that server has the replies, or the message is queued. Never rejects. */
-  async #take(open: Open, bytes: Buffer, from: string): Promise<void> {
+  /**
+   * Applies or queues a message from another server. Resolves when it is queued, or when its sender has the
+   * replies. Never rejects.
+   */
+  async #receive(open: OpenDocument, bytes: Buffer, from: string): Promise<void> {
     const { queued } = open
     if (queued === undefined) {
       const { sent } = await this.#apply(open, bytes, from)
@@ -321,23 +350,25 @@ export class HearsayDocuments implements Extension {
     if (queued.bytes > QUEUED_BYTES_MAX) await this.#flush(open)
   }
 
-  /** Resolves when a message is applied; `sent` resolves when its sender has the replies. Never rejects. */
-  async #apply(open: Open, bytes: Buffer, from: string): Promise<{ sent?: Promise<void> }> {
+  /** Applies a message. The returned `sent` resolves when the sender has the replies. Never rejects. */
+  async #apply(open: OpenDocument, bytes: Buffer, from: string): Promise<{ sent?: Promise<void> }> {
     const { document } = open
     const replies: Uint8Array[] = []
-    // A client of this server may have opened a gap that this message closes.
+    // Check first too: a local client may have opened a gap that this message closes.
     this.#watchGap(open)
     try {
       const { context, step } = inspect(new this.#module.IncomingMessage(bytes), bytes)
-      // The context of a reply may be older than the one here.
+      // An update replaces the context. A reply does not, because its context may be older than the local
+      // one.
       open.context = step === UPDATE ? (context ?? open.context) : (open.context ?? context)
       const message = new this.#module.IncomingMessage(bytes)
       message.writeVarString(message.readVarString())
-      const origin = this.#origin(document)
+      const origin = this.#originFor(document)
       const receiver = new this.#module.MessageReceiver(message, origin as never)
       const apply = (): unknown => receiver.apply(document, undefined, (reply) => void replies.push(reply))
       if (step === STATE_VECTOR) await withoutPending(document, apply)
-      // Version 3 applies an update without its origin, so that it would be broadcast again and not be stored.
+      // Hocuspocus 3 drops an update's origin. Without the transaction, the update would be rebroadcast and
+      // never stored.
       else if (step === UPDATE && this.#isVersion3) await document.transact(apply, origin)
       else await apply()
     } catch {
@@ -348,22 +379,23 @@ export class HearsayDocuments implements Extension {
     return { sent: this.#reply(open, from, replies) }
   }
 
-  async #reply(open: Open, to: string, replies: readonly Uint8Array[]): Promise<void> {
+  async #reply(open: OpenDocument, to: string, replies: readonly Uint8Array[]): Promise<void> {
     for (const reply of replies) {
       const bytes = withContext(reply, open.context)
       if (to === this.#copies.self) await this.#copies.deliver(open.stateTopic, bytes, open.receive)
-      // A server that is gone needs no answer.
+      // Errors are ignored: a server that is gone needs no reply.
       else await sendParts(this.#space, to, open.topic, this.#copies.nextReplyId(), bytes).catch(() => {})
     }
   }
 
   /**
-   * Where nobody has the document open any more, it is not stored for the changes of others: else it would stay in memory for as long as they
-   * write, and the server could not end.
+   * Chooses the transaction origin for a remote change. Once a document has no local connections, remote
+   * changes do not trigger stores. They would keep it in memory, and prevent a shutdown, for as long as other
+   * servers write.
    */
-  #origin(document: Document): unknown {
-    if (!this.#left.has(document) || document.getConnectionsCount() > 0) return ORIGIN
-    return this.#isVersion3 ? UNSTORED_3 : UNSTORED
+  #originFor(document: Document): unknown {
+    if (!this.#withoutConnections.has(document) || document.getConnectionsCount() > 0) return REMOTE_ORIGIN
+    return this.#isVersion3 ? SKIP_STORE_ORIGIN_V3 : SKIP_STORE_ORIGIN
   }
 
   /** Hocuspocus hook: forwards `document.broadcastStateless` to other servers. */
@@ -375,18 +407,20 @@ export class HearsayDocuments implements Extension {
   }
 
   /**
-   * Hocuspocus hook: takes a lock, so that servers store a document one at a time and the last write has all changes.
+   * Hocuspocus hook: takes a lock, so that servers store a document one at a time and the last write has all
+   * changes.
    *
    * Without a quorum, the server stores its copy without the lock.
    */
   async onStoreDocument(payload: onStoreDocumentPayload): Promise<void> {
     const { documentName: name, document } = payload
-    if (document.getConnectionsCount() > 0) this.#left.delete(document)
-    else this.#left.add(document)
+    if (document.getConnectionsCount() > 0) this.#withoutConnections.delete(document)
+    else this.#withoutConnections.add(document)
     this.#storing.add(document)
-    // After a failed store the document stays in memory, and only another store unloads it.
+    // After a failed store the document stays in memory. Let remote changes trigger another store, which
+    // unloads it.
     void document.saveMutex?.waitForUnlock().then(() => {
-      if (this.#storing.has(document)) this.#left.delete(document)
+      if (this.#storing.has(document)) this.#withoutConnections.delete(document)
     })
     this.#addContext(payload)
     // Hocuspocus skips `afterStoreDocument` after an error, so an earlier store may still hold the lock.
@@ -398,11 +432,14 @@ export class HearsayDocuments implements Extension {
       if (this.#locks.get(name)?.held === held) void this.#release(name)
     }
     this.#locks.set(name, { held, timer: after(STORE_TIMEOUT_MS, release).unref() })
-    // Early releases of version 3 have no mutex.
+    // Early releases of Hocuspocus 3 have no mutex.
     if (document.saveMutex?.isLocked()) void document.saveMutex.waitForUnlock().then(release)
   }
 
-  /** Gives the hooks that store a change of another server the context of its author. All hooks get the same payload object. */
+  /**
+   * Passes the author's context to the hooks that store a remote change. This works because all hooks share
+   * one payload object.
+   */
   #addContext(payload: onStoreDocumentPayload): void {
     const fields = payload as unknown as Record<string, unknown>
     const [origin, field] =
@@ -410,7 +447,7 @@ export class HearsayDocuments implements Extension {
         ? [fields.lastTransactionOrigin, 'lastContext']
         : [fields.transactionOrigin, 'context']
     const bytes = this.#open.get(payload.documentName)?.context
-    if (bytes === undefined || !isForeign(origin)) return
+    if (bytes === undefined || !isRemote(origin)) return
     const context = attempt(() => values.decode(bytes))
     if (this.#inbound.accepts(context, isRecord)) fields[field] = context
   }
@@ -430,7 +467,7 @@ export class HearsayDocuments implements Extension {
 
   /** Hocuspocus hook: unsubscribes from a document that is no longer open here. */
   async afterUnloadDocument({ documentName: name, instance }: afterUnloadDocumentPayload): Promise<void> {
-    // It may have been opened again meanwhile, or be loading.
+    // The document may have been reopened meanwhile, or be loading.
     if (!instance.documents.has(name) && !instance.loadingDocuments.has(name))
       this.#close(this.#open.get(name))
   }
@@ -445,7 +482,10 @@ export class HearsayDocuments implements Extension {
     return new this.#module.OutgoingMessage(name)
   }
 
-  /** Broadcasts a message. Returns false if it is too large even for parts, the broadcast queue is full, or the cluster has stopped. */
+  /**
+   * Broadcasts a message. Returns false if it is too large even for parts, the broadcast queue is full, or
+   * the cluster has stopped.
+   */
   #publish(name: string, message: Uint8Array): boolean {
     const bytes = Buffer.from(message.buffer, message.byteOffset, message.length)
     const open = this.#open.get(name)

@@ -22,22 +22,27 @@ import type { AnyOptions } from '../messages/balancer.js'
 import type { RespondOptions } from '../messages/responders.js'
 import { type Channel, channelOn } from './common/channel.js'
 import { topicOf } from './common/topic.js'
-import { END, NEXT, streamRouterOf } from './nestjs/streams.js'
+import { CANCEL_TOPIC, NEXT_TOPIC, streamRouterOf } from './nestjs/streams.js'
 
 checkVersion('@nestjs/microservices')
 
-/** Prefixes of topics; the pattern of a handler follows. */
-const MESSAGE = 'message '
-const EVENT = 'event '
-/** How long a server waits for the next value before it answers without one; then the client asks again. */
+/** Topic prefixes, each followed by a handler's pattern. */
+const MESSAGE_PREFIX = 'message '
+const EVENT_PREFIX = 'event '
+/**
+ * How long a server holds a poll for the next value. It then replies without one, and the client polls again.
+ */
 const LONG_POLL_MS = 10_000
-/** The same for the first value. It is short, because a client can end an observable only after this answer. */
+/**
+ * The poll timeout for the first value. It is short, because a client can cancel an observable only after the
+ * first reply.
+ */
 const FIRST_POLL_MS = 250
-/** An observable is ended this long after the last answer to its client. */
+/** An observable is cancelled if its client does not poll again within this time. */
 const IDLE_TIMEOUT_MS = 30_000
-/** What a client hears that waits for values of such an observable. */
-const GONE = 'the service has closed this observable'
-/** Values that wait for a client at most. */
+/** The error for a client that polls a cancelled observable. */
+const CLOSED_MESSAGE = 'the service has closed this observable'
+/** Maximum number of values buffered for one client. */
 const VALUES_MAX = 10_000
 
 /** Options of {@link HearsayServer}. */
@@ -52,18 +57,21 @@ export interface ServerOptions extends RespondOptions {
 export interface ClientOptions extends Pick<AnyOptions, 'timeoutMs' | 'prefer' | 'idempotent'> {
   /** The `name` of the servers. Default `nestjs`. */
   name?: string | undefined
-  /** Sends messages only to members that have all these tags. Default: any member with a handler for the pattern. */
+  /**
+   * Sends messages only to members that have all these tags. Default: any member with a handler for the
+   * pattern.
+   */
   tags?: Readonly<Record<string, string>> | undefined
 }
 
 /** What a client sends to a handler. */
 type Call = Pick<ReadPacket, 'data' | 'metadata'>
 
-/** The answer to a call. */
+/** The response to a call or poll. */
 interface Reply {
-  /** The next value of the observable; missing if none came in time. */
+  /** The observable's next value; absent if the poll timed out. */
   packet?: WritePacket | undefined
-  /** Where to ask for the next value, unless this was the last: the server, and its number for the observable. */
+  /** The member and stream ID to poll for the next value; absent after the last value. */
   more?: [server: string, stream: number]
 }
 
@@ -96,31 +104,34 @@ export class HearsayContext extends BaseRpcContext<
   }
 }
 
-/** The last packet of an observable that the service itself ends. Clients get the error as one of an `RpcException`. */
+/**
+ * Builds the final packet of an observable that the server aborts. To clients it looks like an
+ * `RpcException`.
+ */
 const failure = (message: string): WritePacket => ({ err: { status: 'error', message }, isDisposed: true })
 
-/** The values of an observable, which wait until their client asks for them. */
+/** Buffers an observable's values until its client polls for them. */
 class Outbox {
   readonly #packets: WritePacket[] = []
-  /** Ends the wait for the next value. */
+  /** Aborted to wake a waiting `take`. */
   #waiting: AbortController | undefined
-  /** Ends the observable if its client has gone. */
+  /** Cancels the observable if its client stops polling. */
   timer: Timer | undefined
-  end: () => void = () => {}
+  unsubscribe: () => void = () => {}
 
   push(packet: WritePacket): void {
     if (this.#packets.length === VALUES_MAX) {
       this.#packets.push(failure(`over ${VALUES_MAX} values are buffered for a slow client`))
-      this.end()
+      this.unsubscribe()
     } else if (this.#packets.length < VALUES_MAX) this.#packets.push(packet)
     this.#waiting?.abort()
   }
 
-  /** The next packet; undefined if none comes in time. */
-  async take(holdMs: number): Promise<WritePacket | undefined> {
+  /** Returns the next packet, or undefined if none arrives within `timeoutMs`. */
+  async take(timeoutMs: number): Promise<WritePacket | undefined> {
     if (this.#packets.length === 0) {
       this.#waiting = new AbortController()
-      await sleep(holdMs, { ref: false, signal: this.#waiting.signal }).catch(() => {})
+      await sleep(timeoutMs, { ref: false, signal: this.#waiting.signal }).catch(() => {})
     }
     return this.#packets.shift()
   }
@@ -129,7 +140,8 @@ class Outbox {
 /**
  * A transport `strategy` for a NestJS microservice.
  *
- * One service with a matching pattern handles each message, and all of them handle each event. Events from one sender arrive in order.
+ * One service with a matching pattern handles each message, and all of them handle each event. Events from
+ * one sender arrive in order.
  *
  * @example
  * ```ts
@@ -143,16 +155,18 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
   readonly #channel: FirstUse<Channel>
   readonly #options: RespondOptions
   readonly #gracePeriod: number
-  /** Stops taking messages and events. */
-  readonly #ends: (() => void)[] = []
+  /** Functions that remove the message and event handlers. */
+  readonly #cleanups: (() => void)[] = []
   readonly #streams = new Map<number, Outbox>()
-  /** The number of the last observable. The first is random: numbers must differ from those of other servers, and of earlier runs. */
-  #last = randomInt(2 ** 47)
-  /** Messages and events that are being handled. */
+  /**
+   * The last stream ID. It starts at a random number, so that IDs differ between servers and across restarts.
+   */
+  #lastStreamId = randomInt(2 ** 47)
+  /** Number of messages and events being handled. */
   #active = 0
-  /** Ends the wait of `close` for handlers that run. */
+  /** Aborted to wake `close` when the last handler finishes. */
   #idle: AbortController | undefined
-  #endStreams: () => void = () => {}
+  #cancelStreams: () => void = () => {}
 
   /** Creates a server that works until `close`, or until the member stops. */
   constructor(cluster: ClusterSource, options: ServerOptions = {}) {
@@ -179,28 +193,28 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
       const remove = streamRouterOf(channel.cluster, channel.space.name).add({
         has: (stream) => this.#streams.has(stream),
         next: (stream) => this.#next(channel.cluster, stream, LONG_POLL_MS),
-        cancel: (stream) => this.#forget(stream),
+        cancel: (stream) => this.#cancel(stream),
       })
-      this.#endStreams = () => {
+      this.#cancelStreams = () => {
         remove()
-        for (const stream of [...this.#streams.keys()]) this.#forget(stream)
+        for (const stream of [...this.#streams.keys()]) this.#cancel(stream)
       }
       callback()
     } catch (error) {
-      for (const end of this.#ends.splice(0)) end()
+      for (const cleanup of this.#cleanups.splice(0)) cleanup()
       callback(error)
     }
   }
 
   /** Stops accepting messages, and waits for running handlers. Called by NestJS. */
   override async close(): Promise<void> {
-    for (const end of this.#ends.splice(0)) end()
+    for (const cleanup of this.#cleanups.splice(0)) cleanup()
     this.#idle = new AbortController()
     if (this.#active > 0) await sleep(this.#gracePeriod, { signal: this.#idle.signal }).catch(() => {})
-    this.#endStreams()
+    this.#cancelStreams()
   }
 
-  #settle(): void {
+  #handlerFinished(): void {
     if (--this.#active === 0) this.#idle?.abort()
   }
 
@@ -222,10 +236,10 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
       } catch (error) {
         this.logger.error(error)
       } finally {
-        this.#settle()
+        this.#handlerFinished()
       }
     }
-    this.#ends.push(inbound.subscribe(topicOf(space, EVENT + pattern), isCall, receive))
+    this.#cleanups.push(inbound.subscribe(topicOf(space, EVENT_PREFIX + pattern), isCall, receive))
   }
 
   #respond({ cluster, space, inbound }: Channel, pattern: string): void {
@@ -235,16 +249,18 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
       try {
         await this.#handle(pattern, data, new HearsayContext([pattern, from, metadata]), outbox)
       } catch (error) {
-        this.#settle()
+        this.#handlerFinished()
         throw error
       }
-      this.#streams.set(++this.#last, outbox)
-      return this.#next(cluster, this.#last, FIRST_POLL_MS)
+      this.#streams.set(++this.#lastStreamId, outbox)
+      return this.#next(cluster, this.#lastStreamId, FIRST_POLL_MS)
     }
-    this.#ends.push(inbound.respond(topicOf(space, MESSAGE + pattern), isCall, answer, this.#options))
+    this.#cleanups.push(
+      inbound.respond(topicOf(space, MESSAGE_PREFIX + pattern), isCall, answer, this.#options),
+    )
   }
 
-  /** Runs a handler between the processing hooks, which tracing libraries set. NestJS 10 has none. */
+  /** Runs a handler between NestJS's processing hooks, which tracing libraries set. NestJS 10 has none. */
   async #handle(pattern: string, data: unknown, context: HearsayContext, outbox: Outbox): Promise<void> {
     const transport = this.transportId as never
     const run = async (): Promise<void> => {
@@ -254,7 +270,7 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
           outbox.push(packet)
           if (packet.isDisposed) this.onProcessingEndHook?.(transport, context)
         })
-        outbox.end = () => subscription.unsubscribe()
+        outbox.unsubscribe = () => subscription.unsubscribe()
       } catch (error) {
         this.onProcessingEndHook?.(transport, context)
         throw error
@@ -263,33 +279,34 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
     await (this.onProcessingStartHook ? this.onProcessingStartHook(transport, context, run) : run())
   }
 
-  async #next(cluster: AnyCluster, stream: number, holdMs: number): Promise<Reply> {
+  async #next(cluster: AnyCluster, stream: number, timeoutMs: number): Promise<Reply> {
     const outbox = this.#streams.get(stream)
-    if (outbox === undefined) return { packet: failure(GONE) }
+    if (outbox === undefined) return { packet: failure(CLOSED_MESSAGE) }
     outbox.timer?.cancel()
-    const packet = await outbox.take(holdMs)
+    const packet = await outbox.take(timeoutMs)
     if (packet?.isDisposed) {
-      if (this.#streams.delete(stream)) this.#settle()
+      if (this.#streams.delete(stream)) this.#handlerFinished()
       return { packet }
     }
-    outbox.timer = after(IDLE_TIMEOUT_MS, () => this.#forget(stream)).unref()
+    outbox.timer = after(IDLE_TIMEOUT_MS, () => this.#cancel(stream)).unref()
     return { packet, more: [cluster.self.name, stream] }
   }
 
-  #forget(stream: number): void {
+  #cancel(stream: number): void {
     const outbox = this.#streams.get(stream)
     if (outbox === undefined) return
     this.#streams.delete(stream)
     outbox.timer?.cancel()
-    // Else a client that waits would take what it has for all.
-    outbox.push(failure(GONE))
-    outbox.end()
-    this.#settle()
+    // Send an error, or a polling client would treat the values it has as the complete result.
+    outbox.push(failure(CLOSED_MESSAGE))
+    outbox.unsubscribe()
+    this.#handlerFinished()
   }
 }
 
 /**
- * A NestJS `ClientProxy` that load-balances messages over the services with a handler, and sends events to all of them.
+ * A NestJS `ClientProxy` that load-balances messages over the services with a handler, and sends events to
+ * all of them.
  *
  * @example
  * ```ts
@@ -314,7 +331,7 @@ export class HearsayClient extends ClientProxy {
     this.#options = { ...rest, timeoutMs }
   }
 
-  /** Starts a cluster that starts on first use. NestJS calls it before each message and event. */
+  /** Starts the cluster if it starts on first use. NestJS calls it before each message and event. */
   override async connect(): Promise<void> {
     if (this.#channel.running === undefined) await this.#channel.use(() => {})
   }
@@ -334,13 +351,13 @@ export class HearsayClient extends ClientProxy {
 
   /** Sends a message to one service. Called by NestJS. */
   protected override publish(call: ReadPacket, callback: (packet: WritePacket) => void): () => void {
-    const ending = new AbortController()
+    const unsubscribed = new AbortController()
     this.#channel
-      .use((channel) => this.#request(channel, call, callback, ending.signal))
+      .use((channel) => this.#request(channel, call, callback, unsubscribed.signal))
       .catch((err) => {
-        if (!ending.signal.aborted) callback({ err, isDisposed: true })
+        if (!unsubscribed.signal.aborted) callback({ err, isDisposed: true })
       })
-    return () => ending.abort()
+    return () => unsubscribed.abort()
   }
 
   async #request(
@@ -349,10 +366,10 @@ export class HearsayClient extends ClientProxy {
     callback: (packet: WritePacket) => void,
     signal: AbortSignal,
   ): Promise<void> {
-    const topic = topicOf(space, MESSAGE + this.normalizePattern(pattern))
+    const topic = topicOf(space, MESSAGE_PREFIX + this.normalizePattern(pattern))
     const call: Call = { data, ...(metadata && { metadata }) }
-    /** The end of the time for the first value. */
-    let until = performance.now() + this.#options.timeoutMs
+    /** The deadline for the first value. */
+    let deadline = performance.now() + this.#options.timeoutMs
     let reply = await inbound.request({ tags: this.#tags }, topic, call, isReply, {
       ...this.#options,
       signal,
@@ -360,20 +377,20 @@ export class HearsayClient extends ClientProxy {
     for (;;) {
       if (reply.packet !== undefined) {
         callback(reply.packet)
-        until = Number.POSITIVE_INFINITY
+        deadline = Number.POSITIVE_INFINITY
       }
       if (reply.more === undefined) return
       const [server, stream] = reply.more
-      const leftMs = Math.max(1, Math.ceil(until - performance.now()))
+      const leftMs = Math.max(1, Math.ceil(deadline - performance.now()))
       try {
         signal.throwIfAborted()
-        reply = await inbound.request(server, NEXT, stream, isReply, {
+        reply = await inbound.request(server, NEXT_TOPIC, stream, isReply, {
           timeoutMs: Math.min(leftMs, 2 * LONG_POLL_MS),
           signal,
         })
       } catch (error) {
-        // The caller wants no further values, or they are lost: the server need not keep them.
-        space.send(server, END, stream).catch(() => {})
+        // The caller has unsubscribed or the poll has failed, so let the server cancel the observable.
+        space.send(server, CANCEL_TOPIC, stream).catch(() => {})
         throw error
       }
     }
@@ -381,16 +398,17 @@ export class HearsayClient extends ClientProxy {
 
   /** Sends an event to all services. Called by NestJS. */
   protected override async dispatchEvent<T>(packet: ReadPacket): Promise<T> {
-    // Not in the declaration of this method: before version 12 the type of a packet has no metadata.
+    // Destructured here, not in the signature, because the packet type has no `metadata` before NestJS 12.
     const { pattern, data, metadata } = packet
     const sent = await this.#channel.use(({ space }) =>
-      space.broadcast(topicOf(space, EVENT + this.normalizePattern(pattern)), {
+      space.broadcast(topicOf(space, EVENT_PREFIX + this.normalizePattern(pattern)), {
         data,
         ...(metadata && { metadata }),
       }),
     )
     if (sent.backlogged) await sent.drained()
-    // A controller may return this observable, and NestJS subscribes to it a little later: it must not end before that.
+    // Complete in a later turn. A controller may return this observable, and NestJS must subscribe to it
+    // before it completes.
     await new Promise((resolve) => setImmediate(resolve))
     return undefined as T
   }

@@ -8,7 +8,7 @@ import type { ClusterSource } from '../any-cluster.js'
 import { checkVersion } from '../common/supported.js'
 import { epochMs } from '../common/timers.js'
 import { type Counting, countingOn, type RateLimitOptions } from './rate-limit/counters.js'
-import type { Act, Count, Over } from './rate-limit/counts.js'
+import type { Count, CounterOp, OverLimitPolicy } from './rate-limit/counts.js'
 
 export type { RateLimitOptions } from './rate-limit/counters.js'
 export { HearsayThrottlerStorage, type ThrottlerRecord } from './rate-limit/throttler.js'
@@ -83,7 +83,7 @@ export class HearsayStore {
     await this.#counters.clear(this.prefix)
   }
 
-  #count(act: Act, key: string): Promise<Count> {
+  #count(act: CounterOp, key: string): Promise<Count> {
     const hit = { act, key: this.prefix + key, windowMs: this.#windowMs, max: 0, over: 'nothing' } as const
     return this.#counters.count({ ...hit, limiter: this.prefix, limit: this.#limit }, this.#timeoutMs)
   }
@@ -146,7 +146,7 @@ export function fastifyStore(
   const counters = countingOn(cluster, keysMax)
 
   return class Store implements FastifyStore {
-    readonly #over: Over
+    readonly #over: OverLimitPolicy
     readonly #prefix: string
 
     constructor({ continueExceeding, exponentialBackoff }: FastifyLimiter, own = prefix) {
@@ -169,12 +169,12 @@ export function fastifyStore(
     child(route: object): FastifyStore {
       const limiter: FastifyLimiter = route
       const { method = '', url = '' } = limiter.routeInfo ?? {}
-      // `fastify.createRateLimit()` makes limiters of no route: equal ones share their counts.
+      // Limiters from `fastify.createRateLimit()` have no route. Those with equal limits share their counts.
       const own = url === '' ? `${limiter.max}/${limiter.timeWindow}` : `${method} ${url}`
       return new Store(limiter, `${this.#prefix}${own} `)
     }
 
-    #count(act: Act, key: string, callback: FastifyCallback, windowMs: number, max: number): void {
+    #count(act: CounterOp, key: string, callback: FastifyCallback, windowMs: number, max: number): void {
       const hit = {
         act,
         key: this.#prefix + key,
@@ -186,7 +186,8 @@ export function fastifyStore(
       }
       counters
         .count(hit, timeoutMs)
-        // The plugin rounds up to seconds: without this rounding, a tiny excess over a whole second would become one more.
+        // Round to milliseconds. The plugin rounds up to seconds, so a tiny floating-point excess would add a
+        // whole second.
         .then(({ hits, leftMs }) => callback(null, { current: hits, ttl: Math.round(leftMs) }), callback)
     }
   }

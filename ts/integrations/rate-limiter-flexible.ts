@@ -13,11 +13,13 @@ import type { ClusterSource } from '../any-cluster.js'
 import { wrongArgument } from '../common/check.js'
 import { checkVersion } from '../common/supported.js'
 import { type Counting, countingOn } from './rate-limit/counters.js'
-import { type Act, type Count, FOREVER_MS } from './rate-limit/counts.js'
+import { type Count, type CounterOp, FOREVER_MS } from './rate-limit/counts.js'
 
 checkVersion('rate-limiter-flexible')
 
-/** Options of {@link RateLimiterHearsay}: those of any store-based limiter, plus `timeoutMs` and `keysMax`. */
+/**
+ * Options of {@link RateLimiterHearsay}: those of any store-based limiter, plus `timeoutMs` and `keysMax`.
+ */
 export interface LimiterOptions extends Omit<IRateLimiterStoreOptions, 'storeClient'> {
   /** The cluster. */
   storeClient: ClusterSource
@@ -40,8 +42,8 @@ const Limiter: new (
 /**
  * A rate-limiter-flexible limiter that counts points across all servers.
  *
- * If a key's owner does not answer or the member has stopped, the `insuranceLimiter` takes over. Without one, this server counts locally
- * from the last known count.
+ * If a key's owner does not answer or the member has stopped, the `insuranceLimiter` takes over. Without one,
+ * this server counts locally from the last known count.
  *
  * @example
  * ```ts
@@ -68,10 +70,15 @@ export class RateLimiterHearsay extends Limiter {
   }
 
   /** Adds points to a key. Called by rate-limiter-flexible. */
-  protected async _upsert(key: string, points: number, windowMs: number, anew = false): Promise<Count> {
-    // NaN would stay in the count, which then never exceeds the limit.
+  protected async _upsert(
+    key: string,
+    points: number,
+    windowMs: number,
+    forceExpire = false,
+  ): Promise<Count> {
+    // NaN would make the count NaN, which never exceeds the limit.
     if (!Number.isFinite(Number(points))) throw wrongArgument('points', 'a finite number', points)
-    return this.#count(anew ? 'set' : 'add', key, Number(points), windowMs)
+    return this.#count(forceExpire ? 'set' : 'add', key, Number(points), windowMs)
   }
 
   /** Reads a key's count. Called by rate-limiter-flexible. */
@@ -92,7 +99,7 @@ export class RateLimiterHearsay extends Limiter {
     return new RateLimiterRes(left, leftMs > FOREVER_MS / 2 ? -1 : Math.round(leftMs), hits, isFirst)
   }
 
-  #count(act: Act, key: string, points = 0, windowMs = 0): Promise<Count> {
+  #count(act: CounterOp, key: string, points = 0, windowMs = 0): Promise<Count> {
     const hit = { act, key, points, windowMs: windowMs || FOREVER_MS, max: 0, over: 'nothing' } as const
     const ranked = { ...hit, limiter: this.keyPrefix, limit: this.points }
     return this.#counters.count(ranked, this.#timeoutMs, this.insuranceLimiter !== undefined)

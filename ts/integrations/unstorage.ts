@@ -36,16 +36,18 @@ import {
 
 /** TTL of a cached item that has none: a year, so that it stays until it is evicted. */
 const DEFAULT_TTL_MS = 31_536_000_000
-/** The longest TTL in the shared state. */
+/** Maximum TTL in the shared state. */
 const TTL_MAX_MS = 31_536_000_000_000
-/** The longest key of the shared state in bytes, its namespace included, and of a cache in characters. */
+/**
+ * Maximum key lengths: in bytes for the shared state, including the namespace, and in characters for a cache.
+ */
 const STATE_KEY_MAX = 512
 const CACHE_KEY_MAX = 1_024
 
-/** How long `clear` waits until all servers have deleted the items. */
+/** How long `clear` waits for its deletes to replicate. */
 const CLEAR_TIMEOUT_MS = 500
-/** Items for which it waits at a time. */
-const TOGETHER = 200
+/** Number of deletes whose replication `clear` awaits concurrently. */
+const CLEAR_BATCH = 200
 
 /** Options of {@link hearsayDriver}. */
 export interface DriverOptions {
@@ -53,7 +55,10 @@ export interface DriverOptions {
   cluster?: ClusterSource | Promise<AnyCluster> | undefined
   /** Storages with the same name share their items. Default `unstorage`. */
   name?: string | undefined
-  /** Stores the items in this `hearsay/cache` instead of the shared state. Use it for many items that may be evicted. A function is called at each use. */
+  /**
+   * Stores the items in this `hearsay/cache` instead of the shared state. Use it for many items that may be
+   * evicted. A function is called at each use.
+   */
   cache?: Cache<unknown> | (() => Cache<unknown> | Promise<Cache<unknown>>) | undefined
   /** Limits what the items add to the shared state; a cache has `maxBytes` instead. Default: no limit. */
   quota?: Quota | undefined
@@ -87,7 +92,9 @@ export interface HearsayDriver {
   getKeys(base: string): Promise<string[]>
   /** Deletes the items whose keys start with `base`, and waits like `setItem`. */
   clear(base: string): Promise<void>
-  /** Reports changes from any server until you call the returned function. With a cache, it reports nothing. */
+  /**
+   * Reports changes from any server until you call the returned function. With a cache, it reports nothing.
+   */
   watch(callback: (event: 'update' | 'remove', key: string) => unknown): Promise<() => void>
   /** Stops all watchers. The items stay, and the cluster keeps running. */
   dispose(): void
@@ -110,7 +117,7 @@ export function hearsayDriver(options: DriverOptions = {}): HearsayDriver {
   const given = cache ?? cluster
   if (isBuild() && (given === undefined || typeof given === 'function'))
     return { name: 'hearsay', ...inMemory() }
-  return { name: 'hearsay', ...(cache === undefined ? overState(options) : overCache(cache, options)) }
+  return { name: 'hearsay', ...(cache === undefined ? stateDriver(options) : cacheDriver(cache, options)) }
 }
 
 /** The items in the shared state. Values are read through `inbound`. */
@@ -121,12 +128,12 @@ interface Items {
 
 const toMs = (ttl: number, maxMs: number): number => Math.min(Math.ceil(ttl * 1_000), maxMs)
 
-function overState(options: DriverOptions): Omit<HearsayDriver, 'name'> {
+function stateDriver(options: DriverOptions): Omit<HearsayDriver, 'name'> {
   const { cluster: provided, name = 'unstorage', quota } = options
   const keyBytesMax = STATE_KEY_MAX - Buffer.byteLength(`${SPACES}${name}\0`)
   const nameOf = (key: string): string => (fitsUtf8(key, keyBytesMax) ? key : shortened(key))
   const watchers = new Set<AbortController>()
-  let limited: AnyCluster | undefined
+  let configured: AnyCluster | undefined
   const lazy = typeof provided === 'function' ? new FirstUse(provided, (started) => started) : undefined
   const cluster = async (): Promise<AnyCluster> =>
     lazy?.use((started) => started) ??
@@ -134,9 +141,9 @@ function overState(options: DriverOptions): Omit<HearsayDriver, 'name'> {
   const open = async (): Promise<Items> => {
     const member = await cluster()
     await untilWhole(member)
-    const space = member.namespace(name, { codec: 'json', quota: member === limited ? undefined : quota })
-    if (member !== limited) shortenTombstones(member, name)
-    limited = member
+    const space = member.namespace(name, { codec: 'json', quota: member === configured ? undefined : quota })
+    if (member !== configured) shortenTombstones(member, name)
+    configured = member
     return { state: space.state, inbound: new Inbound(space) }
   }
   const keysIn = ({ state, inbound }: Items, base = ''): string[] =>
@@ -163,30 +170,30 @@ function overState(options: DriverOptions): Omit<HearsayDriver, 'name'> {
     },
     getKeys: async (base) => keysIn(await open(), base),
     async clear(base) {
-      const [members, items] = [await cluster(), await open()]
+      const [member, items] = [await cluster(), await open()]
       const { state } = items
       const all = keysIn(items, base).map(nameOf)
       for (const key of all) state.delete(key)
       const end = performance.now() + CLEAR_TIMEOUT_MS
-      for (let from = 0; from < all.length && performance.now() < end; from += TOGETHER) {
-        await Promise.all(all.slice(from, from + TOGETHER).map((key) => spreadToAll(members, state, key)))
+      for (let from = 0; from < all.length && performance.now() < end; from += CLEAR_BATCH) {
+        await Promise.all(all.slice(from, from + CLEAR_BATCH).map((key) => spreadToAll(member, state, key)))
       }
     },
     async watch(callback) {
       const end = new AbortController()
       watchers.add(end)
-      // The callback's errors are caught inside: this one only says that the watch was stopped.
+      // `reportChanges` handles the callback's errors, so a rejection only means that the watch has stopped.
       const report = (items: Items): void => void reportChanges(items, callback, end.signal).catch(() => {})
       report(await open())
       let watched = lazy?.opened
-      const unfollow = end.signal.aborted
+      const stopListening = end.signal.aborted
         ? undefined
         : lazy?.listen((member) => {
             if (member !== watched) open().then(report, () => {})
             watched = member
             return () => {}
           }, false)
-      end.signal.addEventListener('abort', () => unfollow?.())
+      end.signal.addEventListener('abort', () => stopListening?.())
       return () => {
         watchers.delete(end)
         end.abort()
@@ -199,14 +206,17 @@ function overState(options: DriverOptions): Omit<HearsayDriver, 'name'> {
   }
 }
 
-/** Reports changes until the cluster stops or the signal is aborted. What the callback throws becomes an uncaught exception. */
+/**
+ * Reports changes until the cluster stops or the signal is aborted. An error in the callback becomes an
+ * uncaught exception.
+ */
 async function reportChanges(
   { state, inbound }: Items,
   callback: Parameters<HearsayDriver['watch']>[0],
   signal: AbortSignal,
 ): Promise<void> {
-  // A delete carries no value, from which a shortened key could be restored.
-  const whole = new Map(
+  // Remember the full form of shortened keys, because a delete has no value to restore it from.
+  const fullKeys = new Map(
     state
       .keys()
       .filter(isShortened)
@@ -214,9 +224,9 @@ async function reportChanges(
   )
   const report = (stored: string, value: Stored | undefined): void => {
     if (signal.aborted) return
-    const key = whole.get(stored) ?? keyOf(stored, value)
-    if (value === undefined) whole.delete(stored)
-    else if (key !== stored) whole.set(stored, key)
+    const key = fullKeys.get(stored) ?? keyOf(stored, value)
+    if (value === undefined) fullKeys.delete(stored)
+    else if (key !== stored) fullKeys.set(stored, key)
     try {
       callback(value === undefined ? 'remove' : 'update', key)
     } catch (error) {
@@ -226,7 +236,7 @@ async function reportChanges(
   await inbound.watch('', isStored, report, { signal })
 }
 
-function overCache(
+function cacheDriver(
   source: NonNullable<DriverOptions['cache']>,
   options: DriverOptions,
 ): Omit<HearsayDriver, 'name'> {

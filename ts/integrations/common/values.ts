@@ -2,11 +2,16 @@ import { types } from 'node:util'
 import type { ValueCodec } from '../../common/codec.js'
 import { perProcess } from '../../common/per-process.js'
 
-/** The first byte of a value that JSON alone cannot hold. The length of a JSON text follows, that text, and the bytes to which it refers. */
-const MARKED = 0
-const HEAD = 5
-/** The first character of a string that stands for another value. A normal string that begins with it gets it twice. */
-const MARK = '\0'
+/**
+ * First byte of a value that needs more than plain JSON. It is followed by the JSON's length (4 bytes), the
+ * JSON, and the binary data.
+ */
+const EXTENDED = 0
+const HEADER_BYTES = 5
+/**
+ * First character of a placeholder string. An ordinary string that starts with it is escaped by doubling it.
+ */
+const PLACEHOLDER = '\0'
 
 const isBytes = (value: unknown): value is ArrayBuffer | ArrayBufferView =>
   ArrayBuffer.isView(value) || types.isAnyArrayBuffer(value)
@@ -17,7 +22,7 @@ function bufferOf(value: ArrayBuffer | ArrayBufferView): Buffer {
     : Buffer.from(value)
 }
 
-/** Whether the value comes back from JSON as it was. */
+/** Whether a value can be sent as plain JSON: it contains no binary data, BigInt or `toJSON` method. */
 function isPlain(value: unknown): boolean {
   if (typeof value !== 'object' || value === null) return typeof value !== 'bigint'
   if (Array.isArray(value)) return value.every(isPlain)
@@ -27,50 +32,52 @@ function isPlain(value: unknown): boolean {
 }
 
 /**
- * A copy in which strings stand for what JSON cannot hold. It is made before `JSON.stringify`, which would first turn each `Buffer` into an
- * array of numbers.
+ * Copies a value, replacing binary data, dates and BigInts with placeholder strings. This must precede
+ * `JSON.stringify`, which would expand each `Buffer` into an array of numbers before a replacer sees it.
  */
-function marked(value: unknown, key: string, putBytes: (bytes: Buffer) => string): unknown {
-  if (typeof value === 'string') return value.startsWith(MARK) ? MARK + value : value
-  if (typeof value === 'bigint') return `${MARK}n${value}`
+function withPlaceholders(value: unknown, key: string, putBytes: (bytes: Buffer) => string): unknown {
+  if (typeof value === 'string') return value.startsWith(PLACEHOLDER) ? PLACEHOLDER + value : value
+  if (typeof value === 'bigint') return `${PLACEHOLDER}n${value}`
   if (typeof value !== 'object' || value === null) return value
   if (isBytes(value)) return putBytes(bufferOf(value))
-  if (types.isDate(value)) return `${MARK}d${value.getTime()}`
+  if (types.isDate(value)) return `${PLACEHOLDER}d${value.getTime()}`
   if ('toJSON' in value && typeof value.toJSON === 'function') {
     const json: unknown = value.toJSON(key)
-    return json === value ? fields(value, putBytes) : marked(json, key, putBytes)
+    return json === value ? fieldsWithPlaceholders(value, putBytes) : withPlaceholders(json, key, putBytes)
   }
-  if (types.isBoxedPrimitive(value)) return marked(value.valueOf(), key, putBytes)
-  return fields(value, putBytes)
+  if (types.isBoxedPrimitive(value)) return withPlaceholders(value.valueOf(), key, putBytes)
+  return fieldsWithPlaceholders(value, putBytes)
 }
 
-function fields(value: object, putBytes: (bytes: Buffer) => string): unknown {
-  if (Array.isArray(value)) return value.map((item, i) => marked(item, `${i}`, putBytes))
-  return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, marked(item, key, putBytes)]))
+function fieldsWithPlaceholders(value: object, putBytes: (bytes: Buffer) => string): unknown {
+  if (Array.isArray(value)) return value.map((item, i) => withPlaceholders(item, `${i}`, putBytes))
+  return Object.fromEntries(
+    Object.entries(value).map(([key, item]) => [key, withPlaceholders(item, key, putBytes)]),
+  )
 }
 
-function encodeMarked(value: unknown): Uint8Array {
+function encodeExtended(value: unknown): Uint8Array {
   const parts: Buffer[] = []
   let used = 0
   const text = JSON.stringify(
-    marked(value, '', (bytes) => {
+    withPlaceholders(value, '', (bytes) => {
       parts.push(bytes)
       used += bytes.length
-      return `${MARK}b${used - bytes.length} ${bytes.length}`
+      return `${PLACEHOLDER}b${used - bytes.length} ${bytes.length}`
     }),
   )
   const json = Buffer.from(text ?? 'null')
-  const head = Buffer.alloc(HEAD)
-  head.writeUInt8(MARKED)
+  const head = Buffer.alloc(HEADER_BYTES)
+  head.writeUInt8(EXTENDED)
   head.writeUInt32LE(json.length, 1)
   return Buffer.concat([head, json, ...parts])
 }
 
-/** The value for which a marked string stands. `rest` has the bytes. */
-function unmarked(value: string, rest: Buffer): unknown {
+/** Decodes a placeholder string. `rest` is the binary data that follows the JSON. */
+function fromPlaceholder(value: string, rest: Buffer): unknown {
   const text = value.slice(2)
   switch (value[1]) {
-    case MARK:
+    case PLACEHOLDER:
       return value.slice(1)
     case 'b': {
       const [from = Number.NaN, length = Number.NaN] = text.split(' ').map(Number)
@@ -86,29 +93,32 @@ function unmarked(value: string, rest: Buffer): unknown {
   }
 }
 
-function decodeMarked(bytes: Buffer): unknown {
-  const end = HEAD + bytes.readUInt32LE(1)
+function decodeExtended(bytes: Buffer): unknown {
+  const end = HEADER_BYTES + bytes.readUInt32LE(1)
   const rest = bytes.subarray(end)
-  const root: Record<string, unknown> = { value: JSON.parse(bytes.toString('utf8', HEAD, end)) }
-  // A reviver is recursive, and can overflow the stack at a depth that the sender could still encode.
+  const root: Record<string, unknown> = { value: JSON.parse(bytes.toString('utf8', HEADER_BYTES, end)) }
+  // Iterate instead of using a reviver, whose recursion can overflow the stack at a depth that the sender
+  // could still encode.
   const holders = [root]
   for (let holder = holders.pop(); holder !== undefined; holder = holders.pop()) {
     for (const [key, value] of Object.entries(holder)) {
       if (typeof value === 'object' && value !== null) holders.push(value as Record<string, unknown>)
-      else if (typeof value === 'string' && value.startsWith(MARK)) holder[key] = unmarked(value, rest)
+      else if (typeof value === 'string' && value.startsWith(PLACEHOLDER))
+        holder[key] = fromPlaceholder(value, rest)
     }
   }
   return root.value
 }
 
 /**
- * JSON in which `Buffer`s (and whatever else holds bytes, which arrives as a `Buffer`), dates and big integers survive. It is one object per
- * process, because namespaces compare codecs by identity.
+ * A JSON codec that preserves dates, BigInts and binary data. All binary types decode as `Buffer`.
+ *
+ * There is one instance per process, because namespaces compare codecs by identity.
  */
 export const values: ValueCodec = perProcess<ValueCodec>('values codec', () => ({
-  encode: (value) => (isPlain(value) ? Buffer.from(JSON.stringify(value) ?? 'null') : encodeMarked(value)),
+  encode: (value) => (isPlain(value) ? Buffer.from(JSON.stringify(value) ?? 'null') : encodeExtended(value)),
   decode: (encoded) => {
     const bytes = Buffer.from(encoded.buffer, encoded.byteOffset, encoded.length)
-    return bytes[0] === MARKED ? decodeMarked(bytes) : JSON.parse(bytes.toString())
+    return bytes[0] === EXTENDED ? decodeExtended(bytes) : JSON.parse(bytes.toString())
   },
 }))

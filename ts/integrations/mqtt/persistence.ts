@@ -32,39 +32,53 @@ import { QueueSizes } from './queues.js'
 import { SubscribeCalls } from './subscribe-calls.js'
 import { matcherOf, type Subscription, Subscriptions } from './subscriptions.js'
 
-/** What the keys of the shared state begin with; the hash of a client's id or of a topic follows. */
-const SESSION = 's/'
-const OUTGOING = 'o/'
-const INCOMING = 'i/'
-const WILL = 'w/'
-const RETAINED = 'r/'
-/** How many messages are remembered that were acknowledged before their entries of the state came. */
+/** State key prefixes. Each is followed by the hash of a client ID, or of a topic. */
+const SESSION_PREFIX = 's/'
+const OUTGOING_PREFIX = 'o/'
+const INCOMING_PREFIX = 'i/'
+const WILL_PREFIX = 'w/'
+const RETAINED_PREFIX = 'r/'
+/**
+ * Capacity of the two tables for messages that arrive before their state entries: `#ackedEarly` and
+ * `#retainedPreviews`.
+ */
 const EARLY_MAX = 100_000
-/** How long a publisher waits at most until another broker's process holds its message, in milliseconds. */
+/** How long a QoS 2 publisher waits for its message to replicate to another member. */
 const REPLICATION_TIMEOUT_MS = 1_000
 
 /**
- * How long a message has to reach a connected client as all others do. After that it is sent from the state: the client had connected before
- * the entry came here, or the message was lost on its way.
+ * How long to wait for the emitter to deliver a queued message to a connected client, before sending it from
+ * the state. That is needed if the client connected before the entry arrived, or if the broadcast was lost.
  */
 const REDELIVERY_DELAY_MS = 5_000
-/** How often to check for such messages. */
+/** Interval between checks for overdue messages. */
 const REDELIVERY_INTERVAL_MS = 1_000
 
-/** The session of a connected client is rewritten when it is older than this share of `sessionMs`, which is checked equally often. */
-const RENEW_SHARE = 1 / 8
+/**
+ * A connected client's session is rewritten once it is older than this fraction of `sessionMs`. The check
+ * runs at the same interval.
+ */
+const RENEW_FRACTION = 1 / 8
 const RENEW_INTERVAL_MAX_MS = 3_600_000
-/** The errors of a write for which a packet is dropped. For an error aedes would close the connection of the publisher. */
-const NO_ROOM = ['ERR_HEARSAY_VALUE', 'ERR_HEARSAY_STORE_FULL', 'ERR_HEARSAY_QUOTA']
+/**
+ * Write errors that only drop the packet. If they were thrown, aedes would close the publisher's connection.
+ */
+const CAPACITY_ERRORS = ['ERR_HEARSAY_VALUE', 'ERR_HEARSAY_STORE_FULL', 'ERR_HEARSAY_QUOTA']
 
-/** The causes in `metrics().dropped`, with their warnings. */
-const DROPS = {
+/** The warning for each cause in `metrics().dropped`. */
+const DROP_WARNINGS = {
   mqttQueueFull: 'the queue of an MQTT client is full and drops new messages: see queueMax and queueBytesMax',
   mqttNotStored: 'an MQTT message is too large to store, or the state is full',
 }
 
-/** Resolves when another broker's process holds what waits for clients of a packet. The publisher hears of its packet after that. */
-export const copied: WeakMap<object, Promise<unknown>> = perProcess('copied packets', () => new WeakMap())
+/**
+ * By packet: resolves when its queue entries have replicated to another member. The emitter waits for it
+ * before acknowledging the publisher.
+ */
+export const pendingReplications: WeakMap<object, Promise<unknown>> = perProcess(
+  'copied packets',
+  () => new WeakMap(),
+)
 
 /** How long a retained message from another broker is served while its state entry has not arrived. */
 const RETAINED_PREVIEW_TTL_MS = 10_000
@@ -75,11 +89,13 @@ export const retainedListeners: WeakMap<object, (packet: Packet) => void> = perP
 )
 
 /**
- * Does something, and calls back at once whoever calls `then` of the result. aedes numbers a message, calls some methods of the persistence
- * one after the other, and then emits it. With any pause between, later messages overtake this one, and clients do not get it: by its number
- * aedes takes it for a message that they have.
+ * Runs `work`, and returns a promise whose `then` calls back synchronously.
+ *
+ * aedes numbers a message, calls several persistence methods in sequence, and then emits it. Any asynchronous
+ * step between them lets later messages overtake it. aedes then takes its lower number for a duplicate, and
+ * never delivers it.
  */
-function atOnce<T>(work: () => T): Promise<T> {
+function resolveSync<T>(work: () => T): Promise<T> {
   let value: T
   try {
     value = work()
@@ -99,13 +115,22 @@ export interface PersistenceOptions {
   keepMs?: number | undefined
   /** TTL of a session after its client's last connection, in milliseconds, or `Infinity`. Default 30 days. */
   sessionMs?: number | undefined
-  /** Maximum number of unacknowledged messages per client, or `Infinity`. Further messages are dropped and counted. Default 10,000. */
+  /**
+   * Maximum number of unacknowledged messages per client, or `Infinity`. Further messages are dropped and
+   * counted. Default 10,000.
+   */
   queueMax?: number | undefined
   /** Maximum size of their topics and payloads per client, in bytes. Default 4,000,000. */
   queueBytesMax?: number | undefined
-  /** Maximum number of subscriptions per session, or `Infinity`. Exceeding it disconnects with `ERR_HEARSAY_VALUE`. Default 1,000. */
+  /**
+   * Maximum number of subscriptions per session, or `Infinity`. Exceeding it disconnects with
+   * `ERR_HEARSAY_VALUE`. Default 1,000.
+   */
   subscriptionsMax?: number | undefined
-  /** Limits what all clients together store. When it is reached, new messages are dropped and new sessions rejected. Default: no limit. */
+  /**
+   * Limits what all clients together store. When it is reached, new messages are dropped and new sessions
+   * rejected. Default: no limit.
+   */
   quota?: Quota | undefined
 }
 
@@ -151,16 +176,22 @@ export interface Broker {
 interface Session {
   client: string
   subscriptions: Subscription[]
-  /** When it was written, in milliseconds since 1970. Older versions write neither this nor a TTL. */
+  /**
+   * Write time, in milliseconds since the Unix epoch. Sessions stored by older releases have neither this
+   * field nor a TTL.
+   */
   at?: number
 }
 
-/** A message that waits for its client. */
-interface Queued {
+/** A message in a client's outgoing queue. */
+interface QueuedMessage {
   packet: Packet
-  /** When it was queued, in milliseconds since 1970. */
+  /** When it was queued, in milliseconds since the Unix epoch. */
   at: number
-  /** Whether it was queued for a stored subscription and is unsent. Older versions do not write this. */
+  /**
+   * Whether it was queued for a stored subscription and is unsent. Entries from older releases lack this
+   * field.
+   */
   matched?: boolean
 }
 
@@ -174,7 +205,7 @@ const isPacket = recordOf<Packet>({
   clientId: optional(isString),
 })
 const isPubrel = recordOf<Packet>({ ...ids, cmd: oneOf('pubrel') })
-const isQueued = recordOf<Queued>({
+const isQueued = recordOf<QueuedMessage>({
   packet: either(isPacket, isPubrel),
   at: isNumber,
   matched: optional(isBoolean),
@@ -186,7 +217,8 @@ const isSession = recordOf<Session>({
 })
 
 /**
- * An aedes `persistence` that replicates sessions, queued messages, retained messages and wills to all brokers.
+ * An aedes `persistence` that replicates sessions, queued messages, retained messages and wills to all
+ * brokers.
  *
  * A client with `clean: false` can reconnect to any broker.
  *
@@ -212,21 +244,27 @@ export class HearsayPersistence {
   readonly #queues: QueueSizes
   readonly #subscriptions = new Subscriptions()
   readonly #sessions = new Map<string, Session>()
-  /** By the hash of a client's id and by message id: the keys of the messages that this broker has sent to the client. */
+  /** State keys of the messages that this broker has sent, by client hash and then by MQTT message ID. */
   readonly #sent = new Map<string, Map<number, string>>()
-  /** Keys of messages that were acknowledged here before their entries came from the publisher's broker. */
-  readonly #early = new BoundedMap<string, true>(EARLY_MAX)
-  /** Retained messages of other brokers that are not in the state here yet, with the time at which they came. An empty one is deleted. */
-  readonly #fresh = new BoundedMap<string, { packet: Packet; at: number }>(EARLY_MAX)
-  /** Keys of messages that came while their client was connected here, and when they are late. */
-  readonly #due = new Map<string, number>()
-  /** The wills of the clients that are connected here, by key. */
+  /**
+   * State keys of messages that were acknowledged here before their entries arrived from the publisher's
+   * broker.
+   */
+  readonly #ackedEarly = new BoundedMap<string, true>(EARLY_MAX)
+  /**
+   * Retained messages from other brokers whose state entries have not arrived, with their arrival times. An
+   * empty payload is a delete.
+   */
+  readonly #retainedPreviews = new BoundedMap<string, { packet: Packet; at: number }>(EARLY_MAX)
+  /** Redelivery deadlines, by state key, of messages that arrived while their client was connected here. */
+  readonly #redeliverAt = new Map<string, number>()
+  /** The will messages of locally connected clients, by state key. */
   readonly #wills = new Map<string, Packet>()
   readonly #subscribes = new SubscribeCalls((id, added) => this.#add(id, added))
-  #looking: NodeJS.Timeout | undefined
-  #renewing: NodeJS.Timeout | undefined
-  readonly #end = new AbortController()
-  #at = 0
+  #redeliveryTimer: NodeJS.Timeout | undefined
+  #renewTimer: NodeJS.Timeout | undefined
+  readonly #destroyed = new AbortController()
+  #lastQueuedAt = 0
   readonly #warned = new Set<string>()
   /** The broker that uses this persistence. */
   broker: Broker | undefined
@@ -246,7 +284,7 @@ export class HearsayPersistence {
       shortenTombstones(cluster, name)
       this.#state = space.state
       this.#inbound = new Inbound(space)
-      for (const cause of Object.keys(DROPS)) countDropped(cluster, cause, 0)
+      for (const cause of Object.keys(DROP_WARNINGS)) countDropped(cluster, cause, 0)
       return space
     })
     this.#keepMs = keepMs
@@ -259,20 +297,21 @@ export class HearsayPersistence {
   async setup(broker: Broker): Promise<void> {
     this.broker = broker
     if (this.#member.running === undefined) await this.#member.use(() => {})
-    this.#follow(SESSION, isSession, (key, session) => this.#learn(key, session))
-    this.#follow(OUTGOING, isQueued, (key, queued) => {
+    this.#watch(SESSION_PREFIX, isSession, (key, session) => this.#indexSession(key, session))
+    this.#watch(OUTGOING_PREFIX, isQueued, (key, queued) => {
       if (queued === undefined) {
         this.#queues.delete(clientOf(key), key)
         this.#forgetSent(key)
-      } else if (this.#early.delete(key)) this.#dequeue(key)
+      } else if (this.#ackedEarly.delete(key)) this.#dequeue(key)
       else {
         this.#queues.set(clientOf(key), key, bytesOf(queued))
-        this.#expect(key)
+        this.#scheduleRedelivery(key)
       }
     })
-    this.#follow(RETAINED, isPacket, (key) => this.#fresh.delete(key))
-    this.#follow(WILL, isPacket, (key, will) => {
-      // The client's previous broker closes the old connection and deletes its will, possibly before it has seen the new one.
+    this.#watch(RETAINED_PREFIX, isPacket, (key) => this.#retainedPreviews.delete(key))
+    this.#watch(WILL_PREFIX, isPacket, (key, will) => {
+      // Restore the will of a local client. Its previous broker deletes the will when it closes the old
+      // connection, possibly before it has seen the new will.
       const own = this.#wills.get(key)
       if (
         will === undefined &&
@@ -283,20 +322,24 @@ export class HearsayPersistence {
       }
     })
     if (broker.mq) retainedListeners.set(broker.mq, (packet) => this.#receiveRetained(packet))
-    // aedes lets clients in after this, and one whose session is missing would get a new one.
+    // aedes accepts clients once `setup` resolves. A client whose session had not replicated yet would get a
+    // new one.
     await untilWhole(this.#cluster)
-    for (const [key, session] of this.#inbound.entries(SESSION, isSession)) this.#learn(key, session)
-    // One at a time, as all queues together may not fit into the heap.
-    for (const key of this.#state.keys({ prefix: OUTGOING })) {
+    for (const [key, session] of this.#inbound.entries(SESSION_PREFIX, isSession))
+      this.#indexSession(key, session)
+    // Decode one message at a time, because all queues together may not fit in the heap.
+    for (const key of this.#state.keys({ prefix: OUTGOING_PREFIX })) {
       const queued = this.#inbound.get(key, isQueued)
       if (queued !== undefined) this.#queues.set(clientOf(key), key, bytesOf(queued))
     }
-    if (!Number.isFinite(this.#sessionMs) || this.#end.signal.aborted) return
-    const renewMs = Math.min(this.#sessionMs * RENEW_SHARE, RENEW_INTERVAL_MAX_MS)
-    this.#renewing ??= setInterval(() => attempt(() => this.#renewAll()), renewMs).unref()
+    if (!Number.isFinite(this.#sessionMs) || this.#destroyed.signal.aborted) return
+    const renewMs = Math.min(this.#sessionMs * RENEW_FRACTION, RENEW_INTERVAL_MAX_MS)
+    this.#renewTimer ??= setInterval(() => attempt(() => this.#renewAll()), renewMs).unref()
   }
 
-  /** Renews the sessions of the clients that are connected here, and sets a TTL on sessions that have none. */
+  /**
+   * Renews the sessions of the clients that are connected here, and sets a TTL on sessions that have none.
+   */
   #renewAll(): void {
     for (const [key, { client, at }] of this.#sessions) {
       if (at === undefined || this.broker?.clients?.[client] !== undefined) this.#renew(key)
@@ -305,101 +348,115 @@ export class HearsayPersistence {
 
   #renew(key: string): void {
     const session = this.#inbound.get(key, isSession)
-    if (session === undefined || epochMs() - (session.at ?? 0) < this.#sessionMs * RENEW_SHARE) return
+    if (session === undefined || epochMs() - (session.at ?? 0) < this.#sessionMs * RENEW_FRACTION) return
     // A full state must not keep the client out; the next check tries again.
     attempt(() => this.#save(key, session))
   }
 
-  /** Writes a session. Its TTL includes the time for which the session of a connected client may go without a renewal. */
+  /**
+   * Writes a session. Its TTL includes the time for which the session of a connected client may go without a
+   * renewal.
+   */
   #save(key: string, session: Session): void {
-    const ttlMs = Math.ceil(this.#sessionMs * (1 + 2 * RENEW_SHARE))
+    const ttlMs = Math.ceil(this.#sessionMs * (1 + 2 * RENEW_FRACTION))
     this.#state.set(key, { ...session, at: epochMs() }, Number.isFinite(ttlMs) ? { ttlMs } : {})
   }
 
-  /** Another broker has sent a retained message. Clients that subscribe from now on need it, though its entry of the state may come later. */
+  /**
+   * Caches a retained message from another broker. New subscribers need it immediately, and its state entry
+   * may arrive later.
+   */
   #receiveRetained(packet: Packet): void {
-    const key = RETAINED + hash(packet.topic)
+    const key = RETAINED_PREFIX + hash(packet.topic)
     const known = this.#inbound.get(key, isPacket)
     if (known?.brokerId === packet.brokerId && known?.brokerCounter === packet.brokerCounter) return
     const now = performance.now()
-    this.#fresh.deleteWhile(({ at }) => at <= now - RETAINED_PREVIEW_TTL_MS)
-    if (this.#inbound.accepts(packet, isPacket)) this.#fresh.set(key, { packet, at: now })
+    this.#retainedPreviews.deleteWhile(({ at }) => at <= now - RETAINED_PREVIEW_TTL_MS)
+    if (this.#inbound.accepts(packet, isPacket)) this.#retainedPreviews.set(key, { packet, at: now })
   }
 
-  /** The client for which a message waits, if it is connected here. */
-  #connected(key: string): NonNullable<Broker['clients']>[string] | undefined {
-    const client = this.#sessions.get(SESSION + clientOf(key))?.client
+  /** Returns the client that a queued message is for, if it is connected to this broker. */
+  #connectedClient(key: string): NonNullable<Broker['clients']>[string] | undefined {
+    const client = this.#sessions.get(SESSION_PREFIX + clientOf(key))?.client
     return client === undefined ? undefined : this.broker?.clients?.[client]
   }
 
-  #expect(key: string): void {
-    if (this.#connected(key) === undefined) return
-    this.#due.set(key, performance.now() + REDELIVERY_DELAY_MS)
-    this.#looking ??= setInterval(() => attempt(() => this.#sendLate()), REDELIVERY_INTERVAL_MS).unref()
+  #scheduleRedelivery(key: string): void {
+    if (this.#connectedClient(key) === undefined) return
+    this.#redeliverAt.set(key, performance.now() + REDELIVERY_DELAY_MS)
+    this.#redeliveryTimer ??= setInterval(
+      () => attempt(() => this.#redeliverOverdue()),
+      REDELIVERY_INTERVAL_MS,
+    ).unref()
   }
 
-  #sendLate(): void {
+  #redeliverOverdue(): void {
     const { current = 0, concurrency = 0 } = this.broker?.mq ?? {}
-    // The usual way takes longer now.
+    // The emitter has a backlog, so overdue messages may still be in its queue.
     if (concurrency > 0 && current >= concurrency) return
     const now = performance.now()
     const matchers = new Map<object, (topic: string) => boolean>()
-    for (const [key, due] of this.#due) {
+    for (const [key, due] of this.#redeliverAt) {
       if (due > now) return
-      this.#due.delete(key)
-      const [client, queued] = [this.#connected(key), this.#inbound.get(key, isQueued)]
+      this.#redeliverAt.delete(key)
+      const [client, queued] = [this.#connectedClient(key), this.#inbound.get(key, isQueued)]
       const isSent = [...(this.#sent.get(clientOf(key))?.values() ?? [])].includes(key)
       if (client === undefined || queued === undefined || queued.packet.cmd === 'pubrel' || isSent) continue
-      // It gets another number here, and with it an entry of its own.
+      // aedes assigns a new broker ID and counter, and queues the message under a new key.
       const { brokerId: _, brokerCounter: __, ...packet } = queued.packet
       this.#dequeue(key)
       if (getOrMake(matchers, client, () => grantedTo(client))(packet.topic)) client.publish(packet, () => {})
     }
-    clearInterval(this.#looking)
-    this.#looking = undefined
+    clearInterval(this.#redeliveryTimer)
+    this.#redeliveryTimer = undefined
   }
 
   /** Calls `listener` for each change of a key with this prefix, until `destroy`. */
-  #follow<T>(prefix: string, shape: Shape<T>, listener: (key: string, value: T | undefined) => void): void {
-    this.#inbound.watch(prefix, shape, listener, { signal: this.#end.signal }).catch((error: unknown) => {
-      if (!this.#end.signal.aborted) process.emitWarning(error as Error)
-    })
+  #watch<T>(prefix: string, shape: Shape<T>, listener: (key: string, value: T | undefined) => void): void {
+    this.#inbound
+      .watch(prefix, shape, listener, { signal: this.#destroyed.signal })
+      .catch((error: unknown) => {
+        if (!this.#destroyed.signal.aborted) process.emitWarning(error as Error)
+      })
   }
 
-  #learn(key: string, session: Session | undefined): void {
+  #indexSession(key: string, session: Session | undefined): void {
     const old = this.#sessions.get(key)
     for (const { topic } of old?.subscriptions ?? []) this.#subscriptions.remove(old?.client ?? '', topic)
     if (session === undefined) {
       this.#sessions.delete(key)
-      this.#forgetUnqueued(key.slice(SESSION.length))
+      this.#forgetUnqueued(key.slice(SESSION_PREFIX.length))
     } else this.#sessions.set(key, session)
     for (const one of session?.subscriptions ?? []) {
       if (one.qos > 0) this.#subscriptions.add(session?.client ?? '', one)
     }
   }
 
-  /** Writes a packet. Returns false if it is too large or the state has no room. */
+  /** Writes a packet to the state. Returns false if it is too large, or if the state or quota is full. */
   #put(key: string, value: unknown, ttlMs?: number): boolean {
     try {
       this.#state.set(key, value, { ttlMs })
       return true
     } catch (error) {
-      if (!NO_ROOM.includes(codeOf(error))) throw error
+      if (!CAPACITY_ERRORS.includes(codeOf(error))) throw error
       return this.#drop('mqttNotStored', error)
     }
   }
 
-  /** Counts a packet that is not stored, and warns of the first one of each cause. */
-  #drop(kind: keyof typeof DROPS, cause?: unknown): false {
+  /** Counts a dropped packet, and warns once per cause. */
+  #drop(kind: keyof typeof DROP_WARNINGS, cause?: unknown): false {
     countDropped(this.#cluster, kind)
-    if (!this.#warned.has(kind)) process.emitWarning(new Error(DROPS[kind], { cause }))
+    if (!this.#warned.has(kind)) process.emitWarning(new Error(DROP_WARNINGS[kind], { cause }))
     this.#warned.add(kind)
     return false
   }
 
-  /** Changes the session of a client. Resolves when all brokers know it, as the client may go to any of them next. */
-  async #write(client: string, change: (old: Subscription[]) => Subscription[]): Promise<void> {
-    const key = SESSION + hash(client)
+  /**
+   * Updates a client's subscriptions. Waits for replication to all brokers, because the client may reconnect
+   * to any of them.
+   */
+  async #updateSubscriptions(client: string, change: (old: Subscription[]) => Subscription[]): Promise<void> {
+    const key = SESSION_PREFIX + hash(client)
     const old = this.#inbound.get(key, isSession)?.subscriptions ?? []
     const subscriptions = change(old)
     if (isDeepStrictEqual(old, subscriptions)) return
@@ -413,7 +470,7 @@ export class HearsayPersistence {
     const session = subscriptions.length > 0 ? { client, subscriptions } : undefined
     if (session) this.#save(key, session)
     else this.#state.delete(key)
-    this.#learn(key, session)
+    this.#indexSession(key, session)
     await spreadToAll(this.#cluster, this.#state, key)
   }
 
@@ -423,7 +480,7 @@ export class HearsayPersistence {
   }
 
   #add(id: string, added: Subscription[]): Promise<void> {
-    return this.#write(id, (old) => {
+    return this.#updateSubscriptions(id, (old) => {
       const all = new Map(old.map((one) => [one.topic, one]))
       for (const one of added) all.set(one.topic, one)
       return [...all.values()]
@@ -433,25 +490,30 @@ export class HearsayPersistence {
   /** Removes subscriptions from the session of a client. */
   removeSubscriptions({ id }: Client, topics: string[]): Promise<void> {
     const removed = new Set(topics)
-    return this.#write(id, (old) => old.filter(({ topic }) => !removed.has(topic)))
+    return this.#updateSubscriptions(id, (old) => old.filter(({ topic }) => !removed.has(topic)))
   }
 
-  /** Lists a client's subscriptions. aedes calls it when the client connects, so it also renews the session's TTL. */
+  /**
+   * Lists a client's subscriptions. aedes calls it when the client connects, so it also renews the session's
+   * TTL.
+   */
   async subscriptionsByClient({ id }: Client): Promise<Subscription[]> {
-    const key = SESSION + hash(id)
+    const key = SESSION_PREFIX + hash(id)
     this.#renew(key)
     return this.#inbound.get(key, isSession)?.subscriptions ?? []
   }
 
   /** Lists the QoS 1 and 2 subscriptions that match a topic, with their clients. */
   subscriptionsByTopic(topic: string): Promise<(Subscription & { clientId: string })[]> {
-    return atOnce(() => this.#subscriptions.match(topic).map(([clientId, one]) => ({ ...one, clientId })))
+    return resolveSync(() =>
+      this.#subscriptions.match(topic).map(([clientId, one]) => ({ ...one, clientId })),
+    )
   }
 
   /** Removes all subscriptions of a client. */
   async cleanSubscriptions({ id }: Client): Promise<void> {
     this.#sent.delete(hash(id))
-    await this.#write(id, () => [])
+    await this.#updateSubscriptions(id, () => [])
   }
 
   /** Counts the stored subscriptions and clients. */
@@ -477,26 +539,30 @@ export class HearsayPersistence {
   /**
    * Queues a message until each of these clients acknowledges it.
    *
-   * With QoS 2, `HearsayEmitter` makes the publisher wait for a copy on another member. With QoS 1, aedes has already acknowledged it.
+   * With QoS 2, `HearsayEmitter` makes the publisher wait for a copy on another member. With QoS 1, aedes has
+   * already acknowledged it.
    */
   outgoingEnqueueCombi(to: { clientId: string; topic?: string }[], packet: Packet): Promise<void> {
-    return atOnce(() => {
-      this.#at = Math.max(this.#at, epochMs())
-      const queued: Queued = { packet: { ...storable(packet), messageId: undefined }, at: this.#at }
+    return resolveSync(() => {
+      this.#lastQueuedAt = Math.max(this.#lastQueuedAt, epochMs())
+      const queued: QueuedMessage = {
+        packet: { ...storable(packet), messageId: undefined },
+        at: this.#lastQueuedAt,
+      }
       // `client.publish` queues a message without a subscription.
       if (to.every(({ topic }) => topic !== undefined)) queued.matched = true
       const wanted = new Set(to.map(({ clientId }) => outgoingKey(clientId, packet)))
       const keys = [...wanted].filter((key) => this.#enqueue(key, queued))
       if (packet.qos !== 2 || keys.length === 0 || this.#cluster.members().length === 1) return
-      const copies = keys.map((key) =>
+      const replicated = keys.map((key) =>
         this.#state.spread(key, { others: 1, timeoutMs: REPLICATION_TIMEOUT_MS }),
       )
-      copied.set(packet, Promise.allSettled(copies))
+      pendingReplications.set(packet, Promise.allSettled(replicated))
     })
   }
 
-  /** Writes a message into the queue of its client. Returns false if it was dropped. */
-  #enqueue(key: string, queued: Queued): boolean {
+  /** Adds a message to its client's queue. Returns false if it was dropped. */
+  #enqueue(key: string, queued: QueuedMessage): boolean {
     const [client, bytes] = [clientOf(key), bytesOf(queued)]
     if (!this.#queues.admits(client, key, bytes)) return this.#drop('mqttQueueFull')
     if (!this.#put(key, queued, this.#keepMs)) return false
@@ -509,7 +575,10 @@ export class HearsayPersistence {
     this.#queues.delete(clientOf(key), key)
   }
 
-  /** Forgets the ids of sent messages that were dropped from a queue: no change of the state does it for them. */
+  /**
+   * Forgets the IDs of sent messages that a full queue dropped. They have no state entry whose deletion would
+   * clean them up.
+   */
   #forgetUnqueued(client: string): void {
     const sent = this.#sent.get(client)
     for (const [messageId, key] of sent ?? []) if (!this.#queues.has(client, key)) sent?.delete(messageId)
@@ -520,9 +589,9 @@ export class HearsayPersistence {
     return getOrMake(this.#sent, hash(client), () => new Map())
   }
 
-  /** A message waits no longer. Its client may have gone to another broker, and acknowledged it there. */
+  /** Forgets a message that has left its queue. The client may have acknowledged it at another broker. */
   #forgetSent(key: string): void {
-    this.#due.delete(key)
+    this.#redeliverAt.delete(key)
     const client = clientOf(key)
     const sent = this.#sent.get(client)
     for (const [messageId, one] of sent ?? []) if (one === key) sent?.delete(messageId)
@@ -536,13 +605,16 @@ export class HearsayPersistence {
     const isRelease = cmd === 'pubrel'
     const key = (isRelease ? sent.get(messageId) : undefined) ?? outgoingKey(id, packet)
     sent.set(messageId, key)
-    this.#due.delete(key)
-    // The id of a message of QoS 1 is not stored: the client may get the message again by another one.
+    this.#redeliverAt.delete(key)
+    // QoS 1 allows duplicates, so its message ID is not stored: a redelivery can use a new one.
     if (!isRelease && qos !== 2) return
     this.#enqueue(key, { packet: storable(packet), at: this.#inbound.get(key, isQueued)?.at ?? epochMs() })
   }
 
-  /** Removes and returns a message that the client has acknowledged or must not receive. An unsent message has no message ID. */
+  /**
+   * Removes and returns a message that the client has acknowledged or must not receive. An unsent message has
+   * no message ID.
+   */
   async outgoingClearMessageId({ id }: Client, packet: Packet): Promise<Packet | undefined> {
     const { messageId } = packet
     const sent = this.#sent.get(hash(id))
@@ -552,18 +624,21 @@ export class HearsayPersistence {
     if (sent?.size === 0) this.#sent.delete(hash(id))
     const queued = this.#inbound.get(key, isQueued)
     if (queued !== undefined) this.#dequeue(key)
-    else this.#early.set(key, true)
+    else this.#ackedEarly.set(key, true)
     return queued && { ...queued.packet, messageId }
   }
 
-  /** Streams the messages that are queued for a client, in order of arrival. Deletes those that match none of its granted subscriptions. */
+  /**
+   * Streams the messages that are queued for a client, in order of arrival. Deletes those that match none of
+   * its granted subscriptions.
+   */
   outgoingStream(client: Client): Readable {
     const { id } = client
-    // Messages that this broker has already sent keep their message ids: the client knows them by these.
+    // Messages that this broker has already sent keep their IDs, by which the client identifies them.
     const ids = new Map([...(this.#sent.get(hash(id)) ?? [])].map(([messageId, key]) => [key, messageId]))
     const isGranted = grantedTo(client)
-    const queued: [string, Queued][] = []
-    for (const [key, one] of this.#inbound.entries(`${OUTGOING}${hash(id)}/`, isQueued)) {
+    const queued: [string, QueuedMessage][] = []
+    for (const [key, one] of this.#inbound.entries(`${OUTGOING_PREFIX}${hash(id)}/`, isQueued)) {
       if (!one.matched || ids.has(key) || isGranted(one.packet.topic)) queued.push([key, one])
       else this.#dequeue(key)
     }
@@ -597,14 +672,14 @@ export class HearsayPersistence {
 
   /** Deletes all of a client's messages stored by `incomingStorePacket`. */
   async cleanIncoming({ id }: Client): Promise<void> {
-    for (const key of this.#state.keys({ prefix: `${INCOMING}${hash(id)}/` })) this.#state.delete(key)
+    for (const key of this.#state.keys({ prefix: `${INCOMING_PREFIX}${hash(id)}/` })) this.#state.delete(key)
   }
 
   /** Stores the retained message of a topic. An empty payload deletes it. */
   storeRetained(packet: Packet): Promise<void> {
-    return atOnce(() => {
-      const key = RETAINED + hash(packet.topic)
-      this.#fresh.delete(key)
+    return resolveSync(() => {
+      const key = RETAINED_PREFIX + hash(packet.topic)
+      this.#retainedPreviews.delete(key)
       // If the new message cannot be stored, later subscribers must not get the outdated one.
       if (packet.payload.length === 0 || !this.#put(key, storable(packet))) this.#state.delete(key)
     })
@@ -619,14 +694,14 @@ export class HearsayPersistence {
   createRetainedStreamCombi(patterns: string[]): Readable {
     const matches = matcherOf(patterns)
     const since = performance.now() - RETAINED_PREVIEW_TTL_MS
-    this.#fresh.deleteWhile(({ at }) => at <= since)
+    this.#retainedPreviews.deleteWhile(({ at }) => at <= since)
     const retained = new Map<string, Packet>()
     if (patterns.some((pattern) => /[+#]/.test(pattern))) {
-      for (const [key, packet] of this.#inbound.entries(RETAINED, isPacket)) retained.set(key, packet)
-      for (const [key, { packet }] of this.#fresh) retained.set(key, packet)
+      for (const [key, packet] of this.#inbound.entries(RETAINED_PREFIX, isPacket)) retained.set(key, packet)
+      for (const [key, { packet }] of this.#retainedPreviews) retained.set(key, packet)
     } else {
-      for (const key of patterns.map((topic) => RETAINED + hash(topic))) {
-        const packet = this.#fresh.get(key)?.packet ?? this.#inbound.get(key, isPacket)
+      for (const key of patterns.map((topic) => RETAINED_PREFIX + hash(topic))) {
+        const packet = this.#retainedPreviews.get(key)?.packet ?? this.#inbound.get(key, isPacket)
         if (packet !== undefined) retained.set(key, packet)
       }
     }
@@ -637,30 +712,33 @@ export class HearsayPersistence {
   /** Stores a client's will message. */
   async putWill({ id }: Client, packet: Packet): Promise<void> {
     Object.assign(packet, { brokerId: this.broker?.id ?? '', clientId: id })
-    const [key, will] = [WILL + hash(id), storable(packet)]
+    const [key, will] = [WILL_PREFIX + hash(id), storable(packet)]
     if (this.#put(key, will)) this.#wills.set(key, will)
   }
 
   /** Reads a client's will message; `undefined` if there is none. */
   async getWill({ id }: Client): Promise<Packet | undefined> {
-    return this.#inbound.get(WILL + hash(id), isPacket)
+    return this.#inbound.get(WILL_PREFIX + hash(id), isPacket)
   }
 
-  /** Deletes and returns a client's will message. With `brokerId`, the will of a connection to another broker stays. */
+  /**
+   * Deletes and returns a client's will message. With `brokerId`, the will of a connection to another broker
+   * stays.
+   */
   async delWill({ id, brokerId }: Client & { brokerId?: string }): Promise<Packet | undefined> {
-    const key = WILL + hash(id)
-    const isMeant = (will: Packet | undefined): boolean =>
+    const key = WILL_PREFIX + hash(id)
+    const isTarget = (will: Packet | undefined): boolean =>
       will !== undefined && (brokerId === undefined || will.brokerId === brokerId)
-    if (isMeant(this.#wills.get(key))) this.#wills.delete(key)
+    if (isTarget(this.#wills.get(key))) this.#wills.delete(key)
     const will = this.#inbound.get(key, isPacket)
-    if (!isMeant(will)) return undefined
+    if (!isTarget(will)) return undefined
     this.#state.delete(key)
     return will
   }
 
   /** Streams the will messages of clients whose brokers are not in `brokers`. */
   streamWill(brokers: Record<string, unknown> = {}): Readable {
-    const wills = this.#inbound.entries(WILL, isPacket)
+    const wills = this.#inbound.entries(WILL_PREFIX, isPacket)
     return Readable.from(
       wills.map(([, will]) => will).filter(({ brokerId = '' }) => brokers[brokerId] === undefined),
     )
@@ -668,28 +746,29 @@ export class HearsayPersistence {
 
   /** Stops following changes. The stored data stays. */
   async destroy(): Promise<void> {
-    clearInterval(this.#looking)
-    clearInterval(this.#renewing)
-    this.#end.abort()
+    clearInterval(this.#redeliveryTimer)
+    clearInterval(this.#renewTimer)
+    this.#destroyed.abort()
   }
 }
 
 /**
- * Returns a test of whether a connection has a subscription for a topic. The stored list does not tell: aedes stores all topics of a
- * SUBSCRIBE packet, including those that `authorizeSubscribe` denied.
+ * Returns a function that checks a topic against a connection's granted subscriptions. The stored list cannot
+ * be used, because aedes stores all topics of a SUBSCRIBE packet, including those that `authorizeSubscribe`
+ * denied.
  */
 function grantedTo({ subscriptions }: { subscriptions?: object }): (topic: string) => boolean {
   return subscriptions === undefined ? () => true : matcherOf(Object.keys(subscriptions))
 }
 
-/** The fields of a packet that are stored. Its length on the wire is not needed later. */
+/** Copies a packet for storage, without its wire length. */
 function storable(packet: Packet): Packet {
   const { length: _, ...rest } = packet
   return rest
 }
 
-/** What a message counts towards `queueBytesMax`. A `pubrel` has neither topic nor payload. */
-function bytesOf({ packet: { topic, payload } }: Queued): number {
+/** The size that counts towards `queueBytesMax`. A `pubrel` has neither topic nor payload. */
+function bytesOf({ packet: { topic, payload } }: QueuedMessage): number {
   const lengthOf = (part: unknown): number => (isString(part) || isBuffer(part) ? Buffer.byteLength(part) : 0)
   return lengthOf(topic) + lengthOf(payload)
 }
@@ -700,14 +779,14 @@ function hash(text: string): string {
 
 function outgoingKey(client: string, { brokerId, brokerCounter, messageId }: Packet): string {
   const name = brokerId === undefined ? `id ${messageId}` : `${brokerId} ${brokerCounter}`
-  return `${OUTGOING}${hash(client)}/${hash(name)}`
+  return `${OUTGOING_PREFIX}${hash(client)}/${hash(name)}`
 }
 
-/** The hash of the client for which the message of this key waits. */
+/** Extracts the client hash from the state key of an outgoing message. */
 function clientOf(key: string): string {
-  return key.slice(OUTGOING.length, key.indexOf('/', OUTGOING.length))
+  return key.slice(OUTGOING_PREFIX.length, key.indexOf('/', OUTGOING_PREFIX.length))
 }
 
 function incomingKey(client: string, { messageId }: Packet): string {
-  return `${INCOMING}${hash(client)}/${messageId}`
+  return `${INCOMING_PREFIX}${hash(client)}/${messageId}`
 }

@@ -20,11 +20,11 @@ import type { Operation, Scope, Tracer } from '../../common/tracing.js'
 
 type Template = (topic: string, namespace: string | undefined) => string | undefined
 
-/** A valid `traceparent` of W3C Trace Context whose sampled flag is not set. */
+/** Matches a valid W3C `traceparent` whose sampled flag is not set. */
 const UNSAMPLED = /^traceparent:00-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a-f][02468ace]$/m
 
-/** Activates a context, and makes no span. */
-class Passing implements Scope {
+/** A scope that activates a context without creating a span. */
+class ContextScope implements Scope {
   readonly context: Context
   readonly carrier: Carrier | undefined
 
@@ -33,15 +33,15 @@ class Passing implements Scope {
     this.carrier = carrier
   }
 
-  run<T>(act: () => T): T {
-    return context.with(this.context, act)
+  run<T>(fn: () => T): T {
+    return context.with(this.context, fn)
   }
 }
 
-const OUTSIDE = new Passing(ROOT_CONTEXT)
+const ROOT_SCOPE = new ContextScope(ROOT_CONTEXT)
 
-/** Activates a span, and ends it with its operation. */
-class Spanning extends Passing {
+/** A scope that activates a span, and ends it when the operation finishes. */
+class SpanScope extends ContextScope {
   readonly #span: Span
 
   constructor(span: Span, active: Context, carrier?: Carrier) {
@@ -51,7 +51,7 @@ class Spanning extends Passing {
 
   end(failure: { error: unknown } | undefined): void {
     safely(() => {
-      // The message of an error is not recorded, because it can contain keys and payloads.
+      // Omit the error's message, because it can contain keys and payloads.
       if (failure !== undefined) {
         this.#span.setAttribute('error.type', errorType(failure.error))
         this.#span.setStatus({ code: SpanStatusCode.ERROR })
@@ -61,7 +61,7 @@ class Spanning extends Passing {
   }
 }
 
-/** A context that is extracted when it is first read. Most subscribers in an unsampled trace never read theirs. */
+/** A context that is extracted on first read. Most subscribers in an unsampled trace never read theirs. */
 class LazyContext implements Context {
   readonly #extract: () => Context
   #extracted: Context | undefined
@@ -72,7 +72,7 @@ class LazyContext implements Context {
 
   get #context(): Context {
     if (this.#extracted === undefined) {
-      // A propagator may read the active context, which is this one.
+      // Prevent recursion: a propagator may read the active context, which is this object.
       this.#extracted = ROOT_CONTEXT
       this.#extracted = this.#extract()
     }
@@ -92,14 +92,20 @@ class LazyContext implements Context {
   }
 }
 
-/** @internal Makes the spans of one cluster. A broadcast in an unsampled trace gets none, and only carries its caller's context. */
+/**
+ * @internal Creates the spans for one cluster. A broadcast in an unsampled trace gets no span, and only
+ * propagates its caller's context.
+ */
 export class SpanTracer implements Tracer {
   readonly #source: SpanSource
   readonly #template: Template | undefined
   readonly #counts: { malformed: number }
-  /** The last unsampled broadcast that was sent, and that was received. Those of one trace come in bursts. */
-  #sent: Passing = OUTSIDE
-  #received: { encoded: string; scope: Passing } | undefined
+  /**
+   * Cached scopes of the last unsampled broadcasts sent and received, because the broadcasts of one trace
+   * come in bursts.
+   */
+  #sent: ContextScope = ROOT_SCOPE
+  #received: { encoded: string; scope: ContextScope } | undefined
 
   constructor(source: SpanSource, template: Template | undefined, counts: { malformed: number }) {
     this.#source = source
@@ -115,12 +121,12 @@ export class SpanTracer implements Tracer {
       const caller = trace.getSpanContext(parent)
       if (caller === undefined || !isSpanContextValid(caller)) return undefined
       if (isBroadcast && (caller.traceFlags & TraceFlags.SAMPLED) === 0) {
-        this.#sent = new Passing(parent, inject(parent))
+        this.#sent = new ContextScope(parent, inject(parent))
         return this.#sent
       }
       const span = this.#source.startSpan(...this.#describe(operation, true), parent)
       const active = trace.setSpan(parent, span)
-      return new Spanning(span, active, operation.topic === undefined ? undefined : inject(active))
+      return new SpanScope(span, active, operation.topic === undefined ? undefined : inject(active))
     } catch (error) {
       report(error)
       return undefined
@@ -128,25 +134,28 @@ export class SpanTracer implements Tracer {
   }
 
   handle(operation: Operation, encoded: string | undefined): Scope {
-    if (encoded === undefined) return OUTSIDE
+    if (encoded === undefined) return ROOT_SCOPE
     const isBroadcast = operation.operation === 'broadcast'
     if (isBroadcast && encoded === this.#received?.encoded) return this.#received.scope
     if (isBroadcast && UNSAMPLED.test(encoded)) {
-      this.#received = { encoded, scope: new Passing(new LazyContext(() => this.#extract(encoded))) }
+      this.#received = { encoded, scope: new ContextScope(new LazyContext(() => this.#extract(encoded))) }
       return this.#received.scope
     }
     const parent = this.#extract(encoded)
     const caller = trace.getSpanContext(parent)
     if (caller === undefined || (isBroadcast && (caller.traceFlags & TraceFlags.SAMPLED) === 0)) {
-      return new Passing(parent)
+      return new ContextScope(parent)
     }
     const [name, options] = this.#describe(operation, false)
     if (options.kind === SpanKind.CONSUMER) options.links = [{ context: caller }]
     const span = safely(() => this.#source.startSpan(name, options, parent))
-    return span === undefined ? new Passing(parent) : new Spanning(span, trace.setSpan(parent, span))
+    return span === undefined ? new ContextScope(parent) : new SpanScope(span, trace.setSpan(parent, span))
   }
 
-  /** The caller's context. One that the propagators reject is dropped as a whole, and counted. */
+  /**
+   * Extracts the caller's context. If the propagators reject it, the whole context is dropped and counted as
+   * malformed.
+   */
   #extract(encoded: string): Context {
     const extracted = safely(() => {
       const carrier = decodeCarrier(encoded)
@@ -159,7 +168,7 @@ export class SpanTracer implements Tracer {
     return extracted ?? ROOT_CONTEXT
   }
 
-  /** Name, kind and attributes of a span, by the semantic conventions for RPC and messaging. */
+  /** Returns a span's name, kind and attributes, following the semantic conventions for RPC and messaging. */
   #describe({ operation, self, namespace, topic }: Operation, isCaller: boolean): [string, SpanOptions] {
     if (topic === undefined) return [operation, { kind: SpanKind.INTERNAL }]
     const custom = this.#template && safely(() => this.#template?.(topic, namespace))
@@ -184,13 +193,14 @@ export class SpanTracer implements Tracer {
 function inject(active: Context): Carrier | undefined {
   return safely(() => {
     const carrier: Carrier = {}
-    // Sentry's propagator injects only the active context, and its context manager activates a copy of the one that it is given.
+    // Activate the context first. Sentry's propagator injects only the active context, and its context
+    // manager activates a copy.
     context.with(active, () => propagation.inject(context.active(), carrier))
     return carrier
   })
 }
 
-/** The code of an error, else its name, else the conventions' value for an unknown type. */
+/** Returns the `error.type` attribute: the error's code, else its name, else the conventions' `_OTHER`. */
 function errorType(error: unknown): string {
   const { code, name } =
     attempt(() => ({ code: (error as { code?: unknown }).code, name: (error as Error).name })) ?? {}
@@ -198,10 +208,13 @@ function errorType(error: unknown): string {
   return typeof name === 'string' ? name : '_OTHER'
 }
 
-/** Calls the SDK, a propagator or the template. What these throw goes to the diagnostic log, and never fails a call. */
-function safely<T>(act: () => T): T | undefined {
+/**
+ * Calls the SDK, a propagator or the template. Their exceptions go to the diagnostic log, so that tracing
+ * never fails a call.
+ */
+function safely<T>(fn: () => T): T | undefined {
   try {
-    return act()
+    return fn()
   } catch (error) {
     report(error)
     return undefined

@@ -5,18 +5,27 @@ import { either, isRecord, isString } from '../../common/shapes.js'
 import { checkVersion } from '../../common/supported.js'
 import { FirstUse } from '../../first-use.js'
 import { Inbound } from '../../messages/inbound.js'
-import { broadcastParts, isPart, isTooLarge, Parts } from '../common/parts.js'
+import { broadcastParts, isPart, isTooLarge, Reassembler } from '../common/parts.js'
 import { topicOf } from '../common/topic.js'
 import { values } from '../common/values.js'
 
-/** How long the claim to begin a stream lasts: until all servers surely know of the stream, even if their clocks differ by 10 s. */
+/**
+ * TTL of the claim to start a stream. By then all servers know of the stream, even if their clocks differ by
+ * 10 s.
+ */
 const CLAIM_TTL_MS = 30_000
-/** How long a stream waits for the decision who begins it. A member whose event loop is blocked delays that by some seconds. */
+/**
+ * How long to wait for the claim's result. A member with a blocked event loop can delay it by several
+ * seconds.
+ */
 const CLAIM_TIMEOUT_MS = 2_000
 
 const isMessage = either(isString, isPart)
-/** The channels on which resumable-stream asks for a stream. It parses their messages without checking them. */
-const REQUESTS = ':rs:request:'
+/**
+ * Identifies the channels for resume requests. They are validated here, because resumable-stream parses them
+ * unchecked.
+ */
+const REQUEST_CHANNEL = ':rs:request:'
 
 function isRequest(message: unknown): message is string {
   const request: unknown = attempt(() => JSON.parse(message as string))
@@ -26,8 +35,11 @@ function isRequest(message: unknown): message is string {
 
 const isCount = (value: string): boolean => /^\d+$/.test(value)
 
-/** A stream goes on while its process ends. Nobody can hear it then, and resumable-stream would leave the error unhandled. */
-function unlessStopped(error: unknown): void {
+/**
+ * Ignores `ERR_HEARSAY_STOPPED`. A stream keeps writing while its process shuts down, and resumable-stream
+ * would leave the rejection unhandled.
+ */
+function ignoreStopped(error: unknown): void {
   if (codeOf(error) !== 'ERR_HEARSAY_STOPPED') throw error
 }
 
@@ -38,14 +50,18 @@ export interface StreamPublisher {
   /** Sends a message to the subscribers on all servers. Does nothing after the member has stopped. */
   publish(channel: string, message: string): Promise<void>
   /**
-   * Writes a value with a TTL of `EX` seconds, and waits for its replication. Does nothing after the member has stopped.
+   * Writes a value with a TTL of `EX` seconds, and waits for its replication. Does nothing after the member
+   * has stopped.
    *
    * A numeric value marks a stream in progress, and disappears when this process exits.
    */
   set(key: string, value: string, options?: { EX?: number }): Promise<'OK'>
   /** Reads a value. */
   get(key: string): Promise<string | null>
-  /** Resolves to 1 for the first caller in the cluster, and to a higher number afterwards. Rejects if the value is not a number. */
+  /**
+   * Resolves to 1 for the first caller in the cluster, and to a higher number afterwards. Rejects if the
+   * value is not a number.
+   */
   incr(key: string): Promise<number>
 }
 
@@ -83,14 +99,14 @@ export function resumableStream(
   return {
     publisher: {
       connect,
-      publish: (...given) => clients.use(({ publisher }) => publisher.publish(...given)),
-      set: (...given) => clients.use(({ publisher }) => publisher.set(...given)),
+      publish: (...args) => clients.use(({ publisher }) => publisher.publish(...args)),
+      set: (...args) => clients.use(({ publisher }) => publisher.set(...args)),
       get: (key) => clients.use(({ publisher }) => publisher.get(key)),
       incr: (key) => clients.use(({ publisher }) => publisher.incr(key)),
     },
     subscriber: {
       connect,
-      subscribe: (...given) => clients.use(({ subscriber }) => subscriber.subscribe(...given)),
+      subscribe: (...args) => clients.use(({ subscriber }) => subscriber.subscribe(...args)),
       unsubscribe: (channel) => clients.use(({ subscriber }) => subscriber.unsubscribe(channel)),
     },
   }
@@ -105,7 +121,7 @@ function clientsOf(cluster: AnyCluster, name: string): Clients {
   const space = cluster.namespace(name, { codec: values })
   const inbound = new Inbound(space)
   const sender = randomUUID()
-  const ends = new Map<string, (() => void)[]>()
+  const unsubscribers = new Map<string, (() => void)[]>()
   const topic = (channel: string): string => topicOf(space, channel)
 
   const read = (key: string): string | undefined => inbound.get(topic(key), isString)
@@ -125,7 +141,10 @@ function clientsOf(cluster: AnyCluster, name: string): Clients {
     if (sent.backlogged) await sent.drained()
   }
 
-  /** Whether this server may begin the stream. Without a decision it does: nobody else is likely to begin the same one at this moment. */
+  /**
+   * Claims the right to start a stream. A timeout counts as success, because another server is unlikely to
+   * start the same stream concurrently.
+   */
   const claim = async (key: string): Promise<boolean> => {
     try {
       return await space.claim(topic(key), { ttlMs: CLAIM_TTL_MS, timeoutMs: CLAIM_TIMEOUT_MS })
@@ -137,10 +156,10 @@ function clientsOf(cluster: AnyCluster, name: string): Clients {
 
   const publisher: Clients['publisher'] = {
     async publish(channel, message) {
-      await send(channel, message).catch(unlessStopped)
+      await send(channel, message).catch(ignoreStopped)
     },
     async set(key, value, { EX } = {}) {
-      await write(key, String(value), EX).catch(unlessStopped)
+      await write(key, String(value), EX).catch(ignoreStopped)
       return 'OK'
     },
     async get(key) {
@@ -148,10 +167,10 @@ function clientsOf(cluster: AnyCluster, name: string): Clients {
       return read(key) ?? null
     },
     async incr(key) {
-      const mayBegin = read(key) === undefined && (await claim(key))
-      // A server that has just joined knows the streams of the others only now.
+      const mayStart = read(key) === undefined && (await claim(key))
+      // Read again: a server that has just joined may have received the stream's key during the claim.
       const value = read(key)
-      if (value === undefined && mayBegin) {
+      if (value === undefined && mayStart) {
         space.state.set(topic(key), '1', { ephemeral: true })
         return 1
       }
@@ -164,17 +183,17 @@ function clientsOf(cluster: AnyCluster, name: string): Clients {
 
   const subscriber: Clients['subscriber'] = {
     async subscribe(channel, callback) {
-      const parts = new Parts()
-      const end = inbound.subscribe(topic(channel), isMessage, (payload) => {
+      const parts = new Reassembler()
+      const unsubscribe = inbound.subscribe(topic(channel), isMessage, (payload) => {
         const message = typeof payload === 'string' ? payload : parts.add(payload)?.toString()
         if (message === undefined) return
-        if (!channel.includes(REQUESTS) || inbound.accepts(message, isRequest)) callback(message)
+        if (!channel.includes(REQUEST_CHANNEL) || inbound.accepts(message, isRequest)) callback(message)
       })
-      ends.set(channel, [...(ends.get(channel) ?? []), end])
+      unsubscribers.set(channel, [...(unsubscribers.get(channel) ?? []), unsubscribe])
     },
     async unsubscribe(channel) {
-      for (const end of ends.get(channel) ?? []) end()
-      ends.delete(channel)
+      for (const unsubscribe of unsubscribers.get(channel) ?? []) unsubscribe()
+      unsubscribers.delete(channel)
     },
   }
   return { publisher, subscriber }

@@ -1,53 +1,63 @@
 import { BoundedMap } from '../../common/bounded.js'
 import { performance } from '../../common/timers.js'
 
-/** How many entries are checked for expiry when a new one is added. So at most a quarter of them have expired. */
-const SWEEP = 4
-/** Keys over their limit take at most this share of a limiter's keys, or new clients would evict each other before they reach the limit. */
-const OVER_SHARE = 0.9
+/**
+ * Entries checked for expiry at each insertion. This keeps expired entries to at most a quarter of the table.
+ */
+const SWEEP_BATCH = 4
+/**
+ * Maximum fraction of a limiter's keys that stay protected for being over their limit. Without it, new
+ * clients would evict each other before reaching the limit.
+ */
+const OVER_LIMIT_FRACTION_MAX = 0.9
 
-/** What a {@link LimiterTable} needs to know of an entry. */
+/** The fields of an entry that {@link LimiterTable} reads. */
 export interface Window {
   hits: number
   /** By `performance.now()`. */
   endsAt: number
   /** The limiter that the key belongs to. */
   limiter: string
-  /** Hits that the limiter allows. */
+  /** The number of hits that the limiter allows. */
   limit: number
 }
 
-/** The keys of one limiter, the least recently used first. */
-interface Share<W> {
+/** One limiter's keys, split by whether they exceed the limit. Least recently used first. */
+interface LimiterKeys<W> {
   within: BoundedMap<string, W>
   over: BoundedMap<string, W>
 }
 
-const sizeOf = <W>({ within, over }: Share<W>): number => within.size + over.size
+const sizeOf = <W>({ within, over }: LimiterKeys<W>): number => within.size + over.size
 
 /**
- * The open windows of several limiters, by key. When the table is full, the limiter with the most keys loses one, so a flood of keys at one
- * limiter leaves the others their share. It loses keys that are within their limit first, so a flood ends no block.
+ * A bounded table of the rate limit windows of several limiters, by key.
+ *
+ * A full table evicts from the limiter with the most keys, so flooding one limiter does not affect the
+ * others. It evicts keys within their limit first, so a flood does not unblock a client.
  */
 export class LimiterTable<W extends Window> {
-  /** The most keys. */
+  /** Maximum number of keys. */
   max = 0
-  /** Open windows that were evicted, how many of them were over their limit, and when the last was, by `performance.now()`. */
+  /**
+   * How many unexpired windows were evicted, how many of them were over their limit, and the last eviction's
+   * `performance.now()`.
+   */
   readonly evicted: { windows: number; blocks: number; at: number } = {
     windows: 0,
     blocks: 0,
     at: Number.NEGATIVE_INFINITY,
   }
   readonly #windows = new Map<string, W>()
-  readonly #shares = new Map<string, Share<W>>()
-  /** Cycles through all entries: a long window must not keep shorter ones behind it from being deleted. */
+  readonly #byLimiter = new Map<string, LimiterKeys<W>>()
+  /** Cycles through all entries, so that a long window cannot shield the expired ones behind it. */
   #sweep = this.#windows.entries()
 
   get size(): number {
     return this.#windows.size
   }
 
-  /** In order of insertion. */
+  /** Iterates over the keys in insertion order. */
   keys(): Iterable<string> {
     return this.#windows.keys()
   }
@@ -56,37 +66,40 @@ export class LimiterTable<W extends Window> {
     return this.#windows.get(key)
   }
 
-  /** Stores a window, or ranks it again after its hits have changed. The `limiter` of a stored window must not be modified. */
+  /**
+   * Stores a window, or re-ranks it after its hits have changed. The `limiter` of a stored window must not be
+   * modified.
+   */
   set(key: string, window: W): void {
-    const held = this.#windows.get(key)
-    if (held === undefined) this.#makeRoom()
-    else if (held.limiter !== window.limiter) this.delete(key)
+    const stored = this.#windows.get(key)
+    if (stored === undefined) this.#evictIfFull()
+    else if (stored.limiter !== window.limiter) this.delete(key)
     this.#windows.set(key, window)
-    let share = this.#shares.get(window.limiter)
-    if (share === undefined) {
-      share = {
+    let keys = this.#byLimiter.get(window.limiter)
+    if (keys === undefined) {
+      keys = {
         within: new BoundedMap(Number.POSITIVE_INFINITY),
         over: new BoundedMap(Number.POSITIVE_INFINITY),
       }
-      this.#shares.set(window.limiter, share)
+      this.#byLimiter.set(window.limiter, keys)
     }
-    const [to, from] = window.hits > window.limit ? [share.over, share.within] : [share.within, share.over]
+    const [to, from] = window.hits > window.limit ? [keys.over, keys.within] : [keys.within, keys.over]
     from.delete(key)
     to.set(key, window)
   }
 
   delete(key: string): void {
     const window = this.#windows.get(key)
-    const share = window && this.#shares.get(window.limiter)
-    if (window === undefined || share === undefined) return
+    const keys = window && this.#byLimiter.get(window.limiter)
+    if (window === undefined || keys === undefined) return
     this.#windows.delete(key)
-    if (!share.within.delete(key)) share.over.delete(key)
-    if (sizeOf(share) === 0) this.#shares.delete(window.limiter)
+    if (!keys.within.delete(key)) keys.over.delete(key)
+    if (sizeOf(keys) === 0) this.#byLimiter.delete(window.limiter)
   }
 
-  #makeRoom(): void {
+  #evictIfFull(): void {
     const now = performance.now()
-    for (let scanned = 0; scanned < SWEEP; scanned++) {
+    for (let scanned = 0; scanned < SWEEP_BATCH; scanned++) {
       const next = this.#sweep.next()
       if (next.done) {
         this.#sweep = this.#windows.entries()
@@ -108,11 +121,13 @@ export class LimiterTable<W extends Window> {
   }
 
   #victim(): [string, W] | undefined {
-    let largest: Share<W> | undefined
-    for (const share of this.#shares.values()) {
-      if (largest === undefined || sizeOf(share) > sizeOf(largest)) largest = share
+    let largest: LimiterKeys<W> | undefined
+    for (const keys of this.#byLimiter.values()) {
+      if (largest === undefined || sizeOf(keys) > sizeOf(largest)) largest = keys
     }
     if (largest === undefined) return undefined
-    return (largest.over.size > OVER_SHARE * sizeOf(largest) ? largest.over : largest.within).oldest()
+    return (
+      largest.over.size > OVER_LIMIT_FRACTION_MAX * sizeOf(largest) ? largest.over : largest.within
+    ).oldest()
   }
 }

@@ -2,52 +2,68 @@ import type { AnyCluster } from '../../any-cluster.js'
 import { attempt, codeOf, within } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
 import type { Member } from '../../common/member.js'
-import { either, isAnything, oneOf } from '../../common/shapes.js'
+import { isAnything } from '../../common/shapes.js'
 import { after, clearInterval, performance, setInterval, sleep } from '../../common/timers.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { values } from '../common/values.js'
-import type { Broken, Wanted } from './recovery.js'
+import type { DisconnectedSession, ResumeRequest } from './recovery.js'
 import { Turns } from './turns.js'
-import { type Answer, type Introduced, isAnswer, isIntroductions, isWanted, type Takes } from './wire.js'
+import {
+  type AddressedResponse,
+  type Announcement,
+  isAddressedResponse,
+  isAnnouncements,
+  isResumeRequest,
+  type RoomInterest,
+} from './wire.js'
 
-/** Topic of the answers to requests of Socket.IO servers. */
-export const ANSWERS = 'answers'
-/** Topic by which a server asks for the session of a client that has come back to it from another server. */
-export const SESSIONS = 'sessions'
-const ALIVE = 'alive'
-const SERVERS = 'servers'
-/** How long adapters are batched before they are announced to a member: members often join together, and so do namespaces. */
+/** Topic for responses to Socket.IO requests. */
+export const RESPONSES_TOPIC = 'answers'
+/** Topic on which a server requests the session of a client that has reconnected from another server. */
+export const SESSIONS_TOPIC = 'sessions'
+const HEARTBEAT_TOPIC = 'alive'
+const ANNOUNCE_TOPIC = 'servers'
+/**
+ * How long adapters are batched before they are announced to a member, because members and namespaces often
+ * appear together.
+ */
 const BATCH_DELAY_MS = 10
 /** Delay before an unanswered announcement is retried. */
 const RETRY_DELAY_MS = 1_000
-/** Servers that a message names at most. */
-const SERVERS_EACH = 1_000
+/** Maximum number of servers in one announcement. */
+const SERVERS_PER_MESSAGE = 1_000
 
-/** Members of the last release answer an introduction with `true`. */
-const isIntroducedBack = either(isIntroductions, oneOf(true))
-
-/** The adapter of one Socket.IO namespace on one server, as far as the hub needs it. */
+/**
+ * The methods that the hub calls on each adapter. An adapter serves one Socket.IO namespace on one server.
+ */
 export interface HubAdapter {
-  readonly introduction: Introduced
-  /** Another member, `from`, has said that it runs the server `uid`. */
-  meet(uid: string, from: string, takes: Takes): void
-  answered(answer: Answer): void
-  /** Forgets the servers that have gone, and waits for none of their answers. */
-  forget(isGone: (run: string | undefined, from: string) => boolean): void
-  /** A member has come, and its servers are not known yet. */
-  expect(): void
-  /** Hands a session to the server that its client reconnected to; undefined if the session is not here. */
-  handOver(wanted: Wanted): Broken | undefined
-  /** Fetches a session of this server from the member to which it went, unless that is this member, `self`. */
-  follow(wanted: Wanted, self: string): Promise<Broken | undefined>
-  /** Remembers that this member has given the session to the member `to`. */
-  gone(wanted: Wanted, to: string): void
+  readonly announcement: Announcement
+  /** Records that the member `from` runs the server `uid`. */
+  addServer(uid: string, from: string, takes: RoomInterest): void
+  /** Handles a response that this member received. Ignores it if it is for another adapter. */
+  handleResponse(answer: AddressedResponse): void
+  /** Removes the servers that match `isGone`, and stops waiting for their responses. */
+  removeServers(isGone: (instanceId: string | undefined, from: string) => boolean): void
+  /** Sends all packets to all servers for `JOIN_GRACE_MS`, because some servers may not be known yet. */
+  startJoinGrace(): void
+  /**
+   * Removes and returns the session of a client that has reconnected elsewhere; undefined if the session is
+   * not here.
+   */
+  takeSession(request: ResumeRequest): DisconnectedSession | undefined
+  /**
+   * Fetches a session that originated on this server from the member that took it last, unless that is this
+   * member, `self`.
+   */
+  fetchMovedSession(request: ResumeRequest, self: string): Promise<DisconnectedSession | undefined>
+  /** Records that the member `to` has taken a session that originated on this server. */
+  recordDeparture(request: ResumeRequest, to: string): void
 }
 
 /**
- * What all adapters of a process have in common. A Socket.IO server has an adapter for each of its namespaces, and there may be thousands:
- * so the process has one heartbeat for all of them, and introduces them together.
+ * Shares heartbeats, announcements and responders between the adapters of one process. Socket.IO creates an
+ * adapter per namespace, and there can be thousands.
  */
 export class Hub {
   readonly #cluster: AnyCluster
@@ -55,14 +71,14 @@ export class Hub {
   readonly inbound: Inbound
   /** Paces the clients that recover their sessions. */
   readonly turns: Turns = new Turns()
-  /** By Socket.IO namespace. */
+  /** The local adapters, by Socket.IO namespace. */
   readonly #adapters = new Map<string, Set<HubAdapter>>()
-  /** When each member last sent something. */
+  /** When each member last sent a heartbeat or an announcement. */
   readonly #lastSeen = new Map<string, number>()
-  /** Adapters that are about to be introduced, by member. */
-  readonly #introductions = new Map<string, Set<HubAdapter>>()
-  #end: (() => void) | undefined
-  #beat: { timer: NodeJS.Timeout; ms: number } | undefined
+  /** The adapters that are batched for announcement, by recipient. */
+  readonly #pendingAnnouncements = new Map<string, Set<HubAdapter>>()
+  #unsubscribe: (() => void) | undefined
+  #heartbeat: { timer: NodeJS.Timeout; ms: number } | undefined
 
   constructor(cluster: AnyCluster, name: string) {
     this.#cluster = cluster
@@ -70,29 +86,29 @@ export class Hub {
     this.inbound = new Inbound(this.space)
   }
 
-  /** Adds an adapter. The shortest `heartbeatMs` of all adapters holds for all. */
+  /** Adds an adapter. The shared heartbeat uses the shortest `heartbeatMs` of all adapters. */
   add(adapter: HubAdapter, heartbeatMs: number): void {
-    const [namespace] = adapter.introduction
+    const [namespace] = adapter.announcement
     getOrMake(this.#adapters, namespace, () => new Set()).add(adapter)
-    this.#end ??= this.#listen()
-    if (this.#beat !== undefined && this.#beat.ms <= heartbeatMs) return
-    clearInterval(this.#beat?.timer)
-    const heartbeat = (): unknown => attempt(() => this.space.broadcast(ALIVE, true))
-    this.#beat = { ms: heartbeatMs, timer: setInterval(heartbeat, heartbeatMs).unref() }
+    this.#unsubscribe ??= this.#listen()
+    if (this.#heartbeat !== undefined && this.#heartbeat.ms <= heartbeatMs) return
+    clearInterval(this.#heartbeat?.timer)
+    const heartbeat = (): unknown => attempt(() => this.space.broadcast(HEARTBEAT_TOPIC, true))
+    this.#heartbeat = { ms: heartbeatMs, timer: setInterval(heartbeat, heartbeatMs).unref() }
   }
 
   remove(adapter: HubAdapter): void {
-    const [namespace] = adapter.introduction
+    const [namespace] = adapter.announcement
     const adapters = this.#adapters.get(namespace)
     if (adapters?.delete(adapter) && adapters.size === 0) this.#adapters.delete(namespace)
     if (this.#adapters.size > 0) return
-    clearInterval(this.#beat?.timer)
-    this.#beat = undefined
-    this.#end?.()
-    this.#end = undefined
+    clearInterval(this.#heartbeat?.timer)
+    this.#heartbeat = undefined
+    this.#unsubscribe?.()
+    this.#unsubscribe = undefined
   }
 
-  /** The id of a member, which is new after each of its starts; undefined for an unknown member. */
+  /** Returns a member's instance ID, which changes at each restart; undefined for an unknown member. */
   idOf(name: string): string | undefined {
     return this.#cluster.member(name)?.id
   }
@@ -103,25 +119,28 @@ export class Hub {
     return liveness !== 'left' && liveness !== 'dead'
   }
 
-  /** When a member last sent something. */
+  /** Returns when a member last sent a heartbeat or an announcement. */
   lastSeenAt(member: string): number {
     return this.#lastSeen.get(member) ?? Number.NEGATIVE_INFINITY
   }
 
-  /** Tells a member of adapters, soon and together with others. */
-  introduce(member: string, adapters: Iterable<HubAdapter>): void {
-    const waiting = this.#introductions.get(member) ?? new Set()
+  /** Announces adapters to a member, in a batch that is sent after `BATCH_DELAY_MS`. */
+  announce(member: string, adapters: Iterable<HubAdapter>): void {
+    const waiting = this.#pendingAnnouncements.get(member) ?? new Set()
     for (const adapter of adapters) waiting.add(adapter)
-    if (this.#introductions.has(member)) return
-    this.#introductions.set(member, waiting)
+    if (this.#pendingAnnouncements.has(member)) return
+    this.#pendingAnnouncements.set(member, waiting)
     after(BATCH_DELAY_MS, () => {
-      this.#introductions.delete(member)
+      this.#pendingAnnouncements.delete(member)
       void this.#send(member, [...waiting])
     }).unref()
   }
 
-  /** Introduces an adapter to all members. Resolves when it knows their servers, or after `timeoutMs`. */
-  async introduceToAll(adapter: HubAdapter, timeoutMs: number): Promise<void> {
+  /**
+   * Announces an adapter to all members. Resolves when they have responded with their servers, or after
+   * `timeoutMs`.
+   */
+  async announceToAll(adapter: HubAdapter, timeoutMs: number): Promise<void> {
     // After the member has stopped, the server continues alone.
     const members = attempt(() => this.#cluster.members({ liveness: 'alive' })) ?? []
     const sent = members.map(({ name }) => this.#send(name, [adapter]))
@@ -133,88 +152,90 @@ export class Hub {
   }
 
   async #send(member: string, adapters: HubAdapter[]): Promise<void> {
-    const introductions = adapters.map(({ introduction }) => introduction)
+    const announcements = adapters.map(({ announcement }) => announcement)
     if (member === this.#cluster.self.name) {
-      this.#meet([...introductions, ...this.#beside(introductions)], member)
+      this.#addServers([...announcements, ...this.#localAnnouncements(announcements)], member)
       return
     }
-    for (let sent = 0; sent < introductions.length; ) {
+    for (let sent = 0; sent < announcements.length; ) {
       try {
-        const some = introductions.slice(sent, sent + SERVERS_EACH)
-        const back = await this.inbound.request(member, SERVERS, some, isIntroducedBack)
-        if (Array.isArray(back)) this.#meet(back, member)
-        sent += SERVERS_EACH
+        const batch = announcements.slice(sent, sent + SERVERS_PER_MESSAGE)
+        this.#addServers(await this.inbound.request(member, ANNOUNCE_TOPIC, batch, isAnnouncements), member)
+        sent += SERVERS_PER_MESSAGE
       } catch (error) {
-        // Else it has gone, or has no Socket.IO server.
+        // Any other error means that the member is gone, or has no Socket.IO server.
         if (!['ERR_HEARSAY_TIMEOUT', 'ERR_HEARSAY_BUSY'].includes(codeOf(error))) return
-        // The other member hangs, or this one is busy.
+        // The other member is unresponsive, or this one is overloaded.
         await sleep(RETRY_DELAY_MS)
       }
     }
   }
 
-  #meet(introductions: readonly Introduced[], from: string): void {
+  #addServers(announcements: readonly Announcement[], from: string): void {
     this.#lastSeen.set(from, performance.now())
-    for (const [namespace, uid, takes] of introductions) {
-      for (const adapter of this.#adapters.get(namespace) ?? []) adapter.meet(uid, from, takes)
+    for (const [namespace, uid, takes] of announcements) {
+      for (const adapter of this.#adapters.get(namespace) ?? []) adapter.addServer(uid, from, takes)
     }
   }
 
   /**
-   * The adapters here of the same namespaces. Whoever took this member for dead while it stood still has forgotten them, and this member does
-   * not learn that.
+   * Lists the local adapters of the announced namespaces, as the response. The sender may have declared this
+   * member dead during a pause and forgotten its servers, without this member noticing.
    */
-  #beside(introductions: readonly Introduced[]): Introduced[] {
-    const namespaces = new Set(introductions.map(([namespace]) => namespace))
+  #localAnnouncements(announcements: readonly Announcement[]): Announcement[] {
+    const namespaces = new Set(announcements.map(([namespace]) => namespace))
     return [...namespaces].flatMap((namespace) =>
-      [...(this.#adapters.get(namespace) ?? [])].map(({ introduction }) => introduction),
+      [...(this.#adapters.get(namespace) ?? [])].map(({ announcement }) => announcement),
     )
   }
 
   #listen(): () => void {
     const cluster = this.#cluster
-    const gone = ({ id, name }: Member): void => {
+    const onGone = ({ id, name }: Member): void => {
       this.#lastSeen.delete(name)
-      for (const adapter of this.#all()) adapter.forget((run) => run === id)
+      for (const adapter of this.#all()) adapter.removeServers((instanceId) => instanceId === id)
     }
-    // A member that was started anew has another id: what ran before under its name is gone.
-    const came = ({ name, id }: Member): void => {
+    // A restarted member has a new ID, so remove the servers of its previous instance.
+    const onJoined = ({ name, id }: Member): void => {
       for (const adapter of this.#all()) {
-        adapter.forget((run, from) => from === name && run !== id)
-        adapter.expect()
+        adapter.removeServers((instanceId, from) => from === name && instanceId !== id)
+        adapter.startJoinGrace()
       }
-      this.introduce(name, this.#all())
+      this.announce(name, this.#all())
     }
-    cluster.on('memberDied', gone).on('memberLeft', gone)
-    cluster.on('memberJoined', came).on('memberRevived', came)
-    const ends = [
-      this.inbound.subscribe(ALIVE, isAnything, (_payload, { from }) =>
+    cluster.on('memberDied', onGone).on('memberLeft', onGone)
+    cluster.on('memberJoined', onJoined).on('memberRevived', onJoined)
+    const cleanups = [
+      this.inbound.subscribe(HEARTBEAT_TOPIC, isAnything, (_payload, { from }) =>
         this.#lastSeen.set(from, performance.now()),
       ),
-      this.inbound.respond(SERVERS, isIntroductions, (introductions, { from }) => {
-        this.#meet(introductions, from)
-        return this.#beside(introductions)
+      this.inbound.respond(ANNOUNCE_TOPIC, isAnnouncements, (announcements, { from }) => {
+        this.#addServers(announcements, from)
+        return this.#localAnnouncements(announcements)
       }),
-      this.inbound.subscribe(ANSWERS, isAnswer, (answer) => {
-        for (const adapter of this.#all()) adapter.answered(answer)
+      this.inbound.subscribe(RESPONSES_TOPIC, isAddressedResponse, (answer) => {
+        for (const adapter of this.#all()) adapter.handleResponse(answer)
       }),
-      this.inbound.respond(SESSIONS, isWanted, (wanted, { from }) => this.#handOver(wanted, from)),
+      this.inbound.respond(SESSIONS_TOPIC, isResumeRequest, (request, { from }) =>
+        this.#takeSession(request, from),
+      ),
     ]
     return () => {
-      for (const end of ends) end()
-      cluster.off('memberDied', gone).off('memberLeft', gone)
-      cluster.off('memberJoined', came).off('memberRevived', came)
+      for (const cleanup of cleanups) cleanup()
+      cluster.off('memberDied', onGone).off('memberLeft', onGone)
+      cluster.off('memberJoined', onJoined).off('memberRevived', onJoined)
     }
   }
 
-  async #handOver(wanted: Wanted, from: string): Promise<Broken | null> {
-    const here = [...this.#all()]
-    let found: Broken | undefined
-    for (const adapter of here) found ??= adapter.handOver(wanted)
-    // A member does not ask itself: all its servers have just been looked at.
-    for (const adapter of here) found ??= await adapter.follow(wanted, this.#cluster.self.name)
+  async #takeSession(request: ResumeRequest, from: string): Promise<DisconnectedSession | null> {
+    const adapters = [...this.#all()]
+    let found: DisconnectedSession | undefined
+    for (const adapter of adapters) found ??= adapter.takeSession(request)
+    // Skip sessions that this member took itself, because the loop above has checked all its servers.
+    for (const adapter of adapters)
+      found ??= await adapter.fetchMovedSession(request, this.#cluster.self.name)
     if (found === undefined) return null
-    for (const adapter of here) adapter.gone(wanted, from)
+    for (const adapter of adapters) adapter.recordDeparture(request, from)
     return found
   }
 }

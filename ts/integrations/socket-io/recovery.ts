@@ -6,58 +6,67 @@ import { after, performance, type Timer } from '../../common/timers.js'
 const RETAINED_MAX = 100_000
 /** How often expired packets and sessions are removed. */
 const SWEEP_INTERVAL_MS = 5_000
-/** Memory that a kept packet takes besides its content, in bytes. */
-const PACKET_BYTES = 300
-/** Servers whose last packet number is remembered, at most. */
+/** Memory overhead per retained packet, in bytes. */
+const PACKET_OVERHEAD_BYTES = 300
+/** Maximum number of servers whose last packet number is tracked. */
 const SERVERS_MAX = 10_000
-/** Longest session id and offset that are taken from a client. Those of Socket.IO are shorter. */
-const ID_MAX = 64
+/** Maximum length of a session ID or offset accepted from a client. Valid ones are shorter. */
+const ID_LENGTH_MAX = 64
 
-/** Closed servers whose sessions are kept, at most. */
-const ESTATES_MAX = 100
-/** What a closing server leaves to the others at most: the order of its last packets, and the sessions in each message. */
+/** Maximum number of closed servers whose sessions are retained. */
+const HANDOVERS_MAX = 100
+/** Limits of a handover: the number of packets whose order it includes, and the sessions per message. */
 const ORDER_MAX = 20_000
-const SESSIONS_EACH = 100
+const SESSIONS_PER_MESSAGE = 100
 
-/** What a client had when its connection broke. */
-export interface Broken {
+/** The session of a disconnected client, and which packets the client had received. */
+export interface DisconnectedSession {
   session: Omit<Session, 'missedPackets'>
-  /** By server: the number up to which the client had got all packets that were for it. */
+  /** By sending server: the packet number up to which the client received everything addressed to it. */
   had: [server: string, number: number][]
-  /** How long ago the client's server started. Earlier packets of servers that are not in `had` were not for the client. Older versions send none. */
-  uptimeMs?: number | undefined
-  /** By server: the age of its oldest packet that the client missed. Missing in inherited sessions, and from older versions. */
+  /**
+   * The uptime of the client's server. Older packets from servers that are not in `had` were not addressed to
+   * the client.
+   */
+  uptimeMs: number
+  /**
+   * By sending server: the age of the oldest packet that the client missed. Absent if the session came from a
+   * handover.
+   */
   missedMs?: [server: string, ageMs: number][] | undefined
 }
 
-/** What a server that closes leaves to the others, in several parts. */
-export interface Estate {
+/**
+ * One message of the handover that a closing server broadcasts, so that other servers can restore its
+ * sessions.
+ */
+export interface SessionHandover {
   server: string
-  /** The number of the last packet of each server. */
+  /** The number of the last packet received from each server. */
   heard: [server: string, number: number][]
-  /** Packets in the order of their delivery: the place of their server in `heard`, and the number. */
+  /** The packets in delivery order, each as its server's index in `heard` and its number. */
   order: [index: number, number: number][]
   /** The position of the first packet of `order`. */
   first: number
-  sessions: Broken['session'][]
-  /** As in {@link Broken}. */
-  uptimeMs?: number | undefined
+  sessions: DisconnectedSession['session'][]
+  /** The uptime of the closing server. */
+  uptimeMs: number
 }
 
-interface Inherited extends Omit<Estate, 'sessions'> {
-  sessions: Map<string, Broken['session']>
+interface ReceivedHandover extends Omit<SessionHandover, 'sessions'> {
+  sessions: Map<string, DisconnectedSession['session']>
 }
 
-/** A session, and how far its client had come. */
-export interface Wanted {
-  /** The server that has the session. */
+/** A client's request to resume its session. */
+export interface ResumeRequest {
+  /** The server that issued the client's offset. */
   server: string
   pid: string
-  /** The position of the last packet that the client had, in the order in which that server delivered them. */
+  /** The position of the client's last packet in that server's delivery order. */
   position: number
 }
 
-/** To whom a packet goes. */
+/** The recipients of a packet. */
 interface Audience {
   rooms: string[]
   except: string[]
@@ -66,53 +75,63 @@ interface Audience {
 interface RetainedPacket extends Audience {
   server: string
   number: number
-  /** The content of the packet as clients get it, with the offset as its last element. */
+  /** The packet's content as clients receive it, with the offset as its last element. */
   data: unknown[]
   at: number
   bytes: number
 }
 
 /**
- * What Socket.IO's connection state recovery needs of one server. Each server numbers its packets, and every server keeps the packets of
- * all servers for a while. So the last number that a client had of each server tells any server which packets the client missed, in
- * whatever order they came.
+ * One server's state for Socket.IO's connection state recovery.
+ *
+ * Each server numbers the packets that it sends, and retains the recent packets of all servers. Given a
+ * client's last number from each server, any server can work out which packets it missed, whatever their
+ * arrival order.
  */
 export class Recovery {
   readonly #server: string
   readonly #keepMs: number
   readonly #bytesMax: number
   readonly #startedAt = performance.now()
-  /** The kept packets, in the order of their delivery to the clients of this server. Those before `#first` are forgotten. */
+  /** The retained packets, in local delivery order. Slots before the position `#first` are empty. */
   #packets: (RetainedPacket | undefined)[] = []
-  /** Bytes of all packets. */
+  /** Total size of the retained packets. */
   bytes = 0
   #sweeper: Timer | undefined
-  /** The position of the first packet of `#packets`, and of the first that has not expired. */
+  /** The positions of `#packets[0]`, and of the oldest retained packet. */
   #begin = 0
   #first = 0
-  /** By server: the number and time of its last packet, and the number from which all its packets are here. */
-  readonly #received = new BoundedMap<string, { last: number; at: number; since: number }>(SERVERS_MAX)
-  readonly #estates = new BoundedMap<string, Inherited & { until: number }>(ESTATES_MAX)
-  readonly #sessions = new BoundedMap<string, { session: Broken['session']; until: number }>(RETAINED_MAX)
   /**
-   * By session id, what clients that came from another server asked for. One that loses its connection before it gets a packet here asks
-   * for the same again.
+   * By sending server: the number and time of its last packet, and the number since which no packet is
+   * missing.
    */
-  readonly #arrived = new BoundedMap<string, { wanted: Wanted; broken: Broken; until: number }>(RETAINED_MAX)
-  /** By session id, the members to which sessions of this server went. */
+  readonly #received = new BoundedMap<string, { last: number; at: number; since: number }>(SERVERS_MAX)
+  readonly #handovers = new BoundedMap<string, ReceivedHandover & { until: number }>(HANDOVERS_MAX)
+  readonly #sessions = new BoundedMap<string, { session: DisconnectedSession['session']; until: number }>(
+    RETAINED_MAX,
+  )
+  /**
+   * The resume requests of clients that came from another server, by session ID. A client that disconnects
+   * again before it receives a packet here repeats the same request.
+   */
+  readonly #arrived = new BoundedMap<
+    string,
+    { request: ResumeRequest; disconnected: DisconnectedSession; until: number }
+  >(RETAINED_MAX)
+  /** The member that took each of this server's sessions, by session ID. */
   readonly #departed = new BoundedMap<string, { to: string; until: number }>(RETAINED_MAX)
-  readonly #tables = [this.#sessions, this.#arrived, this.#departed, this.#estates]
+  readonly #tables = [this.#sessions, this.#arrived, this.#departed, this.#handovers]
   /** The content of packets that Socket.IO could not encode. */
   readonly #discarded = new WeakSet<unknown[]>()
 
-  /** Keeps packets and sessions for `keepMs`, and packets of `bytesMax` at most. */
+  /** Retains packets and sessions for `keepMs`, with at most `bytesMax` of packets. */
   constructor(server: string, keepMs: number, bytesMax: number = 16_000_000) {
     this.#server = server
     this.#keepMs = keepMs
     this.#bytesMax = bytesMax
   }
 
-  /** Forgets everything. */
+  /** Drops all packets and sessions, and stops the sweep timer. */
   close(): void {
     this.#sweeper?.cancel()
     this.#sweeper = undefined
@@ -121,7 +140,7 @@ export class Recovery {
     for (const table of this.#tables) table.clear()
   }
 
-  /** Frees the memory of what nobody can ask for any more, also when no further packets come. */
+  /** Removes expired packets and sessions, so that an idle server frees their memory too. */
   #sweep(): void {
     const now = performance.now()
     this.#prune(now)
@@ -134,18 +153,18 @@ export class Recovery {
     this.#sweeper ??= after(SWEEP_INTERVAL_MS, () => this.#sweep()).unref()
   }
 
-  /** The number of the next packet of this server. */
+  /** The number of this server's next packet. */
   get next(): number {
     return (this.#received.get(this.#server)?.last ?? 0) + 1
   }
 
-  /** Keeps a packet that is about to be delivered. Returns the offset by which a client names it. */
-  keep(server: string, number: number, data: unknown[], { rooms, except }: Audience): string {
+  /** Retains a packet that is about to be delivered. Returns the offset from which a client can resume. */
+  retain(server: string, number: number, data: unknown[], { rooms, except }: Audience): string {
     const received = this.#received.get(server)
     const since = received?.last === number - 1 ? received.since : number
     const now = performance.now()
     this.#received.set(server, { last: number, at: now, since })
-    const bytes = PACKET_BYTES + bytesOf(data)
+    const bytes = PACKET_OVERHEAD_BYTES + bytesOf(data)
     this.#packets.push({ server, number, data, rooms, except, at: now, bytes })
     this.bytes += bytes
     this.#prune(now)
@@ -153,33 +172,33 @@ export class Recovery {
     return this.offset
   }
 
-  /** The offset of the last packet that was kept. */
+  /** The offset of the last retained packet. */
   get offset(): string {
     return `${this.#server} ${this.#end - 1}`
   }
 
-  /** Leaves a packet out of recoveries: one that cannot be encoded would make each of them throw. */
+  /** Excludes a packet that cannot be encoded from replays, which it would make throw. */
   discard(data: unknown[]): void {
     this.#discarded.add(data)
   }
 
-  /** Keeps the session of a client that has lost its connection to this server. */
-  persist(session: Broken['session']): void {
+  /** Retains the session of a client that has disconnected from this server. */
+  persist(session: DisconnectedSession['session']): void {
     this.#remember(this.#sessions, session.pid, { session })
   }
 
-  /** Remembers a session that came from another server, with what its client asked for. */
-  arrive(wanted: Wanted, broken: Broken): void {
-    this.#remember(this.#arrived, wanted.pid, { wanted, broken })
+  /** Records a session that came from another server, with its client's resume request. */
+  recordArrival(request: ResumeRequest, disconnected: DisconnectedSession): void {
+    this.#remember(this.#arrived, request.pid, { request, disconnected })
   }
 
-  /** Remembers to which member a session of this server has gone. */
-  depart(pid: string, to: string): void {
+  /** Records that the member `to` has taken one of this server's sessions. */
+  recordDeparture(pid: string, to: string): void {
     this.#remember(this.#departed, pid, { to })
   }
 
-  /** The member to which a session of this server went last. */
-  takerOf(pid: string): string | undefined {
+  /** Returns the member that last took one of this server's sessions. */
+  lastTakerOf(pid: string): string | undefined {
     const found = this.#departed.get(pid)
     return found !== undefined && found.until > performance.now() ? found.to : undefined
   }
@@ -191,104 +210,119 @@ export class Recovery {
     this.#sweepLater()
   }
 
-  /** Whether the client of this session was here last, as far as it knows. */
-  mayHave({ server, pid }: Wanted): boolean {
+  /** Whether the client may still be connected here: its offset names this server, or it has resumed here. */
+  mayHave({ server, pid }: ResumeRequest): boolean {
     return server === this.#server || this.#arrived.has(pid)
   }
 
-  /** Gives away a session of this server or of one that has closed, once; undefined if it is not here, or the offset is too old. */
-  take(wanted: Wanted): Broken | undefined {
-    const { server, pid, position } = wanted
+  /**
+   * Removes and returns a local or handed-over session. Returns undefined if it is not here, or the offset is
+   * too old.
+   */
+  take(request: ResumeRequest): DisconnectedSession | undefined {
+    const { server, pid, position } = request
     if (!Number.isInteger(position)) return undefined
-    if (server !== this.#server) return this.#takeAgain(wanted) ?? this.#takeInherited(wanted)
+    if (server !== this.#server) return this.#takeResumed(request) ?? this.#takeFromHandover(request)
     const found = this.#sessions.get(pid)
     if (found === undefined || found.until < performance.now()) return undefined
     if (position < this.#first || position >= this.#end) return undefined
     this.#sessions.delete(pid)
-    const after = this.#from(position + 1)
+    const after = this.#packetsFrom(position + 1)
     const received = [...this.#received].map(([name, { last }]): [string, number] => [name, last])
     const { session } = found
     const now = performance.now()
     const missed = new Map<string, number>()
     for (const packet of after) {
-      if (!missed.has(packet.server) && isFor(session, packet)) missed.set(packet.server, now - packet.at)
+      if (!missed.has(packet.server) && isAddressedTo(session, packet))
+        missed.set(packet.server, now - packet.at)
     }
     return {
       session,
-      had: hadBefore(received, after),
+      had: numbersBefore(received, after),
       uptimeMs: now - this.#startedAt,
       missedMs: [...missed],
     }
   }
 
-  /** Adds to the ages in `broken` the time for which it has been in a table, where it expires at `until`. */
-  #aged({ uptimeMs, missedMs, ...rest }: Broken, until: number): Broken {
+  /**
+   * Adds the time that a session has spent in a table to its ages. `until` is when its table entry expires.
+   */
+  #withElapsedTime({ uptimeMs, missedMs, ...rest }: DisconnectedSession, until: number): DisconnectedSession {
     const ms = performance.now() - (until - this.#keepMs)
     return {
       ...rest,
-      uptimeMs: uptimeMs === undefined ? undefined : uptimeMs + ms,
+      uptimeMs: uptimeMs + ms,
       missedMs: missedMs?.map(([server, ageMs]) => [server, ageMs + ms]),
     }
   }
 
-  /** The session of a client that came from another server and lost its connection before it got a packet here: it has what it had then. */
-  #takeAgain({ server, pid, position }: Wanted): Broken | undefined {
+  /**
+   * Takes the session of a client that resumed here and disconnected before receiving a packet, so that its
+   * position has not changed.
+   */
+  #takeResumed({ server, pid, position }: ResumeRequest): DisconnectedSession | undefined {
     const [arrival, found] = [this.#arrived.get(pid), this.#sessions.get(pid)]
     const now = performance.now()
     if (arrival === undefined || arrival.until < now || found === undefined || found.until < now)
       return undefined
-    if (arrival.wanted.server !== server || arrival.wanted.position !== position) return undefined
+    if (arrival.request.server !== server || arrival.request.position !== position) return undefined
     this.#arrived.delete(pid)
     this.#sessions.delete(pid)
-    return this.#aged({ ...arrival.broken, session: found.session }, arrival.until)
+    return this.#withElapsedTime({ ...arrival.disconnected, session: found.session }, arrival.until)
   }
 
-  #takeInherited({ server, pid, position }: Wanted): Broken | undefined {
-    const estate = this.#estates.get(server)
-    const session = estate?.sessions.get(pid)
-    if (estate === undefined || session === undefined || estate.until < performance.now()) return undefined
-    const { heard: received, order, first, uptimeMs, until } = estate
+  #takeFromHandover({ server, pid, position }: ResumeRequest): DisconnectedSession | undefined {
+    const handover = this.#handovers.get(server)
+    const session = handover?.sessions.get(pid)
+    if (handover === undefined || session === undefined || handover.until < performance.now())
+      return undefined
+    const { heard: received, order, first, uptimeMs, until } = handover
     if (position < first || position >= first + order.length) return undefined
-    estate.sessions.delete(pid)
+    handover.sessions.delete(pid)
     const after = order.slice(position + 1 - first).map(([index, number]) => {
       return { server: received[index]?.[0] ?? '', number }
     })
-    return this.#aged({ session, had: hadBefore(received, after), uptimeMs }, until)
+    return this.#withElapsedTime({ session, had: numbersBefore(received, after), uptimeMs }, until)
   }
 
-  /** What the other servers need to restore the sessions of this one when it has closed. */
-  leave(): Estate[] {
+  /** Builds the handover messages that let other servers restore this server's sessions after it closes. */
+  createHandover(): SessionHandover[] {
     const sessions = [...this.#sessions.values()].map(({ session }) => session)
     if (sessions.length === 0) return []
     const names = [...this.#received.keys()]
     const indexes = new Map(names.map((name, index) => [name, index]))
     const first = Math.max(this.#first, this.#end - ORDER_MAX)
-    const whole: Estate = {
+    const handover: SessionHandover = {
       server: this.#server,
       heard: names.map((name) => [name, this.#received.get(name)?.last ?? 0]),
-      order: this.#from(first).map(({ server, number }) => [indexes.get(server) ?? -1, number]),
+      order: this.#packetsFrom(first).map(({ server, number }) => [indexes.get(server) ?? -1, number]),
       first,
       uptimeMs: performance.now() - this.#startedAt,
-      sessions: sessions.splice(0, SESSIONS_EACH),
+      sessions: sessions.splice(0, SESSIONS_PER_MESSAGE),
     }
-    const parts = [whole]
+    const parts = [handover]
     while (sessions.length > 0) {
-      parts.push({ ...whole, heard: [], order: [], sessions: sessions.splice(0, SESSIONS_EACH) })
+      parts.push({ ...handover, heard: [], order: [], sessions: sessions.splice(0, SESSIONS_PER_MESSAGE) })
     }
     return parts
   }
 
-  /** Keeps a part of what another server left when it closed. */
-  inherit({ sessions, ...rest }: Estate): void {
+  /** Stores one handover message from a closing server. */
+  acceptHandover({ sessions, ...rest }: SessionHandover): void {
     const { server } = rest
-    if (!this.#estates.has(server)) this.#remember(this.#estates, server, { ...rest, sessions: new Map() })
-    for (const session of sessions) this.#estates.get(server)?.sessions.set(session.pid, session)
+    if (!this.#handovers.has(server))
+      this.#remember(this.#handovers, server, { ...rest, sessions: new Map() })
+    for (const session of sessions) this.#handovers.get(server)?.sessions.set(session.pid, session)
   }
 
-  /** The session with what its client missed; undefined if some of that is not here. */
-  restore({ session, had, uptimeMs = Number.POSITIVE_INFINITY, missedMs = [] }: Broken): Session | undefined {
+  /**
+   * Returns a session with the packets that its client missed, or undefined if some of them are not retained
+   * here.
+   */
+  restore({ session, had, uptimeMs, missedMs = [] }: DisconnectedSession): Session | undefined {
     const now = performance.now()
-    // A packet from after this server's start is still on its way; an earlier one never arrives.
+    // For an unknown sender, a packet sent after this server started is still in flight. An earlier one will
+    // never arrive.
     if (missedMs.some(([server, ageMs]) => !this.#received.has(server) && now - ageMs < this.#startedAt))
       return undefined
     const numbers = new Map([...this.#numbersAt(now - uptimeMs), ...had])
@@ -296,18 +330,18 @@ export class Recovery {
       const number = numbers.get(server) ?? 0
       if (number < last && number + 1 < since) return undefined
     }
-    const missedPackets = this.#from(this.#first)
+    const missedPackets = this.#packetsFrom(this.#first)
       .filter(({ server, number }) => number > (numbers.get(server) ?? 0))
-      .filter((packet) => isFor(session, packet))
+      .filter((packet) => isAddressedTo(session, packet))
       .map(({ data }) => data)
       .filter((data) => !this.#discarded.has(data))
     return { ...session, missedPackets }
   }
 
-  /** By server: the number of its last packet that arrived here before `time`, as far as it is still known. */
+  /** Returns the number of each server's last packet that arrived before `time`, where it is still known. */
   #numbersAt(time: number): Map<string, number> {
     const numbers = new Map<string, number>()
-    for (const { server, number, at } of this.#from(this.#first)) {
+    for (const { server, number, at } of this.#packetsFrom(this.#first)) {
       if (at >= time) break
       numbers.set(server, number)
     }
@@ -319,8 +353,8 @@ export class Recovery {
     return this.#begin + this.#packets.length
   }
 
-  /** The packets from this position on, which is `#first` or later. */
-  #from(position: number): RetainedPacket[] {
+  /** Returns the packets from `position` onward, which must be at least `#first`. */
+  #packetsFrom(position: number): RetainedPacket[] {
     return this.#packets.slice(position - this.#begin) as RetainedPacket[]
   }
 
@@ -342,12 +376,15 @@ export class Recovery {
   }
 }
 
-function isFor({ rooms: joined }: Broken['session'], { rooms, except }: Audience): boolean {
+function isAddressedTo(
+  { rooms: joined }: DisconnectedSession['session'],
+  { rooms, except }: Audience,
+): boolean {
   const isIn = (room: string): boolean => joined.includes(room)
   return (rooms.length === 0 || rooms.some(isIn)) && !except.some(isIn)
 }
 
-/** About how many bytes the content of a packet takes. */
+/** Estimates the size of a packet's content, in bytes. */
 function bytesOf(value: unknown): number {
   if (typeof value === 'string') return Buffer.byteLength(value)
   if (typeof value !== 'object' || value === null) return 8
@@ -357,19 +394,21 @@ function bytesOf(value: unknown): number {
   return bytes
 }
 
-/** By server: the number of its last packet before the packets in `after`. */
-function hadBefore(
-  received: Broken['had'],
+/** Rewinds each server's last packet number to just before the packets in `after`. */
+function numbersBefore(
+  received: DisconnectedSession['had'],
   after: readonly { server: string; number: number }[],
-): Broken['had'] {
+): DisconnectedSession['had'] {
   const had = new Map(received)
   for (const { server, number } of after.toReversed()) had.set(server, number - 1)
   return [...had]
 }
 
-/** Reads what a client sends to recover: its session id, and the offset of the last packet that it had. Undefined if they are malformed. */
-export function wantedOf(pid: string, offset: string): Wanted | undefined {
-  if (pid.length > ID_MAX || offset.length > ID_MAX) return undefined
+/**
+ * Parses the session ID and offset that a client sends to resume. Returns undefined if they are malformed.
+ */
+export function parseResumeRequest(pid: string, offset: string): ResumeRequest | undefined {
+  if (pid.length > ID_LENGTH_MAX || offset.length > ID_LENGTH_MAX) return undefined
   const [, server, position] = /^([0-9a-f]+) (\d+)$/.exec(offset) ?? []
   return server === undefined ? undefined : { server, pid, position: Number(position) }
 }
