@@ -1,19 +1,36 @@
 // Starts a member in a child process, and calls its functions over IPC; see calls.mjs.
 import { spawn } from 'node:child_process'
+import { basename } from 'node:path'
 import { fileURLToPath } from 'node:url'
 
+/**
+ * The command line that runs a script with this Node.js.
+ *
+ * @param {URL} script
+ * @param {string[]} nodeArguments
+ */
+export const nodeCommand = (script, ...nodeArguments) => [
+  process.execPath,
+  ...nodeArguments,
+  fileURLToPath(script),
+]
+
 /** The command line of a member that has the calls of member-main.mjs. */
-export const MEMBER = [process.execPath, fileURLToPath(new URL('./member-main.mjs', import.meta.url))]
+export const MEMBER = nodeCommand(new URL('./member-main.mjs', import.meta.url))
 
 export class MemberProcess {
   #calls = new Map()
   #next = 0
 
   /** Runs this command line, with `env` in its environment and further options of `spawn`. */
-  constructor(name, [program, ...args], env = {}, options = { stdio: ['ignore', 2, 2, 'ipc'] }) {
+  constructor(name, [program, ...args], env = {}, options = {}) {
     this.name = name
-    const all = { serialization: 'advanced', env: { ...process.env, ...env }, ...options }
-    this.child = spawn(program, args, all)
+    this.child = spawn(program, args, {
+      stdio: ['ignore', 2, 2, 'ipc'],
+      serialization: 'advanced',
+      env: { ...process.env, ...env },
+      ...options,
+    })
     this.child.on('message', (answer) => this.take(answer))
     const fail = (why) => {
       for (const { reject } of this.#calls.values()) reject(new Error(`${name} ${why}`))
@@ -29,6 +46,24 @@ export class MemberProcess {
     const member = new MemberProcess(name, line)
     const usual = { name, cluster: 'demo', bind: '127.0.0.1:0', seeds, profile: 'local' }
     return Object.assign(member, await member.call('start', { ...usual, ...options }))
+  }
+
+  /**
+   * Runs a TypeScript file that calls `answer`, and resolves once it serves calls. The test's teardown kills the process.
+   *
+   * @param {import('ava').ExecutionContext} t
+   * @param {URL} script
+   * @param {NodeJS.ProcessEnv} [env]
+   * @param {string[]} [wrapper] a command that executes the words after it, such as `unshare`
+   */
+  static async forTest(t, script, env = {}, wrapper = []) {
+    // Imported here, because the demo and the benchmarks load this file without the TypeScript loader.
+    const { bundle } = await import('./bundle.ts')
+    const command = [...wrapper, process.execPath, await bundle(script)]
+    const member = new MemberProcess(basename(script.pathname), command, env)
+    t.teardown(() => member.kill())
+    await member.call('loaded')
+    return member
   }
 
   call(call, ...args) {
@@ -53,9 +88,15 @@ export class MemberProcess {
     else call?.reject(new Error(`${this.name}: ${error}`))
   }
 
-  async kill() {
-    this.child.kill('SIGKILL')
+  /**
+   * Sends a signal, and resolves to the exit code and signal once the process has exited.
+   *
+   * @param {NodeJS.Signals} [signal]
+   */
+  async kill(signal = 'SIGKILL') {
+    this.child.kill(signal)
     await this.exited
+    return [this.child.exitCode, this.child.signalCode]
   }
 
   async end() {

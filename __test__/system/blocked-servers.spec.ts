@@ -8,16 +8,20 @@ import { io as connect } from 'socket.io-client'
 import { Cluster } from '../../ts/index.js'
 import { resumableStream } from '../../ts/integrations/pubsub/resumable-stream.js'
 import { createAdapter } from '../../ts/integrations/socket-io.js'
-import { Process } from '../support/process.js'
+import { MemberProcess } from '../support/member-process.mjs'
 import { until } from '../support/until.js'
 
 test('a stream begins while the event loop of another server is blocked permanently', async (t) => {
   await using cluster = await Cluster.start({ profile: 'local' })
-  const other = await Process.start(t, new URL('../integrations/socket-io.process.ts', import.meta.url), {
-    SEED: cluster.self.address,
-  })
+  const other = await MemberProcess.forTest(
+    t,
+    new URL('../integrations/socket-io.process.ts', import.meta.url),
+    {
+      SEED: cluster.self.address,
+    },
+  )
   await cluster.waitFor({ members: 2, timeoutMs: 60_000 })
-  await other.call('block')
+  await other.call('blockEventLoop')
   const streams = createResumableStreamContext({ waitUntil: null, ...resumableStream(cluster) })
   const make = (): ReadableStream<string> =>
     new ReadableStream({
@@ -40,10 +44,14 @@ test('clients of a server whose event loop is blocked for good can go on at anot
   await once(http, 'listening')
   t.teardown(() => io.close())
 
-  const other = await Process.start(t, new URL('../integrations/socket-io.process.ts', import.meta.url), {
-    SEED: cluster.self.address,
-    RECOVERY: '',
-  })
+  const other = await MemberProcess.forTest(
+    t,
+    new URL('../integrations/socket-io.process.ts', import.meta.url),
+    {
+      SEED: cluster.self.address,
+      RECOVERY: '',
+    },
+  )
   await until(async () => (await io.of('/').adapter.serverCount()) === 2)
   const ports = [await other.call<number>('port'), (http.address() as AddressInfo).port]
   const [before, again] = ports.map((port) => {
@@ -57,7 +65,7 @@ test('clients of a server whose event loop is blocked for good can go on at anot
   await once(before as never, 'connect')
   await other.call('emit', 0)
   await said
-  await other.call('block')
+  await other.call('blockEventLoop')
 
   // What a client sends that comes back.
   const { _pid, _lastOffset } = before as unknown as { _pid: string; _lastOffset: string }

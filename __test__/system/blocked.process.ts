@@ -1,8 +1,8 @@
 import { Cluster } from '../../ts/index.js'
-import { serve } from '../support/process.js'
+import { answer } from '../support/calls.mjs'
 
 const cluster = await Cluster.start(JSON.parse(process.env.OPTIONS ?? '{}'))
 await cluster.ready()
-serve({
+answer({
   claim: (key: string) => cluster.claim(key, { timeoutMs: 60_000 }),
 })

@@ -1,22 +1,20 @@
 import test, { type ExecutionContext } from 'ava'
-import { Process } from '../support/process.js'
+import { ask, MemberProcess } from '../support/member-process.mjs'
 import { unix } from '../support/signals.js'
 import { until } from '../support/until.js'
 
-const server = (t: ExecutionContext, NAME: string, SEED?: string): Promise<Process> =>
-  Process.start(t, new URL('./cache.process.ts', import.meta.url), {
+const server = (t: ExecutionContext, NAME: string, SEED?: string): Promise<MemberProcess> =>
+  MemberProcess.forTest(t, new URL('./cache.process.ts', import.meta.url), {
     NAME,
     ...(SEED === undefined ? {} : { SEED }),
   })
 
 const keys = Array.from({ length: 40 }, (_, i) => `key ${i}`)
-const get = (one: Process, list = keys): Promise<number[]> => one.call('get', list)
-const all = <T>(servers: readonly Process[], name: string, ...given: unknown[]): Promise<T[]> =>
-  Promise.all(servers.map((one) => one.call<T>(name, ...given)))
+const get = (one: MemberProcess, list = keys): Promise<number[]> => one.call('get', list)
 
 /** How often these servers have loaded each key. */
-async function loads(servers: readonly Process[]): Promise<number[]> {
-  const counts = await all<Record<string, number>>(servers, 'loads')
+async function loads(servers: readonly MemberProcess[]): Promise<number[]> {
+  const counts = await ask<Record<string, number>>(servers, 'loads')
   return keys.map((key) => counts.reduce((sum, of) => sum + (of[key] ?? 0), 0))
 }
 
@@ -29,11 +27,11 @@ test('real servers: one load for all, and one more for each death', async (t) =>
   const others = [a, b, c]
 
   // A server is killed while all load: it has owned some of the keys, and loaded some.
-  await all([...others, d], 'slow', 400)
+  await ask([...others, d], 'slow', 400)
   const asked = others.map((one) => get(one))
   const lost = get(d).catch(() => {})
   await until(async () => !(await loads([d])).every((count) => count === 0))
-  await d.end('SIGKILL')
+  await d.kill()
   for (const values of await Promise.all(asked)) t.true(values.every((value) => value === 1))
   await lost
   const counts = await loads(others)
@@ -41,12 +39,12 @@ test('real servers: one load for all, and one more for each death', async (t) =>
     counts.every((count) => count <= 2),
     `${counts}`,
   )
-  await all(others, 'slow', 0)
+  await ask(others, 'slow', 0)
 
   // A delete does not wait long for a server that has just been killed.
   const e = await server(t, 'e', seed)
   await get(e)
-  await e.end('SIGKILL')
+  await e.kill()
   t.log(`a delete right after a crash took ${Math.round(await a.call<number>('delete', 'key 0'))} ms`)
 })
 
@@ -57,12 +55,12 @@ unix('real servers: no old value after a pause', async (t) => {
   const [b, c] = await Promise.all([server(t, 'b', seed), server(t, 'c', seed)])
   await get(c)
   // A server is paused until the others declare it dead, so its entries are stale when it resumes.
-  c.signal('SIGSTOP')
-  await all([a, b], 'write', 2)
+  c.child.kill('SIGSTOP')
+  await ask([a, b], 'write', 2)
   const first = c.call('write', 2)
   await a.call('delete', 'key 1')
   const after = get(c, ['key 1'])
-  c.signal('SIGCONT')
+  c.child.kill('SIGCONT')
   await first
   t.deepEqual(await after, [2])
 })
@@ -73,13 +71,13 @@ test('deletes and new servers go on beside a server whose event loop is blocked'
   const seed = await a.call<string>('address')
   const [b, blocked] = await Promise.all([server(t, 'b', seed), server(t, 'blocked', seed)])
   await get(blocked)
-  await blocked.call('block', 15_000)
+  await blocked.call('blockEventLoop', 15_000)
   t.log(`the first delete took ${Math.round(await a.call<number>('delete', 'key 0'))} ms`)
   t.log(`the next one took ${Math.round(await a.call<number>('delete', 'key 0'))} ms`)
   // It deletes as it starts, for which it must have greeted all others.
   const c = await server(t, 'c', seed)
   const written = blocked.call('write', 2)
-  await all([a, b, c], 'write', 2)
+  await ask([a, b, c], 'write', 2)
   await c.call('delete', 'key 1')
   for (const one of [a, b, c]) t.deepEqual(await get(one, ['key 1']), [2])
   await written
@@ -96,7 +94,7 @@ test('servers that are replaced one by one hand their values over', async (t) =>
   for (let turn = 0; turn < 3; turn++) {
     const young = await server(t, `new ${turn}`, await next.call('address'))
     await old.call('leave')
-    await old.end('SIGKILL')
+    await old.kill()
     await get(young)
     again += (await loads([young])).reduce((sum, count) => sum + count, 0)
     old = next
@@ -113,7 +111,7 @@ unix('an instance of Next.js that ends hands its pages over', async (t) => {
   await get(a)
   t.deepEqual(new Set(await loads([a, b])), new Set([1]))
   await a.call('beNext')
-  t.deepEqual(await a.end('SIGTERM'), [143, null])
+  t.deepEqual(await a.kill('SIGTERM'), [143, null])
   await get(b)
   t.deepEqual(new Set(await loads([b])), new Set([0]))
 })

@@ -3,7 +3,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { cache, nextUseCacheHandler } from '../../ts/cache/index.js'
 import { Cluster } from '../../ts/index.js'
-import { serve } from '../support/process.js'
+import { answer } from '../support/calls.mjs'
 
 const { SEED, NAME = 'a' } = process.env
 const cluster = await Cluster.start({ name: NAME, profile: 'local', seeds: SEED === undefined ? [] : [SEED] })
@@ -21,7 +21,7 @@ const values = cache(cluster, 'values', {
 // A delete resolves when this member has greeted all others.
 await values.delete('nothing', { timeoutMs: 60_000 })
 
-serve({
+answer({
   address: () => cluster.self.address,
   write: (number: number) => {
     version = number

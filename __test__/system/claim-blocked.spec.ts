@@ -2,7 +2,7 @@ import { setTimeout } from 'node:timers'
 import test from 'ava'
 import { SilentMembers } from '../../ts/coordination/silent.js'
 import { Cluster } from '../../ts/index.js'
-import { Process } from '../support/process.js'
+import { MemberProcess } from '../support/member-process.mjs'
 import { until } from '../support/until.js'
 
 const BLOCKED_MS = 30_000
@@ -14,14 +14,14 @@ test('claims are decided without a member whose event loop is blocked', async (t
   const others = await Promise.all(['m1', 'm2'].map((name) => Cluster.start({ ...options, name, seeds })))
   const clusters = [first, ...others]
   t.teardown(() => Promise.all(clusters.map((cluster) => cluster.stop())))
-  const blocked = await Process.start(t, new URL('./blocked.process.ts', import.meta.url), {
+  const blocked = await MemberProcess.forTest(t, new URL('./blocked.process.ts', import.meta.url), {
     OPTIONS: JSON.stringify({ ...options, name: 'blocked', seeds }),
   })
   await until(() => !clusters.some((cluster) => cluster.size !== 4))
   const claimed = async (n: number): Promise<boolean[]> =>
     Promise.all(clusters.map((cluster) => cluster.claim(`job ${n}`, { timeoutMs: 60_000 })))
   const began = Date.now()
-  await blocked.call('block', BLOCKED_MS)
+  await blocked.call('blockEventLoop', BLOCKED_MS)
   for (let n = 0; n < 24; n++) t.is((await claimed(n)).filter(Boolean).length, 1, `job ${n}`)
   t.is(first.member('blocked')?.liveness, 'alive')
   t.true(Date.now() - began < BLOCKED_MS, 'nobody has waited for it')

@@ -1,11 +1,11 @@
 // A member for container.spec.ts.
 import { readFileSync } from 'node:fs'
 import { Cluster, type ClusterOptions } from '../../ts/index.js'
-import { serve } from '../support/process.js'
+import { answer } from '../support/calls.mjs'
 
 let cluster: Cluster
 
-serve({
+answer({
   async start(options: ClusterOptions) {
     cluster = await Cluster.start({ ...options, logger: {} })
     await cluster.ready({ timeoutMs: 60_000 })

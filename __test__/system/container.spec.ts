@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type ExecutionContext } from 'ava'
 import { Cluster } from '../../ts/index.js'
-import { Process } from '../support/process.js'
+import { MemberProcess } from '../support/member-process.mjs'
 import { until } from '../support/until.js'
 
 const SCRIPT = new URL('./container.process.ts', import.meta.url)
@@ -35,7 +35,7 @@ async function contained(t: ExecutionContext) {
   const setUsed = (bytes: number) => put(['memory.current', 'memory/memory.usage_in_bytes'], bytes)
   put(['memory.max', 'memory/memory.limit_in_bytes'], LIMIT)
   setUsed(0)
-  return { member: await Process.start(t, SCRIPT, {}, mounting(directory)), setUsed }
+  return { member: await MemberProcess.forTest(t, SCRIPT, {}, mounting(directory)), setUsed }
 }
 
 onLinux('deleting keys returns their memory to the system', async (t) => {
@@ -46,7 +46,7 @@ onLinux('deleting keys returns their memory to the system', async (t) => {
     [25_000, 2_000],
     [50_000, 900],
   ] as const) {
-    const member = await Process.start(t, SCRIPT)
+    const member = await MemberProcess.forTest(t, SCRIPT)
     await member.call('start', {})
     await member.call('write', count, bytes)
     const full = await member.call<number>('usedBytes')

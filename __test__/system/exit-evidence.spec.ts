@@ -1,20 +1,20 @@
 // What counts as evidence that a process has exited, with real processes and default options. netns.spec.ts has the cases that need networks.
 import { setTimeout as sleep } from 'node:timers/promises'
-import { fileURLToPath } from 'node:url'
 import test, { type ExecutionContext } from 'ava'
 import { Cluster } from '../../ts/index.js'
+import { MemberProcess, nodeCommand } from '../support/member-process.mjs'
+import { hasSignals } from '../support/signals.js'
 import { until } from '../support/until.js'
 
-const { MemberProcess } = await import('../support/member-process.mjs' as string)
-const LOCKER = [process.execPath, fileURLToPath(new URL('./trials/lock-holder.mjs', import.meta.url))]
+const LOCKER = nodeCommand(new URL('./trials/lock-holder.mjs', import.meta.url))
 const wait = { timeoutMs: 60_000 }
-const withSignals = process.platform === 'win32' ? test.skip : test.serial
+const withSignals = hasSignals ? test.serial : test.skip
 
 async function inProcess(t: ExecutionContext, seeds: string[]) {
   const member = new MemberProcess('locker', LOCKER)
   t.teardown(() => member.kill())
-  const { address } = await member.call('start', { seeds })
-  return Object.assign(member, { address: address as string })
+  const { address } = await member.call<{ address: string }>('start', { seeds })
+  return Object.assign(member, { address })
 }
 
 withSignals('a stale record with the address of a holder does not free its lock', async (t) => {
@@ -58,10 +58,10 @@ withSignals('a process that was paused names its pause, and blames no other memb
   let messages: string[] = []
   // All locks may be granted before the pause begins. Their calls then succeed, or only report the loss.
   for (let count = 200; messages.length === 0; count *= 2) {
-    const answered = paused.call('lockAndPause', count, 2_000)
+    const answered = paused.call<string[]>('lockAndPause', count, 2_000)
     await new Promise((resolve) => a.once('memberDied', resolve))
     paused.child.kill('SIGCONT')
-    messages = (await answered).filter((message: string) => !message.endsWith('was lost'))
+    messages = (await answered).filter((message) => !message.endsWith('was lost'))
     await a.waitFor({ members: 3, ...wait })
   }
   t.deepEqual(
@@ -85,7 +85,7 @@ withSignals('health() names a member that was given up and then answers', async 
   paused.child.kill('SIGCONT')
   await until(() => refuted() !== undefined, { everyMs: 50 })
   t.like(refuted(), { member: name, address: paused.address })
-  t.truthy((await paused.call('hold', 'key')).token)
+  t.truthy((await paused.call<{ token?: number }>('hold', 'key')).token)
 })
 
 test.serial('a member whose other seeds refuse on its own machine gets a lock alone', async (t) => {

@@ -1,16 +1,17 @@
-// A member in a child process. It runs one command for each message of its parent, and answers with the result or the error.
+// A member for lock-recovery.spec.ts.
 import { Cluster, type ClusterOptions } from '../../ts/index.js'
 import { faults } from '../../ts/testing.js'
+import { answer } from '../support/calls.mjs'
 
 let cluster: Cluster
 
-const commands = {
+answer({
   async start(options: ClusterOptions): Promise<string> {
     cluster = await Cluster.start(options)
     return cluster.self.address
   },
   /** Joins, and is killed before it has a liveness connection. */
-  async crashEarly({ seed, afterMs }: { seed: string; afterMs: number }): Promise<void> {
+  async crashEarly(seed: string, afterMs: number): Promise<void> {
     await Cluster.start({ seeds: [seed] })
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, afterMs)
     process.kill(process.pid, 'SIGKILL')
@@ -22,15 +23,4 @@ const commands = {
   cut: (addresses: string[]): void => faults(cluster).cut(addresses),
   heal: (): void => faults(cluster).heal(),
   leave: async (): Promise<void> => void (await cluster.leave()),
-}
-
-export type Commands = typeof commands
-
-process.on('message', async ({ command, argument }: { command: keyof Commands; argument: never }) => {
-  try {
-    process.send?.({ result: await commands[command](argument) })
-  } catch (error) {
-    process.send?.({ error: String(error) })
-  }
 })
-process.on('disconnect', () => process.exit())

@@ -1,7 +1,8 @@
-import { spawn, spawnSync } from 'node:child_process'
+import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import test, { type ExecutionContext } from 'ava'
+import { run } from '../../scripts/build/tools.mjs'
 
 const script = fileURLToPath(new URL('./netns/main.mjs', import.meta.url))
 const built = fileURLToPath(new URL('../../dist/index.js', import.meta.url))
@@ -27,19 +28,9 @@ function obstacle(): string | undefined {
   return lines(probe.stdout)[0]?.skipped ?? `the probe ended with ${probe.status}: ${probe.stderr.trim()}`
 }
 
-function run(args: string[]): Promise<{ code: number | null; steps: Step[]; stderr: string }> {
-  return new Promise((resolve, reject) => {
-    const child = spawn(process.execPath, [script, ...args])
-    let [stdout, stderr] = ['', '']
-    child.stdout.on('data', (data) => {
-      stdout += data
-    })
-    child.stderr.on('data', (data) => {
-      stderr += data
-    })
-    child.on('error', reject)
-    child.on('close', (code) => resolve({ code, steps: lines(stdout), stderr }))
-  })
+async function runSteps(args: string[]): Promise<{ code: number; steps: Step[]; output: string }> {
+  const { code, stdout, output } = await run([process.execPath, script, ...args], { quiet: true })
+  return { code, steps: lines(stdout), output }
 }
 
 const why = obstacle()
@@ -50,11 +41,11 @@ const inNamespaces = (title: string, act: (t: ExecutionContext) => Promise<void>
 
 inNamespaces(title, async (t) => {
   t.timeout(110_000)
-  const { code, steps, stderr } = await run(['--short', '--members', '5'])
+  const { code, steps, output } = await runSteps(['--short', '--members', '5'])
   t.deepEqual(
     steps.filter((step) => step.ok !== true),
     [],
-    stderr,
+    output,
   )
   t.is(steps.length, 8)
   t.is(code, 0)
@@ -64,11 +55,11 @@ inNamespaces(title, async (t) => {
 
 inNamespaces('members bound to all addresses find each other on the networks that people have', async (t) => {
   t.timeout(600_000)
-  const { code, steps, stderr } = await run(['--networks', '--short'])
+  const { code, steps, output } = await runSteps(['--networks', '--short'])
   t.deepEqual(
     steps.filter((step) => step.ok !== true),
     [],
-    stderr,
+    output,
   )
   t.true(steps.length >= 10)
   t.is(code, 0)
@@ -76,11 +67,11 @@ inNamespaces('members bound to all addresses find each other on the networks tha
 
 inNamespaces('nobody acts for a cluster that it cannot see, and whatever can run comes up', async (t) => {
   t.timeout(900_000)
-  const { code, steps, stderr } = await run(['--starts', '--short'])
+  const { code, steps, output } = await runSteps(['--starts', '--short'])
   t.deepEqual(
     steps.filter((step) => step.ok !== true),
     [],
-    stderr,
+    output,
   )
   t.true(steps.length >= 16)
   t.is(code, 0)
@@ -88,11 +79,11 @@ inNamespaces('nobody acts for a cluster that it cannot see, and whatever can run
 
 inNamespaces('a lock has one holder when an address is reused or firewalls reject a newcomer', async (t) => {
   t.timeout(300_000)
-  const { code, steps, stderr } = await run(['--exits', '--short'])
+  const { code, steps, output } = await runSteps(['--exits', '--short'])
   t.deepEqual(
     steps.filter((step) => step.ok !== true),
     [],
-    stderr,
+    output,
   )
   t.is(steps.length, 3)
   t.is(code, 0)

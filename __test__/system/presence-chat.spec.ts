@@ -1,30 +1,27 @@
-import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
-import { fileURLToPath } from 'node:url'
-import test from 'ava'
+import test, { type ExecutionContext } from 'ava'
 import { hasBrowser, launchBrowser } from '../support/browser.js'
+import { MemberProcess, nodeCommand } from '../support/member-process.mjs'
 
-const file = fileURLToPath(new URL('../../examples/chat/server.mjs', import.meta.url))
-const children: ChildProcess[] = []
+const SERVER = nodeCommand(new URL('../../examples/chat/server.mjs', import.meta.url))
 
 /** A server of the example, as a process of its own. */
-async function start(seeds = ''): Promise<{ child: ChildProcess; url: string; seed: string }> {
-  const child = fork(file, { env: { ...process.env, SEEDS: seeds } })
-  children.push(child)
-  const [{ url, seed }] = await once(child, 'message')
-  return { child, url, seed }
+async function start(
+  t: ExecutionContext,
+  seeds = '',
+): Promise<{ server: MemberProcess; url: string; seed: string }> {
+  const server = new MemberProcess('server', SERVER, { SEEDS: seeds })
+  t.teardown(() => server.kill())
+  const [{ url, seed }] = await once(server.child, 'message')
+  return { server, url, seed }
 }
-
-test.after.always(() => {
-  for (const child of children) child.kill('SIGKILL')
-})
 
 const inBrowser = hasBrowser ? test : test.skip
 inBrowser('browsers show who is online, with two tabs, two servers, and one that is killed', async (t) => {
   const browser = await launchBrowser()
   t.teardown(() => browser.close())
-  const first = await start()
-  const second = await start(first.seed)
+  const first = await start(t)
+  const second = await start(t, first.seed)
   const open = async (url: string, user: string) => {
     const page = await browser.newPage()
     await page.goto(`${url}/?user=${encodeURIComponent(user)}`)
@@ -55,7 +52,7 @@ inBrowser('browsers show who is online, with two tabs, two servers, and one that
   await other.locator('input').fill('still here')
   await other.locator('button').click()
   await eve.getByText('ada: still here').waitFor()
-  second.child.kill('SIGKILL')
+  await second.server.kill()
   await sees('eve')
   t.deepEqual(shown, ['ada, eve', '<b>joe, ada, eve', 'ada, eve', 'eve'])
 })

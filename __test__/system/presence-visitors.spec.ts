@@ -1,15 +1,14 @@
-import { fork } from 'node:child_process'
 import { once } from 'node:events'
-import { fileURLToPath } from 'node:url'
 import test from 'ava'
 import { io } from 'socket.io-client'
+import { MemberProcess, nodeCommand } from '../support/member-process.mjs'
 
-const file = fileURLToPath(new URL('../../examples/chat/server.mjs', import.meta.url))
+const SERVER = nodeCommand(new URL('../../examples/chat/server.mjs', import.meta.url))
 
 test('no visitor ends the server of the chat, whatever they send', async (t) => {
-  const child = fork(file, { env: { ...process.env, SEEDS: '' } })
-  t.teardown(() => child.kill('SIGKILL'))
-  const [{ url }] = await once(child, 'message')
+  const server = new MemberProcess('server', SERVER, { SEEDS: '' })
+  t.teardown(() => server.kill())
+  const [{ url }] = await once(server.child, 'message')
   const visit = (user: unknown) => {
     const socket = io(url, { auth: { user }, transports: ['websocket'], forceNew: true, reconnection: false })
     t.teardown(() => socket.disconnect())
@@ -27,5 +26,5 @@ test('no visitor ends the server of the chat, whatever they send', async (t) => 
   ada.emit('say', 'hello')
   let said = ''
   while (said !== 'ada: hello') [said] = await once(ada as never, 'said')
-  t.is(child.exitCode, null)
+  t.is(server.child.exitCode, null)
 })

@@ -1,9 +1,8 @@
-// A member that stops its own process between a read and a write. Arguments: the seed, and the name of a recipe.
+// A member that stops its own process between a read and a write. `SEED` is the address to join.
 import { Cluster, type HearsayError } from '../../ts/index.js'
+import { answer } from '../support/calls.mjs'
 
-const [seed = '', recipe = ''] = process.argv.slice(2)
-process.on('disconnect', () => process.exit())
-const cluster = await Cluster.start({ name: 'child', seeds: [seed] })
+const cluster = await Cluster.start({ name: 'child', seeds: [process.env.SEED ?? ''] })
 const { state } = cluster
 
 function pause(): void {
@@ -34,11 +33,12 @@ const recipes: Record<string, () => Promise<unknown>> = {
     }),
 }
 
-process.once('message', async () => {
-  const failure = await recipes[recipe]?.().catch((error: HearsayError) => error)
-  const { code, mayHaveRun } = failure as HearsayError
-  // An update reads the newest value of all members, so it would return a stale write of this one.
-  process.send?.({ code, mayHaveRun, value: await state.update('orders', (n) => n, { timeoutMs: 90_000 }) })
-})
 await cluster.ready({ timeoutMs: 60_000 })
-process.send?.('ready')
+answer({
+  async run(recipe: string) {
+    const failure = await recipes[recipe]?.().catch((error: HearsayError) => error)
+    const { code, mayHaveRun } = failure as HearsayError
+    // An update reads the newest value of all members, so it would return a stale write of this one.
+    return { code, mayHaveRun, value: await state.update('orders', (n) => n, { timeoutMs: 90_000 }) }
+  },
+})

@@ -1,4 +1,3 @@
-import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -7,6 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import type { Cluster, HearsayError, State } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { MemberProcess } from '../support/member-process.mjs'
 import { unix } from '../support/signals.js'
 import { until } from '../support/until.js'
 import { untilAllVote } from '../support/voters.js'
@@ -38,19 +38,15 @@ for (const [recipe, aheadS] of [
           ? cluster.state.update('orders', increment)
           : cluster.lock('orders', (lock) => cluster.state.update('orders', increment, { lock }))
       await add(a)
-      const child = fork(new URL('update-faults.process.ts', import.meta.url), [a.self.address, recipe], {
-        env: { ...process.env, ...clock?.env },
-        execArgv: ['--import=@oxc-node/core/register'],
-      })
-      t.teardown(() => void child.kill('SIGKILL'))
-      await once(child, 'message')
-      clock?.setAhead(child.pid, aheadS)
-      child.send('begin')
-      await once(child, 'message')
+      const script = new URL('update-faults.process.ts', import.meta.url)
+      const holder = await MemberProcess.forTest(t, script, { SEED: a.self.address, ...clock?.env })
+      clock?.setAhead(holder.child.pid, aheadS)
+      const outcome = holder.call('run', recipe)
+      // The holder sends a message just before it pauses.
+      await Promise.race([once(holder.child, 'message'), outcome])
       for (let i = 0; i < 10; i++) await add(i % 2 ? a : b)
-      child.kill('SIGCONT')
-      const [outcome] = await once(child, 'message')
-      t.deepEqual(outcome, { code: 'ERR_HEARSAY_LOCK_LOST', mayHaveRun: false, value: 11 })
+      holder.child.kill('SIGCONT')
+      t.deepEqual(await outcome, { code: 'ERR_HEARSAY_LOCK_LOST', mayHaveRun: false, value: 11 })
       t.deepEqual([a.state.get('orders'), b.state.get('orders')], [11, 11])
     },
   )

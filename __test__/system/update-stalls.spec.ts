@@ -1,5 +1,4 @@
 // One member's trouble must not stop the atomic updates of the others.
-import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -8,6 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
 import type { Cluster, HearsayError, Held } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { MemberProcess } from '../support/member-process.mjs'
 import { until } from '../support/until.js'
 import { untilAllVote } from '../support/voters.js'
 
@@ -18,18 +18,15 @@ const profile = 'lan'
 /** Starts a member that blocks its event loop at this step of an update. Returns a function that unblocks it and resolves with its outcome. */
 async function blocked(t: ExecutionContext, seed: Cluster, step: string): Promise<() => Promise<unknown>> {
   const directory = mkdtempSync(join(tmpdir(), 'hearsay-update-'))
+  t.teardown(() => rmSync(directory, { recursive: true }))
   const file = join(directory, 'unblock')
-  const child = fork(new URL('update-blocked.process.ts', import.meta.url), [seed.self.address, step, file], {
-    execArgv: ['--import=@oxc-node/core/register'],
-  })
-  t.teardown(() => {
-    child.kill('SIGKILL')
-    rmSync(directory, { recursive: true })
-  })
-  await once(child, 'message')
-  return async () => {
+  const script = new URL('update-blocked.process.ts', import.meta.url)
+  const member = await MemberProcess.forTest(t, script, { SEED: seed.self.address })
+  const outcome = member.call('update', step, file)
+  await Promise.race([once(member.child, 'message'), outcome])
+  return () => {
     writeFileSync(file, '')
-    return (await once(child, 'message'))[0]
+    return outcome
   }
 }
 

@@ -1,11 +1,10 @@
 // Tests that a running member keeps its lock when the network makes it look as if it had exited. Options are the defaults.
 import { setTimeout as sleep } from 'node:timers/promises'
-import { fileURLToPath } from 'node:url'
-import { ask, MemberProcess } from '../../support/member-process.mjs'
+import { ask, MemberProcess, nodeCommand } from '../../support/member-process.mjs'
 import { check } from '../../support/until.mjs'
 import { PORT } from './lab.mjs'
 
-const LOCKER = [process.execPath, fileURLToPath(new URL('../trials/lock-holder.mjs', import.meta.url))]
+const LOCKER = nodeCommand(new URL('../trials/lock-holder.mjs', import.meta.url))
 /** Time in which the keeper makes all members voters. */
 const SETTLE_MS = 3_000
 

@@ -2,14 +2,13 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdirSync, writeFileSync } from 'node:fs'
-import { fileURLToPath } from 'node:url'
-import { MEMBER, MemberProcess } from '../../support/member-process.mjs'
+import { MEMBER, MemberProcess, nodeCommand } from '../../support/member-process.mjs'
 import { command, orphans, PREFIX, remove, sh } from './namespaces.mjs'
 
 export const PORT = 7946
 /** Where the name service answers, on the network `lan`. */
 const NAMES = '10.9.0.253'
-const script = (name) => fileURLToPath(new URL(name, import.meta.url))
+const commandOf = (script) => nodeCommand(new URL(script, import.meta.url))
 
 /** How many labs this process has made. */
 let labs = 0
@@ -97,7 +96,7 @@ export class Lab {
       for (const name of Object.keys(this.#full))
         this.etc(name, 'resolv.conf', `nameserver ${NAMES}\noptions timeout:1 attempts:1\n`)
       const [program, ...words] = this.launcher('hub')
-      const line = [...words, process.execPath, script('./dns.mjs')]
+      const line = [...words, ...commandOf('./dns.mjs')]
       this.#names = spawn(program, line, { stdio: ['ignore', 2, 2, 'ipc'] })
       await once(this.#names, 'message')
     }
@@ -123,7 +122,7 @@ export class Lab {
 
   /** Starts a member that works as a service does; see agent.mjs. */
   serve(machine, seeds, options = {}) {
-    return this.start(machine, seeds, options, [process.execPath, script('./agent.mjs')])
+    return this.start(machine, seeds, options, commandOf('./agent.mjs'))
   }
 
   /** Starts a member on a machine, bound to all addresses unless `options` say otherwise. */

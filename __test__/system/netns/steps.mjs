@@ -2,7 +2,7 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { ask } from '../../support/member-process.mjs'
+import { ask, nodeCommand } from '../../support/member-process.mjs'
 import { check, sum, until } from '../../support/until.mjs'
 import { range } from './cluster.mjs'
 import { PORT } from './lab.mjs'
@@ -154,9 +154,9 @@ export async function refuse(cluster, { ms, last = false, resets = false }) {
 /** Connections to the last member pass a sidecar, which is killed and restarted. Nobody may take that for the death of the member. */
 export async function sidecar(cluster, { times = 3 } = {}) {
   const [index, port] = [cluster.count - 1, 15_006]
-  const proxy = new URL('./proxy.mjs', import.meta.url).pathname
+  const proxy = nodeCommand(new URL('./proxy.mjs', import.meta.url))
   const run = async () => {
-    const line = [process.execPath, proxy, String(port), cluster.ips[index], String(PORT)]
+    const line = [...proxy, String(port), cluster.ips[index], String(PORT)]
     const [program, ...args] = [...cluster.launcher(`m${index}`), ...line]
     const child = spawn(program, args)
     await once(child.stdout, 'data')

@@ -1,0 +1,1 @@
+export function answer(calls: Record<string, (...args: never[]) => unknown>): void
