@@ -1,18 +1,8 @@
 // What benchmarks share: processes that they start, and figures that they make of their measurements.
-import { once } from 'node:events'
 import { readdirSync, readFileSync } from 'node:fs'
-import { createServer } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 
-/** A TCP port of loopback that was free a moment ago. */
-export async function freePort() {
-  const server = createServer().listen(0, '127.0.0.1')
-  await once(server, 'listening')
-  const { port } = server.address()
-  server.close()
-  await once(server, 'close')
-  return port
-}
+export { freePort } from '../__test__/support/ports.mjs'
 
 /** CPU time of the running threads of a process, in ms. 0 if the kernel does not report it. */
 function threadsCpuMs(pid) {

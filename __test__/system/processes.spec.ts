@@ -8,9 +8,8 @@ import { basename, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { Worker } from 'node:worker_threads'
 import anyTest, { type ExecutionContext, type TestFn } from 'ava'
-// @ts-expect-error It has no types of its own.
-import { freePort } from '../../benches/processes.mjs'
 import { Cluster, type ClusterOptions } from '../../ts/index.js'
+import { freePort } from '../support/ports.mjs'
 import type { Asked, Told } from './member.process.js'
 
 const test = anyTest as TestFn<{ ends: (() => unknown)[] }>

@@ -1,8 +1,7 @@
 import test from 'ava'
-// @ts-expect-error It has no types of its own.
-import { freePort } from '../../benches/processes.mjs'
 import { Cluster, type Health } from '../../ts/index.js'
 import { child } from '../support/child.js'
+import { freePort } from '../support/ports.mjs'
 
 test('a member with a wrong key says so on stderr and is not ready, and the others stay so', async (t) => {
   const silent = await freePort()

@@ -1,13 +1,12 @@
 // The server processes of a scenario, and what a platform does to them.
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
-import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
-import { createServer } from 'node:net'
 import { basename, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { inspect, isDeepStrictEqual } from 'node:util'
 import { MemberProcess } from '../../support/member-process.mjs'
+import { freePort } from '../../support/ports.mjs'
 import { until } from '../../support/until.mjs'
 import { Database } from './database.mjs'
 import { NO_TELEMETRY } from './project.mjs'
@@ -29,14 +28,6 @@ export const eventually = (what, probe, expected = true) =>
     },
     50,
   )
-
-async function freePort() {
-  const server = createServer().listen(0, '127.0.0.1')
-  await once(server, 'listening')
-  const { port } = server.address()
-  await once(server.close(), 'close')
-  return port
-}
 
 /**
  * A scenario has `checks` (its summary), `files`, and `run(fleet)`. Optional: `packages` to install with `installFlags`, `node` (the
