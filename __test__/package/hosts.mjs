@@ -7,7 +7,7 @@ import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } fr
 import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { choose, must, ROOT, run, tally, temporary, tools } from '../../scripts/build/tools.mjs'
-import { installOnce, linkDevDependencies } from '../system/deployed/project.mjs'
+import { installOnce, linkDevDependencies, OBSTACLE } from '../system/deployed/project.mjs'
 import { HOST_TESTS } from './host-tests.mjs'
 
 /** @type {typeof import('../../ts/common/supported.js')} */
@@ -95,6 +95,10 @@ for (const end of ends) {
     say(code === 0, `${end}, ${spec}.spec.ts${code === 0 ? '' : `\n${output}`}`)
   }
   for (const scenario of values['no-deployed'] ? [] : testsOf('scenarios')) {
+    if (OBSTACLE !== undefined) {
+      say(undefined, `${end}, deployed ${scenario}: ${OBSTACLE}`)
+      continue
+    }
     const options = ['--package', tarball, '--hosts', directory, '--directory', join(root, `${end}-deployed`)]
     const { code, output } = await run(
       [process.execPath, '__test__/system/deployed/main.mjs', scenario, ...options],

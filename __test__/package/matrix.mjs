@@ -3,7 +3,8 @@
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { setup } from '../../scripts/build/setup.mjs'
-import { installPackages, run, tally, temporary, tools } from '../../scripts/build/tools.mjs'
+import { run, tally, temporary, tools } from '../../scripts/build/tools.mjs'
+import { installNode } from '../system/deployed/project.mjs'
 import { install, runExamples } from './packed.mjs'
 
 const { values, positionals } = parseArgs({
@@ -13,21 +14,13 @@ const { values, positionals } = parseArgs({
 const wanted = positionals.length > 0 ? positionals : ['20.19', '21', '22.11', '22', '24', '26']
 const { say, end } = tally()
 
-/** Installs a Node.js of this major version. Returns the path of its executable. */
-async function fetchNode(folder, major) {
-  const into = join(folder, `node-${major}`)
-  // The package `node` gets its executable by an install script, so it is taken from the package for this platform.
-  const os = process.platform === 'win32' ? 'win' : process.platform
-  const name = `${os === 'darwin' && process.arch === 'arm64' ? 'node-bin' : 'node'}-${os}-${process.arch}`
-  await installPackages(into, [`${name}@${major}`], '--ignore-scripts')
-  return join(into, 'node_modules', name, os === 'win' ? 'bin/node.exe' : 'bin/node')
-}
-
 await setup()
 const folder = temporary('matrix')
 const { app } = await install(folder)
 for (const major of wanted) {
-  const node = await fetchNode(folder, major).catch((error) => say(false, error.message))
+  const node = await installNode(join(folder, `node-${major}`), major).catch((error) =>
+    say(false, error.message),
+  )
   if (node === undefined) continue
   for (const { ok, node: version, name, ms, output } of await runExamples(app, [node]))
     say(ok, `${version} ${name} ${ms} ms${ok ? '' : `\n${output}`}`)

@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
 import test from 'ava'
+import { must, tools } from '../../scripts/build/tools.mjs'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
 
@@ -15,7 +16,7 @@ test('the example of the README runs from the packed file, as it says', async (t
   t.true(example.includes("from 'hearsay'"))
   const folder = mkdtempSync(join(tmpdir(), 'hearsay-readme-'))
   t.teardown(() => rmSync(folder, { recursive: true, force: true }))
-  const npm = (args: string[], cwd: string) => run('npm', args, { cwd, shell: process.platform === 'win32' })
+  const npm = (args: string[], cwd: string) => must([...tools.npm, ...args], { cwd })
   const { stdout: packed } = await run(process.execPath, [join(root, 'scripts/release/pack.mjs'), folder])
   await npm(['init', '-y'], folder)
   await npm(

@@ -1,4 +1,5 @@
-import { spawnSync } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { delimiter, resolve } from 'node:path'
 import { type Browser, chromium } from 'playwright-core'
 
 /** The browser: `HEARSAY_CHROMIUM`, or the first one on the path. */
@@ -10,11 +11,10 @@ function browserPath(): string | undefined {
     'google-chrome-stable',
     'google-chrome',
   ]
-  for (const name of names) {
-    const found = name === undefined ? undefined : spawnSync('which', [name], { encoding: 'utf8' })
-    if (found?.status === 0) return found.stdout.trim()
-  }
-  return undefined
+  const directories = [...(process.env.PATH ?? '').split(delimiter), '.']
+  return names
+    .flatMap((name) => (name ? directories.map((directory) => resolve(directory, name)) : []))
+    .find((path) => existsSync(path))
 }
 
 const executablePath = browserPath()

@@ -1,7 +1,6 @@
 import { type ChildProcess, fork } from 'node:child_process'
 import cluster, { type Worker as ClusterWorker } from 'node:cluster'
 import { createSocket } from 'node:dgram'
-import { once } from 'node:events'
 import { mkdtemp, readdir, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
@@ -41,7 +40,12 @@ function heard(from: { once(event: 'message', heard: (told: Told) => void): unkn
 
 function processOf(t: Context, child: ChildProcess | ClusterWorker): Process {
   const kill = (): void => void ('process' in child ? child.process : child).kill('SIGKILL')
-  t.context.ends.push(kill)
+  const exited = new Promise((resolve) => child.once('exit', resolve))
+  // Windows cannot remove the storage directory until the process has exited.
+  t.context.ends.push(() => {
+    kill()
+    return exited
+  })
   return {
     told: heard(child),
     ask: (asked) => {
@@ -50,9 +54,8 @@ function processOf(t: Context, child: ChildProcess | ClusterWorker): Process {
       return answer
     },
     leave: async () => {
-      const end = once(child, 'exit')
       child.send('leave')
-      await end
+      await exited
     },
     kill,
   }

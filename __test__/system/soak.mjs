@@ -11,6 +11,8 @@ const { values } = parseArgs({
     cycles: { type: 'string', default: '10000' },
   },
 })
+if (process.platform !== 'linux')
+  console.error('checking memory only: descriptors and threads are counted on Linux alone')
 setFlagsFromString('--expose-gc')
 const collectGarbage = runInNewContext('gc')
 await main(Number(values.events), Number(values.cycles))

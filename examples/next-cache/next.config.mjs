@@ -1,5 +1,7 @@
+import { fileURLToPath } from 'node:url'
+
 export default {
   cacheComponents: true,
-  cacheHandlers: { default: new URL('cache-handler.mjs', import.meta.url).pathname },
+  cacheHandlers: { default: fileURLToPath(new URL('cache-handler.mjs', import.meta.url)) },
   serverExternalPackages: ['hearsay'],
 }

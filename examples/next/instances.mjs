@@ -24,10 +24,11 @@ async function start(name, HEARSAY_BIND, HEARSAY_SEEDS) {
   const PORT = await freePort()
   const env = { ...process.env, PORT, HOSTNAME: '127.0.0.1', HEARSAY_BIND, HEARSAY_SEEDS }
   const child = spawn(process.execPath, ['server.js'], { cwd, env, stdio: ['ignore', 'ignore', 'inherit'] })
+  const exited = once(child, 'exit')
   const url = `http://127.0.0.1:${PORT}`
   while (child.exitCode === null && !(await fetch(url).catch(() => undefined))) await sleep(50)
   const price = async () => /price=(\d+)/.exec(await (await fetch(url)).text())?.[1]
-  return { child, price, revalidate: () => fetch(`${url}/revalidate`, { method: 'POST' }) }
+  return { child, exited, price, revalidate: () => fetch(`${url}/revalidate`, { method: 'POST' }) }
 }
 
 const instances = []
@@ -59,5 +60,7 @@ try {
   console.log('no instance serves the old price')
 } finally {
   for (const { child } of instances) child.kill('SIGKILL')
+  // Windows cannot remove the working directory of a running process.
+  await Promise.all(instances.map(({ exited }) => exited))
   rmSync(folder, { recursive: true, force: true })
 }

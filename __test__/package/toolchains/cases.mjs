@@ -202,7 +202,10 @@ ${START}  return Response.json({ code })
     },
     runs: [
       NEXT_BUILD,
-      { line: ['grep', '-r', 'ERR_HEARSAY_KEY', '.next/server/app/members.body'], says: /ERR_HEARSAY_KEY/ },
+      {
+        line: ['node', '-p', "fs.readFileSync('.next/server/app/members.body', 'utf8')"],
+        says: /ERR_HEARSAY_KEY/,
+      },
     ],
   },
   // The output is copied away from node_modules, as a Dockerfile does it.
@@ -223,10 +226,11 @@ export default defineNitroPlugin(async () => {
 import { cpSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { freePort } from ${JSON.stringify(new URL('../../support/ports.mjs', import.meta.url))}
 const cwd = mkdtempSync(join(tmpdir(), 'hearsay-output-'))
 process.on('exit', () => rmSync(cwd, { recursive: true }))
 cpSync('.output', cwd, { recursive: true, dereference: true })
-const env = { ...process.env, HOST: '127.0.0.1', NITRO_UNIX_SOCKET: join(cwd, 'http.sock') }
+const env = { ...process.env, HOST: '127.0.0.1', NITRO_PORT: await freePort() }
 execFileSync(process.execPath, ['server/index.mjs'], { cwd, env, stdio: 'inherit' })
 `,
     },

@@ -1,11 +1,11 @@
-// `npm run test:package -- toolchains [NAME... --built]`: installs the packed library into a project for each common tool, with the tool's default
-// settings, and runs it. `--built` skips the build of the library. Tools are fetched from npm once, into .cache/toolchains.
-// One line per case; the last is `N passed, N failed`.
+// `npm run test:package -- toolchains [NAME... --built]`: installs the packed library into a project for each
+// common tool, with the tool's default settings, and runs it. `--built` skips the build of the library. Tools
+// are fetched from npm once, into .cache/toolchains. One line per case; the last is `N passed, N failed`.
 import { cpSync, existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { delimiter, dirname, join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { setup } from '../../../scripts/build/setup.mjs'
-import { installPackages, ROOT, run, tally, temporary } from '../../../scripts/build/tools.mjs'
+import { installPackages, ROOT, run, tally, temporary, tools } from '../../../scripts/build/tools.mjs'
 import { install } from '../packed.mjs'
 import { CASES } from './cases.mjs'
 
@@ -22,7 +22,9 @@ async function toolsOf(name, packages) {
   return folder
 }
 
-/** Copies what `npm install hearsay` has installed to the tools, and replaces what an earlier run has copied. */
+/**
+ * Copies what `npm install hearsay` has installed to the tools, and replaces what an earlier run has copied.
+ */
 function putLibrary(app, project) {
   const [from, to] = [app, project].map((folder) => join(folder, 'node_modules'))
   for (const name of readdirSync(to)) {
@@ -31,6 +33,20 @@ function putLibrary(app, project) {
   for (const name of readdirSync(from)) {
     if (/^@?hearsay/.test(name)) cpSync(join(from, name), join(to, name), { recursive: true })
   }
+}
+
+/**
+ * Adapts the command line of a case to this platform. Only Linux gets a time limit: macOS has no `timeout`,
+ * and on Windows it is a different program.
+ *
+ * @param {string[]} line
+ */
+function forPlatform(line) {
+  if (process.platform === 'linux') return ['timeout', String(WITHIN_S), ...line]
+  if (process.platform !== 'win32' || line[0] === 'node') return line
+  // On Windows, npm and the installed tools are batch files, which need a shell. `npm exec` quotes the
+  // arguments for it.
+  return line[0] === 'npm' ? [...tools.npm, ...line.slice(1)] : [...tools.npm, 'exec', '--no', '--', ...line]
 }
 
 /** Runs the commands of a case. Throws if one fails or says something else. */
@@ -43,9 +59,11 @@ async function attempt(project, { files, runs }) {
     delimiter,
   )
   for (const { line, says, env } of runs) {
-    // macOS has no `timeout`, and that of Windows is another program.
-    const limited = process.platform === 'linux' ? ['timeout', String(WITHIN_S), ...line] : line
-    const { code, output } = await run(limited, { cwd: project, quiet: true, env: { ...env, PATH } })
+    const { code, output } = await run(forPlatform(line), {
+      cwd: project,
+      quiet: true,
+      env: { ...env, PATH },
+    })
     if (code !== 0 || (says !== undefined && !says.test(output))) {
       const end = output.trim().split('\n').slice(-30).join('\n')
       throw new Error(`${line.join(' ')} ended with ${code}:\n${end}`)

@@ -7,12 +7,16 @@ import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { choose, must, ROOT, tally, temporary } from '../../../scripts/build/tools.mjs'
 import { Fleet } from './fleet.mjs'
-import { createProject, linkDevDependencies, nodeFor, versionsIn } from './project.mjs'
+import { createProject, linkDevDependencies, nodeFor, OBSTACLE, versionsIn } from './project.mjs'
 
 const { values, positionals } = parseArgs({
   options: { package: { type: 'string' }, directory: { type: 'string' }, hosts: { type: 'string' } },
   allowPositionals: true,
 })
+if (OBSTACLE !== undefined) {
+  console.error(`cannot run here: ${OBSTACLE}`)
+  process.exit(2)
+}
 const all = readdirSync(new URL('./scenarios', import.meta.url)).map((file) => file.replace(/\.mjs$/, ''))
 const names = choose(positionals.join() || undefined, all)
 

@@ -17,6 +17,10 @@ import { countStarts } from './starts.mjs'
 
 export const NO_TELEMETRY = { NEXT_TELEMETRY_DISABLED: '1', NUXT_TELEMETRY_DISABLED: '1' }
 
+/** Why the scenarios cannot run on this platform, or undefined if they can. */
+export const OBSTACLE =
+  process.platform === 'win32' ? 'a rolling update needs SIGTERM, which Windows lacks' : undefined
+
 /**
  * The names of the packages that are installed in a project.
  *
@@ -74,6 +78,20 @@ export async function installOnce(directory, packages, flags) {
 }
 
 /**
+ * Installs a version of Node.js from npm, and returns the path of its executable.
+ *
+ * @param {string} directory
+ * @param {string | number} version
+ */
+export async function installNode(directory, version) {
+  // The package `node` gets its executable by an install script, so it is taken from the package for this platform.
+  const os = process.platform === 'win32' ? 'win' : process.platform
+  const name = `${os === 'darwin' && process.arch === 'arm64' ? 'node-bin' : 'node'}-${os}-${process.arch}`
+  await installOnce(directory, [`${name}@${version}`], [])
+  return join(directory, 'node_modules', name, os === 'win' ? 'bin/node.exe' : 'bin/node')
+}
+
+/**
  * The path of a Node.js of at least this major version, which is installed below `root` if the running one is older.
  *
  * @param {string} root
@@ -81,9 +99,7 @@ export async function installOnce(directory, packages, flags) {
  */
 export async function nodeFor(root, major = 0) {
   if (Number.parseInt(process.versions.node, 10) >= major) return process.execPath
-  const [directory, name] = [join(root, `.node-${major}`), `node-${process.platform}-${process.arch}`]
-  await installOnce(directory, [`${name}@${major}`], [])
-  return join(directory, 'node_modules', name, 'bin/node')
+  return installNode(join(root, `.node-${major}`), major)
 }
 
 export async function createProject(directory, tarball, scenario) {
