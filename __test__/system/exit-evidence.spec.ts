@@ -54,7 +54,7 @@ withSignals('a process that was paused names its pause, and blames no other memb
   await a.lock('first', () => {}, wait)
   const paused = await inProcess(t, [a.self.address])
   await paused.call('hold', 'warm')
-  await sleep(3_000)
+  await until(() => [a, b].every((member) => member.voters().length === 3))
   let messages: string[] = []
   // All locks may be granted before the pause begins. Their calls then succeed, or only report the loss.
   for (let count = 200; messages.length === 0; count *= 2) {

@@ -2,6 +2,7 @@
 // are the thread's data or MEMBER_OPTIONS. It says what it sees at its start, and to each `{ members }` once that many are there.
 import { parentPort, workerData } from 'node:worker_threads'
 import { Cluster, type ClusterOptions, HearsayError } from '../../ts/index.js'
+import { until } from '../support/until.js'
 
 /** What a member says of itself. */
 export interface Told {
@@ -26,7 +27,7 @@ async function answer(cluster: Cluster, asked: Asked): Promise<void> {
     return close()
   }
   if (asked.set !== undefined) cluster.state.set(asked.set, 1)
-  while (cluster.size !== asked.members) await new Promise((resolve) => setTimeout(resolve, 20))
+  await until(() => cluster.size === asked.members, { timeoutMs: 170_000 })
   tell(cluster)
 }
 

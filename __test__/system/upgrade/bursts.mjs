@@ -1,5 +1,5 @@
 // Bursts of writes in a cluster with older members, which know neither batches nor anti-entropy over streams.
-import { setTimeout as sleep } from 'node:timers/promises'
+import { until } from '../../support/until.mjs'
 
 /** More than a writer queues for datagrams, so that a mixed cluster needs anti-entropy for the rest. */
 const KEYS = 6_000
@@ -19,11 +19,8 @@ export async function tryBursts(members, step) {
       cluster.state.set(`burst/${writer}/${i}`, step)
     }
   }
-  const deadline = performance.now() + TIMEOUT_MS
   for (const { cluster } of members) {
-    while (!keys.every((key) => cluster.state.get(key) === step)) {
-      if (performance.now() > deadline) throw new Error(`${cluster.self.name} lacks keys of burst ${step}`)
-      await sleep(100)
-    }
+    const hasAll = async () => keys.every((key) => cluster.state.get(key) === step)
+    await until(`the keys of burst ${step} at ${cluster.self.name}`, TIMEOUT_MS, hasAll, 100)
   }
 }

@@ -157,10 +157,11 @@ try {
   for (let i = 0; i < count; i++) {
     const leaving = members[i].cluster
     // A member that leaves answers what it has accepted.
+    const running = ran.size + members.length - 1
     const asked = members
       .filter(({ cluster }) => cluster !== leaving)
       .map(({ cluster }) => askSlowly(cluster, leaving.self.name))
-    await sleep(REPEATED_MS / 10)
+    await until(() => ran.size === running, `the requests to ${leaving.self.name}`)
     await Promise.all([leaving.leave({ timeoutMs: AT_MOST_MS }), ...asked])
     const [old] = members.splice(i, 1)
     await old.cluster.stop()
