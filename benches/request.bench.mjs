@@ -1,6 +1,6 @@
 // Requests to a member in another process, beside the same over plain TCP.
 import { ASIDE, compare } from './messaging/compare.mjs'
-import { table } from './peers/report.mjs'
+import { table } from './report.mjs'
 
 const kinds = ['hearsay', 'floor']
 const { rows } = await compare({ only: ['requests'], kinds, rounds: 5, say: () => {} })

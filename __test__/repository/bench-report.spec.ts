@@ -1,6 +1,6 @@
 import test from 'ava'
 // @ts-expect-error It has no types of its own.
-import { between, table } from '../../benches/peers/report.mjs'
+import { between, table } from '../../benches/report.mjs'
 
 const row = (runs: Record<string, number[]>, more = false) => ({
   title: 'all see all',

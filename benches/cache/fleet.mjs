@@ -1,7 +1,7 @@
 // Starts processes that share one cache by hearsay or Redis, and measures their calls.
 import { fileURLToPath } from 'node:url'
-import { startProcesses } from '../messaging/servers.mjs'
 import { quantile, sum } from '../processes.mjs'
+import { startProcesses } from '../servers.mjs'
 
 const MEMBER = [process.execPath, '--expose-gc', fileURLToPath(new URL('member.mjs', import.meta.url))]
 

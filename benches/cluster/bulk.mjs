@@ -1,6 +1,6 @@
 // Measures how a newcomer copies a large state, and whether the heartbeats of the member that sends it arrive late at a third one.
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Fleet } from '../peers/fleet.mjs'
+import { ClusterFleet } from '../peers/cluster.mjs'
 import { quantile } from '../processes.mjs'
 import { complete, floorBytes, VALUE_BYTES } from './repair.mjs'
 
@@ -17,7 +17,7 @@ const jitter = (gaps) => ({
  * @param {{ keys: number, idleMs: number, say: (text: string) => void }} plan
  */
 export async function measure({ keys, idleMs, say }) {
-  const fleet = await Fleet.start({ members: 1, options: OPTIONS })
+  const fleet = await ClusterFleet.start({ members: 1, options: OPTIONS })
   try {
     await fleet.one(0, 'fill', { prefix: 'key/', count: keys, bytes: VALUE_BYTES })
     await fleet.grow(1)

@@ -1,6 +1,6 @@
 // Measures how a member repairs missed deletes while another member writes without a pause.
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Fleet, latest } from '../peers/fleet.mjs'
+import { ClusterFleet, latest } from '../peers/cluster.mjs'
 import { complete, cut, VALUE_BYTES } from './repair.mjs'
 import { spent } from './spent.mjs'
 
@@ -17,7 +17,7 @@ const TIMEOUT_MS = 60_000
  * @param {{ rate: number, steadyMs: number, say: (text: string) => void }} plan `rate`: writes a second; `steadyMs`: time before the partition
  */
 export async function measure({ rate, steadyMs, say }) {
-  const fleet = await Fleet.start({ members: 2 })
+  const fleet = await ClusterFleet.start({ members: 2 })
   try {
     await fleet.one(WRITER, 'fill', { ...TOKENS, bytes: VALUE_BYTES })
     await complete(fleet, TOKENS.count)

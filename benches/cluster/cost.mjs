@@ -1,6 +1,6 @@
 // Measures the processor time of an idle member and of one update, for whole processes.
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Fleet } from '../peers/fleet.mjs'
+import { ClusterFleet } from '../peers/cluster.mjs'
 import { load } from '../peers/questions.mjs'
 import { median, usage } from '../processes.mjs'
 import { rates, spent } from './spent.mjs'
@@ -16,7 +16,7 @@ const QUIET_MS = 12_000
  * `rate` is of all members together, updates a second
  */
 export async function measure({ members, rate, seconds, repetitions, say }) {
-  const fleet = await Fleet.start({ members })
+  const fleet = await ClusterFleet.start({ members })
   const runs = []
   try {
     /** Runs the loops once, and returns what the processes used meanwhile. */
@@ -38,7 +38,7 @@ export async function measure({ members, rate, seconds, repetitions, say }) {
     const before = await spent(fleet)
     await sleep(seconds * 2_000)
     const { cpuMsPerSecond: idleMsPerSecond } = rates(fleet, before, await spent(fleet))
-    const megabytes = median(fleet.hosts.map(({ child }) => usage(child.pid).rssBytes / 2 ** 20))
+    const megabytes = median(fleet.processes.map(({ child }) => usage(child.pid).rssBytes / 2 ** 20))
     await round(0, true)
     for (let i = 1; i <= repetitions; i++) {
       const idle = await round(i, false)

@@ -1,6 +1,6 @@
 // Measures how soon the other members know of killed processes: from the kill to the event `memberDied` in their processes.
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Fleet } from '../peers/fleet.mjs'
+import { ClusterFleet } from '../peers/cluster.mjs'
 import { median } from '../processes.mjs'
 
 /** Pause after a start. By then all members know each other, and their lines (idle connections that reveal killed processes) are open. */
@@ -19,13 +19,13 @@ export const summary = (times) => ({
  * @param {{ members: number, crashes: number, halves: number, say: (text: string) => void }} plan
  */
 export async function measure({ members, crashes, halves, say }) {
-  const fleet = await Fleet.start({ members })
+  const fleet = await ClusterFleet.start({ members })
   const run = async (times, choose) => {
     const runs = []
     for (let i = 0; i < times; i++) {
       await sleep(SETTLE_MS)
       const victims = choose(i)
-      const killed = fleet.hosts.filter(({ first }) => victims.includes(first))
+      const killed = fleet.processes.filter(({ first }) => victims.includes(first))
       const one = await fleet.crash(killed, TIMEOUT_MS)
       if (one.lastMs === Number.POSITIVE_INFINITY)
         throw new Error(`${victims} are not dead everywhere after ${TIMEOUT_MS} ms`)

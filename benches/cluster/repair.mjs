@@ -1,6 +1,6 @@
 // Measures how newcomers copy a large state, and how anti-entropy repairs a few keys that differ.
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Fleet, latest } from '../peers/fleet.mjs'
+import { ClusterFleet, latest } from '../peers/cluster.mjs'
 import { rates, spent } from './spent.mjs'
 
 const MEMBERS = 5
@@ -17,7 +17,7 @@ export const COLD_MS = 20_000
 export async function cut(fleet, member) {
   const addresses = (hosts) => hosts.map(({ ports: [port] }) => `127.0.0.1:${port}`)
   const [own, others] = [true, false].map((isOwn) =>
-    fleet.hosts.filter(({ first }) => (first === member) === isOwn),
+    fleet.processes.filter(({ first }) => (first === member) === isOwn),
   )
   for (const host of own) await host.call('cut', { addresses: addresses(others) })
   for (const host of others) await host.call('cut', { addresses: addresses(own) })
@@ -47,7 +47,7 @@ export async function settled(fleet, timeoutMs = 30_000) {
  * Writes keys on a member that is cut off, waits until it does not spread them as rumors any more, and heals. So only anti-entropy can
  * bring the keys to the others.
  *
- * @param {Fleet} fleet
+ * @param {ClusterFleet} fleet
  * @param {number} count
  * @param {number} held how many keys there are before
  * @param {{ bytesPerSecond: number, datagramsPerSecond: number }} idle
@@ -85,7 +85,7 @@ async function differ(fleet, count, held, idle) {
  * @param {{ keys: number, differing: number[], idleMs: number, say: (text: string) => void }} plan
  */
 export async function measure({ keys, differing, idleMs, say }) {
-  const fleet = await Fleet.start({ members: 1 })
+  const fleet = await ClusterFleet.start({ members: 1 })
   try {
     await fleet.one(0, 'fill', { prefix: 'key/', count: keys, bytes: VALUE_BYTES })
     say(`${keys} keys written`)

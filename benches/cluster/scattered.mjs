@@ -1,6 +1,6 @@
 // Measures how two members repair many differing keys that lie scattered in a large state.
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Fleet, latest, now } from '../peers/fleet.mjs'
+import { ClusterFleet, latest, now } from '../peers/cluster.mjs'
 import { COLD_MS, complete, cut, isEqual, settled, VALUE_BYTES } from './repair.mjs'
 import { spent } from './spent.mjs'
 
@@ -50,7 +50,7 @@ async function repair(fleet, writer, keys) {
  * @param {{ keys: number, say: (text: string) => void }} plan
  */
 export async function measure({ keys, say }) {
-  const fleet = await Fleet.start({ members: 1 })
+  const fleet = await ClusterFleet.start({ members: 1 })
   try {
     await fleet.one(0, 'fill', { prefix: 'key/', count: keys, bytes: VALUE_BYTES })
     say(`${keys} keys written`)

@@ -1,6 +1,6 @@
 // Measures how updates and broadcasts reach all members, the load, and the highest rate of updates at which no member falls behind.
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Fleet, latest } from '../peers/fleet.mjs'
+import { ClusterFleet, latest } from '../peers/cluster.mjs'
 import { load, spread } from '../peers/questions.mjs'
 import { quantile } from '../processes.mjs'
 import { rates, spent } from './spent.mjs'
@@ -38,10 +38,10 @@ async function step(fleet, round, rate, seconds, held) {
  * @param {{ processes: number, repetitions: number, idleMs: number, seconds: number, rates: number[], say: (text: string) => void }} plan
  */
 export async function measure(members, plan) {
-  const fleet = await Fleet.start({ members, processes: plan.processes })
+  const fleet = await ClusterFleet.start({ members, processes: plan.processes })
   try {
     const { say } = plan
-    const processes = fleet.hosts.length
+    const processes = fleet.processes.length
     say(`${members} members in ${processes} processes joined in ${fleet.joinMs?.toFixed(0)} ms`)
     await fleet.all('listen')
     await sleep(plan.idleMs / 2)
@@ -77,7 +77,7 @@ export async function measure(members, plan) {
  * `set` to the writer's own watcher (JavaScript, driver thread, JavaScript), `otherMs` that to the watcher of the other member.
  */
 export async function calibrate(repetitions) {
-  const fleet = await Fleet.start({ members: 2 })
+  const fleet = await ClusterFleet.start({ members: 2 })
   try {
     const [own, other] = [[], []]
     for (let i = 0; i < repetitions; i++) {

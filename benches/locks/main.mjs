@@ -7,8 +7,8 @@ import { parseArgs } from 'node:util'
 import { MemberProcess } from '../../__test__/support/member-process.mjs'
 import { setup } from '../../scripts/build/setup.mjs'
 import { installPackages, temporary } from '../../scripts/build/tools.mjs'
-import { missing, startServer } from '../messaging/servers.mjs'
 import { quantile } from '../processes.mjs'
+import { missing, startServer } from '../servers.mjs'
 
 const LOCKS = 200
 const KILLS = 5

@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { ask } from '../../__test__/support/member-process.mjs'
 import { quantile, sum, within } from '../processes.mjs'
-import { LIMIT_MS, startProcesses } from './servers.mjs'
+import { LIMIT_MS, startProcesses } from '../servers.mjs'
 
 const MEMBER = [process.execPath, fileURLToPath(new URL('member.mjs', import.meta.url))]
 /** Time for the last messages to arrive. */

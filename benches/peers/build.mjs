@@ -4,7 +4,7 @@ import { spawnSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { ROOT, run, tools } from '../../scripts/build/tools.mjs'
-import { missing } from '../messaging/servers.mjs'
+import { missing } from '../servers.mjs'
 
 const HERE = join(ROOT, 'benches/peers')
 const TARGET = join(ROOT, 'target')
@@ -38,7 +38,7 @@ const rustVersion = (name) =>
   new RegExp(`name = "${name}"\\nversion = "([^"]+)"`).exec(read('rust/Cargo.lock'))?.[1]
 const nodeVersion = (name) => JSON.parse(read('node/package.json')).dependencies[name]
 
-/** Libraries that form a cluster. `program` is the command line of a process with members, which `fleet.mjs` controls. */
+/** Libraries that form a cluster. `program` is the command line of a process with members, which `cluster.mjs` controls. */
 export const clusters = {
   hearsay: {
     version: JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')).version,

@@ -1,4 +1,4 @@
-// A process with members of hearsay for `fleet.mjs`, which controls it as those of the other libraries: it reads calls as JSON objects, one
+// A process with members of hearsay for `cluster.mjs`, which controls it as those of the other libraries: it reads calls as JSON objects, one
 // per line, and answers each with one. Times are in ms of the monotonic clock that all processes of a machine share.
 import { readdirSync, readFileSync } from 'node:fs'
 import { createInterface } from 'node:readline'
@@ -72,11 +72,11 @@ function sample() {
 /** The writes of `churn` since the last call of `churned`. */
 let period = { from: 0, writes: 0, longestMs: 0 }
 
-/** The calls that `fleet.mjs` has for all libraries. */
+/** The calls that `cluster.mjs` has for all libraries. */
 const common = {
   hello() {},
 
-  /** Loads the library. So `fleet.mjs` can subtract the memory that the process used before. */
+  /** Loads the library. So `cluster.mjs` can subtract the memory that the process used before. */
   async prepare() {
     Cluster = (await import('../../dist/index.js')).Cluster
   },
@@ -269,5 +269,5 @@ for await (const line of createInterface({ input: process.stdin })) {
     answer({ error: String(error?.stack ?? error) })
   }
 }
-// Standard input is closed when `fleet.mjs` has ended.
+// Standard input is closed when `cluster.mjs` has ended.
 process.exit(0)

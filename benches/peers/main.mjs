@@ -15,13 +15,13 @@ import { obstacle } from '../../__test__/system/netns/lab.mjs'
 import { setup } from '../../scripts/build/setup.mjs'
 import { choose, machine, ROOT } from '../../scripts/build/tools.mjs'
 import { ASIDE, compare, parts } from '../messaging/compare.mjs'
-import { serverVersion } from '../messaging/servers.mjs'
 import { within } from '../processes.mjs'
+import { between, table } from '../report.mjs'
+import { serverVersion } from '../servers.mjs'
 import { clusters, others, prepare } from './build.mjs'
-import { endAll, Fleet } from './fleet.mjs'
+import { ClusterFleet, endAll } from './cluster.mjs'
 import { plot } from './plot.mjs'
 import { questions } from './questions.mjs'
-import { between, table } from './report.mjs'
 
 const text = { type: 'string' }
 const flag = { type: 'boolean', default: false }
@@ -127,7 +127,7 @@ function note(question, members, library, answers) {
 }
 
 const startFleet = (library, members, question) =>
-  Fleet.start({
+  ClusterFleet.start({
     program: clusters[library].program,
     members,
     processes,

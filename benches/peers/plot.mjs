@@ -1,7 +1,7 @@
 // Draws one figure of a question as bars: a group for each size of the cluster, and in it a bar for each library. The scale is logarithmic,
 // because the values differ by powers of ten.
 import { quantile } from '../processes.mjs'
-import { number } from './report.mjs'
+import { number } from '../report.mjs'
 
 const [WIDTH, LEFT, RIGHT, BAR, GAP, TOP] = [760, 190, 120, 18, 14, 48]
 const COLOURS = ['#1a7f5a', '#7b8794', '#9aa5b1', '#b8c0c9', '#5f6b7a', '#cbd2d9']

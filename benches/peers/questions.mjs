@@ -52,10 +52,10 @@ async function update(fleet, { updates }) {
 /** Lets all members write in turn, `perSecond` updates together. */
 export const load = (fleet, round, perSecond, seconds, more) =>
   Promise.all(
-    fleet.hosts.map((host, i) => {
+    fleet.processes.map((host, i) => {
       // The round is one character, because some of the processes cut keys to 12 characters.
       const prefix = `l${round.toString(36)}${String(i).padStart(4, '0')}`
-      return host.call('load', { prefix, rate: perSecond / fleet.hosts.length, seconds, ...more })
+      return host.call('load', { prefix, rate: perSecond / fleet.processes.length, seconds, ...more })
     }),
   )
 
@@ -83,7 +83,7 @@ async function crash(fleet, { ageMs, victims }) {
   await sleep(ageMs)
   const crashes = []
   for (let i = 0; i < victims; i++) {
-    crashes.push(await fleet.crash(fleet.hosts.slice(-1), DEATH_MS))
+    crashes.push(await fleet.crash(fleet.processes.slice(-1), DEATH_MS))
     await sleep(1_000)
   }
   return {

@@ -3,9 +3,9 @@
 import { parseArgs } from 'node:util'
 import { setup } from '../../scripts/build/setup.mjs'
 import { choose, machine } from '../../scripts/build/tools.mjs'
-import { serverVersion } from '../messaging/servers.mjs'
 import { prepare } from '../peers/build.mjs'
-import { table } from '../peers/report.mjs'
+import { table } from '../report.mjs'
+import { serverVersion } from '../servers.mjs'
 import { calls, hearsay, redis } from './systems.mjs'
 
 const { values, positionals } = parseArgs({ options: { only: { type: 'string' } }, allowPositionals: true })

@@ -6,8 +6,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { ask, MemberProcess } from '../../__test__/support/member-process.mjs'
 import { need } from '../messaging/kinds/need.mjs'
-import { startServer } from '../messaging/servers.mjs'
 import { sum, usage } from '../processes.mjs'
+import { startServer } from '../servers.mjs'
 import { BATCH, keyOf, VALUE } from './data.mjs'
 
 /** A member keeps a log of its last 14 s of changes, so memory is read again when that has expired. */

@@ -3,8 +3,8 @@
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
 import { setup } from '../../scripts/build/setup.mjs'
-import { missing, startProcesses } from '../messaging/servers.mjs'
 import { sum } from '../processes.mjs'
+import { missing, startProcesses } from '../servers.mjs'
 
 const MEMBER = [process.execPath, fileURLToPath(new URL('member.mjs', import.meta.url))]
 const MS = 1_200

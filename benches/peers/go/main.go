@@ -1,4 +1,4 @@
-// A process with members of memberlist or serf with their LAN defaults, controlled by benches/peers/fleet.mjs: it reads calls as JSON
+// A process with members of memberlist or serf with their LAN defaults, controlled by benches/peers/cluster.mjs: it reads calls as JSON
 // objects, one per line, and answers each with one. The argument names the library. Times are in ms of the monotonic clock that all
 // processes of a machine share.
 package main
@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// order is a call of fleet.mjs. It always has id and call, and the other fields if the call needs them.
+// order is a call of cluster.mjs. It always has id and call, and the other fields if the call needs them.
 type order struct {
 	ID        uint64   `json:"id"`
 	Call      string   `json:"call"`
@@ -137,7 +137,7 @@ func main() {
 		os.Exit(2)
 	}
 	answers := json.NewEncoder(os.Stdout)
-	// Standard input is closed when fleet.mjs has ended.
+	// Standard input is closed when cluster.mjs has ended.
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		var o order
 		err := json.Unmarshal(lines.Bytes(), &o)

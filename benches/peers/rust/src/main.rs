@@ -1,4 +1,4 @@
-//! A process with members of chitchat or foca, controlled by `benches/peers/fleet.mjs`: it reads calls as JSON objects, one per line, and
+//! A process with members of chitchat or foca, controlled by `benches/peers/cluster.mjs`: it reads calls as JSON objects, one per line, and
 //! answers each with one. The argument names the library. Times are in ms of the monotonic clock that all processes of a machine share.
 
 mod chitchat_member;
@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-/// A call of `fleet.mjs`. It always has `id` and `call`, and the other fields if the call needs them.
+/// A call of `cluster.mjs`. It always has `id` and `call`, and the other fields if the call needs them.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[derive(Default)]
@@ -143,7 +143,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         _ => return Err("the argument is foca or chitchat".into()),
     };
     let mut host = Host { is_foca, notes: Notes::default(), members: Vec::new() };
-    // Standard input is closed when `fleet.mjs` has ended.
+    // Standard input is closed when `cluster.mjs` has ended.
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {
         let order: Order = serde_json::from_str(&line)?;

@@ -51,15 +51,15 @@ class Host extends MemberProcess {
  * killed; `isolated`: the cluster has its own loopback network; `options`: those of `Cluster.start`, for hearsay alone
  */
 
-export class Fleet {
-  hosts = []
+export class ClusterFleet {
+  processes = []
   #program
   /** What every member is told at its start. */
   #more
 
   /** @param {Plan} plan */
   static async start(plan) {
-    const fleet = new Fleet()
+    const fleet = new ClusterFleet()
     try {
       await fleet.#start(plan)
       return fleet
@@ -80,16 +80,16 @@ export class Fleet {
       (_, i) => Math.floor(shared / hosts) + (i < shared % hosts ? 1 : 0),
     )
     counts.push(...Array(victims).fill(1))
-    this.hosts = counts.map((_, i) => this.#host(i))
+    this.processes = counts.map((_, i) => this.#host(i))
     await this.all('hello')
     this.emptyBytes = this.usage().ownBytes
     await this.all('prepare')
-    const seeds = await this.hosts[0].start(0, 1, { total: members, seeds: [], options })
+    const seeds = await this.processes[0].start(0, 1, { total: members, seeds: [], options })
     this.#more = { total: members, seeds, options }
     const began = now()
     let first = 1
     await Promise.all(
-      this.hosts.map((host, i) => {
+      this.processes.map((host, i) => {
         const count = i === 0 ? counts[0] - 1 : counts[i]
         const from = first
         first += count
@@ -111,19 +111,19 @@ export class Fleet {
     await Promise.all(added.map((host) => host.call('prepare')))
     const began = now()
     await Promise.all(added.map((host, i) => host.start(numbers[i], 1, this.#more)))
-    this.hosts.push(...added)
+    this.processes.push(...added)
     this.members += added.length
     return began
   }
 
   /** Calls a function of all processes. */
   all(call, args) {
-    return Promise.all(this.hosts.map((host) => host.call(call, args)))
+    return Promise.all(this.processes.map((host) => host.call(call, args)))
   }
 
   /** Calls a function of the process that has this member. */
   one(number, call, args) {
-    const host = this.hosts.find(({ first, ports }) => number >= first && number < first + ports.length)
+    const host = this.processes.find(({ first, ports }) => number >= first && number < first + ports.length)
     return host.call(call, { member: number - host.first, ...args })
   }
 
@@ -134,14 +134,14 @@ export class Fleet {
 
   /** Lets some member call `call`, by default to write an update. Returns when that was. */
   async update(key, call = 'update') {
-    const host = this.hosts[Math.floor(Math.random() * this.hosts.length)]
+    const host = this.processes[Math.floor(Math.random() * this.processes.length)]
     const member = Math.floor(Math.random() * host.ports.length)
     return (await host.call(call, { member, key })).at
   }
 
   /** The resources that all processes together have used, and the bytes that they have sent, if those are counted. */
   usage() {
-    const parts = this.hosts.map(({ child }) => usage(child.pid))
+    const parts = this.processes.map(({ child }) => usage(child.pid))
     const sum = (field) => parts.reduce((total, part) => total + part[field], 0)
     const bytes = this.network?.bytes() ?? Number.NaN
     return { at: now(), cpuMs: sum('cpuMs'), rssBytes: sum('rssBytes'), ownBytes: sum('ownBytes'), bytes }
@@ -153,12 +153,12 @@ export class Fleet {
    * within `timeoutMs`.
    */
   async crash(victims, timeoutMs) {
-    this.hosts = this.hosts.filter((host) => !victims.includes(host))
+    this.processes = this.processes.filter((host) => !victims.includes(host))
     this.members -= victims.length
     const before = await this.deathReports()
     const killed = now()
     for (const { child } of victims) child.kill('SIGKILL')
-    const [first, last] = [this.hosts.map(() => 0), this.hosts.map(() => 0)]
+    const [first, last] = [this.processes.map(() => 0), this.processes.map(() => 0)]
     let heard = 0
     for (const victim of victims) {
       const seen = await this.all('deaths', { name: `m${victim.first}`, timeoutMs })
@@ -183,12 +183,12 @@ export class Fleet {
 
   /** Cuts the cluster in two halves, each with half of the processes. */
   split() {
-    const ports = (side) => this.hosts.filter((_, i) => i % 2 === side).flatMap((host) => host.ports)
+    const ports = (side) => this.processes.filter((_, i) => i % 2 === side).flatMap((host) => host.ports)
     this.network.split([ports(0), ports(1)])
   }
 
   async stop() {
-    await Promise.all(this.hosts.map((host) => host.kill()))
+    await Promise.all(this.processes.map((host) => host.kill()))
     this.network?.drop()
   }
 }

@@ -6,9 +6,9 @@ import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { MemberProcess } from '../../__test__/support/member-process.mjs'
-import { freePort } from '../../__test__/support/ports.mjs'
-import { sum, usage, within } from '../processes.mjs'
+import { MemberProcess } from '../__test__/support/member-process.mjs'
+import { freePort } from '../__test__/support/ports.mjs'
+import { sum, usage, within } from './processes.mjs'
 
 /** A process that takes longer for an answer has failed. */
 export const LIMIT_MS = 60_000

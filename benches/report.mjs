@@ -1,5 +1,5 @@
 // Formats the answers as tables, for the terminal and for the docs.
-import { quantile } from '../processes.mjs'
+import { quantile } from './processes.mjs'
 
 const HEADINGS = { redis: 'Redis', nats: 'NATS', serf: 'Serf', floor: 'plain TCP' }
 
