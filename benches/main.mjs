@@ -1,13 +1,13 @@
 // Runs all criterion benches of the workspace, then all benny files of benches/. Arguments select those whose names contain one of them.
+
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { setup } from '../scripts/build/setup.mjs'
 import { must, ROOT, run, tools } from '../scripts/build/tools.mjs'
+import { setUp, text } from './runner.mjs'
 
-const wanted = process.argv.slice(2)
+const { positionals: wanted } = await setUp({}, text)
 const picked = (name) => wanted.length === 0 || wanted.some((word) => name.includes(word))
 
-await setup()
 let code = 0
 
 const metadata = await must([

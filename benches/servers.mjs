@@ -1,4 +1,4 @@
-// Starts the processes of one kind, with its server. Servers are taken from PATH, or from the variables named here.
+// Starts the servers that hearsay is compared with. They are taken from PATH, or from the variables named here.
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -6,12 +6,7 @@ import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { MemberProcess } from '../__test__/support/member-process.mjs'
 import { freePort } from '../__test__/support/ports.mjs'
-import { sum, usage, within } from './processes.mjs'
-
-/** A process that takes longer for an answer has failed. */
-export const LIMIT_MS = 60_000
 
 /** Nothing is written to disk but by etcd, which always does so. Buffers are large, so that a slow subscriber is not cut off. */
 const SERVERS = {
@@ -74,37 +69,6 @@ async function answers(port) {
     return false
   } finally {
     socket.destroy()
-  }
-}
-
-/**
- * Starts `count` processes of this kind, and its server if it has one. Each runs `program` with the kind, its name, where to connect, and
- * `more`. `cpuMs` is the processor time of all so far, the server included.
- *
- * @param {string} kind
- * @param {number} count
- * @param {string[]} program
- * @param {string[]} [more]
- * @param {Record<string, string>} [env]
- */
-export async function startProcesses(kind, count, program, more = [], env = {}) {
-  const server = await startServer(kind)
-  const children = []
-  let where = server === undefined ? '' : String(server.port)
-  for (let i = 0; i < count; i++) {
-    const child = new MemberProcess(`p${i}`, [...program, kind, `p${i}`, where, ...more], env)
-    children.push(child)
-    const address = await within(child.call('where'), LIMIT_MS)
-    if (i === 0) where = address
-  }
-  const pids = [...children.map(({ child }) => child.pid), ...(server === undefined ? [] : [server.pid])]
-  return {
-    children,
-    cpuMs: () => sum(pids.map((pid) => usage(pid).cpuMs)),
-    async stop() {
-      await Promise.all(children.map((child) => child.kill()))
-      await server?.stop()
-    },
   }
 }
 

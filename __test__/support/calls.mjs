@@ -1,5 +1,6 @@
 // The child's side of `MemberProcess`. The parent sends `{ id, call, args }` over IPC, and receives
-// `{ id, result }` or `{ id, error }`. This file has no imports, so that it can be copied into other projects.
+// `{ id, result }` or `{ id, error }`. This file has no imports, so that it can be copied into other
+// projects.
 
 /** @param {number} [ms] */
 const blockEventLoop = (ms) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms)

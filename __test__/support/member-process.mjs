@@ -41,7 +41,9 @@ export class MemberProcess {
     this.exited = new Promise((resolve) => this.child.once('exit', resolve))
   }
 
-  /** Starts a member by this command line, and calls its `start`. `options` are added to those of the demo. */
+  /**
+   * Starts a member by this command line, and calls its `start`. `options` are added to those of the demo.
+   */
   static async start(name, seeds, options = {}, line = MEMBER) {
     const member = new MemberProcess(name, line)
     const usual = { name, cluster: 'demo', bind: '127.0.0.1:0', seeds, profile: 'local' }
@@ -49,7 +51,8 @@ export class MemberProcess {
   }
 
   /**
-   * Runs a TypeScript file that calls `answer`, and resolves once it serves calls. The test's teardown kills the process.
+   * Runs a TypeScript file that calls `answer`, and resolves once it serves calls. The test's teardown kills
+   * the process.
    *
    * @param {import('ava').ExecutionContext} t
    * @param {URL} script

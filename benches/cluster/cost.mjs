@@ -1,8 +1,10 @@
 // Measures the processor time of an idle member and of one update, for whole processes.
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import { ClusterFleet } from '../peers/cluster.mjs'
 import { load } from '../peers/questions.mjs'
 import { median, usage } from '../processes.mjs'
+import { repeat } from '../runner.mjs'
 import { rates, spent } from './spent.mjs'
 
 /** After this time a process has finished the work that follows its start. */
@@ -17,7 +19,6 @@ const QUIET_MS = 12_000
  */
 export async function measure({ members, rate, seconds, repetitions, say }) {
   const fleet = await ClusterFleet.start({ members })
-  const runs = []
   try {
     /** Runs the loops once, and returns what the processes used meanwhile. */
     const round = async (number, write) => {
@@ -40,9 +41,9 @@ export async function measure({ members, rate, seconds, repetitions, say }) {
     const { cpuMsPerSecond: idleMsPerSecond } = rates(fleet, before, await spent(fleet))
     const megabytes = median(fleet.processes.map(({ child }) => usage(child.pid).rssBytes / 2 ** 20))
     await round(0, true)
-    for (let i = 1; i <= repetitions; i++) {
-      const idle = await round(i, false)
-      const busy = await round(i, true)
+    const runs = await repeat(repetitions, async (i) => {
+      const idle = await round(i + 1, false)
+      const busy = await round(i + 1, true)
       const applied = busy.written * members
       const run = {
         usPerRecord: ((busy.cpuMs - idle.cpuMs) * 1_000) / applied,
@@ -52,8 +53,8 @@ export async function measure({ members, rate, seconds, repetitions, say }) {
       say(
         `${run.usPerRecord.toFixed(1)} µs per update, including ${run.threadUsPerRecord.toFixed(1)} µs on the protocol thread`,
       )
-      runs.push(run)
-    }
+      return run
+    })
     const middle = Object.keys(runs[0]).map((field) => [field, median(runs.map((run) => run[field]))])
     return { members, rate, idleMsPerSecond, megabytes, ...Object.fromEntries(middle) }
   } finally {

@@ -1,7 +1,9 @@
 // Measures how soon the other members know of killed processes: from the kill to the event `memberDied` in their processes.
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import { ClusterFleet } from '../peers/cluster.mjs'
 import { median } from '../processes.mjs'
+import { repeat } from '../runner.mjs'
 
 /** Pause after a start. By then all members know each other, and their lines (idle connections that reveal killed processes) are open. */
 const SETTLE_MS = 4_000
@@ -21,8 +23,7 @@ export const summary = (times) => ({
 export async function measure({ members, crashes, halves, say }) {
   const fleet = await ClusterFleet.start({ members })
   const run = async (times, choose) => {
-    const runs = []
-    for (let i = 0; i < times; i++) {
+    const runs = await repeat(times, async (i) => {
       await sleep(SETTLE_MS)
       const victims = choose(i)
       const killed = fleet.processes.filter(({ first }) => victims.includes(first))
@@ -30,10 +31,10 @@ export async function measure({ members, crashes, halves, say }) {
       if (one.lastMs === Number.POSITIVE_INFINITY)
         throw new Error(`${victims} are not dead everywhere after ${TIMEOUT_MS} ms`)
       say(`${victims.length} of ${members} killed: detected by all after ${one.lastMs.toFixed(0)} ms`)
-      runs.push(one)
       await fleet.grow(...victims)
       await fleet.full(TIMEOUT_MS)
-    }
+      return one
+    })
     return {
       firstMs: summary(runs.map((one) => one.firstMs)),
       lastMs: summary(runs.map((one) => one.lastMs)),

@@ -3,32 +3,25 @@
 // `state`, `scattered` and `bulk`, `-- --rates 2000` sets the writes a second of `busy`, `-- --only spread,state,scattered,busy,bulk,cost,crash,waits`
 // runs these parts, `-- --library DIR` measures `waits` with another built version.
 // Other libraries: `npm run bench:peers`.
+
 import { resolve } from 'node:path'
-import { parseArgs } from 'node:util'
-import { setup } from '../../scripts/build/setup.mjs'
-import { choose, machine, printTable, ROOT } from '../../scripts/build/tools.mjs'
+import { choose, machine, ROOT } from '../../scripts/build/tools.mjs'
+import { flag, integer, integers, printer, setUp, text } from '../runner.mjs'
 
-const text = { type: 'string' }
-const flag = { type: 'boolean', default: false }
-const options = { json: flag, small: flag, members: text, only: text, keys: text, rates: text, library: text }
-const { values } = parseArgs({ options })
-const { small, json } = values
-const sizes = (values.members ?? (small ? '8,32' : '8,32,100')).split(',').map(Number)
-const keys = Number(values.keys ?? (small ? 10_000 : 100_000))
-const say = (line) => process.stderr.write(`  ${line}\n`)
-
-/** Prints an object with all figures, or a title and tables of the most important ones. */
-function print(found, title, ...tables) {
-  if (json) {
-    console.log(JSON.stringify(found))
-    return
-  }
-  console.log(`\n${title}`)
-  for (const table of tables) printTable(table)
-}
-
-await setup()
+const { options } = await setUp({
+  json: flag,
+  small: flag,
+  members: integers,
+  only: text,
+  keys: integer,
+  rates: integers,
+  library: text,
+})
+const { small, members: sizes = small ? [8, 32] : [8, 32, 100], keys = small ? 10_000 : 100_000 } = options
 const { simulate } = await import('../../dist/index.js')
+const printResult = printer(options.json)
+const print = (result, title, ...tables) => printResult(result, `\n${title}`, ...tables)
+const say = (line) => process.stderr.write(`  ${line}\n`)
 const measure = async (part, ...given) => (await import(`./${part}.mjs`)).measure(...given)
 
 /** Measures the spread of updates and broadcasts in the simulator, with this one-way delay between the members. */
@@ -109,7 +102,7 @@ const PARTS = {
   },
 
   async busy() {
-    const rates = (values.rates ?? (small ? '2000' : '2000,15000,60000')).split(',').map(Number)
+    const rates = options.rates ?? (small ? [2_000] : [2_000, 15_000, 60_000])
     const repairs = []
     for (const rate of rates)
       repairs.push(await measure('busy', { rate, steadyMs: small ? 5_000 : 20_000, say }))
@@ -136,7 +129,7 @@ const PARTS = {
   },
 
   async crash() {
-    for (const members of values.members === undefined ? [3, 8, 32] : sizes) {
+    for (const members of options.members ?? [3, 8, 32]) {
       const crash = await measure('crash', { members, crashes: small ? 5 : 20, halves: small ? 2 : 5, say })
       const { one, half } = crash
       print(
@@ -153,7 +146,7 @@ const PARTS = {
   },
 
   async waits() {
-    const root = resolve(values.library ?? ROOT)
+    const root = resolve(options.library ?? ROOT)
     const kills = small ? 3 : 10
     const waits = await measure('waits', { root, kills, say })
     const title = `Recovery of pending operations, in ms after SIGKILL (${kills} kills)`
@@ -166,4 +159,4 @@ print(
   { row: 'machine', ...about },
   `${about.text}. All members share these cores, so times are upper bounds. Latencies are medians, from the call in one process to the callback in another.`,
 )
-for (const part of choose(values.only, Object.keys(PARTS))) await PARTS[part]()
+for (const part of choose(options.only, Object.keys(PARTS))) await PARTS[part]()

@@ -2,6 +2,7 @@
 import { once } from 'node:events'
 import cron from 'node-cron'
 import { Server } from 'socket.io'
+import { answer } from '../../__test__/support/calls.mjs'
 import { load } from './waits.mjs'
 
 const [root, name, seed] = process.argv.slice(2)
@@ -12,11 +13,11 @@ cluster.subscribe('news', () => {})
 cluster.state.set(`online/${name}`, true, { ephemeral: true })
 if (name.startsWith('victim')) void cluster.lock?.('its lock')
 cron.setRunCoordinator(runCoordinator(cluster))
-cron.schedule('* * * * * *', ({ date }) => process.send({ run: { due: date.getTime(), at: Date.now() } }), {
+const runs = []
+cron.schedule('* * * * * *', ({ date }) => runs.push({ due: date.getTime(), at: Date.now() }), {
   name: 'job',
   distributed: true,
 })
 const io = new Server(0, { adapter: createAdapter(cluster) })
 await once(io.httpServer, 'listening')
-process.on('disconnect', () => process.exit())
-process.send({ port: io.httpServer.address().port })
+answer({ port: () => io.httpServer.address().port, runs: () => runs })

@@ -1,11 +1,13 @@
 // How long calls that wait for a member go on after its process was killed, and what else ends with it.
-import { fork } from 'node:child_process'
+
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { fileURLToPath, pathToFileURL } from 'node:url'
+import { pathToFileURL } from 'node:url'
+import { ask, MemberProcess, nodeCommand } from '../../__test__/support/member-process.mjs'
+import { Fleet } from '../fleet.mjs'
 import { summary } from './crash.mjs'
 
-const CHILD = fileURLToPath(new URL('./waits-member.mjs', import.meta.url))
+const MEMBER = nodeCommand(new URL('./waits-member.mjs', import.meta.url))
 /** Waits so long before each kill: all lines are open then. */
 const SETTLE_MS = 4_000
 /** The victim is stopped for this time before it is killed, so that it cannot answer any more. */
@@ -26,14 +28,6 @@ export async function load(root) {
     module('integrations/node-cron.js'),
   ])
   return { Cluster, createAdapter, runCoordinator }
-}
-
-async function start(root, name, seed) {
-  const child = fork(CHILD, [root, name, seed])
-  const runs = []
-  child.on('message', (message) => message.run && runs.push(message.run))
-  const [{ port }] = await once(child, 'message')
-  return { child, port, runs }
 }
 
 /** All that waits for `victim`, by what a user calls: each resolves when the wait is over. */
@@ -78,7 +72,10 @@ export async function measure({ root, kills, say }) {
   const cluster = await Cluster.start({ name: 'asker', seeds: [] })
   const io = new Server(0, { adapter: createAdapter(cluster) })
   const seed = cluster.self.address
-  const others = await Promise.all(['b', 'c'].map((name) => start(root, name, seed)))
+  const fleet = new Fleet()
+  const start = (name) => fleet.add(new MemberProcess(name, [...MEMBER, root, name, seed]))
+  const others = ['b', 'c'].map(start)
+  await fleet.all('loaded')
   /** @type {Record<string, number[]>} */
   const times = {}
   const note = (what, ms) => {
@@ -87,16 +84,17 @@ export async function measure({ root, kills, say }) {
   try {
     for (let round = 0; round < kills; round++) {
       const victim = `victim-${round}`
-      const { child, port } = await start(root, victim, seed)
+      const member = start(victim)
+      const port = await member.call('port')
       const client = connect(`http://127.0.0.1:${port}`, { reconnection: false })
       await once(client, 'connect')
       await sleep(SETTLE_MS)
-      child.kill('SIGSTOP')
+      member.child.kill('SIGSTOP')
       const waits = Object.entries(waiting({ cluster, io }, victim, round))
       await sleep(STOPPED_MS)
       const killed = now()
       const killedAt = Date.now()
-      child.kill('SIGKILL')
+      member.child.kill('SIGKILL')
       await Promise.all(
         waits.map(async ([what, wait]) => {
           // A call that ends with an error has ended as well.
@@ -106,7 +104,7 @@ export async function measure({ root, kills, say }) {
       )
       client.close()
       await sleep(Math.max(0, RUNS * 1_000 - (now() - killed)))
-      const since = others.flatMap((other) => other.runs).filter((run) => run.due > killedAt)
+      const since = (await ask(others, 'runs')).flat().filter((run) => run.due > killedAt)
       note(
         'longest delay of the next five node-cron runs',
         Math.max(0, ...since.map((run) => run.at - run.due)),
@@ -115,7 +113,7 @@ export async function measure({ root, kills, say }) {
     }
     return Object.fromEntries(Object.entries(times).map(([what, each]) => [what, summary(each)]))
   } finally {
-    for (const { child } of others) child.kill('SIGKILL')
+    await fleet.stop()
     io.close()
     await cluster.stop()
   }

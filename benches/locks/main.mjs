@@ -1,13 +1,13 @@
 // `npm run bench:locks [-- --members 3,10,100]`: how long locks take, beside Redlock on one Redis server. All members
 // of a cluster run in this process, on loopback. Only the holder that is killed has its own process. Prints a table.
+
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { parseArgs } from 'node:util'
 import { MemberProcess } from '../../__test__/support/member-process.mjs'
-import { setup } from '../../scripts/build/setup.mjs'
 import { installPackages, temporary } from '../../scripts/build/tools.mjs'
 import { quantile } from '../processes.mjs'
+import { integers, repeat, setUp } from '../runner.mjs'
 import { missing, startServer } from '../servers.mjs'
 
 const LOCKS = 200
@@ -16,12 +16,11 @@ const LIBRARIES = ['ioredis@5.8.2', 'redlock@4.2.0']
 
 /** Runs `act` `count` times. Returns the median and 99th percentile of the ms that it returns, or takes if it returns nothing. */
 async function times(count, act) {
-  const durations = []
-  for (let n = 0; n < count; n++) {
+  const durations = await repeat(count, async (n) => {
     const began = performance.now()
     const took = await act(n)
-    durations.push(took ?? performance.now() - began)
-  }
+    return took ?? performance.now() - began
+  })
   const at = (share) => quantile(durations, share).toFixed(2)
   return `${at(0.5)} ms (median), ${at(0.99)} ms (p99)`
 }
@@ -109,9 +108,8 @@ async function redlock() {
   await server.stop()
 }
 
-const { values } = parseArgs({ options: { members: { type: 'string', default: '3,10,100' } } })
-await setup()
-for (const count of values.members.split(',')) await hearsay(Number(count))
+const { options } = await setUp({ members: integers })
+for (const count of options.members ?? [3, 10, 100]) await hearsay(count)
 const why = missing('redis')
 if (why === undefined) await redlock()
 else console.log(`Redlock is skipped: ${why}`)

@@ -1,7 +1,14 @@
 // Compares messages and watched values of hearsay with those of servers and with the floor: plain TCP. All kinds run at the same time and
 // are measured by turns, so that a machine that gets busy favours none.
-import { start } from './fleet.mjs'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { ask, nodeCommand } from '../../__test__/support/member-process.mjs'
+import { CALL_TIMEOUT_MS, startFleet } from '../fleet.mjs'
+import { quantile, sum, within } from '../processes.mjs'
+import { inTurn } from '../runner.mjs'
 
+const MEMBER = nodeCommand(new URL('member.mjs', import.meta.url))
+/** Time for the last messages to arrive. */
+const REST_MS = 300
 const MS = 1_000
 const SHORT = 100
 const MIDDLE = 10_000
@@ -66,6 +73,36 @@ const shortened = (order, by) => ({
   ...(order.ms === undefined ? { count: Math.ceil(order.count * by) } : { ms: order.ms * by }),
 })
 
+/** Does a task of `member.mjs`, and returns latencies in ms, what arrived, and the processor time of all processes for one message. */
+async function measure(fleet, order) {
+  const [first, ...rest] = fleet.processes
+  const all = (...call) => within(ask(rest, ...call), CALL_TIMEOUT_MS)
+  const expected = order.task === 'flood' ? order.count : 0
+  await all('expect', expected)
+  const before = fleet.usage().cpuMs
+  // What is lost never comes.
+  const ends = rest.map((child) => within(child.call('all'), CALL_TIMEOUT_MS / 3).catch(() => Number.NaN))
+  const {
+    count = expected,
+    tookMs,
+    began,
+    took,
+  } = await within(first.call(order.task, order), CALL_TIMEOUT_MS)
+  const arrived = await Promise.all(ends)
+  if (order.task === 'pace') await sleep(REST_MS)
+  const cpuUs = ((fleet.usage().cpuMs - before) * 1_000) / count
+  const reports = await all('report')
+  const latencies = took ?? reports.flatMap((report) => report.latencies)
+  return {
+    p50: quantile(latencies, 0.5),
+    p99: quantile(latencies, 0.99),
+    rate: (count / (tookMs ?? Math.max(...arrived) - began)) * 1_000,
+    cpuUs,
+    delivered: took === undefined ? latencies.length / (count * rest.length) : 1,
+    outOfOrder: sum(reports.map((report) => report.outOfOrder)),
+  }
+}
+
 /**
  * Measures each task `rounds` times with each kind. `builds` are further builds of hearsay, by name, each in a folder with `dist`. Returns
  * rows for `table` of `report.mjs`, and what was lost or came in the wrong order.
@@ -81,7 +118,12 @@ export async function compare({ only, kinds: wanted, rounds, builds = {}, share 
     try {
       for (const name of [...usual.filter((kind) => wanted.includes(kind)), ...Object.keys(builds)]) {
         const env = name in builds ? { BENCH_LIBRARY: builds[name] } : VARIANTS[name]
-        fleets.set(name, await start(env === undefined ? name : 'hearsay', count, part, env))
+        const fleet = await startFleet(env === undefined ? name : 'hearsay', count, MEMBER, {
+          args: [part],
+          env,
+        })
+        fleets.set(name, fleet)
+        await within(fleet.all('full', count), CALL_TIMEOUT_MS)
       }
       const found = tasks.map(([title, , figures]) =>
         figures.map(([field, figure, unit, more]) => ({
@@ -95,11 +137,9 @@ export async function compare({ only, kinds: wanted, rounds, builds = {}, share 
       // The first round only warms up: V8 compiles the code.
       for (let round = 0; round <= rounds; round++) {
         say(`${part}: ${round === 0 ? 'warming up' : `round ${round} of ${rounds}`}`)
-        const names = [...fleets.keys()]
-        const order = [...names.slice(round % names.length), ...names.slice(0, round % names.length)]
         for (const [i, [title, task]] of tasks.entries()) {
-          for (const name of order) {
-            const measured = await fleets.get(name).measure(shortened(task, round === 0 ? share / 3 : share))
+          for (const name of inTurn([...fleets.keys()], round)) {
+            const measured = await measure(fleets.get(name), shortened(task, round === 0 ? share / 3 : share))
             if (round === 0) continue
             for (const { field, runs } of found[i]) runs[name] = [...(runs[name] ?? []), measured[field]]
             // A watcher that is behind may skip values.

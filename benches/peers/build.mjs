@@ -5,6 +5,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { ROOT, run, tools } from '../../scripts/build/tools.mjs'
 import { missing } from '../servers.mjs'
+import { HEARSAY } from './cluster.mjs'
 
 const HERE = join(ROOT, 'benches/peers')
 const TARGET = join(ROOT, 'target')
@@ -42,7 +43,7 @@ const nodeVersion = (name) => JSON.parse(read('node/package.json')).dependencies
 export const clusters = {
   hearsay: {
     version: JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')).version,
-    program: [process.execPath, join(HERE, 'hearsay.mjs')],
+    program: HEARSAY,
   },
   memberlist: { made: 'go', version: goVersion('hashicorp/memberlist'), program: [GO, 'memberlist'] },
   serf: { made: 'go', version: goVersion('hashicorp/serf'), program: [GO, 'serf'] },

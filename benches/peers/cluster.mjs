@@ -1,22 +1,15 @@
 // A cluster of any of the compared libraries. Its members are spread over processes, which answer the same calls for all libraries.
+
 import { createInterface } from 'node:readline'
-import { fileURLToPath } from 'node:url'
-import { MemberProcess } from '../../__test__/support/member-process.mjs'
-import { usage } from '../processes.mjs'
+import { MemberProcess, nodeCommand } from '../../__test__/support/member-process.mjs'
+import { Fleet } from '../fleet.mjs'
 import { Network } from './network.mjs'
 
 /** The command line of a process with members of hearsay. */
-export const HEARSAY = [process.execPath, fileURLToPath(new URL('hearsay.mjs', import.meta.url))]
+export const HEARSAY = nodeCommand(new URL('hearsay.mjs', import.meta.url))
 /** Ms of the monotonic clock that all processes of a machine share. */
 export const now = () => Number(process.hrtime.bigint()) / 1e6
 const JOIN_MS = 90_000
-/** All running processes, which must end with this one. */
-const running = new Set()
-
-/** Ends all clusters without waiting, for exit handlers. */
-export function endAll() {
-  for (const child of running) child.kill('SIGKILL')
-}
 
 /** A process of any of the libraries. Calls and answers are JSON objects, one per line. */
 class Host extends MemberProcess {
@@ -26,8 +19,6 @@ class Host extends MemberProcess {
 
   constructor(program, { line, options }) {
     super(program.at(-1), [...line, ...program], {}, { ...options, stdio: ['pipe', 'pipe', 'inherit'] })
-    running.add(this.child)
-    this.exited.then(() => running.delete(this.child))
     // Who waits for an answer hears of the end of the process.
     this.child.stdin.on('error', () => {})
     createInterface({ input: this.child.stdout }).on('line', (text) => this.take(JSON.parse(text)))
@@ -51,8 +42,7 @@ class Host extends MemberProcess {
  * killed; `isolated`: the cluster has its own loopback network; `options`: those of `Cluster.start`, for hearsay alone
  */
 
-export class ClusterFleet {
-  processes = []
+export class ClusterFleet extends Fleet {
   #program
   /** What every member is told at its start. */
   #more
@@ -80,7 +70,7 @@ export class ClusterFleet {
       (_, i) => Math.floor(shared / hosts) + (i < shared % hosts ? 1 : 0),
     )
     counts.push(...Array(victims).fill(1))
-    this.processes = counts.map((_, i) => this.#host(i))
+    for (const i of counts.keys()) this.#addHost(i)
     await this.all('hello')
     this.emptyBytes = this.usage().ownBytes
     await this.all('prepare')
@@ -101,24 +91,18 @@ export class ClusterFleet {
     this.joinMs = at === null ? null : at - began
   }
 
-  #host(side) {
-    return new Host(this.#program, this.network?.on(side % 2) ?? { line: [], options: {} })
+  #addHost(side) {
+    return this.add(new Host(this.#program, this.network?.on(side % 2) ?? { line: [], options: {} }))
   }
 
   /** Starts members with these numbers, each in its own process. Returns when that began: the processes run by then. */
   async grow(...numbers) {
-    const added = numbers.map((number) => this.#host(number))
+    const added = numbers.map((number) => this.#addHost(number))
     await Promise.all(added.map((host) => host.call('prepare')))
     const began = now()
     await Promise.all(added.map((host, i) => host.start(numbers[i], 1, this.#more)))
-    this.processes.push(...added)
     this.members += added.length
     return began
-  }
-
-  /** Calls a function of all processes. */
-  all(call, args) {
-    return Promise.all(this.processes.map((host) => host.call(call, args)))
   }
 
   /** Calls a function of the process that has this member. */
@@ -141,10 +125,7 @@ export class ClusterFleet {
 
   /** The resources that all processes together have used, and the bytes that they have sent, if those are counted. */
   usage() {
-    const parts = this.processes.map(({ child }) => usage(child.pid))
-    const sum = (field) => parts.reduce((total, part) => total + part[field], 0)
-    const bytes = this.network?.bytes() ?? Number.NaN
-    return { at: now(), cpuMs: sum('cpuMs'), rssBytes: sum('rssBytes'), ownBytes: sum('ownBytes'), bytes }
+    return { ...super.usage(), bytes: this.network?.bytes() ?? Number.NaN, at: now() }
   }
 
   /**
@@ -188,7 +169,7 @@ export class ClusterFleet {
   }
 
   async stop() {
-    await Promise.all(this.processes.map((host) => host.kill()))
+    await super.stop()
     this.network?.drop()
   }
 }

@@ -7,58 +7,42 @@
 //   --parts watch       these parts of `messages`: requests, broadcasts, watch
 //   --builds old=DIR    further builds of hearsay for `messages`; each directory has `dist` and `native`
 //   --json FILE         everything measured; --docs writes the tables into docs/peers.md; --built takes the library as it is built
+
 import { readFileSync, writeFileSync } from 'node:fs'
 import { loadavg, release, totalmem } from 'node:os'
 import { join } from 'node:path'
-import { parseArgs } from 'node:util'
 import { obstacle } from '../../__test__/system/netns/lab.mjs'
-import { setup } from '../../scripts/build/setup.mjs'
-import { choose, machine, ROOT } from '../../scripts/build/tools.mjs'
+import { machine, ROOT } from '../../scripts/build/tools.mjs'
 import { ASIDE, compare, parts } from '../messaging/compare.mjs'
 import { within } from '../processes.mjs'
 import { between, table } from '../report.mjs'
+import { flag, integer, integers, setUp, someOf, text } from '../runner.mjs'
 import { serverVersion } from '../servers.mjs'
 import { clusters, others, prepare } from './build.mjs'
-import { ClusterFleet, endAll } from './cluster.mjs'
+import { ClusterFleet } from './cluster.mjs'
 import { plot } from './plot.mjs'
 import { questions } from './questions.mjs'
 
-const text = { type: 'string' }
-const flag = { type: 'boolean', default: false }
-const { values } = parseArgs({
-  options: {
-    quick: flag,
-    only: text,
-    peers: text,
-    members: text,
-    processes: text,
-    runs: text,
-    parts: text,
-    builds: text,
-    json: text,
-    docs: flag,
-    built: flag,
-  },
+const QUESTIONS = [...Object.keys(questions), 'messages', 'tools']
+const PEERS = [...Object.keys(clusters), ...Object.keys(others)].filter((name) => name !== 'hearsay')
+const { options } = await setUp({
+  quick: flag,
+  only: someOf(QUESTIONS),
+  peers: someOf(PEERS),
+  members: integers,
+  processes: integer,
+  runs: integer,
+  parts: someOf(parts),
+  builds: text,
+  json: text,
+  docs: flag,
 })
-const { quick } = values
+const { quick, only: wanted = QUESTIONS, peers = PEERS, processes = 4 } = options
+const { members: sizes = quick ? [8] : [8, 32, 100], runs = quick ? 1 : 3 } = options
 /** The options that influence the figures, for the report. */
-const chosen = Object.entries(values)
-  .filter(([name, value]) => !['json', 'docs', 'built'].includes(name) && value !== false)
+const chosen = Object.entries(options)
+  .filter(([name]) => !['json', 'docs'].includes(name))
   .map(([name, value]) => (value === true ? `--${name}` : `--${name} ${value}`))
-const numbers = (given, usual) => {
-  const chosen = (given ?? usual).split(',').map(Number)
-  if (chosen.some((n) => !Number.isInteger(n) || n < 1)) throw new Error(`${given}: whole numbers above 0`)
-  return chosen
-}
-
-const wanted = choose(values.only, [...Object.keys(questions), 'messages', 'tools'])
-const peers = choose(
-  values.peers,
-  [...Object.keys(clusters), ...Object.keys(others)].filter((name) => name !== 'hearsay'),
-)
-const sizes = numbers(values.members, quick ? '8' : '8,32,100')
-const [processes] = numbers(values.processes, '4')
-const [runs] = numbers(values.runs, quick ? '1' : '3')
 /** For each part of the plan its value with and without `--quick`. */
 const PLANS = {
   idleMs: [6_000, 20_000],
@@ -82,10 +66,6 @@ const say = (line) => {
   process.stderr.write(`[${String(seconds).padStart(4)} s] ${line}\n`)
 }
 
-process.on('exit', endAll)
-for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => process.exit(1))
-
-if (!values.built) await setup()
 const needed = peers.filter((name) => {
   if (name in clusters) return wanted.some((question) => question in questions)
   return wanted.includes(others[name].isServer ? 'messages' : 'tools')
@@ -189,12 +169,12 @@ async function together(members, name, run) {
   await Promise.all(fleets.map(([, fleet]) => fleet.stop()))
 }
 
-const builds = Object.fromEntries((values.builds?.split(',') ?? []).map((one) => one.split('=')))
+const builds = Object.fromEntries((options.builds?.split(',') ?? []).map((one) => one.split('=')))
 
 async function messages() {
   const servers = peers.filter((name) => others[name]?.isServer && skipped[name] === undefined)
   const compared = await compare({
-    only: choose(values.parts, parts),
+    only: options.parts ?? parts,
     kinds: ['hearsay', ...ASIDE, ...servers],
     rounds: runs,
     builds,
@@ -239,7 +219,7 @@ const state = [
 ]
 console.log([...state, ...about.failed.map((what) => `Failed: ${what}.`)].join('\n'))
 const page = join(ROOT, 'docs/peers.md')
-let docs = values.docs ? readFileSync(page, 'utf8') : ''
+let docs = options.docs ? readFileSync(page, 'utf8') : ''
 for (const name of wanted) {
   const answered = rows[name]
   if (answered === undefined) continue
@@ -258,7 +238,7 @@ for (const name of wanted) {
   )
   const title = questions[name]?.title ?? titles[name]
   console.log(`\n${title}\n\n${shown}`)
-  if (!values.docs) continue
+  if (!options.docs) continue
   const written = [shown, `\`${about.command}\`. ${state.slice(0, 2).join(' ')}`]
   const bars = answered.filter(({ figure }) => figure !== undefined && figure === questions[name]?.plotted)
   const chart = questions[name]?.chart ?? title
@@ -269,7 +249,8 @@ for (const name of wanted) {
   }
   docs = between(docs, name, `\n${written.join('\n\n')}\n`)
 }
-if (values.docs) writeFileSync(page, docs)
-if (values.json !== undefined) writeFileSync(values.json, `${JSON.stringify({ ...about, rows }, null, 2)}\n`)
+if (options.docs) writeFileSync(page, docs)
+if (options.json !== undefined)
+  writeFileSync(options.json, `${JSON.stringify({ ...about, rows }, null, 2)}\n`)
 // Libraries that were measured may hold open handles, which would keep this process alive.
 process.exit(0)

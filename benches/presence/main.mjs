@@ -1,52 +1,42 @@
 // `npm run bench:presence`: people come and go on five servers, one is killed, one comes, and four are replaced. Prints what that costs.
 // `-- --people 20000` makes a smaller run, `-- --json` prints an object, `-- --built` uses the library as it is built.
-import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
-import { parseArgs } from 'node:util'
-import { MemberProcess } from '../../__test__/support/member-process.mjs'
-import { setup } from '../../scripts/build/setup.mjs'
-import { ROOT } from '../../scripts/build/tools.mjs'
-import { median, sum } from '../processes.mjs'
 
-const flag = { type: 'boolean', default: false }
-const options = { people: { type: 'string', default: '200000' }, json: flag, built: flag }
-const { values } = parseArgs({ options })
+import { setTimeout as sleep } from 'node:timers/promises'
+import { MemberProcess, nodeCommand } from '../../__test__/support/member-process.mjs'
+import { Fleet } from '../fleet.mjs'
+import { median, sum } from '../processes.mjs'
+import { flag, integer, repeat, setUp } from '../runner.mjs'
+
+const { options } = await setUp({ people: integer, json: flag })
 const SERVERS = 5
-const PEOPLE = Number(values.people)
+const PEOPLE = options.people ?? 200_000
 const EACH = PEOPLE / SERVERS
 const rooms = Math.ceil(PEOPLE / 10)
 
-const MEMBER = [process.execPath, '--expose-gc', join(ROOT, 'benches/presence/member.mjs')]
-const servers = []
+const MEMBER = nodeCommand(new URL('member.mjs', import.meta.url), '--expose-gc')
+const fleet = new Fleet()
+const servers = fleet.processes
 let number = 0
 
 async function start() {
   const seeds = servers.slice(0, 1).map(({ address }) => address)
-  const server = await MemberProcess.start(`s${++number}`, seeds, { profile: undefined }, MEMBER)
-  servers.push(server)
-  return server
+  return fleet.add(await MemberProcess.start(`s${++number}`, seeds, { profile: undefined }, MEMBER))
 }
-
-function stop() {
-  return Promise.all(servers.splice(0).map((server) => server.end()))
-}
-
-const all = (act, given) => Promise.all(servers.map((server, i) => server.call(act, given?.(i))))
 
 const mean = (numbers) => sum(numbers) / numbers.length
 async function known(count) {
-  while ((await all('people', () => ({ rooms }))).some((people) => people !== count)) await sleep(20)
+  while ((await fleet.all('people', { rooms })).some((people) => people !== count)) await sleep(20)
 }
 
 const figures = {}
 async function measure() {
   for (let i = 0; i < SERVERS; i++) await start()
-  const empty = await all('heap')
+  const empty = await fleet.all('heap')
   let began = performance.now()
-  await all('open', (i) => ({ from: i * EACH, count: EACH, rooms, aSecond: 10_000 }))
+  await fleet.each('open', (i) => ({ from: i * EACH, count: EACH, rooms, aSecond: 10_000 }))
   await known(PEOPLE)
   figures['time until all servers list all users, ms'] = performance.now() - began
-  const full = await all('heap')
+  const full = await fleet.all('heap')
   figures['heap per server, MB'] = mean(full) / 1e6
   figures['heap per user, B'] = (mean(full) - mean(empty)) / PEOPLE
 
@@ -55,25 +45,25 @@ async function measure() {
   const change = (seconds, aSecond) => {
     const from = next
     next += SERVERS * seconds * aSecond
-    return all('change', (i) => ({ from: from + i * seconds * aSecond, seconds, rooms, aSecond }))
+    return fleet.each('change', (i) => ({ from: from + i * seconds * aSecond, seconds, rooms, aSecond }))
   }
   // The timers of the loop that opens and closes tabs take a part of the processor of their own.
   const idle = await change(5, 1)
   // Until as many people go for good as come.
   const changing = change(8, 200)
-  const delays = []
-  for (let i = 0; i < 30; i++) {
+  const delays = await repeat(30, async (i) => {
     const seen = servers[1].call('sees', { room: 'marks', id: `mark ${i}` })
     const at = await servers[0].call('add', { room: 'marks', id: `mark ${i}` })
-    delays.push((await seen) - at)
+    const delay = (await seen) - at
     // Not in step with the messages.
     await sleep(100 + 50 * Math.random())
-  }
+    return delay
+  })
   await changing
-  const sent = await all('sent')
+  const sent = await fleet.all('sent')
   const seconds = 20
   const cpu = await change(seconds, 200)
-  const sentAfter = await all('sent')
+  const sentAfter = await fleet.all('sent')
   figures['CPU per server while 1,000 tabs open and 1,000 close each second, % of a core'] =
     mean(cpu) - mean(idle)
   figures['traffic per server under that load, B/s'] = mean(sentAfter.map((n, i) => n - sent[i])) / seconds
@@ -121,12 +111,11 @@ async function replace() {
   figures['users wrongly reported as joined during that replacement'] = joined
 }
 
-if (!values.built) await setup()
 await measure()
-await stop()
+await fleet.stop()
 await replace()
-await stop()
-if (values.json) console.log(JSON.stringify(figures))
+await fleet.stop()
+if (options.json) console.log(JSON.stringify(figures))
 else {
   console.log(
     `${PEOPLE.toLocaleString('en')} users in ${rooms.toLocaleString('en')} rooms on ${SERVERS} servers`,

@@ -1,24 +1,16 @@
 // `npm run bench:replication [-- KEYS]`: compares the replicated state with Redis and two replicas, in one run. Default: 300,000 keys.
 // `--only hearsay,redis` selects columns: hearsay (default options), redis and encrypted.
-import { parseArgs } from 'node:util'
-import { setup } from '../../scripts/build/setup.mjs'
-import { choose, machine } from '../../scripts/build/tools.mjs'
+import { machine } from '../../scripts/build/tools.mjs'
 import { prepare } from '../peers/build.mjs'
 import { table } from '../report.mjs'
+import { integer, setUp, someOf } from '../runner.mjs'
 import { serverVersion } from '../servers.mjs'
 import { calls, hearsay, redis } from './systems.mjs'
 
-const { values, positionals } = parseArgs({ options: { only: { type: 'string' } }, allowPositionals: true })
-const keys = Number(positionals[0] ?? 300_000)
-if (!Number.isInteger(keys) || keys < 1) {
-  console.error('usage: npm run bench:replication [-- KEYS] [--only hearsay,redis,encrypted]')
-  process.exit(2)
-}
-
 const SYSTEMS = {
-  hearsay: () => hearsay(keys, {}),
-  redis: () => redis(keys),
-  encrypted: () => hearsay(keys, { keys: [Buffer.alloc(32, 7).toString('base64')] }),
+  hearsay: (keys) => hearsay(keys, {}),
+  redis,
+  encrypted: (keys) => hearsay(keys, { keys: [Buffer.alloc(32, 7).toString('base64')] }),
 }
 const ROWS = [
   ['writeSeconds', 'write until three processes have all keys', 's'],
@@ -29,10 +21,9 @@ const ROWS = [
   ['bytes', 'memory per key at rest', 'B'],
 ]
 
-// Exit handlers stop the servers and remove the stored data.
-for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => process.exit(1))
-const columns = [...new Set(['hearsay', ...choose(values.only, Object.keys(SYSTEMS))])]
-await setup()
+const { options, positionals } = await setUp({ only: someOf(Object.keys(SYSTEMS)) }, integer)
+const [keys = 300_000] = positionals
+const columns = [...new Set(['hearsay', ...(options.only ?? Object.keys(SYSTEMS))])]
 const { redis: why } = await prepare(columns.filter((name) => name === 'redis'))
 if (why !== undefined) throw new Error(why)
 console.log(
@@ -41,7 +32,7 @@ console.log(
 
 const results = {}
 for (const name of columns) {
-  results[name] = await SYSTEMS[name]()
+  results[name] = await SYSTEMS[name](keys)
   process.stderr.write(`${name}: ${JSON.stringify(results[name])}\n`)
 }
 const rows = ROWS.map(([field, title, unit]) => ({

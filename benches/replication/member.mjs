@@ -16,7 +16,6 @@ async function nsEach(keys, call) {
 }
 
 answer({
-  loaded() {},
   async start(options) {
     cluster = await Cluster.start(options)
     await cluster.ready({ timeoutMs: 600_000 })

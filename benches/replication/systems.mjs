@@ -1,10 +1,11 @@
 // Runs the workload of main.mjs on hearsay and on Redis. Both return the same figures.
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+
+import { mkdtempSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { fileURLToPath } from 'node:url'
-import { ask, MemberProcess } from '../../__test__/support/member-process.mjs'
+import { ask, MemberProcess, nodeCommand } from '../../__test__/support/member-process.mjs'
+import { temporary } from '../../scripts/build/tools.mjs'
+import { Fleet } from '../fleet.mjs'
 import { need } from '../messaging/kinds/need.mjs'
 import { sum, usage } from '../processes.mjs'
 import { startServer } from '../servers.mjs'
@@ -12,8 +13,8 @@ import { BATCH, keyOf, VALUE } from './data.mjs'
 
 /** A member keeps a log of its last 14 s of changes, so memory is read again when that has expired. */
 const SETTLE_MS = 17_000
-const scratch = mkdtempSync(join(tmpdir(), 'hearsay-replication-'))
-process.on('exit', () => rmSync(scratch, { recursive: true, force: true }))
+const MEMBER = nodeCommand(new URL('member.mjs', import.meta.url))
+const scratch = temporary('replication')
 
 async function elapsedSeconds(work) {
   const began = performance.now()
@@ -31,10 +32,10 @@ async function measureWrite(keys, pids, replicaPid, write) {
 }
 
 async function members(count) {
-  const line = [process.execPath, fileURLToPath(new URL('./member.mjs', import.meta.url))]
-  const all = Array.from({ length: count }, (_, i) => new MemberProcess(`m${i}`, line))
-  await ask(all, 'loaded')
-  return all
+  const fleet = new Fleet()
+  for (let i = 0; i < count; i++) fleet.add(new MemberProcess(`m${i}`, MEMBER))
+  await fleet.all('loaded')
+  return fleet.processes
 }
 
 export async function hearsay(keys, options) {

@@ -3,6 +3,7 @@
 import { setImmediate } from 'node:timers/promises'
 import { context, ROOT_CONTEXT, TraceFlags, trace } from '@opentelemetry/api'
 import { NodeTracerProvider, RandomIdGenerator } from '@opentelemetry/sdk-trace-node'
+import { answer } from '../../__test__/support/calls.mjs'
 
 new NodeTracerProvider().register()
 const ids = new RandomIdGenerator()
@@ -26,7 +27,7 @@ function contextOf(kind) {
   })
 }
 
-const commands = {
+answer({
   async start({ entry, name, seeds }) {
     const { Cluster } = await import(entry)
     cluster = await Cluster.start({ name, seeds })
@@ -68,10 +69,4 @@ const commands = {
     const { user, system } = process.cpuUsage(began)
     return user + system
   },
-}
-
-process.on('message', async (message) => {
-  const [[name, argument]] = Object.entries(message)
-  process.send((await commands[name](argument)) ?? null)
 })
-process.once('disconnect', () => process.exit())

@@ -1,12 +1,12 @@
 // `npm run bench:update [-- --members 3,10,30]`: `state.update` as a counter beside `INCR` of Redis. Each member is a process on loopback
 // with default options. Redis is one server without a replica. Exits with 1 if a number was returned twice.
-import { fileURLToPath } from 'node:url'
-import { parseArgs } from 'node:util'
-import { setup } from '../../scripts/build/setup.mjs'
+import { nodeCommand } from '../../__test__/support/member-process.mjs'
+import { startFleet } from '../fleet.mjs'
 import { sum } from '../processes.mjs'
-import { missing, startProcesses } from '../servers.mjs'
+import { integers, setUp, startTable } from '../runner.mjs'
+import { missing } from '../servers.mjs'
 
-const MEMBER = [process.execPath, fileURLToPath(new URL('member.mjs', import.meta.url))]
+const MEMBER = nodeCommand(new URL('member.mjs', import.meta.url))
 const MS = 1_200
 /** `everywhere`: all processes call, not only the last one. */
 const LOADS = [
@@ -16,39 +16,46 @@ const LOADS = [
   { title: '1,000 keys, 32 callers per process', callers: 32, keys: 1_000, everywhere: true },
 ]
 
-const { values } = parseArgs({ options: { members: { type: 'string', default: '3,10,30' } } })
-const sizes = values.members.split(',').map(Number)
-if (!sizes.every((size) => Number.isInteger(size) && size >= 1)) {
-  console.error('usage: npm run bench:update [-- --members 3,10,30]')
-  process.exit(2)
-}
+const { options } = await setUp({ members: integers })
+const sizes = options.members ?? [3, 10, 30]
+const printRow = startTable(
+  'system',
+  'load',
+  'mean ms',
+  'ratio to a single call',
+  'calls/s',
+  'CPU µs per call',
+  'datagrams per call',
+  'rejected',
+  'duplicates',
+)
 
 async function measure(kind, size) {
-  const { children, cpuMs, stop } = await startProcesses(kind, size, MEMBER)
-  const all = (call, given) => Promise.all(children.map((child) => child.call(call, given)))
+  const fleet = await startFleet(kind, size, MEMBER)
+  const { processes } = fleet
   try {
-    await all('ready', size)
+    await fleet.all('ready', size)
     // The first caller becomes the lock coordinator, so that the last process has to ask another one for its locks.
     const warmUp = { prefix: 'warm-up', callers: 1, keys: 1 }
-    await children[0].call('load', { ...warmUp, ms: 100 })
-    await children.at(-1).call('load', { ...warmUp, ms: 1_000 })
+    await processes[0].call('load', { ...warmUp, ms: 100 })
+    await processes.at(-1).call('load', { ...warmUp, ms: 1_000 })
     let singleMs
     for (const { title, everywhere, ...load } of LOADS) {
-      const datagrams = sum(await all('datagrams'))
-      const cpu = cpuMs()
-      const callers = everywhere ? children : children.slice(-1)
+      const datagrams = sum(await fleet.all('datagrams'))
+      const cpu = fleet.usage().cpuMs
+      const callers = everywhere ? processes : processes.slice(-1)
       const done = await Promise.all(
         callers.map((child) => child.call('load', { ...load, prefix: title, ms: MS })),
       )
-      const usedMs = cpuMs() - cpu
-      const sent = sum(await all('datagrams')) - datagrams
+      const usedMs = fleet.usage().cpuMs - cpu
+      const sent = sum(await fleet.all('datagrams')) - datagrams
       const results = done.flatMap(({ results }) => results)
       const calls = results.length
       const meanMs = sum(done.map(({ spentMs }) => spentMs)) / calls
       singleMs ??= meanMs
       const duplicates = calls - new Set(results).size
       if (duplicates > 0) process.exitCode = 1
-      const cells = [
+      printRow(
         `${kind}, ${size} processes`,
         title,
         meanMs.toFixed(2),
@@ -58,19 +65,13 @@ async function measure(kind, size) {
         kind === 'redis' || load.gapMs ? '' : (sent / calls).toFixed(1),
         sum(done.map(({ rejected }) => rejected)),
         duplicates,
-      ]
-      console.log(`| ${cells.join(' | ')} |`)
+      )
     }
   } finally {
-    await stop()
+    await fleet.stop()
   }
 }
 
-await setup()
-console.log(
-  '| system | load | mean ms | ratio to a single call | calls/s | CPU µs per call | datagrams per call | rejected | duplicates |',
-)
-console.log('|---|---|---|---|---|---|---|---|---|')
 for (const size of sizes) await measure('hearsay', size)
 const why = missing('redis')
 if (why === undefined) await measure('redis', sizes[0])
