@@ -21,12 +21,13 @@ function threadsCpuMs(pid) {
 export function usage(pid) {
   try {
     const fields = readFileSync(`/proc/${pid}/stat`, 'utf8').split(') ')[1].split(' ')
-    const own = /^RssAnon:\s+(\d+)/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))
+    const status = readFileSync(`/proc/${pid}/status`, 'utf8')
+    const bytesOf = (field) => Number(new RegExp(`^${field}:\\s+(\\d+)`, 'm').exec(status)?.[1]) * 1_024
     return {
       // The first count has steps of 10 ms, and the second omits threads that have exited. Neither is ever too high.
       cpuMs: Math.max((Number(fields[11]) + Number(fields[12])) * 10, threadsCpuMs(pid)),
-      rssBytes: Number(fields[21]) * 4_096,
-      ownBytes: Number(own?.[1] ?? Number.NaN) * 1_024,
+      rssBytes: bytesOf('VmRSS'),
+      ownBytes: bytesOf('RssAnon'),
     }
   } catch {
     return { cpuMs: Number.NaN, rssBytes: Number.NaN, ownBytes: Number.NaN }

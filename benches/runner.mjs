@@ -85,6 +85,8 @@ export async function setUp(parsers, positional) {
   // By default a signal skips the exit handlers, which stop child processes and remove temporary files.
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.once(signal, () => process.exit(1))
   if (!built) await setup()
+  if (process.platform !== 'linux')
+    console.error('Figures for the CPU time and memory of other processes need Linux, and are missing here.')
   return { options, positionals: /** @type {P[]} */ (positionals) }
 }
 

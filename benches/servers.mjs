@@ -14,10 +14,12 @@ const SERVERS = {
     program: 'redis-server',
     variable: 'REDIS_SERVER',
     install: 'apt-get install redis-server, or micromamba create -p servers -c conda-forge redis-server',
-    args: (port, folder) =>
-      `--port ${port} --bind 127.0.0.1 --appendonly no --dir ${folder} --client-output-buffer-limit pubsub 0 0 0 --save`
-        .split(' ')
-        .concat(''),
+    args: (port, folder) => [
+      ...`--port ${port} --bind 127.0.0.1 --appendonly no --client-output-buffer-limit pubsub 0 0 0`.split(
+        ' ',
+      ),
+      ...['--dir', folder, '--save', ''],
+    ],
   },
   nats: {
     program: 'nats-server',
@@ -26,7 +28,8 @@ const SERVERS = {
     args: (port, folder) => {
       const file = join(folder, 'nats.conf')
       const limits = 'max_pending: 1073741824\nmax_payload: 2097152'
-      writeFileSync(file, `listen: 127.0.0.1:${port}\n${limits}\njetstream { store_dir: "${folder}" }\n`)
+      const store = `jetstream { store_dir: ${JSON.stringify(folder)} }`
+      writeFileSync(file, `listen: 127.0.0.1:${port}\n${limits}\n${store}\n`)
       return ['-c', file]
     },
   },
@@ -38,7 +41,7 @@ const SERVERS = {
       const [own, other] = [port, peers].map((one) => `http://127.0.0.1:${one}`)
       const listen = `--listen-client-urls ${own} --advertise-client-urls ${own} --listen-peer-urls ${other}`
       const cluster = `--initial-advertise-peer-urls ${other} --initial-cluster default=${other}`
-      return `--data-dir ${folder} --log-level error ${listen} ${cluster}`.split(' ')
+      return ['--data-dir', folder, ...`--log-level error ${listen} ${cluster}`.split(' ')]
     },
   },
 }

@@ -146,6 +146,8 @@ const PARTS = {
   },
 
   async waits() {
+    if (process.platform === 'win32')
+      return say('`waits` is skipped: Windows cannot pause a process with SIGSTOP')
     const root = resolve(options.library ?? ROOT)
     const kills = small ? 3 : 10
     const waits = await measure('waits', { root, kills, say })

@@ -23,10 +23,16 @@ async function build(line, folder) {
   return `it cannot be built: ${output.trim().split('\n').at(-1)}`
 }
 
+/** The Go and Rust peers read CLOCK_MONOTONIC, which is the clock of `process.hrtime` only on Linux. */
+const onLinux = (make) => (process.platform === 'linux' ? make : () => 'it is measured only on Linux')
+
 const makers = {
-  go: async () =>
-    isThere('go', 'version') ? await build(['go', 'build', '-o', GO, '.'], 'go') : 'Go is not installed',
-  rust: () => build(['cargo', 'build', '--release', '--locked', '--quiet', '--target-dir', TARGET], 'rust'),
+  go: onLinux(() =>
+    isThere('go', 'version') ? build(['go', 'build', '-o', GO, '.'], 'go') : 'Go is not installed',
+  ),
+  rust: onLinux(() =>
+    build(['cargo', 'build', '--release', '--locked', '--quiet', '--target-dir', TARGET], 'rust'),
+  ),
   node: async () =>
     existsSync(join(HERE, 'node/node_modules/.package-lock.json'))
       ? undefined

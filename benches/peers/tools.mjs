@@ -2,6 +2,7 @@
 // processor time is measured, so that other work of the machine counts little.
 import { createHash } from 'node:crypto'
 import { createRequire } from 'node:module'
+import { pathToFileURL } from 'node:url'
 import { HashRing, MerkleTree, PhiAccrualDetector } from '../../dist/index.js'
 
 const require = createRequire(new URL('./node/package.json', import.meta.url))
@@ -93,7 +94,7 @@ function phi() {
 
 async function merkle(count) {
   const { MerkleTree: Static } = require('merkletreejs')
-  const { Tree } = await import(require.resolve('@canvas-js/okra-memory'))
+  const { Tree } = await import(pathToFileURL(require.resolve('@canvas-js/okra-memory')).href)
   const keys = Array.from({ length: count }, (_, i) => `key/${String(i).padStart(8, '0')}`)
   const encoded = keys.map((key) => Buffer.from(key))
   const sha256 = (data) => createHash('sha256').update(data).digest()
