@@ -4,6 +4,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 
 export { freePort } from '../__test__/support/ports.mjs'
 
+/** The time in ms on the monotonic clock that all processes of a machine share. */
+export const now = () => Number(process.hrtime.bigint()) / 1e6
+
 /** CPU time of the running threads of a process, in ms. 0 if the kernel does not report it. */
 function threadsCpuMs(pid) {
   const nsOf = (task) => Number.parseInt(readFileSync(`/proc/${pid}/task/${task}/schedstat`, 'utf8'), 10)

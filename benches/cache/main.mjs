@@ -56,8 +56,9 @@ const QUESTIONS = {
 }
 
 /**
- * Returns a function that sends an order to the first `count` processes, by default to all. `given` returns the arguments for the process with this number.
- * The result has quantiles of the latency, and the CPU time of all processes and the server per call.
+ * Returns a function that sends an order to the first `count` processes, by default to all. `given` returns
+ * the arguments for the process with this index. The result has quantiles of the latency, and the CPU time of
+ * all processes and the server per call.
  */
 const runOn = (fleet) => async (order, given, count) => {
   const before = fleet.usage().cpuMs

@@ -1,6 +1,7 @@
 // Measures how two members repair many differing keys that lie scattered in a large state.
 import { setTimeout as sleep } from 'node:timers/promises'
-import { ClusterFleet, latest, now } from '../peers/cluster.mjs'
+import { ClusterFleet, latest } from '../peers/cluster.mjs'
+import { now } from '../processes.mjs'
 import { COLD_MS, complete, cut, isEqual, settled, VALUE_BYTES } from './repair.mjs'
 import { spent } from './spent.mjs'
 

@@ -3,12 +3,11 @@
 import { createInterface } from 'node:readline'
 import { MemberProcess, nodeCommand } from '../../__test__/support/member-process.mjs'
 import { Fleet } from '../fleet.mjs'
+import { now } from '../processes.mjs'
 import { Network } from './network.mjs'
 
 /** The command line of a process with members of hearsay. */
 export const HEARSAY = nodeCommand(new URL('hearsay.mjs', import.meta.url))
-/** Ms of the monotonic clock that all processes of a machine share. */
-export const now = () => Number(process.hrtime.bigint()) / 1e6
 const JOIN_MS = 90_000
 
 /** A process of any of the libraries. Calls and answers are JSON objects, one per line. */

@@ -4,7 +4,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { MemberProcess, nodeCommand } from '../../__test__/support/member-process.mjs'
 import { Fleet } from '../fleet.mjs'
-import { median, sum } from '../processes.mjs'
+import { median, now, sum } from '../processes.mjs'
 import { flag, integer, repeat, setUp } from '../runner.mjs'
 
 const { options } = await setUp({ people: integer, json: flag })
@@ -73,7 +73,7 @@ async function measure() {
   await servers[4].call('add', { room: 'marks', id: 'there' })
   await servers[0].call('sees', { room: 'marks', id: 'there' })
   const missed = servers[0].call('misses', { room: 'marks', id: 'there' })
-  const killed = performance.timeOrigin + performance.now()
+  const killed = now()
   await servers.pop().kill()
   figures['time to remove the tabs of a killed server, ms'] = (await missed) - killed
   began = performance.now()

@@ -3,6 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { Cluster } from 'hearsay'
 import { presence } from 'hearsay/presence'
 import { answer } from '../../__test__/support/calls.mjs'
+import { now } from '../processes.mjs'
 
 let cluster
 let online
@@ -10,7 +11,6 @@ let online
 const tabs = []
 let closed = 0
 const told = { joined: 0, left: 0 }
-const now = () => performance.timeOrigin + performance.now()
 const roomOf = (person, rooms) => `room ${person % rooms}`
 const open = (person, rooms) =>
   tabs.push(online.add(roomOf(person, rooms), `person ${person}`, { name: `Person ${person}` }))
