@@ -1,18 +1,11 @@
 // What benchmarks share: processes that they start, and figures that they make of their measurements.
-import { once } from 'node:events'
 import { readdirSync, readFileSync } from 'node:fs'
-import { createServer } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 
-/** A TCP port of loopback that was free a moment ago. */
-export async function freePort() {
-  const server = createServer().listen(0, '127.0.0.1')
-  await once(server, 'listening')
-  const { port } = server.address()
-  server.close()
-  await once(server, 'close')
-  return port
-}
+export { freePort } from '../__test__/support/ports.mjs'
+
+/** The time in ms on the monotonic clock that all processes of a machine share. */
+export const now = () => Number(process.hrtime.bigint()) / 1e6
 
 /** CPU time of the running threads of a process, in ms. 0 if the kernel does not report it. */
 function threadsCpuMs(pid) {
@@ -31,12 +24,13 @@ function threadsCpuMs(pid) {
 export function usage(pid) {
   try {
     const fields = readFileSync(`/proc/${pid}/stat`, 'utf8').split(') ')[1].split(' ')
-    const own = /^RssAnon:\s+(\d+)/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))
+    const status = readFileSync(`/proc/${pid}/status`, 'utf8')
+    const bytesOf = (field) => Number(new RegExp(`^${field}:\\s+(\\d+)`, 'm').exec(status)?.[1]) * 1_024
     return {
       // The first count has steps of 10 ms, and the second omits threads that have exited. Neither is ever too high.
       cpuMs: Math.max((Number(fields[11]) + Number(fields[12])) * 10, threadsCpuMs(pid)),
-      rssBytes: Number(fields[21]) * 4_096,
-      ownBytes: Number(own?.[1] ?? Number.NaN) * 1_024,
+      rssBytes: bytesOf('VmRSS'),
+      ownBytes: bytesOf('RssAnon'),
     }
   } catch {
     return { cpuMs: Number.NaN, rssBytes: Number.NaN, ownBytes: Number.NaN }

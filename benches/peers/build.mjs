@@ -4,7 +4,8 @@ import { spawnSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { ROOT, run, tools } from '../../scripts/build/tools.mjs'
-import { missing } from '../messaging/servers.mjs'
+import { missing } from '../servers.mjs'
+import { HEARSAY } from './cluster.mjs'
 
 const HERE = join(ROOT, 'benches/peers')
 const TARGET = join(ROOT, 'target')
@@ -22,10 +23,16 @@ async function build(line, folder) {
   return `it cannot be built: ${output.trim().split('\n').at(-1)}`
 }
 
+/** The Go and Rust peers read CLOCK_MONOTONIC, which is the clock of `process.hrtime` only on Linux. */
+const onLinux = (make) => (process.platform === 'linux' ? make : () => 'it is measured only on Linux')
+
 const makers = {
-  go: async () =>
-    isThere('go', 'version') ? await build(['go', 'build', '-o', GO, '.'], 'go') : 'Go is not installed',
-  rust: () => build(['cargo', 'build', '--release', '--locked', '--quiet', '--target-dir', TARGET], 'rust'),
+  go: onLinux(() =>
+    isThere('go', 'version') ? build(['go', 'build', '-o', GO, '.'], 'go') : 'Go is not installed',
+  ),
+  rust: onLinux(() =>
+    build(['cargo', 'build', '--release', '--locked', '--quiet', '--target-dir', TARGET], 'rust'),
+  ),
   node: async () =>
     existsSync(join(HERE, 'node/node_modules/.package-lock.json'))
       ? undefined
@@ -38,11 +45,11 @@ const rustVersion = (name) =>
   new RegExp(`name = "${name}"\\nversion = "([^"]+)"`).exec(read('rust/Cargo.lock'))?.[1]
 const nodeVersion = (name) => JSON.parse(read('node/package.json')).dependencies[name]
 
-/** Libraries that form a cluster. `program` is the command line of a process with members, which `fleet.mjs` controls. */
+/** Libraries that form a cluster. `program` is the command line of a process with members, which `cluster.mjs` controls. */
 export const clusters = {
   hearsay: {
     version: JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')).version,
-    program: [process.execPath, join(HERE, 'hearsay.mjs')],
+    program: HEARSAY,
   },
   memberlist: { made: 'go', version: goVersion('hashicorp/memberlist'), program: [GO, 'memberlist'] },
   serf: { made: 'go', version: goVersion('hashicorp/serf'), program: [GO, 'serf'] },

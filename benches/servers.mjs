@@ -1,4 +1,4 @@
-// Starts the processes of one kind, with its server. Servers are taken from PATH, or from the variables named here.
+// Starts the servers that hearsay is compared with. They are taken from PATH, or from the variables named here.
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -6,11 +6,7 @@ import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { MemberProcess } from '../../__test__/support/member-process.mjs'
-import { freePort, sum, usage, within } from '../processes.mjs'
-
-/** A process that takes longer for an answer has failed. */
-export const LIMIT_MS = 60_000
+import { freePort } from '../__test__/support/ports.mjs'
 
 /** Nothing is written to disk but by etcd, which always does so. Buffers are large, so that a slow subscriber is not cut off. */
 const SERVERS = {
@@ -18,10 +14,12 @@ const SERVERS = {
     program: 'redis-server',
     variable: 'REDIS_SERVER',
     install: 'apt-get install redis-server, or micromamba create -p servers -c conda-forge redis-server',
-    args: (port, folder) =>
-      `--port ${port} --bind 127.0.0.1 --appendonly no --dir ${folder} --client-output-buffer-limit pubsub 0 0 0 --save`
-        .split(' ')
-        .concat(''),
+    args: (port, folder) => [
+      ...`--port ${port} --bind 127.0.0.1 --appendonly no --client-output-buffer-limit pubsub 0 0 0`.split(
+        ' ',
+      ),
+      ...['--dir', folder, '--save', ''],
+    ],
   },
   nats: {
     program: 'nats-server',
@@ -30,7 +28,8 @@ const SERVERS = {
     args: (port, folder) => {
       const file = join(folder, 'nats.conf')
       const limits = 'max_pending: 1073741824\nmax_payload: 2097152'
-      writeFileSync(file, `listen: 127.0.0.1:${port}\n${limits}\njetstream { store_dir: "${folder}" }\n`)
+      const store = `jetstream { store_dir: ${JSON.stringify(folder)} }`
+      writeFileSync(file, `listen: 127.0.0.1:${port}\n${limits}\n${store}\n`)
       return ['-c', file]
     },
   },
@@ -42,7 +41,7 @@ const SERVERS = {
       const [own, other] = [port, peers].map((one) => `http://127.0.0.1:${one}`)
       const listen = `--listen-client-urls ${own} --advertise-client-urls ${own} --listen-peer-urls ${other}`
       const cluster = `--initial-advertise-peer-urls ${other} --initial-cluster default=${other}`
-      return `--data-dir ${folder} --log-level error ${listen} ${cluster}`.split(' ')
+      return ['--data-dir', folder, ...`--log-level error ${listen} ${cluster}`.split(' ')]
     },
   },
 }
@@ -73,37 +72,6 @@ async function answers(port) {
     return false
   } finally {
     socket.destroy()
-  }
-}
-
-/**
- * Starts `count` processes of this kind, and its server if it has one. Each runs `program` with the kind, its name, where to connect, and
- * `more`. `cpuMs` is the processor time of all so far, the server included.
- *
- * @param {string} kind
- * @param {number} count
- * @param {string[]} program
- * @param {string[]} [more]
- * @param {Record<string, string>} [env]
- */
-export async function startProcesses(kind, count, program, more = [], env = {}) {
-  const server = await startServer(kind)
-  const children = []
-  let where = server === undefined ? '' : String(server.port)
-  for (let i = 0; i < count; i++) {
-    const child = new MemberProcess(`p${i}`, [...program, kind, `p${i}`, where, ...more], env)
-    children.push(child)
-    const address = await within(child.call('where'), LIMIT_MS)
-    if (i === 0) where = address
-  }
-  const pids = [...children.map(({ child }) => child.pid), ...(server === undefined ? [] : [server.pid])]
-  return {
-    children,
-    cpuMs: () => sum(pids.map((pid) => usage(pid).cpuMs)),
-    async stop() {
-      await Promise.all(children.map((child) => child.kill()))
-      await server?.stop()
-    },
   }
 }
 
