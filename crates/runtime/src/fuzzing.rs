@@ -15,9 +15,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex, join};
 
 use crate::messages::frames::Frames;
 pub use crate::messages::frames::Piece;
+use crate::net::socket::{Sockets, bind};
 use crate::seal::{FrameSealer, Preamble, Purpose, Sealer};
 use crate::shared::{Shared, without_driver};
-use crate::socket::{Sockets, bind};
 pub use crate::storage::fuzzing::{MemoryStore, encode_rows};
 use crate::stream::handshake::{Accepted, Opened, accept, open};
 

@@ -11,16 +11,16 @@ use hearsay_proto::time::{Mono, Now, Wall};
 use tokio::sync::{Notify, watch};
 
 use crate::error::Error;
-use crate::evidence::Evidence;
-use crate::fair_mutex::FairMutex;
-use crate::faults::Faults;
-use crate::lock::{lock, panic_text};
 use crate::metrics::Counters;
-use crate::process::Process;
+use crate::net::diagnostics::Evidence;
+use crate::net::faults::Faults;
+use crate::net::unauthenticated::Unproven;
+use crate::os::process::Process;
+use crate::os::sleep::slept;
 use crate::seal::Sealer;
-use crate::signal::Signal;
-use crate::sleep::slept;
-use crate::unproven::Unproven;
+use crate::sync::fair_mutex::FairMutex;
+use crate::sync::lock::{lock, panic_text};
+use crate::sync::signal::Signal;
 
 /// The stages of a member's life, in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -134,7 +134,7 @@ impl Shared {
         self.locked(|gossip, now| {
             gossip.set_slept(slept());
             let value = f(gossip, now);
-            crate::memory::check_intake(gossip);
+            crate::os::memory::check_intake(gossip);
             value
         })
     }
@@ -208,7 +208,7 @@ impl Shared {
 /// The shared part of a member that has no driver, for unit tests.
 #[cfg(any(test, feature = "fuzzing"))]
 #[allow(clippy::unwrap_used, reason = "for tests")]
-pub(crate) fn without_driver(sockets: &crate::socket::Sockets, keys: &[[u8; 32]]) -> Arc<Shared> {
+pub(crate) fn without_driver(sockets: &crate::net::socket::Sockets, keys: &[[u8; 32]]) -> Arc<Shared> {
     use hearsay_proto::{Config, gossip::Identity, member::Tags};
 
     let origin = Instant::now();

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use hearsay_proto::gossip::Gossip;
 
 use super::Driver;
-use crate::faults::{Fate, Way};
 use crate::messages::Messages;
 use crate::metrics::Count;
-use crate::socket::{DATAGRAM_MAX, Udp};
+use crate::net::faults::{Fate, Way};
+use crate::net::socket::{DATAGRAM_MAX, Udp};
 
 /// Received datagrams are handed to the state machine as soon as they have this many bytes together.
 const ARRIVED_BYTES: usize = 8 * 1024;

@@ -29,18 +29,18 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::coop::consume_budget;
 use tokio::task::{JoinHandle, JoinSet};
 
-use crate::accept::Acceptor;
-use crate::background::{SeedLookup, run as look_up_seeds};
-use crate::backoff::Backoff;
-use crate::lines::Lines;
 use crate::listener::Listener;
-use crate::lock::{lock, panic_text};
 use crate::messages::{Messages, run_messenger};
+use crate::net::backoff::Backoff;
+use crate::net::socket::Udp;
+use crate::os::poll::Alarm;
 use crate::shared::{Phase, Shared};
-use crate::socket::Udp;
 use crate::storage::Writer;
 use crate::stream::{EVENTS_MAX, StreamEvent, Streams};
-use crate::watch::Alarm;
+use crate::sync::lock::{lock, panic_text};
+use crate::tasks::accept::Acceptor;
+use crate::tasks::liveness::Lines;
+use crate::tasks::seeds::{SeedLookup, run as look_up_seeds};
 use datagrams::Delayed;
 use outputs::gather;
 

@@ -10,9 +10,9 @@ use hearsay_proto::output::{Event, Output};
 use hearsay_proto::time::{Mono, Now};
 
 use super::Driver;
-use crate::lines;
-use crate::lock::panic_text;
 use crate::shared::Phase;
+use crate::sync::lock::panic_text;
+use crate::tasks::liveness;
 
 /// Most bytes of outputs that are gathered before the lock is released.
 const GATHER_BYTES: usize = 256 * 1024;
@@ -38,10 +38,10 @@ impl Driver {
                 }
                 Output::RefreshLines => self.lines.hasten(),
                 Output::CheckPorts(member) => {
-                    drop(self.tasks.spawn(lines::confirm_exit(Arc::clone(&self.shared), member)))
+                    drop(self.tasks.spawn(liveness::confirm_exit(Arc::clone(&self.shared), member)))
                 }
                 Output::CheckSeed(check) => {
-                    drop(self.tasks.spawn(lines::check_seed(Arc::clone(&self.shared), check)))
+                    drop(self.tasks.spawn(liveness::check_seed(Arc::clone(&self.shared), check)))
                 }
                 Output::Event(event) => self.emit(event),
                 Output::Wait(_) => {}

@@ -12,13 +12,13 @@ use hearsay_proto::metrics::MessagingMetrics;
 use hearsay_proto::time::Now;
 
 use crate::error::Error;
-use crate::faults::Faults;
 use crate::health::{self, Health};
-use crate::lock::lock;
 use crate::messages::Messages;
 use crate::metrics::Metrics;
-use crate::resolve::check_seeds;
+use crate::net::faults::Faults;
+use crate::net::resolve::check_seeds;
 use crate::shared::{Phase, SeedNames, Shared};
+use crate::sync::lock::lock;
 
 /// The state machine ends a leave when its timeout is over. If the driver is stuck, the member is stopped this much later.
 const LEAVE_SLACK: Duration = Duration::from_millis(250);

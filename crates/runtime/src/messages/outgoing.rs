@@ -17,13 +17,13 @@ use tokio::time::timeout;
 
 use super::Messages;
 use super::frames::{Frames, HAS_DIGEST, Piece as Received};
-use crate::faults::Way;
-use crate::lock::lock;
 use crate::metrics::Count;
+use crate::net::faults::Way;
+use crate::net::socket::{self, tune_stream};
 use crate::seal::{FrameSealer, Purpose, StreamKeys};
-use crate::socket::{self, tune_stream};
 use crate::stream::Open;
 use crate::stream::handshake::{self, Opened};
+use crate::sync::lock::lock;
 
 /// Time to connect, and time for the other end to prove itself.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -15,7 +15,7 @@ use hearsay_messages::{ChunkName, Seal};
 
 use super::cipher::{Cipher, TAG_BYTES};
 use super::{CHECKSUM_BYTES, KEYS_MAX};
-use crate::lock::lock;
+use crate::sync::lock::lock;
 
 /// Most senders whose ciphers are remembered. When there are more, all are forgotten and made again when needed.
 const CIPHERS_MAX: usize = 1_024;

@@ -13,7 +13,7 @@ use super::noise::{self, Initiator, Responder, Transport};
 use super::preamble::{Handshake, Preamble, Purpose};
 use super::stream::{FrameOpener, FrameSealer, Session};
 use super::{Cause, Sealer, Unsealable};
-use crate::lock::lock;
+use crate::sync::lock::lock;
 
 /// Bytes of an offer after its preamble.
 pub(crate) const OFFER_BYTES: usize = noise::MESSAGE_BYTES;

@@ -28,7 +28,7 @@ use hearsay_proto::wire::{self, HEADER_BOUND, HEADER_BYTES};
 use tokio::sync::watch;
 
 use crate::error::Error;
-use crate::lock::lock;
+use crate::sync::lock::lock;
 pub(crate) use chunk::ChunkSealer;
 use cipher::{Cipher, TAG_BYTES};
 pub(crate) use handshake::{OFFER_BYTES, REPLY, REPLY_BYTES};

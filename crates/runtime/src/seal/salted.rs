@@ -12,7 +12,7 @@ use super::key::Key;
 use super::preamble::{Handshake, PREAMBLE_BYTES, Preamble, Purpose};
 use super::stream::{FrameOpener, FrameSealer};
 use super::{Cause, Mismatch, Sealer, Unsealable};
-use crate::lock::lock;
+use crate::sync::lock::lock;
 
 /// Most salts of openers that are remembered, so that a recorded stream cannot be replayed.
 const SALTS_MAX: usize = 4_096;

@@ -211,7 +211,7 @@ impl Files for Folder {
         }
     }
     fn free_bytes(&self) -> Option<u64> {
-        super::free::free_bytes(&self.path)
+        super::free_space::free_bytes(&self.path)
     }
     fn sync(&self) -> io::Result<()> {
         // Windows opens no folder as a file, and keeps names in a journal of its own.

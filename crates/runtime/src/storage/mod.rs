@@ -12,25 +12,19 @@
 //! - `merge.rs` takes over what another folder holds
 //! - `writer.rs` the thread that answers `Output::Persist` with `handle_persisted`
 
-#[cfg(test)]
-mod crashes;
+mod directories;
 #[cfg(any(test, feature = "fuzzing"))]
 #[cfg_attr(not(test), allow(dead_code))]
 #[allow(clippy::unwrap_used, reason = "a test double")]
 mod disk;
 mod files;
-mod folders;
-mod free;
-#[cfg(test)]
-mod full_disk_tests;
+mod free_space;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
-#[cfg(test)]
-mod histories;
 mod identity;
 mod log;
 mod merge;
-mod room;
+mod reserve;
 mod rows;
 #[cfg(test)]
 mod tests;
@@ -44,10 +38,10 @@ use hearsay_proto::persistence::rows::{Own, Write};
 use crate::error::Error;
 use files::Files;
 use log::Log;
-use room::Room;
+use reserve::Room;
 use rows::{Index, Row};
 
-pub(crate) use folders::open;
+pub(crate) use directories::open;
 pub(crate) use identity::identity;
 pub(crate) use writer::Writer;
 

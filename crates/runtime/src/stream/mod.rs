@@ -4,8 +4,8 @@
 //! is slow. The driver gives it one frame at a time, and the next one after the event `Writable`. When the driver drops its end of the
 //! channel, the task sends what it was given, and closes the stream.
 
+mod diagnose;
 pub(crate) mod handshake;
-mod inquiry;
 mod read;
 
 use std::io;
@@ -22,12 +22,12 @@ use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::time::timeout;
 
-use crate::faults::Way;
-use crate::lock::lock;
 use crate::metrics::Count;
+use crate::net::faults::Way;
+use crate::net::socket::{PROOF_TIMEOUT, connect, tune_stream};
 use crate::seal::{FrameOpener, FrameSealer, Purpose, Session, StreamKeys};
 use crate::shared::Shared;
-use crate::socket::{PROOF_TIMEOUT, connect, tune_stream};
+use crate::sync::lock::lock;
 use handshake::{Accepted, Inbound, Opened};
 use read::{PIECE_BYTES, STALL_TIMEOUT, read_sealed};
 

@@ -9,10 +9,10 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::*;
-use crate::accept::Acceptor;
 use crate::messages::Messages;
-use crate::socket::bind;
-use crate::unproven::PER_ADDRESS_MAX;
+use crate::net::socket::bind;
+use crate::net::unauthenticated::PER_ADDRESS_MAX;
+use crate::tasks::accept::Acceptor;
 
 const KEY: [u8; 32] = [7; 32];
 const FRAME_MAX: usize = 1 << 20;

@@ -11,7 +11,7 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
 
 use crate::error::Error;
-use crate::interfaces;
+use crate::net::interfaces;
 
 /// Most addresses that are taken from one name.
 pub(crate) const ADDRESSES_MAX: usize = 64;

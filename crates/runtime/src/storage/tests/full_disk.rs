@@ -9,11 +9,11 @@ use hearsay_proto::persistence::rows::Acquaintance;
 use hearsay_proto::time::Now;
 
 use super::crashes::{Dice, kill};
-use super::disk::Disk;
-use super::tests::{StorageReports, entry, on, rows};
-use super::*;
+use super::{StorageReports, entry, on, rows};
 use crate::Handle;
 use crate::options::Options;
+use crate::storage::disk::Disk;
+use crate::storage::*;
 
 const DISK_BYTES: usize = 2_000_000;
 const VALUE_BYTES: usize = 10_000;
@@ -290,5 +290,5 @@ fn slow_a_power_failure_on_a_full_disk_keeps_a_batch_and_all_changes_behind_it_o
 
 #[test]
 fn a_real_directory_reports_its_free_space() {
-    assert!(free::free_bytes(&std::env::temp_dir()).is_some_and(|free| free > 0));
+    assert!(free_space::free_bytes(&std::env::temp_dir()).is_some_and(|free| free > 0));
 }

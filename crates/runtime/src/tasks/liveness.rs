@@ -19,9 +19,9 @@ use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
+use crate::net::socket::{PROOF_TIMEOUT, connect, connect_once, is_within_machine};
 use crate::seal::Key;
 use crate::shared::{Phase, Shared};
-use crate::socket::{PROOF_TIMEOUT, connect, connect_once, is_within_machine};
 
 /// First byte of a line.
 pub(crate) const MAGIC: u8 = 0xb6;
@@ -436,8 +436,8 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+    use crate::net::socket::{Sockets, bind};
     use crate::shared::without_driver;
-    use crate::socket::{Sockets, bind};
 
     const OTHER: MemberId = MemberId(5);
 
@@ -501,7 +501,7 @@ mod tests {
         closing.abort();
     }
 
-    /// A member that answers questions and takes lines, as [`crate::accept`] has it do.
+    /// A member that answers questions and takes lines, as [`crate::tasks::accept`] has it do.
     async fn listening(shared: &Arc<Shared>, tcp: std::net::TcpListener) {
         let listener = TcpListener::from_std(tcp).unwrap();
         let free = Arc::new(Semaphore::new(ACCEPTED_MAX));

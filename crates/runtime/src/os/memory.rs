@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use hearsay_proto::gossip::Gossip;
 
-use crate::lock::lock;
-use crate::reclaim::{TrimSchedule, trim};
+use crate::os::reclaim::{TrimSchedule, trim};
 use crate::shared::Shared;
+use crate::sync::lock::lock;
 
 /// After so many bytes of writes the memory is looked at again.
 const CHECK_BYTES: u64 = 512 << 10;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::lock::lock;
+use crate::sync::lock::lock;
 
 /// Longest delay that can be asked for.
 pub const DELAY_MAX: Duration = Duration::from_secs(60);

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use crate::lock::lock;
+use crate::sync::lock::lock;
 
 /// The driver gives way to a thread that has waited for this long, and at most this often.
 const WAIT_MAX: Duration = Duration::from_millis(2);

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use hearsay_proto::member::MemberId;
 use hearsay_proto::time::Second;
 
-use super::disk::Disk;
-use super::tests::{FIRST_BATCH_AT, entry, member, on, own, rows};
-use super::*;
+use super::{FIRST_BATCH_AT, entry, member, on, own, rows};
+use crate::storage::disk::Disk;
+use crate::storage::*;
 
 /// Drops the store as the end of a killed process does: without the mark that an orderly end writes.
 pub(super) fn kill(mut store: DiskStore) {

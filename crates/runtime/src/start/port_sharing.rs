@@ -12,15 +12,15 @@ use tokio::net::{TcpListener, UdpSocket};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::accept::Acceptor;
 use crate::error::Error;
-use crate::faults::{Fate, Way};
-use crate::lines;
 use crate::messages::Messages;
 use crate::metrics::Count;
+use crate::net::faults::{Fate, Way};
+use crate::net::socket::{DATAGRAM_MAX, Sockets, bind, canonical_address, reachable};
 use crate::seal::Sealer;
 use crate::shared::Shared;
-use crate::socket::{DATAGRAM_MAX, Sockets, bind, canonical_address, reachable};
+use crate::tasks::accept::Acceptor;
+use crate::tasks::liveness;
 
 /// The owner of the port has this long to answer: it may still be starting, or it may be leaving, which frees the port.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -108,7 +108,7 @@ async fn send_hello(owner: SocketAddr, label: &str, sealer: &Sealer) -> Owner {
         loop {
             tokio::select! {
                 () = &mut next => break,
-                heard = lines::answer(&to) => {
+                heard = liveness::answer(&to) => {
                     if heard.is_err_and(|error| means_no_listener(error.kind())) {
                         return Owner::Nobody;
                     }
@@ -163,9 +163,12 @@ fn is_challenge(datagram: &mut [u8], sealer: &Sealer) -> bool {
 pub(crate) async fn take_over_port(acceptor: Acceptor, port: SocketAddr, has_lines: bool) {
     let sockets = 'free: loop {
         let shared = &acceptor.streams.shared;
-        let has_ended = has_lines && lines::until_ended(shared, reachable(port)).await.is_some();
-        let pauses =
-            if has_ended { &lines::PORT_CHECK_DELAYS[..] } else { &[TAKE_OVER_INTERVAL.as_millis() as u64] };
+        let has_ended = has_lines && liveness::until_ended(shared, reachable(port)).await.is_some();
+        let pauses = if has_ended {
+            &liveness::PORT_CHECK_DELAYS[..]
+        } else {
+            &[TAKE_OVER_INTERVAL.as_millis() as u64]
+        };
         for pause in pauses {
             sleep(Duration::from_millis(*pause)).await;
             if let Ok(sockets) = bind(port) {

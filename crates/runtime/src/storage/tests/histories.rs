@@ -1,7 +1,7 @@
 //! Tests random histories of processes that share one storage path. They start while others run, are killed at any write, and find damaged
 //! ends of files and full disks; the power fails, and all restart. All that any process has flushed must be there at the next start.
 //!
-//! `HEARSAY_STORAGE_SEEDS=FIRST..END cargo test -p hearsay-runtime --lib storage::histories` plays other seeds than the usual ones.
+//! `HEARSAY_STORAGE_SEEDS=FIRST..END cargo test -p hearsay-runtime --lib storage::tests::histories` plays other seeds than the usual ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -14,11 +14,11 @@ use hearsay_proto::member::{Generation, Incarnation, MemberId};
 use hearsay_proto::time::{Second, Stamp, Wall};
 
 use super::crashes::{Dice, kill};
-use super::disk::Disk;
-use super::files::{Files, IN_USE, OpenFile};
-use super::folders::{Folders, open_in};
-use super::tests::rows;
-use super::*;
+use super::rows;
+use crate::storage::directories::{Folders, open_in};
+use crate::storage::disk::Disk;
+use crate::storage::files::{Files, IN_USE, OpenFile};
+use crate::storage::*;
 
 const HOUR: u64 = 3_600_000;
 const DAY: Duration = Duration::from_secs(86_400);

@@ -1,5 +1,9 @@
 //! Tests of the store: which rows come back, which files are refused, and what survives a failing disk.
 
+mod crashes;
+mod full_disk;
+mod histories;
+
 use std::fs;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -7,7 +7,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 
 use crate::error::Error;
-use crate::lock::lock;
+use crate::sync::lock::lock;
 
 /// Most threads for work that blocks, such as opening a store or listing interfaces. They are made on demand and end when idle.
 const BLOCKING_THREADS_MAX: usize = 4;

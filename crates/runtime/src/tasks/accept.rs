@@ -10,13 +10,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
-use crate::lines;
 use crate::messages::{self, Messages};
 use crate::metrics::Count;
+use crate::net::socket::{PROOF_TIMEOUT, canonical_address, tune_stream};
+use crate::net::unauthenticated::Slot;
 use crate::seal::Purpose;
-use crate::socket::{PROOF_TIMEOUT, canonical_address, tune_stream};
 use crate::stream::Streams;
-use crate::unproven::Slot;
+use crate::tasks::liveness;
 
 /// Further connections are refused while this many authenticated streams are open. Lines do not count.
 const ACCEPTED_MAX: usize = 256;
@@ -37,7 +37,7 @@ impl Acceptor {
         let counters = &self.streams.shared.counters;
         let mut tasks = JoinSet::new();
         let unproven = &self.streams.shared.unproven;
-        let lines = Arc::new(Semaphore::new(lines::ACCEPTED_MAX));
+        let lines = Arc::new(Semaphore::new(liveness::ACCEPTED_MAX));
         let mut next = first;
         loop {
             let accepted = tokio::select! {
@@ -59,7 +59,7 @@ impl Acceptor {
             // When connections come in quick succession, ended tasks are still in the set, and must not count.
             while tasks.try_join_next().is_some() {}
             // Lines are idle, so they do not count towards the limit.
-            let idle = lines::ACCEPTED_MAX - lines.available_permits();
+            let idle = liveness::ACCEPTED_MAX - lines.available_permits();
             if tasks.len() >= ACCEPTED_MAX + idle + unproven.len() {
                 counters.streams_refused.one();
                 continue;
@@ -87,15 +87,15 @@ impl Acceptor {
     ) {
         let first = messages::first_byte(&socket, PROOF_TIMEOUT).await;
         // Nothing is sent on an idle line, not even by the kernel.
-        if !matches!(first, Some(lines::MAGIC | lines::WHO)) {
+        if !matches!(first, Some(liveness::MAGIC | liveness::WHO)) {
             tune_stream(&socket);
         }
         match first {
             Some(first) if Purpose::of(first) == Some(Purpose::Messages) => {
                 messages::accept(self.messages, socket, from, pending).await;
             }
-            Some(lines::MAGIC | lines::WHO) => {
-                lines::accept(self.streams.shared, socket, pending, lines).await;
+            Some(liveness::MAGIC | liveness::WHO) => {
+                liveness::accept(self.streams.shared, socket, pending, lines).await;
             }
             Some(_) => self.streams.accept(stream, socket, from, pending).await,
             // Nothing came within the timeout. Waiting for a proof as well would hold a place for twice as long.

@@ -9,10 +9,10 @@ use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::net::{TcpSocket, TcpStream};
 
 use crate::error::Error;
-#[cfg(unix)]
-use crate::watch::Watched;
 #[cfg(windows)]
-use crate::winsock;
+use crate::net::winsock;
+#[cfg(unix)]
+use crate::os::poll::Watched;
 
 /// Requested buffer size for each direction of the UDP socket. The default buffer of Linux holds 256 small datagrams, which is too few when
 /// a partition of 100 members heals.

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
-use crate::lock::lock;
-use crate::socket::PROOF_TIMEOUT;
+use crate::net::socket::PROOF_TIMEOUT;
+use crate::sync::lock::lock;
 
 /// Most unauthenticated connections in all, and from one address. A member authenticates with its first bytes, so even a thousand members
 /// behind one address hold few of these slots at a time.

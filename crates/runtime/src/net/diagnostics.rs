@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use crate::lock::lock;
 use crate::seal::Mismatch;
+use crate::sync::lock::lock;
 
 /// Packets that cannot be decrypted are reported from this number on, until none has come for [`STRANGERS_TTL`].
 const STRANGERS_MIN: u64 = 3;

@@ -1,5 +1,8 @@
 //! From options to a running member.
 
+mod port_sharing;
+mod restore;
+
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -10,25 +13,24 @@ use hearsay_proto::member::{
 };
 use tokio::net::TcpListener;
 
-use crate::address::{self, Advertise};
-use crate::background::SeedLookup;
+use self::restore::restore_rows;
 use crate::driver::{Driver, supervise};
 use crate::error::Error;
 use crate::handle::Handle;
-use crate::host::host_hash;
-use crate::interfaces;
 use crate::listener::Listener;
 use crate::messages::Messages;
 use crate::metrics::Count;
-use crate::neighbour;
+use crate::net::interfaces;
+use crate::net::resolve::{Target, check_seeds, resolve_seeds};
+use crate::net::socket::{Sockets, Udp};
 use crate::options::Options;
-use crate::process::Process;
-use crate::resolve::{Target, check_seeds, resolve_seeds};
-use crate::restore::restore_rows;
+use crate::os::host::host_hash;
+use crate::os::process::Process;
 use crate::seal::Sealer;
 use crate::shared::{Parts, SeedNames, Shared, now_since};
-use crate::socket::{Sockets, Udp};
 use crate::storage::{self, DiskStore, Writer};
+use crate::tasks::address::{self, Advertise};
+use crate::tasks::seeds::SeedLookup;
 
 /// Longest time to resolve the name in `bind` or `advertise`.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -92,7 +94,7 @@ async fn begin(
         _ => None,
     };
     let port = resolve_option(&at, "bind").await?;
-    let bound = neighbour::bind_beside(port, &config.label, &sealer).await;
+    let bound = port_sharing::bind_beside(port, &config.label, &sealer).await;
     let (sockets, neighbour) = bound.map_err(|error| match error {
         Error::Bind { source, .. } => Error::Bind { address: at.clone(), source },
         other => other,
@@ -190,7 +192,7 @@ async fn begin(
         driver.spawn(address::watch(Arc::clone(&shared), advertise, found));
     }
     if neighbour.is_some() {
-        driver.spawn(neighbour::take_over_port(driver.acceptor(), port, has_lines));
+        driver.spawn(port_sharing::take_over_port(driver.acceptor(), port, has_lines));
     }
     process.spawn(supervise(shared, listener, Box::new(driver))).ok_or(Error::Stopped)?;
     Ok(handle)

@@ -4,7 +4,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 
-use crate::lock::lock;
+use crate::sync::lock::lock;
 
 /// Wakes the one task that waits for it. What is signalled while nobody waits counts for the next wait. Unlike `tokio::sync::Notify` it
 /// keeps no list of those that wait, which an idle member would build and take apart at each heartbeat.

@@ -9,8 +9,8 @@ use hearsay_proto::address::{Interface, Local};
 use hearsay_proto::gossip::Seed;
 
 use crate::error::Error;
-use crate::interfaces;
-use crate::resolve::Target;
+use crate::net::interfaces;
+use crate::net::resolve::Target;
 use crate::shared::Shared;
 
 /// Time between two looks at the interfaces.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use hearsay_proto::store::HeapUse;
 
-use crate::lock::lock;
+use crate::sync::lock::lock;
 
 /// A change of fewer bytes is not worth a trim.
 const CHANGE_BYTES_MIN: usize = 1 << 20;

@@ -12,9 +12,9 @@ use tokio::time::timeout;
 
 use super::handshake::{self, Failure, Opened};
 use super::{Streams, Writer};
-use crate::evidence::Answerer;
+use crate::net::diagnostics::Answerer;
+use crate::net::socket::connect;
 use crate::seal::{PREAMBLE_BYTES, Purpose};
-use crate::socket::connect;
 
 /// Time to connect, and then to answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,7 +24,7 @@ const LATE_TIMEOUT: Duration = Duration::from_secs(11);
 const UNSOLICITED_TIMEOUT: Duration = Duration::from_millis(100);
 /// An incomplete handshake is held open this much longer than twice the time after which the inquiry was closed.
 const HOLD_MARGIN: Duration = Duration::from_millis(500);
-/// Longest time for which it is held open. A member closes it after [`crate::socket::PROOF_TIMEOUT`].
+/// Longest time for which it is held open. A member closes it after [`crate::net::socket::PROOF_TIMEOUT`].
 const HOLD_MAX: Duration = Duration::from_secs(4);
 const OTHER_PROGRAM: &str = "another program or an incompatible version answers there";
 

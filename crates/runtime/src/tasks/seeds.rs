@@ -9,7 +9,7 @@ use hearsay_proto::time::Now;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::resolve::resolve_seeds;
+use crate::net::resolve::resolve_seeds;
 use crate::shared::{SeedNames, Shared};
 
 /// Longest time for a lookup; the first one has [`SeedLookup::first_timeout`].
@@ -185,7 +185,7 @@ mod tests {
 
     #[tokio::test]
     async fn seeds_set_before_the_first_poll_are_joined_by() {
-        let sockets = crate::socket::bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+        let sockets = crate::net::socket::bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
         let shared = crate::shared::without_driver(&sockets, &[]);
         let first_timeout = Duration::from_secs(1);
         let background = SeedLookup { neighbour: None, resolved: None, first_timeout, seeds_follow: true };

@@ -1,0 +1,11 @@
+//! Sockets, addresses and per-member network bookkeeping. Nothing here depends on a running member.
+
+pub(crate) mod backoff;
+pub(crate) mod diagnostics;
+pub(crate) mod faults;
+pub(crate) mod interfaces;
+pub(crate) mod resolve;
+pub(crate) mod socket;
+pub(crate) mod unauthenticated;
+#[cfg(windows)]
+mod winsock;
