@@ -1,4 +1,4 @@
-//! Everything that can be refused, with a stable code for each.
+//! The runtime's errors and their stable codes.
 
 use std::fmt;
 use std::io;
@@ -6,24 +6,24 @@ use std::path::PathBuf;
 
 use hearsay_proto::CallError;
 
-/// Why a call failed. [`Error::code`] is stable; the text is for people.
+/// Why a call failed. [`Error::code`] is stable, but the message may change.
 #[derive(Debug)]
 pub enum Error {
     /// The sockets cannot be bound to this address.
     Bind {
         /// `host:port` as given.
         address: String,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
     /// An option is malformed.
     Option {
         /// Name as users write it, such as `storage.path`.
         path: &'static str,
-        /// What the option must be, as the end of a sentence.
+        /// The requirement. It completes the sentence "`path` must be ...".
         must: String,
     },
-    /// The cluster keys cannot be used, or cannot replace the present ones.
+    /// The cluster keys are invalid, or cannot replace the current ones.
     Keys(&'static str),
     /// The name in `bind` or `advertise` does not resolve.
     Resolve {
@@ -33,22 +33,22 @@ pub enum Error {
     },
     /// The cluster was stopped before or during the call.
     Stopped,
-    /// The state machine failed and was stopped; the process lives on.
+    /// The engine failed and the member was stopped. The process keeps running.
     Failed(String),
-    /// The store on disk cannot be used, or does not work any more.
+    /// The store on disk cannot be opened or used.
     Storage {
-        /// The file, or the folder if that is at fault.
+        /// The file or directory that caused the error.
         path: PathBuf,
-        /// What is wrong with it, as the end of a sentence.
+        /// The problem. It completes a sentence that starts with the path.
         cause: String,
     },
-    /// The store on disk fails while the member runs. Holds the whole message.
+    /// The store on disk is failing while the member runs. Contains the full message.
     StorageFails(String),
     /// The call needs a store on disk, and the member was started without one.
     NoStorage,
-    /// The system refused a thread or entropy.
+    /// The operating system could not provide a resource, such as a thread or entropy.
     System(io::Error),
-    /// The protocol refused the arguments.
+    /// The engine rejected the call.
     Call(CallError),
 }
 

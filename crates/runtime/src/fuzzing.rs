@@ -1,4 +1,5 @@
-//! Entry points into the private readers of this crate, for the targets of `crates/fuzz`. No bytes pass through a socket or a file.
+//! Exposes this crate's private decoders to the targets in `crates/fuzz`. No data passes through a socket or
+//! file.
 
 #![allow(clippy::unwrap_used, reason = "a target reports a failure by a panic")]
 
@@ -23,7 +24,7 @@ use crate::stream::handshake::{Accepted, Opened, accept, open};
 
 const LABEL: &str = "x";
 const OPENER: MemberId = MemberId(1);
-/// Longest plain frame that the readers here take.
+/// Maximum plaintext length of a frame in these targets.
 pub const FRAME_BYTES_MAX: usize = 2_048;
 
 /// How a stream is protected.
@@ -31,7 +32,8 @@ pub const FRAME_BYTES_MAX: usize = 2_048;
 pub enum Protection {
     /// A cluster without keys.
     Checksum,
-    /// The handshake of members that lack the Noise handshake.
+    /// A downgrade attempt: the salted handshake against an acceptor with keys. A [`MessageStream`] treats it
+    /// as `Checksum`.
     Salted,
     Noise,
 }
@@ -74,12 +76,12 @@ impl MessageStream {
         MessageStream { sealer, writer, frames: Frames::new(opener, FRAME_BYTES_MAX) }
     }
 
-    /// The next frame as it goes on the stream. `flags` are those of its header.
+    /// Returns the next sealed frame, with `flags` in its header.
     pub fn seal(&mut self, flags: u8, body: &[u8]) -> Vec<u8> {
         self.sealer.seal_frame(&mut self.writer, &plain(OPENER, flags, body)).unwrap()
     }
 
-    /// Passes bytes to the frame splitter. False if the stream has to be closed.
+    /// Passes bytes to the frame splitter. Returns false if the stream must be closed.
     pub fn read(
         &mut self,
         bytes: &[u8],
@@ -89,10 +91,10 @@ impl MessageStream {
     }
 }
 
-/// How a handshake ended.
+/// The outcome of a handshake.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Handshaken {
-    /// The acceptor took the stream.
+    /// The acceptor accepted the stream.
     pub is_accepted: bool,
     /// The acceptor wrote something.
     pub is_answered: bool,
@@ -100,14 +102,15 @@ pub struct Handshaken {
     pub is_open: bool,
 }
 
-/// What all handshakes share: a member needs a bound address and the thread of its process, and timeouts need a runtime.
+/// Fixtures for all handshakes. A member needs a bound address and the shared thread, and timeouts need a
+/// runtime.
 static HOST: LazyLock<(Sockets, Arc<Shared>, tokio::runtime::Runtime)> = LazyLock::new(|| {
     let sockets = bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
     let shared = without_driver(&sockets, &[]);
     (sockets, shared, tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap())
 });
 
-/// The result of a future, unless it waits.
+/// Polls a future once, and returns its output if it is ready.
 fn poll_once<T>(future: Pin<&mut impl Future<Output = T>>) -> Option<T> {
     match future.poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(result) => Some(result),
@@ -115,7 +118,8 @@ fn poll_once<T>(future: Pin<&mut impl Future<Output = T>>) -> Option<T> {
     }
 }
 
-/// Runs both ends of a handshake. `on_offer` and `on_answer` may change the bytes of each direction, after which that direction ends.
+/// Runs both sides of a handshake. `on_offer` and `on_answer` may corrupt the bytes of each direction, which
+/// is then closed.
 pub fn handshake(
     protection: Protection,
     is_for_messages: bool,
@@ -141,7 +145,6 @@ pub fn handshake(
     poll_once(pin!(network.read_buf(&mut offer))).unwrap().unwrap();
     on_offer(&mut offer);
 
-    // An acceptor that waits has challenged a sender that it does not know.
     let accepted =
         poll_once(pin!(accept(&shared, &mut join(&offer[..], &mut answer), sockets.local, FRAME_BYTES_MAX)))
             .flatten();

@@ -1,4 +1,4 @@
-//! The counters of sockets and storage, which the protocol crate does not have.
+//! Socket and storage metrics. The protocol's metrics are in `hearsay_proto::metrics`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -6,8 +6,8 @@ use hearsay_proto::metrics::place;
 
 use crate::seal::Cause;
 
-/// Declares counters and gauges as `hearsay_proto::metrics` does, but as two structs: an atomic one for the driver, and a plain copy to
-/// read.
+/// Declares counters and gauges like `hearsay_proto::metrics`, but generates two structs: atomics for
+/// updating, and a plain snapshot for reading.
 macro_rules! counters {
     (
         $(#[$doc:meta])* $name:ident in $part:ident { $($(#[$fdoc:meta])* $field:ident),* $(,)? }
@@ -18,7 +18,8 @@ macro_rules! counters {
         pub struct $name { $($(#[$fdoc])* pub $field: u64,)* $($(#[$gdoc])* pub $gauge: u64,)* }
 
         impl $name {
-            /// Calls `f` for each counter with its part of `cluster.metrics()`, its name there, and its value.
+            /// Calls `f` for each counter with its part of `cluster.metrics()`, its name there, and its
+            /// value.
             pub fn each(&self, mut f: impl FnMut(&'static str, &'static str, f64)) {
                 for (name, value) in [
                     $((stringify!($field), self.$field),)*
@@ -75,7 +76,8 @@ counters! {
         dropped_fault,
         /// Outgoing datagrams dropped because the send queue was full.
         dropped_send_queue,
-        /// Datagrams that the kernel dropped because the receive buffer was full; 0 if the OS does not report it.
+        /// Datagrams that the kernel dropped because the receive buffer was full; 0 if the OS does not report
+        /// it.
         dropped_kernel,
         /// Send errors, including unreachable peers.
         send_errors,
@@ -83,7 +85,8 @@ counters! {
         receive_errors,
         /// Streams opened or accepted so far.
         streams_total,
-        /// Incoming connections closed because of a limit, fault injection, or a timeout before authentication.
+        /// Incoming connections closed because of a limit, fault injection, or a timeout before
+        /// authentication.
         streams_refused,
         /// Streams that could not be opened.
         streams_failed,
@@ -128,10 +131,10 @@ impl Count for AtomicU64 {
     }
 }
 
-/// The protocol's counters and the host's.
+/// A snapshot of all metrics of a member.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub struct Metrics {
-    /// Counters of the state machine.
+    /// Counters of the engine.
     pub protocol: hearsay_proto::metrics::Metrics,
     /// Counters of sockets, streams and storage.
     pub host: HostMetrics,

@@ -1,36 +1,39 @@
-//! What a member needs to start.
+//! The options for starting a member.
 
 use std::path::PathBuf;
 
 use hearsay_proto::config::Config;
 use hearsay_proto::member::Tags;
 
-/// Everything a member needs to start.
+/// Options for [`crate::start()`].
 #[derive(Clone)]
 pub struct Options {
     /// The protocol's configuration; [`crate::start()`] sets its `seal_bytes`.
     pub config: Config,
     /// 1..=128 bytes of printable UTF-8.
     pub name: String,
-    /// `host:port` for UDP and TCP; port 0 picks one. IPv6 in brackets.
+    /// `host:port` for UDP and TCP, with IPv6 addresses in brackets. Port 0 picks a free port.
     pub bind: String,
-    /// `host:port` by which others reach this member, or the name of an interface, or a network like `10.0.0.0/8` (`J7`). If it is missing,
-    /// the bound address counts; a member that is bound to all addresses finds out which of them others reach.
+    /// The address that peers use to reach this member: `host:port`, an interface name, or a network like
+    /// `10.0.0.0/8` (`J7`). Defaults to the bound address. A member bound to the wildcard address detects
+    /// which of its addresses peers can reach.
     pub advertise: Option<String>,
     pub tags: Tags,
-    /// Cluster keys: the first one encrypts, all of them decrypt. Without keys, datagrams only carry a checksum.
+    /// Cluster keys: the first one encrypts, all of them decrypt. Without keys, datagrams only carry a
+    /// checksum.
     pub keys: Vec<[u8; 32]>,
-    /// `host:port` of members to join by; names are resolved to all their addresses.
+    /// `host:port` of the members to contact for joining. A DNS name stands for all of its addresses.
     pub seeds: Vec<String>,
-    /// Whether the seeds follow by [`Handle::set_seeds`](crate::Handle::set_seeds) within `join_timeout`. Until then this member does not
-    /// conclude that it is the first one.
+    /// Whether [`Handle::set_seeds`](crate::Handle::set_seeds) will provide the seeds within `join_timeout`.
+    /// Until then, this member does not assume that it is the first in the cluster.
     pub seeds_follow: bool,
-    /// A folder for this member alone, in which its generation and its replica survive a restart. It is created if it does not exist.
+    /// The directory in which this member persists its generation and replica. It is created if it does not
+    /// exist.
     pub storage: Option<PathBuf>,
 }
 
 impl Options {
-    /// Options of a member with this name and the profile `lan`, on a free port of 127.0.0.1 and without seeds.
+    /// Default options: the `lan` profile, a free port on 127.0.0.1, and no seeds.
     pub fn new(name: impl Into<String>) -> Options {
         Options {
             config: Config::lan(),
@@ -47,7 +50,7 @@ impl Options {
 }
 
 impl std::fmt::Debug for Options {
-    /// Keys are not shown.
+    /// Omits the key material.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Options")
             .field("name", &self.name)

@@ -1,4 +1,4 @@
-//! What the handles, the driver and the tasks of one member share.
+//! The state that a member's handles, driver and tasks share.
 
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -22,7 +22,7 @@ use crate::sync::fair_mutex::FairMutex;
 use crate::sync::lock::{lock, panic_text};
 use crate::sync::signal::Signal;
 
-/// The stages of a member's life, in order.
+/// The lifecycle phases of a member, in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Phase {
     Running,
@@ -30,25 +30,26 @@ pub(crate) enum Phase {
     Stopped,
 }
 
-/// How far the writes of a member are saved.
+/// Progress of the store on disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Saved {
-    /// Changes up to this number are on the disk: the last value of `Gossip::persisted`.
+    /// Changes up to this number are durable. Mirrors `Gossip::persisted`.
     pub(crate) through: u64,
-    /// While the disk fails: the path and the cause.
+    /// The error message, while the disk is failing.
     pub(crate) failure: Option<Arc<str>>,
 }
 
-/// The state machine of one member behind its lock, and what the threads around it need.
+/// A member's engine behind its lock, and the state that its tasks share.
 pub(crate) struct Shared {
     gossip: FairMutex<Gossip>,
-    /// When the clock of the state machine showed 0.
+    /// The zero point of the engine's monotonic clock.
     pub(crate) origin: Instant,
-    /// Tells the driver that the state machine has changed, or that the member is to stop.
+    /// Wakes the driver after the engine has changed, or when the member must stop.
     pub(crate) wake: Signal,
-    /// Whether the driver looks at the state machine every few milliseconds, without being woken.
+    /// Whether the driver polls the engine every few milliseconds, so that writes need not wake it.
     pub(crate) is_polling: AtomicBool,
-    /// The driver notifies this about once a second, when it is awake anyway, so that an idle member wakes less often.
+    /// Notified about once a second, when the driver is awake anyway. Tasks use it instead of timers, to save
+    /// wakeups.
     pub(crate) second: Notify,
     stopping: AtomicBool,
     failure: Mutex<Option<String>>,
@@ -56,7 +57,7 @@ pub(crate) struct Shared {
     pub(crate) seeds: watch::Sender<SeedNames>,
     /// Notified when a member has died or left.
     pub(crate) departed: Notify,
-    /// What the seeds resolved to last.
+    /// The latest DNS results for the seeds.
     pub(crate) resolved: watch::Sender<Vec<Seed>>,
     pub(crate) faults: Faults,
     pub(crate) sealer: Sealer,
@@ -65,22 +66,21 @@ pub(crate) struct Shared {
     pub(crate) unproven: Unproven,
     /// The bound address.
     pub(crate) local: SocketAddr,
-    /// Keeps the thread `hearsay` running until the member has stopped.
+    /// Keeps the `hearsay` thread running until the member has stopped.
     pub(crate) process: Mutex<Option<Arc<Process>>>,
-    /// How far writes are on the disk.
     pub(crate) saved: watch::Sender<Saved>,
     pub(crate) has_storage: bool,
 }
 
-/// The seeds as users name them.
+/// The seeds as configured, before DNS resolution.
 #[derive(Clone, Default)]
 pub(crate) struct SeedNames {
     pub(crate) names: Vec<String>,
-    /// How many of `names`, from the first on, come from the latest call. The others are from earlier ones.
+    /// Number of leading `names` that the latest call provided. The rest were kept from earlier calls.
     pub(crate) asked: usize,
 }
 
-/// What [`Shared::new`] needs.
+/// The arguments of [`Shared::new`].
 pub(crate) struct Parts {
     pub(crate) gossip: Gossip,
     pub(crate) origin: Instant,
@@ -91,7 +91,7 @@ pub(crate) struct Parts {
     pub(crate) has_storage: bool,
 }
 
-/// The time for the state machine: nanoseconds since `origin`, and the wall clock.
+/// Reads the clocks for the engine: the time since `origin`, and the wall clock.
 pub(crate) fn now_since(origin: Instant) -> Now {
     let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Now { mono: mono_since(origin), wall: Wall(u64::try_from(wall.as_millis()).unwrap_or(u64::MAX)) }
@@ -103,7 +103,7 @@ fn mono_since(origin: Instant) -> Mono {
 
 impl Shared {
     pub(crate) fn new(parts: Parts) -> Shared {
-        // Entries that expired while the member was away count as changes, but a flush need not wait for them.
+        // Entries that expired during the downtime count as changes, but a flush need not wait for them.
         let saved = Saved { through: parts.gossip.persisted(), failure: None };
         Shared {
             gossip: FairMutex::new(parts.gossip),
@@ -129,7 +129,7 @@ impl Shared {
         }
     }
 
-    /// Runs `f` on the state machine under the lock; a panic ends the cluster, not the process.
+    /// Runs `f` on the engine under its lock. A panic stops the member, not the process.
     pub(crate) fn with<R>(&self, f: impl FnOnce(&mut Gossip, Now) -> R) -> Result<R, Error> {
         self.locked(|gossip, now| {
             gossip.set_slept(slept());
@@ -139,7 +139,8 @@ impl Shared {
         })
     }
 
-    /// [`Shared::with`] without the bookkeeping around an input. Only for reads that do not depend on a lease.
+    /// Like [`Shared::with`], but skips the suspend and memory checks. Only for reads that do not depend on a
+    /// lease.
     pub(crate) fn locked<R>(&self, f: impl FnOnce(&mut Gossip, Now) -> R) -> Result<R, Error> {
         let result = catch_unwind(AssertUnwindSafe(|| {
             let mut gossip = self.gossip.lock();
@@ -155,28 +156,28 @@ impl Shared {
         }
     }
 
-    /// Lets a call that has waited long for the state machine go first. The driver calls this between two inputs.
+    /// Yields the engine's lock to a starved caller. The driver calls this between inputs.
     pub(crate) fn give_way(&self) {
         self.gossip.give_way();
     }
 
-    /// Like [`Shared::with`], but also works while the member stops. `None` if `f` panics.
+    /// Runs `f` on the engine even while the member is stopping. Returns `None` if `f` panics.
     pub(crate) fn at_end<R>(&self, f: impl FnOnce(&mut Gossip, Now) -> R) -> Option<R> {
         let result = catch_unwind(AssertUnwindSafe(|| f(&mut self.gossip.lock(), now_since(self.origin))));
         result.map_err(|payload| self.fail(panic_text(payload.as_ref()))).ok()
     }
 
-    /// The time of the state machine.
+    /// The engine's current monotonic time.
     pub(crate) fn mono(&self) -> Mono {
         mono_since(self.origin)
     }
 
-    /// Instant at which the state machine's clock shows `mono`; none if never.
+    /// Converts an engine time to an `Instant`. Returns `None` for a time that is never reached.
     pub(crate) fn instant(&self, mono: Mono) -> Option<Instant> {
         if mono == Mono::FAR { None } else { self.origin.checked_add(Duration::from_nanos(mono.0)) }
     }
 
-    /// Stops the member for this reason.
+    /// Records `reason` as the failure, and stops the member.
     pub(crate) fn fail(&self, reason: String) {
         lock(&self.failure).get_or_insert(reason);
         self.begin_stop();
@@ -199,13 +200,13 @@ impl Shared {
         self.failure().map_or(Error::Stopped, Error::Failed)
     }
 
-    /// Waits until the member is in this phase or a later one.
+    /// Waits until the member reaches `phase` or a later one.
     pub(crate) async fn reached(&self, phase: Phase) {
         let _ = self.phase.subscribe().wait_for(|now| *now >= phase).await;
     }
 }
 
-/// The shared part of a member that has no driver, for unit tests.
+/// Creates the shared state of a member without a driver, for tests.
 #[cfg(any(test, feature = "fuzzing"))]
 #[allow(clippy::unwrap_used, reason = "for tests")]
 pub(crate) fn without_driver(sockets: &crate::net::socket::Sockets, keys: &[[u8; 32]]) -> Arc<Shared> {

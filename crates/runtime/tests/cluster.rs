@@ -1,4 +1,4 @@
-//! Members on loopback: real sockets, real time.
+//! Tests clusters on loopback, with real sockets and real time.
 
 // Clippy allows these only inside test functions, but helpers of tests need them, too.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
@@ -12,7 +12,7 @@ use hearsay_runtime::{Handle, Listener, Options, start};
 
 const KEY: [u8; 32] = [7; 32];
 const WRONG: [u8; 32] = [9; 32];
-/// A test fails if it has to wait longer than this.
+/// Timeout for every wait in these tests.
 const PATIENCE: Duration = Duration::from_secs(40);
 
 /// A listener that records all events.
@@ -60,7 +60,7 @@ fn options(i: usize, keys: &[[u8; 32]], seeds: &[&Member]) -> Options {
     options
 }
 
-/// Starts `count` members, of which the first is the seed of the others, and waits until all see each other.
+/// Starts `count` members with the first as their seed, and waits until their membership converges.
 async fn cluster(count: usize, keys: &[[u8; 32]]) -> Vec<Member> {
     let mut members = vec![member(options(0, keys, &[])).await];
     for i in 1..count {
@@ -358,7 +358,8 @@ async fn members_read_at_intervals_while_busy_and_at_once_when_it_is_quiet_again
     stop(members).await;
 }
 
-/// A listener that makes its member as slow as one with little CPU. Its first entry makes the writer change its tags.
+/// A listener that slows its member down, as if it had little CPU. On the first entry, it changes the
+/// writer's tags.
 struct Starved {
     writer: Handle,
     entries: Mutex<usize>,
@@ -390,7 +391,7 @@ impl Listener for Starved {
 #[tokio::test]
 async fn a_member_with_little_cpu_drops_entries_before_it_delays_membership() {
     const KEYS: usize = 1_000;
-    // Below the rate for batches, and enough for all keys to leave at once.
+    // The bandwidth limit is too low for batches, but high enough to send all keys in one burst.
     let by_datagram = |i, seeds: &[&Member]| {
         let mut options = options(i, &[], seeds);
         options.config.set("bandwidth.bytesPerSecondMax", "9000000").unwrap();

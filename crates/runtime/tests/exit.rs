@@ -1,4 +1,4 @@
-//! Tests that no thread or descriptor of this crate is left when the last member has stopped. It is the only test of its process.
+//! Tests that stopping the last member releases all threads and descriptors. It needs a process of its own.
 // Clippy allows this only inside test functions, but helpers of tests need it, too.
 #![allow(clippy::unwrap_used)]
 

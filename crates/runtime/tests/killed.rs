@@ -1,4 +1,4 @@
-//! Tests that members notice a killed process because its kernel closes connections (`D16`), on the system that runs this test.
+//! Tests on the real OS that liveness connections detect a killed process (`D16`).
 
 // Clippy allows these only inside test functions, but helpers of tests need them, too.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
@@ -12,7 +12,7 @@ use hearsay_runtime::{Handle, Listener, Options, start};
 
 const SEED: &str = "HEARSAY_TEST_SEED";
 const NAME: &str = "HEARSAY_TEST_NAME";
-/// A test fails if it has to wait longer than this.
+/// Timeout for every wait in this test.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 struct Deaf;
@@ -26,7 +26,7 @@ impl Listener for Deaf {
 
 async fn member(name: &str, seeds: Vec<String>) -> Handle {
     let mut options = Options::new(name);
-    // So that no member is declared dead for its silence alone while this test runs.
+    // Rule out detection by missed heartbeats.
     options.config.detector.patience = Duration::from_secs(600);
     options.keys = vec![[7; 32]];
     options.seeds = seeds;
@@ -58,7 +58,7 @@ fn process(name: &str, seed: &str) -> Process {
     Process(command.spawn().unwrap())
 }
 
-/// The other test starts this one as a separate process.
+/// The child process of the test below.
 #[tokio::test]
 #[ignore = "it is the process that is killed"]
 async fn a_member_that_is_killed() {

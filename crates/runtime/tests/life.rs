@@ -1,4 +1,4 @@
-//! Tests the life of one member: start, stop, which options are refused, and that nothing stays behind.
+//! Tests a member's lifecycle: starting, stopping, option validation and cleanup.
 
 // Clippy allows these only inside test functions, but helpers of tests need them, too.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
@@ -11,7 +11,7 @@ use std::time::Duration;
 use hearsay_runtime::proto::Event;
 use hearsay_runtime::{Error, Handle, Listener, Options, start};
 
-/// A listener that records how its member ended.
+/// A listener that records how its member stopped.
 #[derive(Default)]
 struct Words {
     stopped: AtomicUsize,
@@ -40,7 +40,7 @@ async fn refusal(options: Options) -> Error {
     start(options, Arc::new(Words::default())).await.err().expect("refused")
 }
 
-/// Waits up to a minute until `ready` returns true. False if it does not.
+/// Waits up to a minute for `ready` to return true. Returns false on timeout.
 async fn eventually(mut ready: impl FnMut() -> bool) -> bool {
     for _ in 0..6_000 {
         if ready() {
@@ -204,7 +204,7 @@ async fn the_advertised_address_is_the_option_the_bound_one_or_that_of_an_interf
     for (handle, address) in expected {
         assert_eq!(of(handle), Some(address));
     }
-    // On a machine without a network the address is that of loopback. In both cases the members reach each other.
+    // A machine without a network advertises loopback. The members reach each other either way.
     let own = of(&b).unwrap();
     assert!(own.port() == b.local_addr().port() && !own.ip().is_unspecified());
     assert!(

@@ -1,4 +1,4 @@
-//! The simplest possible loop for datagrams: it takes all that have arrived by one system call, and sends them back by another.
+//! The baseline: a minimal echo loop with `recvmmsg` and `sendmmsg`.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{SocketAddr, UdpSocket};
@@ -9,7 +9,7 @@ use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrIn, recvmmsg, sendmmsg};
 const BATCH: usize = 64;
 const DATAGRAM_BYTES: usize = 1_500;
 
-/// Starts the thread `bare`, which ends with the process. Returns its address.
+/// Starts the `bare` thread, which runs until the process exits. Returns its address.
 pub fn start() -> io::Result<SocketAddr> {
     let socket = UdpSocket::bind("127.0.0.1:0")?;
     let address = socket.local_addr()?;
@@ -24,7 +24,7 @@ fn run(socket: &UdpSocket) -> io::Result<()> {
     let mut leaving = MultiHeaders::<SockaddrIn>::preallocate(BATCH, None);
     loop {
         let mut places: Vec<_> = buffers.iter_mut().map(|buffer| [IoSliceMut::new(buffer)]).collect();
-        // Waits for one datagram, and also takes all others that have arrived by then.
+        // Block for one datagram, then also take all others that are queued.
         let wait = MsgFlags::MSG_WAITFORONE;
         let arrived = recvmmsg(descriptor, &mut arriving, places.iter_mut(), wait, None)?;
         let (lengths, sources): (Vec<usize>, Vec<_>) = arrived.map(|one| (one.bytes, one.address)).unzip();

@@ -1,5 +1,5 @@
-//! How many datagrams a member moves in a second of processor time, beside a bare loop of `recvmmsg` and `sendmmsg` that sends back
-//! what it gets. The same members ask both from the same sockets, in turns.
+//! Measures the datagrams that a member handles per CPU second, compared with a bare echo loop. The same
+//! peers load both targets alternately, from the same sockets.
 
 #[cfg(target_os = "linux")]
 mod bare;
@@ -45,7 +45,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// Processor time that threads of this name have used so far, in seconds.
+/// CPU seconds used so far by the threads called `name`.
 #[cfg(target_os = "linux")]
 fn processor_seconds(name: &str) -> std::io::Result<f64> {
     let mut nanos = 0.0;

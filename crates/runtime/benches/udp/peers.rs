@@ -1,4 +1,4 @@
-//! The members that send PINGs to the member that is measured. They have no streams.
+//! The load generator: members without streams that send PINGs to the measured member.
 
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, UdpSocket};
@@ -14,14 +14,14 @@ use hearsay_runtime::proto::{Config, Gossip, Identity, Output, Seed};
 
 /// Number of members that send PINGs at the same time.
 const PEERS: usize = 64;
-/// Time in which all of them join.
+/// Time allowed for all peers to join.
 const MEETING: Duration = Duration::from_secs(3);
 /// An unanswered PING is sent again after this time.
 const ANSWER_WITHIN: Duration = Duration::from_millis(50);
-/// Time between two moments at which the peers do everything else that members have to do.
+/// Interval at which the peers run their timers and outputs.
 const TURN_EVERY: Duration = Duration::from_millis(20);
 const DATAGRAM_BYTES: usize = 1_500;
-/// The place in a datagram of the number that a PING and its answer have. Kind and length of the message stand before it.
+/// Position of the sequence number in a PING or ACK datagram. It follows the message's kind and length.
 const NUMBER: Range<usize> = HEADER_BYTES + 3..HEADER_BYTES + 7;
 /// Length of the checksum at the end of each datagram in a cluster without keys.
 const CHECKSUM_BYTES: usize = 8;
@@ -47,7 +47,7 @@ enum Heard {
 }
 
 impl Peers {
-    /// Creates the peers, and lets them join the cluster of this member, which has no label and no keys.
+    /// Creates the peers and joins them to `member`, whose cluster must have no label and no keys.
     pub fn join(member: SocketAddr) -> io::Result<Peers> {
         let mut peers = Peers { origin: Instant::now(), peers: Vec::new() };
         for n in 0..PEERS {
@@ -61,9 +61,11 @@ impl Peers {
         Ok(peers)
     }
 
-    /// For this time, lets each peer send the next PING as soon as the last one is answered. Returns the number of PINGs and answers.
+    /// Runs a closed loop for `time`, with one outstanding PING per peer. Returns the number of PINGs and
+    /// replies.
     ///
-    /// This thread never sleeps meanwhile: the time that it takes to wake a receiver is charged to the sender of the datagram.
+    /// This thread spins instead of sleeping, because the kernel charges the cost of a wakeup to the
+    /// datagram's sender.
     pub fn ask(&mut self, to: SocketAddr, time: Duration) -> io::Result<usize> {
         let (begun, mut moved) = (Instant::now(), 0);
         self.peers.iter_mut().for_each(|peer| peer.asked = None);
@@ -124,11 +126,11 @@ impl Peer {
         Ok(Peer { gossip, socket, wait: Mono(0), ping, asked: None })
     }
 
-    /// Takes one datagram. If it does not answer [`Peer::ping`], the state machine gets it.
+    /// Receives one datagram, and passes it to the engine unless it replies to [`Peer::ping`].
     fn hear(&mut self, now: Now) -> io::Result<Heard> {
         let mut datagram = [0; DATAGRAM_BYTES];
         match self.socket.recv_from(&mut datagram) {
-            // A member answers by an ACK with the number of the PING, and the loop of `bare.rs` by the PING itself.
+            // A member replies with an ACK that has the PING's number. The baseline echoes the PING itself.
             Ok(_) if datagram.get(NUMBER) == self.ping.get(NUMBER) => Ok(Heard::Answer),
             Ok((bytes, from)) => {
                 let plain = datagram.get(..bytes.saturating_sub(CHECKSUM_BYTES));

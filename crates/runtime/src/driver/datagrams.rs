@@ -1,4 +1,4 @@
-//! How the driver sends and receives datagrams. Queues hold those that the kernel does not take yet, and those that injected faults delay.
+//! Sends and receives datagrams, with queues for a full send buffer and for injected delays.
 
 use std::cmp::Reverse;
 use std::io::{self, ErrorKind};
@@ -14,16 +14,18 @@ use crate::metrics::Count;
 use crate::net::faults::{Fate, Way};
 use crate::net::socket::{DATAGRAM_MAX, Udp};
 
-/// Received datagrams are handed to the state machine as soon as they have this many bytes together.
+/// Received datagrams are passed to the engine in batches of about this many bytes.
 const ARRIVED_BYTES: usize = 8 * 1024;
-/// A driver that has not emptied its socket within this time is behind, and drops entries until it has (`D17`).
+/// A driver that cannot drain its socket within this time is overloaded, and drops incoming entries until it
+/// catches up (`D17`).
 const BEHIND_AFTER: Duration = Duration::from_millis(250);
-/// Most datagrams to send that wait until the kernel takes them.
+/// Maximum outgoing datagrams queued while the kernel's send buffer is full.
 const QUEUE_MAX: usize = 1_024;
-/// Most datagrams delayed by injected faults.
+/// Maximum datagrams delayed by injected faults.
 const DELAYED_MAX: usize = 16_384;
 
-/// A datagram that injected faults delay: plain on its way out, sealed on its way in.
+/// A datagram delayed by an injected fault. Outgoing ones are not sealed yet, and incoming ones are not
+/// opened yet.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Delayed {
     pub(super) due: Instant,
@@ -33,7 +35,7 @@ pub(super) struct Delayed {
     bytes: Vec<u8>,
 }
 
-/// Bytes of a datagram and its source.
+/// The length and source of a received datagram.
 type Received = io::Result<(usize, SocketAddr)>;
 
 impl Driver {
@@ -79,8 +81,8 @@ impl Driver {
         self.shared.counters.datagram_bytes_sent.add(bytes);
     }
 
-    /// Takes datagrams by `next`, one of the two receiving methods of [`Udp`]. True if the socket is empty then, false after `most`
-    /// datagrams.
+    /// Reads up to `limit` datagrams with `next`, one of [`Udp`]'s receive methods. Returns whether the
+    /// socket was drained.
     pub(super) fn receive(&mut self, most: usize, next: fn(&Udp, &mut [u8]) -> Received) -> bool {
         let mut buf = take(&mut self.buffers.datagram);
         if buf.is_empty() {
@@ -106,7 +108,7 @@ impl Driver {
         is_empty
     }
 
-    /// Gives the state machine all datagrams that have arrived, so that its answers to them can share datagrams.
+    /// Passes the buffered datagrams to the engine in one turn, so that its replies can share datagrams.
     fn hand_in(&mut self) {
         if self.buffers.arrived.is_empty() {
             return;
@@ -125,7 +127,7 @@ impl Driver {
         (self.buffers.arrived, self.buffers.arrived_bytes) = (arrived, bytes);
     }
 
-    /// Takes one datagram or error from the socket; false once there is nothing more.
+    /// Handles the result of one read. Returns false if reading should stop.
     fn received(&mut self, received: Received, buf: &mut [u8]) -> bool {
         match received {
             Ok((bytes, from)) => {
@@ -145,7 +147,8 @@ impl Driver {
                 self.backoff.works();
                 false
             }
-            // Some systems report ICMP answers to earlier datagrams here. Otherwise the socket is broken.
+            // Either an ICMP error for an earlier datagram, which some systems report here, or a broken
+            // socket.
             Err(error) => {
                 self.shared.counters.receive_errors.one();
                 let now = Instant::now();

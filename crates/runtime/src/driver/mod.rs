@@ -1,5 +1,5 @@
-//! The loop of one member. It waits for a datagram, a frame, a timer or a call of the handle, gives that to the state machine, and
-//! carries out the outputs that follow. Nothing else carries out outputs.
+//! A member's event loop. It waits for a datagram, frame, timer or handle call, passes that input to the
+//! engine, and executes the resulting outputs. Only the driver executes outputs.
 
 mod datagrams;
 mod outputs;
@@ -44,28 +44,30 @@ use crate::tasks::seeds::{SeedLookup, run as look_up_seeds};
 use datagrams::Delayed;
 use outputs::gather;
 
-/// Datagrams taken before the timers get a turn.
+/// Maximum datagrams to read before running timers.
 const DATAGRAMS_PER_TURN: usize = 256;
-/// Datagrams taken before the timers after a stall: all that waits in the socket is read before anybody is suspected of silence (`D4`).
+/// The same limit after a stall. Queued heartbeats must be read before any peer is suspected (`D4`).
 const DATAGRAMS_AFTER_STALL: usize = 16_384;
 /// The process has stalled if a timer is this late.
 const STALL_THRESHOLD: Duration = Duration::from_millis(100);
-/// Records a second from which a member is busy: it then reads its socket every [`POLL_INTERVAL`] instead of waking for each datagram.
+/// Records per second at which a member becomes busy. It then polls every [`POLL_INTERVAL`] instead of waking
+/// for each datagram.
 const BUSY_FROM: f64 = 250.0;
-/// Records a second below which a member is not busy any more.
+/// Records per second below which a member stops being busy.
 const BUSY_UNTIL: f64 = 150.0;
-/// Time between two reads of the socket of a busy member.
+/// Polling interval of a busy member.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// How long [`Shared::second`] waits for something else to wake the driver. By default, heartbeats do so more often.
+/// How long [`Shared::second`] may be postponed to share another wakeup. Default heartbeats arrive within
+/// this time.
 const SECOND_SLACK: Duration = Duration::from_millis(1_100);
-/// Datagrams that the kernel did not take are tried again after this.
+/// Retry delay when the kernel's send buffer is full.
 const SEND_RETRY_DELAY: Duration = Duration::from_millis(1);
 
 /// Why the driver woke. Datagrams and deadlines are not recorded, because the driver checks them each time.
 #[derive(Default)]
 struct Woken {
     stream: Option<Box<StreamEvent>>,
-    /// Whether a call of the handle, or another task, has set [`Shared::wake`].
+    /// Whether a handle or another task has set [`Shared::wake`].
     is_called: bool,
 }
 
@@ -86,40 +88,40 @@ pub(crate) struct Driver {
     tasks: JoinSet<()>,
     accepting: JoinHandle<()>,
     stop_accepting: watch::Sender<bool>,
-    /// Streams of the state machine that this member has opened and that have not ended.
+    /// Number of outgoing gossip streams that are still open.
     opened: usize,
-    /// Streams that the driver could not open or write to. The state machine is still to be told that they are closed.
+    /// Streams that failed to open or write, and whose closure the engine has yet to receive.
     broken: Vec<StreamId>,
-    /// When the state machine wants to be called next.
+    /// The engine's next timer deadline.
     deadline: Mono,
     alarm: Alarm,
     /// When [`Shared::second`] is due.
     second: Instant,
-    /// When the socket is read next; none while the member is not busy.
+    /// When to poll the socket next. `None` unless the member is busy.
     poll_at: Option<Instant>,
-    /// Since when the driver has been reading its socket without emptying it.
+    /// When the driver started reading, if it has not drained the socket since.
     reading_since: Option<Instant>,
-    /// Records that pass through the member in a second.
+    /// The rate of records that this member handles.
     records_per_second: f64,
-    /// Sealed datagrams that the kernel has not taken yet.
+    /// Sealed datagrams that are waiting for space in the kernel's send buffer.
     send_queue: VecDeque<(SocketAddr, Vec<u8>)>,
     delayed: BinaryHeap<Reverse<Delayed>>,
-    /// Numbers the delayed datagrams, so that those due at the same time keep their order.
+    /// Sequence counter that preserves the order of delayed datagrams with equal deadlines.
     delayed_so_far: u64,
     /// Borrowed from the thread by [`Driver::with_buffers`]; empty while the driver waits.
     buffers: Buffers,
 }
 
-/// Space for one round of work. Old bytes may remain in it, which the next round overwrites.
+/// Scratch buffers for one iteration of the loop. Their contents may be stale.
 #[derive(Default)]
 struct Buffers {
-    /// Buffer into which a datagram is received.
+    /// The receive buffer.
     datagram: Vec<u8>,
-    /// Datagrams that arrived and are not handed in yet: their sources, and where they lie in `arrived_bytes`.
+    /// Source and range in `arrived_bytes` of each datagram that is buffered for the engine.
     arrived: Vec<(SocketAddr, Range<usize>)>,
     arrived_bytes: Vec<u8>,
     gathered: Vec<u8>,
-    /// What the state machine asks for, and where the bytes of each lie in `gathered`.
+    /// The engine's outputs, each with the range of its payload in `gathered`.
     outputs: Vec<(Output, Range<usize>)>,
     /// The engine's outputs for the messenger.
     for_messenger: Vec<FromEngine>,
@@ -128,11 +130,11 @@ struct Buffers {
 }
 
 thread_local! {
-    /// The members of a thread work one after the other, so they share their buffers.
+    /// Members on one thread never run concurrently, so they share their buffers.
     static BUFFERS: Cell<Buffers> = Cell::default();
 }
 
-/// Runs a driver until it ends, and then reports the end, also after a panic.
+/// Runs a driver to completion, and notifies the listener that it stopped, even after a panic.
 pub(crate) async fn supervise(shared: Arc<Shared>, listener: Arc<dyn Listener>, driver: Box<Driver>) {
     if let Err(error) = tokio::spawn(driver.run()).await {
         let reason = error.try_into_panic().map_or_else(|e| e.to_string(), |p| panic_text(p.as_ref()));
@@ -146,7 +148,7 @@ pub(crate) async fn supervise(shared: Arc<Shared>, listener: Arc<dyn Listener>, 
         }
         listener.stopped();
     }));
-    // A listener that panics now has nobody left to tell.
+    // A panic in these final callbacks cannot be reported anywhere.
     drop(last_words);
     lock(&shared.process).take();
     shared.phase.send_replace(Phase::Stopped);
@@ -202,12 +204,12 @@ impl Driver {
         }
     }
 
-    /// What a task beside the driver needs to accept connections for it.
+    /// Returns an acceptor that passes its streams to this driver.
     pub(crate) fn acceptor(&self) -> Acceptor {
         Acceptor { streams: self.stream_host.clone(), messages: Arc::clone(&self.messages) }
     }
 
-    /// Runs a task beside the member. If the task still runs when the member stops, it is aborted.
+    /// Spawns a background task, which is aborted when the member stops.
     pub(crate) fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
         self.tasks.spawn(task);
     }
@@ -216,37 +218,39 @@ impl Driver {
     async fn run(mut self: Box<Driver>) {
         self.with_buffers(|driver| driver.turn(|_, _| ()));
         while !self.shared.is_stopping() {
-            // Calls without a pause must not keep the other tasks of this thread waiting.
+            // Yield occasionally, so that a steady flow of calls cannot starve the other tasks on this
+            // thread.
             consume_budget().await;
             let woken = self.wait().await;
             self.with_buffers(|driver| driver.work(woken));
         }
         self.with_buffers(Driver::give_locks_back);
-        // Boxed, because the task would otherwise keep memory for this future all the time.
+        // Boxed, because the task would otherwise reserve memory for this future for its whole life.
         Box::pin(self.end()).await;
     }
 
-    /// Lends the driver the buffers of this thread. If `work` panics, they are dropped with their contents.
+    /// Runs `work` with this thread's buffers. A panic drops them, so no stale contents remain.
     fn with_buffers(&mut self, work: impl FnOnce(&mut Driver)) {
         self.buffers = BUFFERS.take();
         work(self);
         BUFFERS.set(take(&mut self.buffers));
     }
 
-    /// Does all that there is to do until the next wait.
+    /// Runs one iteration of the loop: streams, handle calls, datagrams, then timers.
     fn work(&mut self, woken: Woken) {
         let has_read_much = woken.stream.is_some() && self.stream_events(woken.stream);
         if woken.is_called {
             let messages = Arc::clone(&self.messages);
             self.turn(|gossip, now| {
-                // Under the lock, as in `Handle::begin_leave`: the state machine hears all in order.
+                // Hold the engine's lock, as `Handle::begin_leave` does, so that the engine receives these
+                // outputs in order.
                 messages.take_for_engine().into_iter().for_each(|wanted| gossip.handle_messages(now, wanted));
             });
             for (to, plain) in self.messages.take_datagrams() {
                 self.transmit(to, &plain);
             }
         }
-        // While frames keep this task busy, tokio does not learn that datagrams have arrived.
+        // While this task is busy with frames, tokio does not update the socket's readiness.
         let next = if self.poll_at.is_some() || has_read_much { Udp::receive_direct } else { Udp::receive };
         let mut is_empty = self.receive(DATAGRAMS_PER_TURN, next);
         self.flush_queue();
@@ -294,7 +298,8 @@ impl Driver {
         let at = self.poll_at.or(timers);
         let awaits_datagrams = pause.is_none() && self.poll_at.is_none();
         let mut alarm = pin!(self.alarm.ring(at, self.shared.origin));
-        // One poll for all is much cheaper than a `select!` of as many futures, and most of what an idle member does is to wait.
+        // One hand-written poll is much cheaper than `select!`, and waiting dominates an idle member's CPU
+        // time.
         poll_fn(|context| {
             let stream = match self.stream_events.poll_recv(context) {
                 Poll::Ready(event) => event,
@@ -311,8 +316,8 @@ impl Driver {
         .await
     }
 
-    /// A wake-up costs as much as handling several records. So a busy member sleeps for [`POLL_INTERVAL`] whatever arrives, is written or is
-    /// due, and then does all of it at once.
+    /// Switches between wakeups and polling. A wakeup costs as much as handling several records, so a busy
+    /// member sleeps for [`POLL_INTERVAL`] and then handles all datagrams, writes and timers in one batch.
     fn pace(&mut self, now: Instant, is_empty: bool) {
         let was_busy = self.poll_at.is_some();
         let is_busy = self.records_per_second >= if was_busy { BUSY_UNTIL } else { BUSY_FROM };
@@ -330,12 +335,12 @@ impl Driver {
         }
     }
 
-    /// How late the timer is; none if it is not due.
+    /// How overdue the engine's timer is, or `None` if it is not due.
     fn late_by(&self) -> Option<Duration> {
         Instant::now().checked_duration_since(self.shared.instant(self.deadline)?)
     }
 
-    /// Changes the state machine once, and carries out the outputs until `Wait` without the lock.
+    /// Applies `input` to the engine, then executes its outputs outside the lock until it returns `Wait`.
     fn turn(&mut self, input: impl FnOnce(&mut Gossip, Now)) {
         let mut input = Some(input);
         loop {
@@ -361,7 +366,8 @@ impl Driver {
         }
     }
 
-    /// Tells the member that grants locks that those of this member are free, so that nobody has to wait until they run out.
+    /// Releases this member's locks at the coordinator, so that waiters need not wait for the lease to
+    /// expire.
     fn give_locks_back(&mut self) {
         let Buffers { output, gathered, outputs, .. } = &mut self.buffers;
         let has_output = self.shared.at_end(|gossip, now| {
@@ -372,7 +378,7 @@ impl Driver {
         }
     }
 
-    /// Ends all tasks and closes the sockets: the port is free when this is done.
+    /// Stops all tasks and closes the sockets. The port is free when this completes.
     async fn end(mut self) {
         drop((self.streams, self.stream_events));
         self.stop_accepting.send_replace(true);
@@ -387,7 +393,8 @@ impl Driver {
                 self.listener.event(Event::Logged(LogRecord { level: LogLevel::Warn, text, facts }));
             }
         }
-        // Dropped last: the next run with this configuration waits for the port, and then needs the folder of the store.
+        // Release the port last. A replacement process waits for the port, and then expects the storage
+        // directory to be unlocked.
         drop(self.udp);
     }
 }

@@ -1,4 +1,5 @@
-//! Carries out what the state machine asks for. Its outputs are gathered under its lock, and carried out without it.
+//! Executes the engine's outputs. They are collected under the engine's lock, and executed after it is
+//! released.
 
 use std::mem::take;
 use std::ops::Range;
@@ -14,9 +15,9 @@ use crate::shared::Phase;
 use crate::sync::lock::panic_text;
 use crate::tasks::liveness;
 
-/// Most bytes of outputs that are gathered before the lock is released.
+/// Maximum output bytes to collect before releasing the lock.
 const GATHER_BYTES: usize = 256 * 1024;
-/// Most outputs that are gathered before the lock is released.
+/// Maximum outputs to collect before releasing the lock.
 const GATHER_MAX: usize = 1_024;
 
 impl Driver {
@@ -29,7 +30,7 @@ impl Driver {
                 Output::Transmit { to } => self.transmit(to, plain),
                 Output::Open { stream, to } => self.open(stream, to),
                 Output::Send { stream } => self.send_frame(stream, plain.to_vec()),
-                // The stream closes once it has sent what waits. Its events are ignored from now on.
+                // The task writes its queued frames and then closes. Its further events are ignored.
                 Output::Close { stream } => drop(self.streams.remove(&stream)),
                 Output::Persist(batch) => {
                     if let Some(writer) = &self.writer {
@@ -72,8 +73,8 @@ impl Driver {
     }
 }
 
-/// Adds outputs, each with the place of its bytes in `gathered`, until `Wait`, whose time is returned. None means that the limits were
-/// reached first, and that more outputs follow.
+/// Polls the engine, appending outputs to `outputs` and their payloads to `gathered`. Returns the deadline of
+/// `Wait`, or `None` if a limit was reached first and more outputs remain.
 pub(super) fn gather(
     gossip: &mut Gossip,
     now: Now,

@@ -1,4 +1,4 @@
-//! The driver's side of streams: it handles their events, and hands them frames to send.
+//! Connects the engine to the stream tasks.
 
 use std::net::SocketAddr;
 
@@ -9,9 +9,10 @@ use super::Driver;
 use crate::metrics::Count;
 use crate::stream::{EVENTS_MAX, FRAMES_MAX, StreamEvent};
 
-/// Most streams that this member opens at a time.
+/// Maximum concurrent outgoing streams.
 const OPENED_MAX: usize = 256;
-/// Bytes of frames after which datagrams and timers get a turn, so that heartbeats do not wait behind a bulk transfer (`D17`).
+/// Frame bytes to handle before returning to datagrams and timers, so that a bulk transfer does not delay
+/// heartbeats (`D17`).
 const FRAME_BYTES_PER_TURN: usize = 16 * 1024;
 
 impl Driver {
@@ -38,7 +39,7 @@ impl Driver {
         }
     }
 
-    /// Handles this event and those that wait behind it. Returns true if it stopped after [`FRAME_BYTES_PER_TURN`].
+    /// Handles `first` and any queued events. Returns true if it stopped at [`FRAME_BYTES_PER_TURN`].
     pub(super) fn stream_events(&mut self, first: Option<Box<StreamEvent>>) -> bool {
         let (mut first, mut bytes) = (first, 0);
         for _ in 0..=EVENTS_MAX {
@@ -70,7 +71,7 @@ impl Driver {
                 self.turn(|gossip, now| gossip.handle_stream_writable(now, stream));
             }
             StreamEvent::Closed(stream) => {
-                // The protocol names the streams it opens with even numbers.
+                // Outgoing streams have even IDs.
                 if stream.0.is_multiple_of(2) {
                     self.opened = self.opened.saturating_sub(1);
                 }
@@ -78,7 +79,7 @@ impl Driver {
                     self.turn(|gossip, now| gossip.handle_stream_closed(now, stream));
                 }
             }
-            // The protocol has closed it already.
+            // The engine has already closed this stream.
             StreamEvent::Opened(_) | StreamEvent::Frame(..) | StreamEvent::Writable(_) => {}
         }
     }

@@ -1,4 +1,4 @@
-//! Calls of the [`Handle`] for messages: broadcasts, messages to one member, requests and queries.
+//! The [`Handle`] methods for broadcasts, direct messages, requests and queries.
 
 use std::time::Duration;
 
@@ -11,15 +11,16 @@ use super::Handle;
 use crate::error::Error;
 
 impl Handle {
-    /// Calls the messenger under its lock, then writes the queued frames. Calls without a method of their own use this.
+    /// Calls the messenger under its lock, then writes the queued frames.
     ///
     /// # Errors
-    /// [`Error::Stopped`]; [`Error::Failed`] if it panicked, now or before.
+    /// [`Error::Stopped`], or [`Error::Failed`] if this or an earlier call panicked.
     pub fn with_messenger<R>(&self, call: impl FnOnce(&mut Messenger, Mono) -> R) -> Result<R, Error> {
         self.messages.with_messenger(call)
     }
 
-    /// Like [`Handle::with_messenger`], but queued frames are only written by the next [`Handle::flush_messages`].
+    /// Like [`Handle::with_messenger`], but queued frames are only written by the next
+    /// [`Handle::flush_messages`].
     ///
     /// # Errors
     /// As [`Handle::with_messenger`].
@@ -30,7 +31,8 @@ impl Handle {
         self.messages.with_messenger_deferred(call)
     }
 
-    /// Resolves a member name in the engine, then calls the messenger with that member as [`Handle::with_messenger_deferred`] does.
+    /// Resolves a member name in the engine, then calls the messenger with that member as
+    /// [`Handle::with_messenger_deferred`] does.
     ///
     /// # Errors
     /// [`Error::Call`]: unknown member, or the error of `call`; [`Error::Stopped`].
@@ -39,7 +41,8 @@ impl Handle {
         name: &str,
         call: impl Fn(&mut Messenger, Mono, &Member) -> Result<R, CallError>,
     ) -> Result<R, Error> {
-        // The messenger's view lags behind the engine, so it would still accept a message for a member that is gone.
+        // The messenger's view lags behind the engine, so it would still accept a message for a member that
+        // is gone.
         let member = self.shared.with(|gossip, _| gossip.request_target(name))??;
         let mut called = self.with_messenger_deferred(|messenger, now| call(messenger, now, &member))?;
         if called == Err(CallError::UnknownMember) {
@@ -50,11 +53,11 @@ impl Handle {
         Ok(called?)
     }
 
-    /// Broadcasts to all other members. The message leaves with the next [`Handle::flush_messages`]. The caller must pass it to the
-    /// subscribers of this member.
+    /// Queues a broadcast to all peers, which the next [`Handle::flush_messages`] sends. The caller must
+    /// deliver it to local subscribers.
     ///
     /// # Errors
-    /// [`Error::Call`]: topic, payload, left; [`Error::Stopped`].
+    /// [`Error::Call`] for an invalid topic or payload, or after leaving; [`Error::Stopped`].
     pub fn publish(&self, topic: &str, payload: &[u8]) -> Result<Published, Error> {
         self.publish_traced(topic, (payload, &[]))
     }
@@ -65,12 +68,12 @@ impl Handle {
     /// As [`Handle::publish`].
     pub fn publish_traced(&self, topic: &str, message: (&[u8], &[u8])) -> Result<Published, Error> {
         let seal = &self.messages.seal;
-        // A message that fills a chunk leaves with this call, and must reach members that came a moment ago.
+        // A message that fills a chunk is sent immediately, and must reach members that have just joined.
         self.messages.renew_view();
         Ok(self.with_messenger(|messenger, now| messenger.publish_traced(now, topic, message, seal))??)
     }
 
-    /// Sends what was published since the last call, as one chunk.
+    /// Sends the broadcasts queued since the last call, as one chunk.
     ///
     /// # Errors
     /// [`Error::Stopped`].
@@ -79,11 +82,11 @@ impl Handle {
         self.with_messenger(|messenger, now| messenger.flush(now, &self.messages.seal))
     }
 
-    /// Waits until all live members have the message that was published under this number. `Event::Confirmed` with the returned number
-    /// follows, at the latest after `timeout`.
+    /// Starts waiting until all live members have the broadcast `number`. `Event::Confirmed` with the
+    /// returned number follows within `timeout`.
     ///
     /// # Errors
-    /// [`Error::Call`]: too many waits; [`Error::Stopped`].
+    /// [`Error::Call`] if too many waits are pending; [`Error::Stopped`].
     pub fn published(&self, number: u64, timeout: Duration) -> Result<u64, Error> {
         self.messages.refresh_view();
         let wait = self.with_messenger(|messenger, now| messenger.wait_for_delivery(now, number, timeout))?;
@@ -91,11 +94,12 @@ impl Handle {
         Ok(wait.ok_or(CallError::TooMany { what: "calls waiting for acknowledgements", max })?)
     }
 
-    /// Queries every live member with these tags. `Event::AnswerReceived` and `Event::QueryEnded` with the returned number follow.
-    /// `message` is the payload with its trace context, which may be empty.
+    /// Queries every live member with these tags. `Event::AnswerReceived` and `Event::QueryEnded` with the
+    /// returned number follow. `message` is the payload with its trace context, which may be empty.
     ///
     /// # Errors
-    /// [`Error::Call`]: topic, payload, tags, too many, left; [`Error::Stopped`].
+    /// [`Error::Call`] for an invalid topic, payload or filter, for too many queries, or after leaving;
+    /// [`Error::Stopped`].
     pub fn query(
         &self,
         topic: &str,
@@ -112,8 +116,9 @@ impl Handle {
         })??)
     }
 
-    /// Rejects incoming requests and queries from now on, because this member leaves within `timeout`. [`Handle::leave`] does so too, but
-    /// may start later. Returns whether answers or messages of this member are still in flight.
+    /// Rejects incoming requests and queries from now on, because this member leaves within `timeout`.
+    /// [`Handle::leave`] does so too, but may start later. Returns whether answers or messages of this member
+    /// are still in flight.
     ///
     /// # Errors
     /// [`Error::Stopped`].
@@ -129,7 +134,8 @@ impl Handle {
         })?
     }
 
-    /// Handles bytes read from a stream that the listener adopted. False if they are malformed: the listener must then close the stream.
+    /// Handles bytes read from an adopted stream. Returns false if they are malformed, and the listener must
+    /// then close the stream.
     pub fn received(&self, stream: u32, bytes: &[u8]) -> bool {
         self.messages.received(stream, bytes)
     }

@@ -1,4 +1,4 @@
-//! The handle of one member. Each call locks the state machine, changes it once, wakes the driver and returns a value.
+//! The public handle of a member. A call locks the engine, applies one command, wakes the driver and returns.
 
 mod messages;
 
@@ -20,10 +20,11 @@ use crate::net::resolve::check_seeds;
 use crate::shared::{Phase, SeedNames, Shared};
 use crate::sync::lock::lock;
 
-/// The state machine ends a leave when its timeout is over. If the driver is stuck, the member is stopped this much later.
+/// Grace period after a leave's timeout. The engine normally finishes on time, so this matters only if the
+/// driver is stuck.
 const LEAVE_SLACK: Duration = Duration::from_millis(250);
 
-/// Stops the cluster when the last handle goes.
+/// Stops the member when the last handle is dropped.
 struct Guard(Arc<Shared>);
 
 impl Drop for Guard {
@@ -32,9 +33,10 @@ impl Drop for Guard {
     }
 }
 
-/// One running member. Clones are the same member; when the last is dropped the member stops. After a stop every command
-/// fails with [`Error::Stopped`]. Commands are synchronous and wait for nothing but the lock, which is held for
-/// microseconds; futures may be awaited on any executor.
+/// A handle to a running member. Clones refer to the same member, which stops when the last one is dropped.
+///
+/// Commands are synchronous, and block only on the engine's lock, which is held for microseconds. After a
+/// stop they fail with [`Error::Stopped`]. Futures can be awaited on any executor.
 #[derive(Clone)]
 pub struct Handle {
     pub(crate) shared: Arc<Shared>,
@@ -47,17 +49,17 @@ impl Handle {
         Handle { _guard: Arc::new(Guard(Arc::clone(&shared))), shared, messages }
     }
 
-    /// Any mutation of the state machine: lock, one call, wake the driver. What has no method of its own goes here.
+    /// Runs `f` on the engine under its lock, then wakes the driver.
     ///
     /// # Errors
-    /// [`Error::Stopped`]; [`Error::Failed`] if it panicked, now or before.
+    /// [`Error::Stopped`], or [`Error::Failed`] if this or an earlier call panicked.
     pub fn update<R>(&self, f: impl FnOnce(&mut Gossip, Now) -> R) -> Result<R, Error> {
         let value = self.shared.with(f);
         self.shared.wake.set();
         value
     }
 
-    /// Like [`Handle::update`], but does not wake a busy driver, which looks for writes by itself.
+    /// Like [`Handle::update`], but does not wake a busy driver, which polls for writes.
     ///
     /// # Errors
     /// As [`Handle::update`].
@@ -69,7 +71,7 @@ impl Handle {
         value
     }
 
-    /// Any look at the state machine under the lock; the driver is not woken. Keep it short.
+    /// Reads from the engine under its lock, without waking the driver. `f` should return quickly.
     ///
     /// # Errors
     /// As [`Handle::update`].
@@ -77,7 +79,8 @@ impl Handle {
         self.shared.with(|gossip, now| f(gossip, now))
     }
 
-    /// A copy of the value of a state key. Cheaper than [`Handle::read`], which also reads the clocks that leases need.
+    /// A copy of the value of a state key. Cheaper than [`Handle::read`], which also reads the clocks that
+    /// leases need.
     ///
     /// # Errors
     /// As [`Handle::update`].
@@ -85,7 +88,7 @@ impl Handle {
         self.shared.locked(|gossip, now| gossip.value(now, key).map(<[u8]>::to_vec))
     }
 
-    /// Counters and present values. Stays readable after a stop, without the protocol's part.
+    /// Returns the current metrics. After a stop, the engine's metrics are zero.
     pub fn metrics(&self) -> Metrics {
         let host = self.shared.counters.read();
         let mut protocol = self.read(|gossip, now| gossip.metrics(now)).unwrap_or_default();
@@ -95,7 +98,7 @@ impl Handle {
         Metrics { protocol, host, messenger: self.messages.metrics() }
     }
 
-    /// What is wrong with this member and around it.
+    /// Runs a health check.
     ///
     /// # Errors
     /// [`Error::Stopped`]; [`Error::Failed`].
@@ -103,8 +106,8 @@ impl Handle {
         Ok(health::judge(&self.shared)?.0)
     }
 
-    /// Replaces the seeds. They are resolved in the background, and the member joins by them. `kept` are seeds of earlier calls: they are
-    /// greeted too, but do not decide when this join ends.
+    /// Replaces the seeds, then resolves and joins them in the background. `kept` are seeds from earlier
+    /// calls. They are contacted too, but do not affect when this join completes.
     ///
     /// # Errors
     /// [`Error::Stopped`]; [`Error::Option`] for a seed that is not `host:port`.
@@ -119,11 +122,11 @@ impl Handle {
         Ok(())
     }
 
-    /// Replaces the cluster keys: the first one encrypts, all of them decrypt. Streams of a removed key are closed, and this member
-    /// reopens its own streams under a new first key.
+    /// Replaces the cluster keys: the first one encrypts, all of them decrypt. Streams of a removed key are
+    /// closed, and this member reopens its own streams under a new first key.
     ///
     /// # Errors
-    /// [`Error::Keys`]: none given, too many, or the cluster is not sealed; [`Error::Stopped`].
+    /// [`Error::Keys`] if the keys are invalid or the member was started without keys; [`Error::Stopped`].
     pub fn set_keys(&self, keys: &[[u8; 32]]) -> Result<(), Error> {
         if self.is_stopped() {
             return Err(self.shared.stopped_error());
@@ -133,13 +136,13 @@ impl Handle {
         Ok(())
     }
 
-    /// Leaves the cluster: lets the others know, answers the queries accepted before, both within `timeout`, and then stops. A second call
-    /// does no harm.
+    /// Leaves gracefully, then stops. Within `timeout`, it notifies the peers and finishes the queries
+    /// already accepted. Idempotent.
     pub async fn leave(&self, timeout: Duration) {
         let process = lock(&self.shared.process).clone();
         let is_busy = self.begin_leave(timeout);
         let begun = self.update(|gossip, now| gossip.leave(now, timeout));
-        // An answer to a peer may need the messenger.
+        // Keep the messenger open while responses to peers are pending.
         if !matches!(is_busy, Ok(true)) {
             let _ = self.messages.with_messenger(|messenger, _| messenger.close());
         }
@@ -155,10 +158,11 @@ impl Handle {
         self.stop().await;
     }
 
-    /// Waits until every write so far would survive a loss of power, at most `timeout`; false if the time is over.
+    /// Waits until all earlier writes are durable. Returns false if `timeout` expires first.
     ///
     /// # Errors
-    /// [`Error::NoStorage`]; [`Error::StorageFails`] while the disk fails; [`Error::Stopped`] if the member ends first.
+    /// [`Error::NoStorage`]; [`Error::StorageFails`] while the disk is failing; [`Error::Stopped`] if the
+    /// member stops first.
     pub async fn flush(&self, timeout: Duration) -> Result<bool, Error> {
         if !self.shared.has_storage {
             return Err(Error::NoStorage);
@@ -185,18 +189,18 @@ impl Handle {
         task.await.map_err(|error| Error::Failed(error.to_string()))?
     }
 
-    /// Stops at once; others see a crash. Resolves when the sockets are closed and the port is free. Idempotent.
+    /// Stops immediately, which peers see as a crash. Resolves when the port is free. Idempotent.
     pub async fn stop(&self) {
         self.shared.begin_stop();
         self.shared.reached(Phase::Stopped).await;
     }
 
-    /// Asks for a stop without waiting, from any thread.
+    /// Requests a stop without waiting for it. Can be called from any thread.
     pub fn begin_stop(&self) {
         self.shared.begin_stop();
     }
 
-    /// Whether a stop was asked for or the member has failed.
+    /// Whether a stop was requested or the member has failed.
     pub fn is_stopped(&self) -> bool {
         self.shared.is_stopping()
     }

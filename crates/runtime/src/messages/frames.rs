@@ -8,17 +8,18 @@ use hearsay_proto::wire::{HEADER_BYTES, peek_header};
 
 use crate::seal::{Cause, FrameOpener, Sealer};
 
-/// Header flag of a frame that ends with the BLAKE3 digest of the chunk behind it (`H4`). Only streams with the Noise handshake have it.
+/// Header flag of a frame that ends with the BLAKE3 digest of the following chunk (`H4`). Only encrypted
+/// streams use it.
 pub(super) const HAS_DIGEST: u8 = 0x80;
-/// Bytes of the field before a frame that says how long it is.
+/// Size of a frame's length prefix.
 const LENGTH_BYTES: usize = 4;
 /// The buffer for a partial frame or chunk grows by this multiple of the bytes received so far.
 const GROWTH: usize = 3;
 
-/// Splits the bytes of a stream into frames and the chunks behind them.
+/// An incremental parser for the frames and chunks of a message stream.
 pub(crate) struct Frames {
     opener: FrameOpener,
-    /// Longest plain frame, header included.
+    /// Maximum plaintext length of a frame, including its header.
     frame_bytes_max: usize,
     /// The received part of an incomplete frame or chunk.
     rest: Vec<u8>,
@@ -30,9 +31,10 @@ pub(crate) struct Frames {
 
 /// A whole frame or chunk.
 pub enum Piece<'a> {
-    /// An authentic frame, without its header.
+    /// An authenticated frame, without its header.
     Frame(&'a [u8]),
-    /// A chunk that is still sealed. `needs_current_key`: its frame had no digest although the stream can carry one.
+    /// A chunk that is still sealed. `needs_current_key` is set if the stream is encrypted and the chunk's
+    /// frame had no digest.
     Chunk { announced: Announced, sealed: Cow<'a, [u8]>, needs_current_key: bool },
 }
 
@@ -41,10 +43,11 @@ impl Frames {
         Frames { opener, frame_bytes_max, rest: Vec::new(), frame: Vec::new(), chunk: None, digest: None }
     }
 
-    /// Splits received bytes. `each` returns whether a chunk follows its frame. Only pieces that span several reads are copied.
+    /// Parses received bytes and calls `each` for every complete piece. `each` returns the chunk that a frame
+    /// announces, if any. Only pieces that span several reads are copied.
     ///
     /// # Errors
-    /// Close the stream. The cause is none if `each` has failed.
+    /// The stream must be closed. The cause is `None` if `each` failed.
     pub(crate) fn take(
         &mut self,
         sealer: &Sealer,
@@ -109,7 +112,8 @@ impl Frames {
         Ok(body)
     }
 
-    /// Length of the frame or chunk that starts here, including a frame's length prefix. `None` if the prefix is incomplete.
+    /// Length of the frame or chunk that starts here, including a frame's length prefix. `None` if the prefix
+    /// is incomplete.
     fn length(&self, sealer: &Sealer, bytes: &[u8]) -> Result<Option<usize>, Cause> {
         if let Some(announced) = self.chunk {
             return Ok(Some(announced.bytes));

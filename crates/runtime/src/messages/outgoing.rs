@@ -1,4 +1,4 @@
-//! Streams that this member opens. Its messages go out on them, as sealed frames and the chunks that follow these.
+//! Outgoing message streams, which carry this member's frames and chunks.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice};
@@ -25,19 +25,19 @@ use crate::stream::Open;
 use crate::stream::handshake::{self, Opened};
 use crate::sync::lock::lock;
 
-/// Time to connect, and time for the other end to prove itself.
+/// Combined timeout for connecting and the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest time without write progress while data is queued.
+/// Maximum time without write progress while data is queued.
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
-/// Most pieces that are sealed but not yet written, and most frames taken from the messenger in one batch.
+/// Maximum sealed pieces waiting to be written, and maximum frames taken from the messenger per batch.
 const READY_MAX: usize = 32;
 const FRAMES_MAX: usize = 1_024;
-/// Most bytes that are sealed and not written yet, unless a single frame with its chunk is longer.
+/// Maximum sealed bytes waiting to be written. A single frame with its chunk may exceed this.
 const READY_BYTES: usize = 1 << 20;
 /// Frames are sealed into one piece until it has this many bytes.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Sealed frames that follow each other, and the chunk behind the last one.
+/// Consecutive sealed frames, and the chunk that the last one announces.
 #[derive(Default)]
 struct Piece {
     frames: Vec<u8>,
@@ -58,7 +58,7 @@ impl Piece {
 struct Writer {
     sealer: FrameSealer,
     ready: VecDeque<Piece>,
-    /// Bytes of the first piece that are written.
+    /// Bytes of the first piece that have been written.
     gone: usize,
     /// Whether the last write would have blocked.
     is_full: bool,
@@ -170,7 +170,8 @@ impl Writer {
 }
 
 impl Outgoing {
-    /// Writes queued frames on the calling thread. If the socket would block, the stream's task writes the rest.
+    /// Writes queued frames on the calling thread. If the socket would block, the stream's task writes the
+    /// rest.
     pub(super) fn write(&self, messages: &Messages) {
         let mut writer = lock(&self.writer);
         if writer.is_full {
@@ -190,13 +191,13 @@ impl Outgoing {
         self.kick.notify_one();
     }
 
-    /// Closes the stream once all frames taken for it are written.
+    /// Closes the stream after writing its pending frames.
     pub(super) fn close(&self) {
         self.closing.store(true, Ordering::Release);
         self.kick.notify_one();
     }
 
-    /// Writes and reads until one end closes the stream.
+    /// Writes and reads until either side closes the stream.
     async fn serve(&self, messages: &Messages, mut frames: Frames) -> io::Result<()> {
         let mut bytes = vec![0; 4_096];
         let mut rotations = messages.shared.sealer.rotations();
@@ -250,7 +251,7 @@ impl Outgoing {
     }
 }
 
-/// Opens a stream to a member and serves it until it ends.
+/// Opens a stream to a member and serves it until it closes.
 pub(super) async fn open(messages: Arc<Messages>, peer: Peer, stream: u64) {
     let opened = async {
         messages.shared.faults.hold_frame(Way::Out).await;
@@ -280,7 +281,8 @@ pub(super) async fn open(messages: Arc<Messages>, peer: Peer, stream: u64) {
     });
     let opened = messages.with_messenger(|messenger, now| {
         messenger.handle_opened(now, peer.id, stream, &answer)?;
-        // The stream is registered only after the messenger accepts it, because it must not replace a newer one.
+        // The stream is registered only after the messenger accepts it, because it must not replace a newer
+        // one.
         lock(&messages.outgoing).insert(peer.id, Arc::clone(&out));
         Ok::<(), Malformed>(())
     });
@@ -309,7 +311,8 @@ struct Connected {
     answer: Vec<u8>,
 }
 
-/// Connects and runs the handshake. None unless the other end proves that it is the process `to`, and not a later one at its address.
+/// Connects and runs the handshake. Returns `None` unless the peer is the instance `to`, as opposed to a
+/// successor at its address.
 async fn connect(messages: &Messages, to: &Peer) -> Option<Connected> {
     let shared = &*messages.shared;
     let mut socket = socket::connect(to.address).await.ok()?;

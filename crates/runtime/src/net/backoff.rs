@@ -1,17 +1,16 @@
-//! Back-off for a socket that keeps failing. After eleven pauses it is given up.
+//! Pauses reads from a socket that keeps failing, and eventually gives up on it.
 
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
-/// Errors in a row before a pause.
+/// Consecutive errors that trigger a pause.
 const ERRORS_MAX: u32 = 64;
-/// The first pause; each further one is twice as long, up to a second.
 const FIRST_DELAY: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Pauses in a row before the socket is given up, after about four seconds.
+/// Consecutive pauses before the socket is declared broken, which takes about four seconds.
 const TRIES_MAX: u32 = 11;
 
-/// Errors of one socket since it last worked.
+/// A socket's errors since its last successful read.
 #[derive(Default)]
 pub(crate) struct Backoff {
     errors: u32,
@@ -20,14 +19,14 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    /// Records that the socket works.
+    /// Resets the error count after a successful read.
     pub(crate) fn works(&mut self) {
         *self = Backoff::default();
     }
 
-    /// Records an error. True if the socket is to be given up.
+    /// Records an error. Returns true if the socket must be declared broken.
     pub(crate) fn fails(&mut self, now: Instant, error: ErrorKind) -> bool {
-        // Windows can report each datagram to a closed port this way. That says nothing about this socket.
+        // Windows can report this for each datagram sent to a closed port. The socket itself still works.
         if error == ErrorKind::ConnectionReset {
             return false;
         }
@@ -42,7 +41,7 @@ impl Backoff {
         self.tries >= TRIES_MAX
     }
 
-    /// The end of the present pause.
+    /// When the current pause expires, if reads are paused.
     pub(crate) fn until(&self, now: Instant) -> Option<Instant> {
         self.until.filter(|until| *until > now)
     }
@@ -52,7 +51,7 @@ impl Backoff {
 mod tests {
     use super::*;
 
-    /// Fails until there is a pause. Returns its length, and whether the socket is given up.
+    /// Records errors until a pause starts. Returns its length, and whether the socket is declared broken.
     fn one_try(pause: &mut Backoff, now: Instant) -> (Duration, bool) {
         let mut is_given_up = false;
         while pause.until(now).is_none() {

@@ -1,5 +1,5 @@
-//! Signs of trouble that the sockets of a member show: packets that cannot be decrypted, streams that cannot be connected, and what was
-//! dropped for overload. All of it is bounded and forgotten after a while, since outsiders can send whatever they like.
+//! Records socket problems for the health checks: undecryptable packets, failed connections and overload. All
+//! records are bounded and expire, because unauthenticated senders can cause them.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -9,25 +9,25 @@ use std::time::{Duration, Instant};
 use crate::seal::Mismatch;
 use crate::sync::lock::lock;
 
-/// Packets that cannot be decrypted are reported from this number on, until none has come for [`STRANGERS_TTL`].
+/// Minimum undecryptable packets to report. The count resets after [`STRANGERS_TTL`] without one.
 const STRANGERS_MIN: u64 = 3;
 const STRANGERS_TTL: Duration = Duration::from_secs(60);
-/// Addresses remembered for each cause, as examples.
+/// Maximum example addresses per cause.
 const EXAMPLES_MAX: usize = 4;
-/// Most addresses of which failed streams and inquiries are remembered; the oldest goes.
+/// Maximum addresses with recorded failures or inquiries. The least recently updated one is evicted.
 const PEERS_MAX: usize = 64;
-/// Streams to an address are reported as failing after this time.
+/// How long streams to an address must fail before that is reported.
 const NO_STREAM_TIMEOUT: Duration = Duration::from_secs(4);
-/// An address is forgotten when nothing was recorded about it for this time.
+/// An address's record expires after this long without an update.
 const PEERS_TTL: Duration = Duration::from_secs(120);
-/// Samples of the count of dropped packets that are remembered.
+/// Number of recent samples in which overload is detected.
 const SAMPLES: u32 = 12;
-/// A member is overloaded if that count grew in this many of the samples.
+/// A member is overloaded if it dropped packets in at least this many of those samples.
 const OVERLOADED_MIN: u32 = 3;
 /// Time between two samples.
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Packets that could not be decrypted, for one of the causes.
+/// Statistics of the undecryptable packets with one cause.
 #[derive(Clone, Debug)]
 pub(crate) struct Strangers {
     pub(crate) count: u64,
@@ -35,18 +35,18 @@ pub(crate) struct Strangers {
     last_at: Instant,
 }
 
-/// Who answers at an address that was asked over a stream.
+/// What a TCP inquiry found at an address.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Answerer {
-    /// No connection could be made, for this reason.
+    /// No member is reachable, for the given reason.
     Unreachable(String),
-    /// The handshake was read and the connection closed without an answer, as a member with other keys does.
+    /// The peer read the handshake and closed without a response, like a member with other keys.
     Silent,
-    /// Connections are closed whatever is sent on them, as by a proxy with no member behind it.
+    /// The peer closes every connection, like a proxy without a backend.
     EmptyProxy,
-    /// A connection was made, and nothing happened on it: the process there stands still, or is another program.
+    /// The peer accepted the connection but never responded. It is a paused process or another program.
     Still,
-    /// A member that this one cannot understand, because it has another label or other keys.
+    /// A member with a different label or key configuration.
     Other(Mismatch),
     /// A member of this cluster.
     Member,
@@ -54,12 +54,11 @@ pub(crate) enum Answerer {
 
 #[derive(Clone, Debug)]
 struct Peer {
-    /// When something was recorded last.
     updated_at: Instant,
-    /// When the first stream failed since the last one that worked.
+    /// Time of the first failure since the last successful connection.
     failing_since: Option<Instant>,
     failures: u64,
-    /// Who answers, and since when.
+    /// The latest diagnosis, and when it was first made.
     answerer: Option<(Instant, Answerer)>,
 }
 
@@ -74,11 +73,11 @@ pub(crate) struct NoStream {
 
 #[derive(Default)]
 struct Load {
-    /// The count of dropped packets at the last sample.
+    /// Total dropped packets at the last sample.
     dropped: Option<u64>,
-    /// One bit for each of the last samples, set if packets were dropped since the sample before.
+    /// One bit per recent sample, set if packets were dropped in that sample's interval.
     grew: u32,
-    /// Packets dropped since the present overload began.
+    /// Packets dropped since the current overload began.
     dropped_in_overload: u64,
 }
 
@@ -89,7 +88,7 @@ struct Inner {
     load: Load,
 }
 
-/// The signs of trouble that one member has recorded.
+/// The recent socket problems of one member.
 #[derive(Default)]
 pub(crate) struct Evidence(Mutex<Inner>);
 
@@ -127,14 +126,14 @@ impl Evidence {
         }
     }
 
-    /// The causes for which packets cannot be decrypted at present.
+    /// Returns the causes of undecryptable packets that are frequent and recent enough to report.
     pub(crate) fn strangers(&self, now: Instant) -> Vec<(Mismatch, Strangers)> {
         let inner = lock(&self.0);
         let lasts = |s: &Strangers| s.count >= STRANGERS_MIN && s.last_at + STRANGERS_TTL >= now;
         inner.strangers.iter().filter(|(_, s)| lasts(s)).map(|(why, s)| (*why, s.clone())).collect()
     }
 
-    /// Records that a stream was connected, or could not be.
+    /// Records the outcome of a connection attempt.
     pub(crate) fn stream(&self, now: Instant, to: SocketAddr, connected: bool) {
         let mut inner = lock(&self.0);
         if connected && !inner.peers.contains_key(&to) {
@@ -155,7 +154,8 @@ impl Evidence {
         inner.peers.iter().filter(|(_, peer)| peer.failing_since.is_some()).map(|(at, _)| *at).collect()
     }
 
-    /// Forgets that streams to these addresses failed, because no member was there. One that starts there later can be reached.
+    /// Clears the failures of addresses without a live member, so that they do not count against a member
+    /// that starts there later.
     pub(crate) fn forget_failures(&self, vacant: &[SocketAddr]) {
         let mut inner = lock(&self.0);
         for at in vacant {
@@ -165,7 +165,7 @@ impl Evidence {
         }
     }
 
-    /// Addresses whose streams fail, and have done so for a while.
+    /// Returns the addresses whose streams have failed repeatedly for at least [`NO_STREAM_TIMEOUT`].
     pub(crate) fn no_streams(&self, now: Instant) -> Vec<NoStream> {
         let inner = lock(&self.0);
         let failing = inner.peers.iter().filter_map(|(address, peer)| {
@@ -177,7 +177,7 @@ impl Evidence {
         failing.collect()
     }
 
-    /// Records who answers at this address.
+    /// Records the result of an inquiry.
     pub(crate) fn record_answerer(&self, now: Instant, address: SocketAddr, answerer: Answerer) {
         let connected = !matches!(answerer, Answerer::Unreachable(_) | Answerer::EmptyProxy);
         {
@@ -190,7 +190,7 @@ impl Evidence {
         self.stream(now, address, connected);
     }
 
-    /// Who answers at this address, and for how long, if it was asked in the last two minutes.
+    /// Returns the latest diagnosis of `address` and how long it has held, unless it has expired.
     pub(crate) fn answerer(&self, now: Instant, address: SocketAddr) -> Option<(Duration, Answerer)> {
         let inner = lock(&self.0);
         let peer = inner.peers.get(&address).filter(|peer| peer.updated_at + PEERS_TTL >= now)?;
@@ -202,7 +202,7 @@ impl Evidence {
         matches!(self.answerer(now, address), Some((_, Answerer::EmptyProxy)))
     }
 
-    /// Records how many packets have been dropped for overload so far; to be called each [`SAMPLE_INTERVAL`].
+    /// Samples the total of packets dropped for overload. Must be called every [`SAMPLE_INTERVAL`].
     pub(crate) fn sample(&self, dropped: u64) {
         let load = &mut lock(&self.0).load;
         let grew = dropped.saturating_sub(load.dropped.replace(dropped).unwrap_or(dropped));
@@ -210,7 +210,7 @@ impl Evidence {
         load.dropped_in_overload = if load.grew == 0 { 0 } else { load.dropped_in_overload + grew };
     }
 
-    /// Packets dropped since the present overload began; none if there is no overload.
+    /// Packets dropped since the current overload began, or `None` if the member is not overloaded.
     pub(crate) fn overload(&self) -> Option<u64> {
         let load = &lock(&self.0).load;
         (load.grew.count_ones() >= OVERLOADED_MIN).then_some(load.dropped_in_overload)

@@ -1,4 +1,5 @@
-//! Faults that users inject for their tests, without root: this member drops or delays what it sends and receives.
+//! Fault injection for users' tests. The member drops or delays its own traffic, which needs no root
+//! privileges.
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
@@ -10,14 +11,14 @@ use tokio::sync::watch;
 
 use crate::sync::lock::lock;
 
-/// Longest delay that can be asked for.
+/// Maximum injected delay.
 pub const DELAY_MAX: Duration = Duration::from_secs(60);
-/// Time a lost TCP segment costs before its first repetition.
+/// Simulated TCP retransmission timeout for a lost segment.
 const RESEND_DELAY: Duration = Duration::from_millis(200);
-/// Longest time that losses hold up one frame.
+/// Maximum total delay that simulated losses add to a frame.
 const RESEND_MAX: Duration = Duration::from_secs(6);
 
-/// Which way a datagram or frame goes, seen from this member.
+/// The direction of a packet, relative to this member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Way {
     /// Sent by this member.
@@ -26,34 +27,35 @@ pub enum Way {
     In,
 }
 
-/// What the faults do to one datagram.
+/// The effect of the injected faults on one datagram.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Fate {
-    /// No fault acts on the datagram.
+    /// The datagram is unaffected.
     Pass,
     /// The datagram is dropped.
     Drop,
-    /// The datagram is held back for this time.
+    /// The datagram is delayed.
     Delay(Duration),
 }
 
 #[derive(Default)]
 struct State {
     isolated: bool,
-    /// Addresses to and from which nothing passes.
+    /// Addresses that are partitioned from this member.
     cut: HashSet<SocketAddr>,
-    /// Probabilities, for what leaves and for what arrives.
+    /// Loss probabilities: outgoing, then incoming.
     loss: [f64; 2],
-    /// Delays, for what leaves and for what arrives.
+    /// Delays: outgoing, then incoming.
     delay: [Duration; 2],
     /// State of the random number generator.
     dice: u64,
 }
 
-/// The faults of one member. They act on UDP and on TCP: streams to a cut member break and are refused; loss costs a
-/// stream time, as retransmission would. Without a fault the cost is one relaxed load per datagram.
+/// The injected faults of one member, for both UDP and TCP. A partition closes streams and rejects new ones.
+/// Packet loss delays frames, as retransmission would. Without faults, the overhead is one relaxed load per
+/// datagram.
 pub struct Faults {
-    /// Whether there is any fault.
+    /// Whether any fault is active.
     on: AtomicBool,
     state: Mutex<State>,
     changed: watch::Sender<u64>,
@@ -70,33 +72,33 @@ impl Default for Faults {
 }
 
 impl Faults {
-    /// Lets nothing pass between this member and these addresses any more. Addresses that were cut off before stay cut off.
+    /// Partitions this member from `addresses`, in addition to earlier partitions.
     pub fn cut(&self, addresses: impl IntoIterator<Item = SocketAddr>) {
         self.change(|state| state.cut.extend(addresses));
     }
 
-    /// Lets nothing pass between this member and any other.
+    /// Partitions this member from all peers.
     pub fn isolate(&self) {
         self.change(|state| state.isolated = true);
     }
 
-    /// Each datagram is lost with this probability, `0..=1`, on its way out and in. What is not a number counts as 0.
+    /// Sets the loss probabilities of outgoing and incoming datagrams, in `0..=1`. NaN counts as 0.
     pub fn loss(&self, out: f64, into: f64) {
         let clean = |p: f64| if p.is_nan() { 0.0 } else { p.clamp(0.0, 1.0) };
         self.change(|state| state.loss = [clean(out), clean(into)]);
     }
 
-    /// Each datagram and frame is held up for this long on its way out and in, at most [`DELAY_MAX`].
+    /// Delays outgoing and incoming datagrams and frames, by at most [`DELAY_MAX`].
     pub fn delay(&self, out: Duration, into: Duration) {
         self.change(|state| state.delay = [out.min(DELAY_MAX), into.min(DELAY_MAX)]);
     }
 
-    /// Ends every fault.
+    /// Removes all faults.
     pub fn heal(&self) {
         self.change(|state| *state = State { dice: state.dice, ..State::default() });
     }
 
-    /// Whether nothing may pass between this member and this address.
+    /// Whether this member is partitioned from `address`.
     pub fn is_cut(&self, address: SocketAddr) -> bool {
         self.are_on() && {
             let state = self.lock();
@@ -108,7 +110,7 @@ impl Faults {
         self.on.load(Ordering::Relaxed)
     }
 
-    /// Fate of one datagram.
+    /// Decides whether to pass, drop or delay a datagram.
     pub(crate) fn datagram(&self, way: Way, peer: SocketAddr) -> Fate {
         if !self.are_on() {
             return Fate::Pass;
@@ -127,7 +129,7 @@ impl Faults {
         }
     }
 
-    /// Holds one frame up for as long as the faults want.
+    /// Sleeps for the injected delay of one frame.
     pub(crate) async fn hold_frame(&self, way: Way) {
         let held = self.frame_delay(way);
         if !held.is_zero() {
@@ -135,7 +137,7 @@ impl Faults {
         }
     }
 
-    /// How long one frame is held up; a cut breaks the stream instead.
+    /// The injected delay of one frame, including simulated retransmissions.
     fn frame_delay(&self, way: Way) -> Duration {
         if !self.are_on() {
             return Duration::ZERO;
@@ -149,12 +151,12 @@ impl Faults {
         state.delay(way) + held.min(RESEND_MAX)
     }
 
-    /// Receives a new value after each change of the faults.
+    /// Subscribes to changes of the faults.
     pub(crate) fn watch(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }
 
-    /// Waits until nothing may pass between this member and this address any more.
+    /// Waits until this member is partitioned from `peer`.
     pub(crate) async fn cut_off(&self, peer: SocketAddr) {
         let mut changes = self.watch();
         while !self.is_cut(peer) {

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use hearsay_proto::address::Interface;
 use if_addrs::{IfAddr, get_if_addrs};
 
-/// Tells whether an interface is up and has a link.
+/// Returns a predicate for whether an interface is up and has a link.
 #[cfg(unix)]
 fn is_up() -> impl Fn(&if_addrs::Interface) -> bool {
     use nix::net::if_::InterfaceFlags;
@@ -22,7 +22,8 @@ fn is_up() -> impl Fn(&if_addrs::Interface) -> bool {
     |i| ![Down, NotPresent, LowerLayerDown].contains(&i.oper_status)
 }
 
-/// Names and addresses of the interfaces that are up, loopback included. Empty if the system does not tell.
+/// Names and addresses of the interfaces that are up, including loopback. Empty if the system cannot list
+/// them.
 pub(crate) fn all() -> Vec<(String, Interface)> {
     let is_up = is_up();
     let up = get_if_addrs().unwrap_or_default().into_iter().filter(|i| is_up(i));
@@ -36,7 +37,7 @@ pub(crate) fn all() -> Vec<(String, Interface)> {
     found.collect()
 }
 
-/// All addresses of this machine if `local` stands for all of them (`0.0.0.0`, `::`); otherwise nothing.
+/// All addresses of this machine if `local` is a wildcard address (`0.0.0.0` or `::`). Otherwise empty.
 pub(crate) fn own(local: SocketAddr) -> Vec<IpAddr> {
     if !local.ip().is_unspecified() {
         return Vec::new();
@@ -44,7 +45,7 @@ pub(crate) fn own(local: SocketAddr) -> Vec<IpAddr> {
     all().into_iter().map(|(_, i)| i.ip).collect()
 }
 
-/// Whether this address leads to the socket bound to `local` without a proxy or gateway in between.
+/// Whether `address` reaches the socket bound to `local` directly, without a proxy or gateway.
 pub(crate) fn is_own(address: SocketAddr, local: SocketAddr) -> bool {
     let (ip, any) = (address.ip(), local.ip().is_unspecified());
     let here = ip == local.ip() || any && (ip.is_loopback() || all().iter().any(|(_, i)| i.ip == ip));

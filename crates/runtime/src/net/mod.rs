@@ -1,4 +1,4 @@
-//! Sockets, addresses and per-member network bookkeeping. Nothing here depends on a running member.
+//! Sockets, address resolution, fault injection and connection bookkeeping.
 
 pub(crate) mod backoff;
 pub(crate) mod diagnostics;

@@ -1,5 +1,5 @@
-//! Resolves `host:port` to addresses. The host is an IPv4 address, an IPv6 address in brackets, or a DNS name with all its A and AAAA
-//! records.
+//! Resolves `host:port` to addresses. The host is an IPv4 address, an IPv6 address in brackets, or a DNS name
+//! with all its A and AAAA records.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
@@ -13,13 +13,13 @@ use tokio::task::JoinSet;
 use crate::error::Error;
 use crate::net::interfaces;
 
-/// Most addresses that are taken from one name.
+/// Maximum addresses used per DNS name.
 pub(crate) const ADDRESSES_MAX: usize = 64;
-/// Most seeds of one member. They only lead into the cluster, and need not name all of it.
+/// Maximum seeds per member. Seeds are only entry points, so they need not list the whole cluster.
 const SEEDS_MAX: usize = 1_024;
-/// Names looked up at once by all members of the process; further ones wait.
+/// Maximum concurrent DNS lookups in the process. Further lookups are queued.
 const LOOKUPS_MAX: usize = 16;
-/// Stack of a thread that looks a name up. The system's resolver needs little itself, but its plug-ins may need more.
+/// Stack size of a lookup thread. The system resolver needs little, but its plug-ins may need more.
 const STACK_BYTES: usize = 512 << 10;
 /// Whether a socket on a loopback address can send to another interface of the same machine.
 const LOOPBACK_REACHES_INTERFACES: bool = !cfg!(windows);
@@ -37,7 +37,7 @@ impl Target {
     /// Parses `host:port`, with IPv6 addresses in brackets.
     ///
     /// # Errors
-    /// What the text must be, as the end of a sentence.
+    /// The expected format, which completes the sentence "... must be".
     pub(crate) fn parse(text: &str) -> Result<Target, String> {
         let wrong = || format!("host:port, IPv6 in brackets; got '{text}'");
         let (host, port) = text.rsplit_once(':').ok_or_else(wrong)?;
@@ -57,15 +57,16 @@ impl Target {
         Ok(Target { host: inner.to_owned(), port })
     }
 
-    /// The address, if the host is an IP address and no name.
+    /// The address, if the host is an IP literal.
     pub(crate) fn literal(&self) -> Option<SocketAddr> {
         self.host.parse::<IpAddr>().ok().map(|ip| SocketAddr::new(ip, self.port))
     }
 
-    /// All addresses of the host, at most [`ADDRESSES_MAX`], without repetition. None if the name service has said that there are none.
+    /// Resolves the host to at most [`ADDRESSES_MAX`] distinct addresses. The result is empty if DNS reports
+    /// that there are none.
     ///
     /// # Errors
-    /// Why the name service gave no answer.
+    /// Why the lookup failed or timed out.
     pub(crate) async fn resolve(&self, timeout: Duration) -> Result<Vec<SocketAddr>, String> {
         if let Some(address) = self.literal() {
             return Ok(vec![address]);
@@ -85,22 +86,22 @@ impl Target {
     }
 }
 
-/// Asks the system's resolver on a new thread. So a name server that does not answer holds up at most other lookups, but neither the disk
-/// nor a member.
+/// Calls the system resolver on a new thread, so that an unresponsive DNS server can delay only other
+/// lookups.
 async fn look_up(host: String, port: u16) -> io::Result<Vec<SocketAddr>> {
     let permit = LOOKUPS.acquire().await.map_err(io::Error::other)?;
     let (done, found) = oneshot::channel();
     let work = move || {
         let _permit = permit;
-        // Nobody waits any more for an answer that comes too late.
+        // The receiver is gone if the lookup timed out.
         let _ = done.send(query_resolver(&host, port));
     };
     thread::Builder::new().name("hearsay-names".to_owned()).stack_size(STACK_BYTES).spawn(work)?;
     found.await.map_err(io::Error::other)?
 }
 
-/// Asks the system's resolver. Kubernetes and Consul say that a name does not exist while none of its processes is ready, so that is an
-/// answer: the name has no address.
+/// Calls `getaddrinfo`. An unknown name yields an empty list instead of an error, because Kubernetes and
+/// Consul report a service that way while none of its instances is ready.
 fn query_resolver(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let hints = AddrInfoHints { socktype: SockType::Stream.into(), ..AddrInfoHints::default() };
     match getaddrinfo(Some(host), None, Some(hints)) {
@@ -116,7 +117,7 @@ fn query_resolver(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     }
 }
 
-/// Whether the name service has answered, and the name has no address.
+/// Whether `error` is a negative DNS response, as opposed to a failed lookup.
 fn is_answer(error: &LookupError) -> bool {
     matches!(error.kind(), LookupErrorKind::NoName | LookupErrorKind::NoData)
 }
@@ -131,7 +132,7 @@ impl fmt::Display for Target {
     }
 }
 
-/// Checks that these seeds are well-formed and not too many.
+/// Validates the format and number of the seeds.
 pub(crate) fn check_seeds(seeds: &[String]) -> Result<(), Error> {
     let wrong = |must| Error::Option { path: "seeds", must };
     if seeds.len() > SEEDS_MAX {
@@ -146,9 +147,11 @@ pub(crate) fn check_seeds(seeds: &[String]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Resolves all seeds at once, each within `timeout`, and returns them in the order given. Only addresses that a socket bound to `local`
-/// can reach are kept: those of its family, and from a loopback address those of this machine. Addresses of this member itself become the
-/// loopback address: what it sends there also comes from there, so that the protocol recognises it.
+/// Resolves all seeds concurrently, each within `timeout`, and returns them in their original order.
+///
+/// Keeps only addresses that a socket bound to `local` can reach: the same address family and, from loopback,
+/// the same machine. This member's own addresses are replaced with loopback. Datagrams sent there also arrive
+/// from there, so the engine recognizes them as its own.
 pub(crate) async fn resolve_seeds(seeds: &[String], timeout: Duration, local: SocketAddr) -> Vec<Seed> {
     let mut tasks = JoinSet::new();
     let own = interfaces::own(local);
@@ -219,7 +222,8 @@ fn reachable(mut addresses: Vec<SocketAddr>, local: SocketAddr) -> Result<Vec<So
     Ok(addresses)
 }
 
-/// Replaces the addresses of this machine's other interfaces with the loopback address of `local`, and keeps their ports.
+/// Replaces the addresses of this machine's other interfaces with the loopback address of `local`, and keeps
+/// their ports.
 fn over_loopback(addresses: Vec<SocketAddr>, local: SocketAddr) -> Vec<SocketAddr> {
     let on_loopback = |address: SocketAddr| {
         if address.ip().is_loopback() { address } else { SocketAddr::new(local.ip(), address.port()) }

@@ -14,26 +14,26 @@ use crate::net::winsock;
 #[cfg(unix)]
 use crate::os::poll::Watched;
 
-/// Requested buffer size for each direction of the UDP socket. The default buffer of Linux holds 256 small datagrams, which is too few when
-/// a partition of 100 members heals.
+/// Requested buffer size for each direction of the UDP socket. The default buffer of Linux holds 256 small
+/// datagrams, which is too few when a partition of 100 members heals.
 const BUFFER_BYTES: usize = 4 << 20;
-/// How many ports are tried for port 0: one that is free for UDP may be taken for TCP.
+/// Ports to try when binding port 0. A port that is free for UDP may be in use for TCP.
 const TRIES: usize = 32;
-/// The range of dynamic ports (RFC 6335) begins here.
+/// Start of the dynamic port range (RFC 6335).
 const DYNAMIC_PORT_MIN: u16 = 49_152;
 const BACKLOG: i32 = 256;
-/// Longest wait for a listener on this machine to accept or refuse a connection.
+/// Timeout for a local listener to accept or refuse a connection.
 const LISTENER_TIMEOUT: Duration = Duration::from_millis(100);
-/// Longest IP packet that every path should carry: the least MTU of IPv6.
+/// The packet size that every path should support: the minimum MTU of IPv6.
 #[cfg(unix)]
 const PACKET_BYTES: u32 = 1_280;
 
-/// Time within which an accepted connection has to prove itself by one authentic frame.
+/// Time that a connection has to complete its handshake.
 pub(crate) const PROOF_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest datagram that can arrive.
+/// Maximum size of an incoming datagram.
 pub(crate) const DATAGRAM_MAX: usize = 65_536;
 
-/// Bound sockets, not blocking.
+/// Bound, non-blocking sockets.
 pub(crate) struct Sockets {
     pub(crate) udp: std::net::UdpSocket,
     pub(crate) tcp: std::net::TcpListener,
@@ -42,10 +42,10 @@ pub(crate) struct Sockets {
     pub(crate) send_buffer_bytes: usize,
 }
 
-/// Binds UDP and TCP to this address; port 0 picks one that is free for both.
+/// Binds UDP and TCP to `address`. Port 0 picks a port that is free for both.
 ///
 /// # Errors
-/// [`Error::Bind`]; [`Error::System`] if no other address would help.
+/// [`Error::Bind`], or [`Error::System`] if the system cannot create more sockets.
 pub(crate) fn bind(address: SocketAddr) -> Result<Sockets, Error> {
     bind_free(address, bind_once).map_err(|source| {
         if lacks_sockets(&source) {
@@ -56,8 +56,8 @@ pub(crate) fn bind(address: SocketAddr) -> Result<Sockets, Error> {
     })
 }
 
-/// Windows hands out ports in sequence, and Hyper-V, WSL and Docker reserve blocks of them for one protocol. So after the system's first
-/// choice has failed, the further ports are random.
+/// Calls `bind`, and retries with random ports if the port is 0. Windows assigns ports sequentially, and
+/// Hyper-V, WSL and Docker reserve whole blocks for one protocol, so its next choice would probably fail too.
 fn bind_free<T>(mut address: SocketAddr, bind: impl Fn(SocketAddr) -> io::Result<T>) -> io::Result<T> {
     let retries = if address.port() == 0 { TRIES - 1 } else { 0 };
     for _ in 0..retries {
@@ -75,7 +75,7 @@ fn is_port_taken(kind: ErrorKind) -> bool {
     matches!(kind, ErrorKind::AddrInUse | ErrorKind::PermissionDenied)
 }
 
-/// Whether the process or the system has no room for another socket.
+/// Whether the process or system has run out of descriptors or buffers.
 fn lacks_sockets(error: &io::Error) -> bool {
     let code = error.raw_os_error();
     #[cfg(unix)]
@@ -107,7 +107,8 @@ fn bind_once(address: SocketAddr) -> io::Result<Sockets> {
     let udp = std::net::UdpSocket::from(udp);
     let local = udp.local_addr()?;
 
-    // macOS and Windows let a socket bind 127.0.0.1 beside a listener on 0.0.0.0, and then give it that listener's local connections.
+    // macOS and Windows allow binding 127.0.0.1 while another socket listens on 0.0.0.0, which would steal
+    // that listener's local connections.
     if !cfg!(target_os = "linux") && has_listener(local)? {
         return Err(ErrorKind::AddrInUse.into());
     }
@@ -122,7 +123,8 @@ fn bind_once(address: SocketAddr) -> io::Result<Sockets> {
     Ok(Sockets { udp, tcp: tcp.into(), local, receive_buffer_bytes, send_buffer_bytes })
 }
 
-/// Whether a listener on this machine already accepts the connections that a socket bound to `address` would get.
+/// Whether a listener on this machine already accepts the connections that a socket bound to `address` would
+/// get.
 fn has_listener(address: SocketAddr) -> io::Result<bool> {
     let to = reachable(address);
     let probe = Socket::new(Domain::for_address(to), Type::STREAM, Some(Protocol::TCP))?;
@@ -131,7 +133,7 @@ fn has_listener(address: SocketAddr) -> io::Result<bool> {
     Ok(probe.connect_timeout(&to.into(), LISTENER_TIMEOUT).is_ok() && probe.peer_addr().is_ok())
 }
 
-/// The address by which this machine reaches a socket that is bound to `bound`.
+/// The address at which local clients reach a socket bound to `bound`.
 pub(crate) fn reachable(bound: SocketAddr) -> SocketAddr {
     match bound.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => SocketAddr::new(Ipv4Addr::LOCALHOST.into(), bound.port()),
@@ -148,14 +150,14 @@ fn prepare(socket: &Socket, address: SocketAddr) -> io::Result<()> {
     Ok(())
 }
 
-/// The UDP socket under tokio.
+/// A UDP socket whose registration with tokio can be suspended.
 pub(crate) struct Udp {
-    /// None while tokio does not watch the socket.
+    /// `None` while the socket is not registered with tokio.
     #[cfg(unix)]
     watched: Option<Watched<std::net::UdpSocket>>,
     #[cfg(not(unix))]
     watched: tokio::net::UdpSocket,
-    /// The same socket, used without asking tokio whether it is ready.
+    /// The same socket, for calls that bypass tokio's readiness tracking.
     #[cfg(unix)]
     direct: std::net::UdpSocket,
     is_v6: bool,
@@ -178,13 +180,15 @@ impl Udp {
         winsock::directly(&self.watched, act)
     }
 
-    /// From now on datagrams do not wake the thread, until [`Udp::watch`] is called. On Windows they still do, but the driver ignores it.
+    /// Stops datagrams from waking the thread until [`Udp::watch`] is called. On Windows they still wake it,
+    /// but the driver ignores them.
     pub(crate) fn unwatch(&mut self) {
         #[cfg(unix)]
         drop(self.watched.take());
     }
 
-    /// From now on datagrams wake the thread again, also those that have arrived already. Must be called within the runtime.
+    /// Lets datagrams wake the thread again, including those already queued. Must be called within the
+    /// runtime.
     pub(crate) fn watch(&mut self) -> io::Result<()> {
         #[cfg(unix)]
         if self.watched.is_none() {
@@ -193,7 +197,7 @@ impl Udp {
         Ok(())
     }
 
-    /// Ready when a datagram may have arrived; never while the socket is not watched.
+    /// Ready when a datagram may have arrived. Always pending while the socket is not watched.
     pub(crate) fn poll_readable(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         #[cfg(unix)]
         return self.watched.as_ref().map_or(Poll::Pending, |watched| watched.poll_readable(context));
@@ -201,7 +205,7 @@ impl Udp {
         self.watched.poll_recv_ready(context)
     }
 
-    /// The next datagram. The kernel is only asked if tokio has seen that something arrived.
+    /// Receives a datagram. Skips the system call unless tokio considers the socket readable.
     pub(crate) fn receive(&self, buf: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
         #[cfg(unix)]
         let received = match &self.watched {
@@ -213,7 +217,8 @@ impl Udp {
         received.map(canonical)
     }
 
-    /// The next datagram. The kernel is always asked, because tokio has not polled yet after a stall (`D4`).
+    /// Receives a datagram with an unconditional system call. After a stall, tokio's readiness is out of date
+    /// (`D4`).
     pub(crate) fn receive_direct(&self, buf: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
         self.directly(|socket| socket.recv_from(buf)).map(canonical)
     }
@@ -222,7 +227,8 @@ impl Udp {
         self.directly(|socket| socket.send_to(datagram, self.fitted(to)))
     }
 
-    /// Datagrams that the kernel has dropped because the receive buffer was full. None where the system does not tell.
+    /// Datagrams that the kernel dropped because the receive buffer was full. `None` if the system does not
+    /// report this.
     pub(crate) fn dropped(&self) -> Option<u64> {
         #[cfg(target_os = "linux")]
         return drops::of(&self.direct);
@@ -230,7 +236,7 @@ impl Udp {
         None
     }
 
-    /// The address in the family of this socket: an IPv6 socket takes IPv4 addresses in their mapped form.
+    /// Converts `to` to this socket's address family. An IPv6 socket needs IPv4 addresses in mapped form.
     fn fitted(&self, to: SocketAddr) -> SocketAddr {
         match to.ip() {
             IpAddr::V4(ip) if self.is_v6 => SocketAddr::new(ip.to_ipv6_mapped().into(), to.port()),
@@ -260,7 +266,8 @@ mod drops {
     pub(super) fn of(udp: &UdpSocket) -> Option<u64> {
         let mut memory = [0_u32; DROPS + 1];
         let mut bytes = size_of_val(&memory) as libc::socklen_t;
-        // SAFETY: the descriptor is open, and the kernel writes at most `bytes` to `memory`, which may hold any value.
+        // SAFETY: the descriptor is open, and the kernel writes at most `bytes` to `memory`, which may hold
+        // any value.
         let failed = unsafe {
             let to = memory.as_mut_ptr().cast();
             libc::getsockopt(udp.as_raw_fd(), libc::SOL_SOCKET, libc::SO_MEMINFO, to, &raw mut bytes)
@@ -269,8 +276,8 @@ mod drops {
     }
 }
 
-/// Limits TCP segments to a path with an MTU of 1,280 bytes. Where ICMP is lost, longer segments would be repeated for ever. Connections
-/// within the machine keep the system's limit, and so do systems on which it cannot be changed.
+/// Limits TCP segments to fit an MTU of 1,280 bytes. On a path that drops ICMP, larger segments would be
+/// retransmitted forever. Does nothing on loopback, or on systems without this option.
 fn limit_segments(socket: &Socket, to: SocketAddr) {
     let headers = if to.is_ipv4() { 40 } else { 60 };
     if !to.ip().is_loopback() {
@@ -286,7 +293,7 @@ pub(crate) async fn connect(to: SocketAddr) -> io::Result<TcpStream> {
     TcpSocket::from_std_stream(stream_socket(to)?.into()).connect(to).await
 }
 
-/// Connects to find out whether a port is open. A refusal is reported immediately, also on Windows.
+/// Connects to test whether a port is open. A refusal is reported immediately, even on Windows.
 pub(crate) async fn connect_once(to: SocketAddr) -> io::Result<TcpStream> {
     let socket = stream_socket(to)?;
     #[cfg(windows)]
@@ -301,18 +308,18 @@ fn stream_socket(to: SocketAddr) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Whether both ends of a connection have the same IP address, so that no network lies between them.
+/// Whether both endpoints have the same IP address, so that the connection crosses no network.
 pub(crate) fn is_within_machine(stream: &TcpStream) -> bool {
     matches!((stream.local_addr(), stream.peer_addr()), (Ok(local), Ok(peer)) if local.ip() == peer.ip())
 }
 
-/// Sets options so that small frames leave at once and dead peers are noticed.
+/// Disables Nagle's algorithm and enables TCP keepalive.
 pub(crate) fn tune_stream(stream: &TcpStream) {
     let socket = SockRef::from(stream);
     let keepalive = socket2::TcpKeepalive::new()
         .with_time(Duration::from_secs(20))
         .with_interval(Duration::from_secs(10));
-    // Errors do not matter: without these options frames leave a little later, and timeouts notice dead peers.
+    // Errors are harmless: frames are sent slightly later, and timeouts still detect dead peers.
     let _ = socket.set_tcp_nodelay(true);
     let _ = socket.set_tcp_keepalive(&keepalive);
 }

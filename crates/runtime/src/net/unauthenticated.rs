@@ -1,5 +1,5 @@
-//! Accepted connections that have not authenticated yet (`H5`). When there are too many, the oldest one of the address with the most is
-//! closed, so idle connections cannot keep members out.
+//! Limits the incoming connections that have not authenticated yet (`H5`). At the limit, the address with the
+//! most connections loses its oldest one, so idle connections cannot lock members out.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::{IpAddr, Ipv6Addr};
@@ -11,13 +11,13 @@ use tokio::sync::oneshot;
 use crate::net::socket::PROOF_TIMEOUT;
 use crate::sync::lock::lock;
 
-/// Most unauthenticated connections in all, and from one address. A member authenticates with its first bytes, so even a thousand members
-/// behind one address hold few of these slots at a time.
+/// Maximum unauthenticated connections, in total and per address. A member authenticates with its first
+/// bytes, so even a thousand members behind one address need few slots.
 const TOTAL_MAX: usize = 256;
 pub(crate) const PER_ADDRESS_MAX: usize = 128;
 /// A connection counts as idle when it has not authenticated for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Idle and evicted connections are reported from this number on, until none was closed for [`REPORT_TTL`].
+/// Minimum idle or evicted connections to report. The count resets after [`REPORT_TTL`] without an eviction.
 const REPORTED_MIN: u64 = 32;
 const REPORT_TTL: Duration = Duration::from_secs(60);
 
@@ -63,7 +63,7 @@ fn source(ip: IpAddr) -> IpAddr {
 }
 
 impl Table {
-    /// Index of the connection to close before one from `source` is added; none if there is room.
+    /// Index of the connection to evict for a new one from `source`, or `None` if a slot is free.
     fn victim(&self, source: IpAddr) -> Option<usize> {
         let all = &self.oldest_first;
         if all.iter().filter(|c| c.source == source).count() >= PER_ADDRESS_MAX {
@@ -78,7 +78,8 @@ impl Table {
         all.iter().position(|c| counts.get(&c.source) == most)
     }
 
-    /// The count that still matters. One that stays below the threshold for a minute starts again, so that rare timeouts do not add up.
+    /// The recently closed connections. A count that stays below the threshold for a minute expires, so that
+    /// rare timeouts do not accumulate.
     fn recently_closed(&self, now: Instant) -> Option<Closed> {
         let since =
             |closed: &Closed| if closed.count < REPORTED_MIN { closed.first_at } else { closed.last_at };
@@ -114,7 +115,8 @@ impl Unproven {
         (Slot { table: self.clone(), number }, evicted)
     }
 
-    /// How many connections are idle or were closed recently for not authenticating, and the address of one. None if they are few.
+    /// Returns the number of idle or recently closed connections and an example source, or `None` below the
+    /// reporting threshold.
     pub(crate) fn problem(&self, now: Instant) -> Option<(u64, IpAddr)> {
         let table = lock(&self.0);
         let idle = table.oldest_first.iter().take_while(|c| c.since + IDLE_TIMEOUT <= now);

@@ -1,4 +1,4 @@
-//! Socket options that Windows needs to behave like the other systems, and that no safe library offers.
+//! Socket options that make Windows behave like the other systems. No safe library exposes them.
 #![allow(unsafe_code)]
 
 use std::io;
@@ -18,7 +18,8 @@ const NO_SYN_RETRANSMISSIONS: u8 = 0xfe;
 /// `TCP_INITIAL_RTO_UNSPECIFIED_RTT`: keep the system's estimate.
 const UNSPECIFIED_RTT: u16 = u16::MAX;
 
-/// Keeps other sockets off the port. Without this, one that binds a specific address takes the traffic of one that has bound the wildcard.
+/// Prevents other sockets from binding the port. Otherwise a socket on a specific address could steal traffic
+/// from one on the wildcard address.
 pub(crate) fn bind_exclusively(socket: &Socket) -> io::Result<()> {
     let on = 1_i32;
     // SAFETY: the socket is open, and the option is an `i32` that outlives the call.
@@ -40,14 +41,15 @@ pub(crate) fn ignore_icmp_errors(socket: &Socket) {
     control(socket, SIO_UDP_NETRESET, &0_u32);
 }
 
-/// Makes a refused connection fail immediately. By default Windows sends the SYN again for two seconds.
+/// Makes a refused connection fail immediately. By default, Windows retransmits the SYN for two seconds.
 pub(crate) fn send_syn_once(socket: &Socket) {
     let once =
         TCP_INITIAL_RTO_PARAMETERS { Rtt: UNSPECIFIED_RTT, MaxSynRetransmissions: NO_SYN_RETRANSMISSIONS };
     control(socket, SIO_TCP_INITIAL_RTO, &once);
 }
 
-/// Uses a socket of tokio without its readiness tracking. A clone would be inherited by child processes, which then keep the port open.
+/// Borrows a tokio socket to bypass its readiness tracking. A cloned handle would be inherited by child
+/// processes, which would keep the port open.
 pub(crate) fn directly<T>(socket: &tokio::net::UdpSocket, act: impl FnOnce(&UdpSocket) -> T) -> T {
     // SAFETY: the socket stays open while it is borrowed, and `ManuallyDrop` never closes it.
     let borrowed = ManuallyDrop::new(unsafe { UdpSocket::from_raw_socket(socket.as_raw_socket()) });
@@ -57,7 +59,8 @@ pub(crate) fn directly<T>(socket: &tokio::net::UdpSocket, act: impl FnOnce(&UdpS
 /// Errors are ignored: a system that lacks one of these controls only detects a crash later.
 fn control<T: Copy>(socket: &Socket, code: u32, input: &T) {
     let (input, bytes, mut returned) = ((&raw const *input).cast(), size_of::<T>() as u32, 0);
-    // SAFETY: the socket is open, the call reads `bytes` bytes of `input`, and it completes before it returns.
+    // SAFETY: the socket is open, the call reads `bytes` bytes of `input`, and it completes before it
+    // returns.
     unsafe { WSAIoctl(raw(socket), code, input, bytes, null_mut(), 0, &raw mut returned, null_mut(), None) };
 }
 

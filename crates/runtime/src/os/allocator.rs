@@ -1,7 +1,8 @@
 //! An allocator for musl that returns the pages of freed blocks to the system.
 //!
-//! musl unmaps a group of up to 32 blocks only when all are free, and has no `malloc_trim`. Up to 1.2.4 it marks the pages of a free block
-//! with `MADV_FREE`, but a container counts those as used until it runs out of memory.
+//! musl unmaps a group of up to 32 blocks only when all are free, and has no `malloc_trim`. Up to 1.2.4 it
+//! marks the pages of a free block with `MADV_FREE`, but a container counts those as used until it runs out
+//! of memory.
 #![allow(unsafe_code)]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -9,19 +10,21 @@ use std::ops::Range;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// A smaller block may contain no whole page. musl gives a larger one a mapping of its own.
+/// Block sizes whose pages may be discarded. Smaller blocks may contain no whole page, and musl maps larger
+/// ones separately.
 const BLOCK_BYTES: Range<usize> = 8 << 10..128 << 10;
-/// Freed blocks keep their pages up to this total, so that a steady workload reuses them without system calls and page faults.
+/// Freed blocks keep their pages up to this total, so that a steady workload reuses them without system calls
+/// and page faults.
 const SPARE_BYTES_MAX: usize = 4 << 20;
 
-/// The system's allocator, except that it discards the pages of freed blocks while the heap shrinks.
+/// Wraps the system allocator, and discards the pages of freed blocks while the heap shrinks.
 pub struct Discarding {
-    /// Bytes that were freed with their pages, and have not been allocated again.
+    /// Bytes of freed blocks that kept their pages and have not been reallocated.
     spare_bytes: AtomicUsize,
 }
 
 impl Discarding {
-    /// An allocator without spare blocks.
+    /// Creates an allocator with no spare blocks.
     #[allow(clippy::new_without_default)]
     pub const fn new() -> Discarding {
         Discarding { spare_bytes: AtomicUsize::new(0) }
@@ -50,12 +53,14 @@ unsafe fn discard(block: *mut u8, bytes: usize) {
     let Ok(page @ 1..) = usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }) else { return };
     let (first, end) = (block.addr().next_multiple_of(page), (block.addr() + bytes) / page * page);
     if first < end {
-        // SAFETY: the range is within the block, so it holds nothing of other blocks or of the allocator. A failure leaves the pages.
+        // SAFETY: the range lies within the block, so it contains no other block and no allocator metadata. A
+        // failure is harmless.
         unsafe { libc::madvise(block.with_addr(first).cast(), end - first, libc::MADV_DONTNEED) };
     }
 }
 
-// SAFETY: every call goes to the system's allocator with the caller's arguments. Only blocks that are being freed are changed.
+// SAFETY: every call goes to the system's allocator with the caller's arguments. Only blocks that are being
+// freed are changed.
 unsafe impl GlobalAlloc for Discarding {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         self.record_allocation(layout.size());

@@ -1,9 +1,11 @@
-//! Identifies the machine, so that the lock voters can be spread over several (`L12`).
+//! Identifies the machine, so that lock voters can be spread across machines (`L12`).
 
-/// Random for each boot of a Linux kernel. Containers share it with their host, unlike host names and IP addresses.
+/// Random for each boot of a Linux kernel. Containers share it with their host, unlike host names and IP
+/// addresses.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// A hash that is equal for all processes on this machine until it reboots. `None` if the system has no boot ID.
+/// A hash that is equal for all processes on this machine until it reboots. `None` if the system has no boot
+/// ID.
 pub(crate) fn host_hash() -> Option<u64> {
     let boot_id = if cfg!(target_os = "linux") { std::fs::read_to_string(BOOT_ID).ok() } else { None };
     hash_of(&boot_id?)

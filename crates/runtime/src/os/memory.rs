@@ -1,5 +1,6 @@
-//! The memory of the container in which this process runs. The kernel kills a process that needs more, and the members of a cluster hold the
-//! same state, so it would kill all of them at nearly the same moment. Linux only: elsewhere nothing is known, and nothing is refused.
+//! Monitors the container's memory limit through cgroups. All members hold the same state, so unchecked
+//! growth would get them all OOM-killed at about the same time. Other systems than Linux report no limit, so
+//! no write is rejected there.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,38 +14,37 @@ use crate::os::reclaim::{TrimSchedule, trim};
 use crate::shared::Shared;
 use crate::sync::lock::lock;
 
-/// After so many bytes of writes the memory is looked at again.
+/// Memory usage is read again after this many bytes of writes.
 const CHECK_BYTES: u64 = 512 << 10;
-/// What an entry needs beside its key and value, approximately.
+/// Approximate overhead of an entry, besides its key and value.
 const ENTRY_BYTES: u64 = 200;
-/// Of the memory of a container this share is kept free, within [`SPARE_MIN`] and [`SPARE_MAX`].
+/// The headroom is the limit divided by this, clamped to [`SPARE_MIN`] and [`SPARE_MAX`].
 const SPARE_SHARE: u64 = 10;
 const SPARE_MIN: u64 = 16 << 20;
 const SPARE_MAX: u64 = 512 << 20;
-/// For health, the memory is read again after this time; later if there is no limit, which seldom changes.
+/// How long health checks cache a reading: with a memory limit, and without one.
 const READ_INTERVAL: Duration = Duration::from_secs(2);
 const LIMIT_READ_INTERVAL: Duration = Duration::from_secs(10);
-/// Reading costs as much as a second of idling. So these times are longer by this factor while the store stays as it is and at least half of
-/// the memory is free.
+/// Multiplies the cache time while the store's size is constant and at least half of the memory is free. A
+/// reading costs as much CPU as a second of idling.
 const IDLE_FACTOR: u32 = 6;
-/// A defragmentation copies this many bytes under the engine's mutex, then pauses. One tick takes at most so many steps.
 const DEFRAGMENT_STEP_BYTES: usize = 512 << 10;
 const DEFRAGMENT_PAUSE: Duration = Duration::from_millis(1);
 const DEFRAGMENT_STEPS_MAX: usize = 128;
-/// A limit above this is none. Version 1 of cgroups writes such a number.
+/// cgroup v1 reports "unlimited" as a number above this.
 const NO_LIMIT: u64 = 1 << 60;
 
-/// How much memory a container may have, and how much of it is in use and cannot be given back.
+/// A container's memory limit and its unreclaimable usage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Memory {
-    /// Bytes that the container may have.
+    /// The limit in bytes.
     pub limit: u64,
     /// Bytes in use, without the caches that the kernel can reclaim.
     pub used: u64,
 }
 
 impl Memory {
-    /// Bytes that are left until the kernel kills a process.
+    /// Bytes that remain before the kernel kills a process.
     pub fn left(&self) -> u64 {
         self.limit.saturating_sub(self.used)
     }
@@ -53,24 +53,25 @@ impl Memory {
         (self.limit / SPARE_SHARE).clamp(SPARE_MIN, SPARE_MAX).min(self.limit / 4)
     }
 
-    /// Whether little is left, so that users should be told.
+    /// Whether less than the headroom remains, which is reported as a health problem.
     pub fn is_low(&self) -> bool {
         self.left() < self.spare()
     }
 
-    /// Whether so little is left that new keys are refused.
+    /// Whether less than half of the headroom remains, so that new keys are rejected.
     pub fn is_out(&self) -> bool {
         self.left() < self.spare() / 2
     }
 }
 
-/// The names that one version of cgroups has for its files.
+/// The file names of one cgroup version.
 struct Version {
-    /// Folder of the controller below `/sys/fs/cgroup`.
+    /// The controller's directory below `/sys/fs/cgroup`.
     folder: &'static str,
     limit: &'static str,
     usage: &'static str,
-    /// Fields of `memory.stat` that count what the kernel can reclaim: file contents and, in version 2, directory entries and inodes.
+    /// Fields of `memory.stat` that count what the kernel can reclaim: file contents and, in version 2,
+    /// directory entries and inodes.
     cache: &'static [&'static str],
 }
 
@@ -92,7 +93,7 @@ fn number(path: &Path) -> Option<u64> {
 }
 
 impl Version {
-    /// The memory of the group in this folder, if it has a limit.
+    /// Reads the cgroup in the directory `group`. Returns `None` if it has no limit.
     fn memory_of(&self, group: &Path) -> Option<Memory> {
         let limit = number(&group.join(self.limit)).filter(|limit| *limit < NO_LIMIT)?;
         let usage = number(&group.join(self.usage))?;
@@ -104,7 +105,8 @@ impl Version {
     }
 }
 
-/// The group with the least memory left, of that in which this process is and all above it. `groups` is the text of `/proc/self/cgroup`.
+/// Of this process's cgroup and its ancestors, returns the one with the least free memory. `groups` is the
+/// content of `/proc/self/cgroup`.
 fn tightest(root: &Path, groups: &str) -> Option<Memory> {
     let lines = groups.lines().filter_map(|line| {
         let (_, rest) = line.split_once(':')?;
@@ -117,7 +119,8 @@ fn tightest(root: &Path, groups: &str) -> Option<Memory> {
             _ => return None,
         };
         let top = root.join(version.folder);
-        // Within a container the path may be that outside of it. Then only the top is there, which is the group of the container.
+        // In a container, the path may refer to the host's hierarchy. Only the root exists then, and it is
+        // the container's cgroup.
         let group: PathBuf = top.join(path.trim_start_matches('/'));
         let above = group.ancestors().take_while(|folder| folder.starts_with(&top));
         above.filter_map(|folder| version.memory_of(folder)).min_by_key(Memory::left)
@@ -125,10 +128,10 @@ fn tightest(root: &Path, groups: &str) -> Option<Memory> {
     found.min_by_key(Memory::left)
 }
 
-/// What was read last, and when.
+/// The latest reading and its time.
 static READ: Mutex<Option<(Instant, Option<Memory>)>> = Mutex::new(None);
 
-/// The memory of the container of this process; none if it has no limit, which may change while the process runs.
+/// Reads the container's memory. Returns `None` if it has no limit. The limit can change at run time.
 fn read() -> Option<Memory> {
     let read = || tightest(Path::new("/sys/fs/cgroup"), &fs::read_to_string("/proc/self/cgroup").ok()?);
     let memory = if cfg!(target_os = "linux") { read() } else { None };
@@ -136,10 +139,10 @@ fn read() -> Option<Memory> {
     memory
 }
 
-/// The size of the store when health last made the memory be read.
+/// The store's size when a health check last triggered a reading.
 static STORE_BYTES: AtomicUsize = AtomicUsize::new(0);
 
-/// For how long health relies on what was read. `is_idle`: the store has had the same size since.
+/// How long a reading stays cached. `is_idle` means that the store's size has not changed since the reading.
 fn relied_on_for(memory: Option<Memory>, is_idle: bool) -> Duration {
     let time = if memory.is_some() { READ_INTERVAL } else { LIMIT_READ_INTERVAL };
     if is_idle && memory.is_none_or(|memory| memory.used <= memory.left()) {
@@ -149,7 +152,8 @@ fn relied_on_for(memory: Option<Memory>, is_idle: bool) -> Duration {
     }
 }
 
-/// The memory of the container as it was lately, for a member whose store has so many bytes. All members of the process share what is read.
+/// Returns a recent reading, from a cache that all members of the process share. `store_bytes` is the size of
+/// the caller's store.
 pub(crate) fn recent(store_bytes: usize) -> Option<Memory> {
     let before = *lock(&READ);
     let is_idle = STORE_BYTES.load(Ordering::Relaxed) == store_bytes;
@@ -160,10 +164,11 @@ pub(crate) fn recent(store_bytes: usize) -> Option<Memory> {
     fresh.map_or_else(read, |(_, memory)| memory)
 }
 
-/// Bytes that were written since the memory was last looked at. It is that of the process, and so of all its members.
+/// Bytes written by all members of the process since the last successful check.
 static WRITTEN: AtomicU64 = AtomicU64::new(0);
 
-/// Counts stored entries, and reads the memory again if enough was written. After an error the next call reads it again.
+/// Accounts for stored entries, and checks the memory after every [`CHECK_BYTES`]. After a failed check, the
+/// next call checks again.
 fn count(entries: usize, bytes: usize) -> Result<(), Memory> {
     let bytes = bytes as u64 + entries as u64 * ENTRY_BYTES;
     let written = WRITTEN.fetch_add(bytes, Ordering::Relaxed) + bytes;
@@ -177,15 +182,17 @@ fn count(entries: usize, bytes: usize) -> Result<(), Memory> {
     Ok(())
 }
 
-/// Whether the container has room for an entry whose key and value have so many bytes. Returns freed memory to the system before it fails.
+/// Checks that the container has memory for an entry whose key and value total `bytes`. Tries a trim before
+/// it fails.
 ///
 /// # Errors
-/// The memory of the container, if too little is left.
+/// The current reading, if memory is exhausted.
 pub fn has_room(bytes: usize) -> Result<(), Memory> {
     count(1, bytes).or_else(|memory| if trim() { count(0, 0) } else { Err(memory) })
 }
 
-/// Counts the entries of other members that were stored, and has further ones refused if too little memory is left.
+/// Accounts for entries replicated from peers, and makes the engine reject further ones if memory is
+/// exhausted.
 pub(crate) fn check_intake(gossip: &mut Gossip) {
     let intake = gossip.take_intake();
     if intake.entries > 0 {
@@ -193,7 +200,8 @@ pub(crate) fn check_intake(gossip: &mut Gossip) {
     }
 }
 
-/// Returns freed memory to the system if that is due, and finds out whether exhausted memory has room again. Called every second or two.
+/// Returns freed memory to the system if that is due, and finds out whether exhausted memory has room again.
+/// Called every second or two.
 pub(crate) async fn tick(shared: &Shared, trims: &mut TrimSchedule) {
     let is_exhausted = count(0, 0).is_err();
     let heap = shared.with(|gossip, _| {
@@ -283,7 +291,7 @@ mod tests {
     fn entries_of_few_bytes_count_with_what_they_need() {
         *lock(&READ) = None;
         for _ in 0..=CHECK_BYTES / ENTRY_BYTES {
-            // The machine of the test may have little memory, too.
+            // The result is irrelevant: the test machine itself may be low on memory.
             let _ = has_room(3);
         }
         assert!(lock(&READ).is_some(), "the memory was not looked at");

@@ -1,14 +1,15 @@
-//! Descriptors that tokio watches for reading alone, and the timer of the driver.
+//! Read-only readiness polling, and the driver's timer. Both avoid needless wakeups.
 //!
-//! tokio watches its own sockets for writing as well, so each datagram that has left would wake the thread once more. Its timers
-//! wake the thread up to three times for one deadline, and once more whenever a deadline comes nearer.
+//! tokio also polls its sockets for writability, so each sent datagram would wake the thread. Its timers wake
+//! the thread up to three times per deadline, and again whenever a deadline moves earlier.
 
 use std::time::{Duration, Instant};
 
 #[cfg(unix)]
 pub(crate) use unix::Watched;
 
-/// Deadlines are rounded up to a multiple of this, so that tasks due at almost the same time share one wake-up.
+/// Deadlines are rounded up to a multiple of this, so that tasks due at almost the same time share one
+/// wake-up.
 const STEP: Duration = Duration::from_millis(1);
 
 #[cfg(unix)]
@@ -28,13 +29,14 @@ mod unix {
     #[cfg(target_os = "linux")]
     impl Owns for std::os::fd::OwnedFd {}
 
-    /// A descriptor watched for reading.
+    /// A descriptor that is polled for readability only.
     pub(crate) struct Watched<T: Owns>(AsyncFd<T>);
 
     impl<T: Owns> Watched<T> {
         /// Must be called within the runtime.
         pub(crate) fn new(inner: T) -> io::Result<Watched<T>> {
-            // SAFETY: `inner` owns its descriptor, and nothing here replaces it: only shared references are given out.
+            // SAFETY: `inner` owns its descriptor, and cannot be replaced because only shared references are
+            // exposed.
             Ok(Watched(unsafe { AsyncFd::register_with_interest(inner, Interest::READABLE) }?))
         }
 
@@ -43,20 +45,20 @@ mod unix {
             self.0.get_ref()
         }
 
-        /// Ready when something may be there to read. Wakes only the task that asked last.
+        /// Ready when data may be available (level-triggered). Wakes only the task that polled last.
         pub(crate) fn poll_readable(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
             ready!(self.0.poll_read_ready(context))?.retain_ready();
             Poll::Ready(Ok(()))
         }
 
-        /// Ready when something is there to read that was not there before. Wakes only the task that asked last.
+        /// Ready when new data has arrived (edge-triggered). Wakes only the task that polled last.
         #[cfg(target_os = "linux")]
         pub(crate) fn poll_changed(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
             ready!(self.0.poll_read_ready(context))?.clear_ready();
             Poll::Ready(Ok(()))
         }
 
-        /// Calls `read`, unless it is known that nothing has arrived.
+        /// Calls `read`, unless the descriptor is known to have no data.
         pub(crate) fn read<R>(&self, read: impl FnOnce(&T) -> io::Result<R>) -> io::Result<R> {
             self.0.try_io(Interest::READABLE, read)
         }
@@ -71,7 +73,7 @@ pub(crate) struct Alarm {
 }
 
 impl Alarm {
-    /// Resolves at this time or up to a millisecond later; never if `at` is none.
+    /// Resolves at `at` or up to a millisecond later. Never resolves if `at` is `None`.
     pub(crate) async fn ring(&mut self, at: Option<Instant>, origin: Instant) {
         let Some(at) = at else { return std::future::pending().await };
         let since_origin = at.saturating_duration_since(origin);
@@ -99,7 +101,7 @@ mod kernel {
 
     use super::Watched;
 
-    /// A timer of the kernel, made when it is first needed.
+    /// A `timerfd`, created on first use.
     #[derive(Default)]
     pub(super) struct Timer {
         descriptor: Option<Watched<OwnedFd>>,
@@ -107,7 +109,7 @@ mod kernel {
     }
 
     impl Timer {
-        /// Resolves at this time. If the timer was set to an earlier time before, it may resolve then.
+        /// Resolves at `at`. May resolve early if the timer previously had an earlier deadline.
         pub(super) async fn ring(&mut self, at: Instant) -> io::Result<()> {
             let left = at.saturating_duration_since(Instant::now());
             if left.is_zero() {

@@ -9,19 +9,20 @@ use tokio::task::JoinHandle;
 use crate::error::Error;
 use crate::sync::lock::lock;
 
-/// Most threads for work that blocks, such as opening a store or listing interfaces. They are made on demand and end when idle.
+/// Maximum threads for blocking work, such as opening a store or listing interfaces. They start on demand and
+/// exit when idle.
 const BLOCKING_THREADS_MAX: usize = 4;
 
 static PROCESS: Mutex<Weak<Process>> = Mutex::new(Weak::new());
 
-/// The runtime. It is made for the first member and shut down in the background with the last reference, wherever that is dropped, so that
-/// the process can exit and a worker thread of Node.js can end.
+/// The shared tokio runtime. The first member creates it. Dropping the last reference, on any thread, shuts
+/// it down in the background, so that the process or a Node.js worker can exit.
 pub(crate) struct Process {
     runtime: Option<Runtime>,
 }
 
 impl Process {
-    /// The present runtime of this process, or a new one.
+    /// Returns the process's runtime, creating it if necessary.
     pub(crate) fn acquire() -> Result<Arc<Process>, Error> {
         let mut slot = lock(&PROCESS);
         if let Some(process) = slot.upgrade() {
@@ -40,14 +41,14 @@ impl Process {
         Ok(process)
     }
 
-    /// Runs a future on the thread `hearsay`, which lives at least until the future ends.
+    /// Spawns a future on the `hearsay` thread, and keeps the thread running until the future completes.
     pub(crate) fn spawn<T: Send + 'static>(
         self: &Arc<Process>,
         future: impl Future<Output = T> + Send + 'static,
     ) -> Option<JoinHandle<T>> {
         let runtime = self.runtime.as_ref()?;
         let process = Arc::clone(self);
-        // Boxed, because the task would otherwise keep memory for the future twice: as an argument, and while it runs.
+        // Boxed, because the task would otherwise store the future twice: as a capture and while awaiting it.
         let future = Box::pin(future);
         Some(runtime.spawn(async move {
             let value = future.await;
@@ -65,10 +66,11 @@ impl Drop for Process {
     }
 }
 
-/// Runs a future on the thread `hearsay`, for callers without an executor. The thread lives at least until the future ends.
+/// Spawns a future on the `hearsay` thread, for callers without an executor. The thread runs at least until
+/// the future completes.
 ///
 /// # Errors
-/// [`Error::System`] if the thread cannot be made.
+/// [`Error::System`] if the thread cannot be started.
 pub fn spawn<T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
 ) -> Result<JoinHandle<T>, Error> {

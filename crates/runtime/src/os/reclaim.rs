@@ -1,6 +1,8 @@
-//! Returns freed memory to the system. glibc and musl keep what the store has freed, and a container counts it as used.
+//! Returns freed memory to the system. glibc and musl keep what the store has freed, and a container counts
+//! it as used.
 //!
-//! glibc needs a trim. musl has none: `allocator.rs` returns the pages of large blocks, and a defragmentation empties groups of small ones.
+//! glibc needs `malloc_trim`. musl has no equivalent, so `allocator.rs` returns the pages of large blocks,
+//! and defragmenting the store empties the groups of small ones.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -9,22 +11,25 @@ use hearsay_proto::store::HeapUse;
 
 use crate::sync::lock::lock;
 
-/// A change of fewer bytes is not worth a trim.
+/// Minimum change in size that justifies a trim.
 const CHANGE_BYTES_MIN: usize = 1 << 20;
-/// A store has shrunk when it has lost one part in this many.
+/// A store counts as shrunk when it has lost its peak size divided by this.
 const SHRUNK_SHARE: usize = 64;
-/// A store has grown when it has gained one part in this many. Growth leaves freed indexes and queues behind.
+/// A store counts as grown when it has gained its previous size divided by this. Growth leaves freed indexes
+/// and queues behind.
 const GROWN_SHARE: usize = 4;
-/// A store that gains fewer bytes between two samples has stopped growing.
+/// Minimum gain between two samples for a store to count as still growing.
 const GROWING_BYTES_MIN: usize = 256 << 10;
-/// A trim blocks allocations of other threads, so the pause after it is this many times as long, and at least [`PAUSE_MIN`].
+/// A trim blocks other threads' allocations, so the next one waits this multiple of its duration, and at
+/// least [`PAUSE_MIN`].
 const PAUSE_FACTOR: u32 = 50;
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 
 /// When the process may trim again.
 static NEXT_TRIM: Mutex<Option<Instant>> = Mutex::new(None);
 
-/// Returns the free pages of the allocator to the system. Returns false if the previous call was too recent. Blocks for milliseconds.
+/// Returns the free pages of the allocator to the system. Returns false if the previous call was too recent.
+/// Blocks for milliseconds.
 pub(crate) fn trim() -> bool {
     let mut next = lock(&NEXT_TRIM);
     let began = Instant::now();
@@ -41,20 +46,21 @@ pub(crate) fn trim() -> bool {
     true
 }
 
-/// Follows the size of one store, and says when a trim is due. A store of steady size never causes one.
+/// Tracks a store's size, and decides when to trim. A store of constant size never triggers a trim.
 #[derive(Default)]
 pub(crate) struct TrimSchedule {
-    /// Bytes at the last trim, the most since then, and those of the last sample.
+    /// The size in bytes at the last trim, the peak since then, and the latest sample.
     trimmed: usize,
     peak: usize,
     latest: usize,
-    /// The most bytes since the last defragmentation began, and the position of one that is in progress.
+    /// The peak size since the last defragmentation started.
     fragmented_peak: usize,
     pub(crate) defragment_from: Option<u64>,
 }
 
 impl TrimSchedule {
-    /// Takes a sample. Returns whether the store has shrunk since the last trim, or has grown and stopped growing.
+    /// Takes a sample. Returns whether the store has shrunk since the last trim, or has grown and stopped
+    /// growing.
     pub(crate) fn is_due(&mut self, heap: HeapUse) -> bool {
         let is_growing = heap.bytes >= std::mem::replace(&mut self.latest, heap.bytes) + GROWING_BYTES_MIN;
         self.peak = self.peak.max(heap.peak_bytes);
@@ -63,7 +69,8 @@ impl TrimSchedule {
         !is_growing && (has_shrunk || has_grown)
     }
 
-    /// Takes a sample, and begins a defragmentation once the store has halved. Copying the rest then costs less than the deletes did.
+    /// Takes a sample, and begins a defragmentation once the store has halved. Copying the rest then costs
+    /// less than the deletes did.
     pub(crate) fn plan_defragmentation(&mut self, heap: HeapUse) {
         self.fragmented_peak = self.fragmented_peak.max(heap.peak_bytes);
         if self.fragmented_peak - heap.bytes >= CHANGE_BYTES_MIN.max(heap.bytes) {

@@ -1,8 +1,9 @@
-//! How long the machine has slept. `Instant` does not advance during sleep on Linux and macOS, but leases must expire.
+//! Measures how long the machine was suspended. `Instant` stops during a suspend on Linux and macOS, but
+//! leases must still expire.
 
 use std::time::Duration;
 
-/// Total time for which the machine has slept since it was started.
+/// Total time that the machine has been suspended since boot.
 #[cfg(any(target_os = "linux", target_vendor = "apple"))]
 pub(crate) fn slept() -> Duration {
     use nix::libc;
@@ -14,7 +15,7 @@ pub(crate) fn slept() -> Duration {
     let (with_sleep, awake) = (libc::CLOCK_MONOTONIC_RAW, libc::CLOCK_UPTIME_RAW);
 
     let since_start = |clock| ClockId::from_raw(clock).now().map(Duration::from);
-    // In this order a pause between the two calls never counts as sleep.
+    // Reading the clocks in this order ensures that a delay between the reads never counts as a suspend.
     match (since_start(with_sleep), since_start(awake)) {
         (Ok(with_sleep), Ok(awake)) => with_sleep.saturating_sub(awake),
         _ => Duration::ZERO,

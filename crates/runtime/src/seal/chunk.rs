@@ -1,11 +1,14 @@
-//! Seals chunks. A chunk holds one or more broadcasts of a member. It is sealed once for all receivers, which may also get it from each
-//! other.
+//! Encrypts chunks. A chunk holds one or more broadcasts of a member. It is encrypted once for all receivers,
+//! which can also relay it to each other.
 //!
-//! Key of a sender = BLAKE3 key derivation of (cluster key, sender id); nonce = number of the chunk's first message, which no sender
-//! uses twice under one id; additional data = BLAKE3 of the label, and the chunk's name. Without keys a checksum.
+//! - The key is derived with BLAKE3 from the cluster key and the sender ID.
+//! - The nonce is the number of the chunk's first message, which a sender never reuses under one ID.
+//! - The associated data is the hash of the cluster label, followed by the chunk's name.
 //!
-//! A chunk travels outside the frames of its stream, so the stream's key does not protect it. A removed key therefore opens a chunk only if the
-//! frame before it has the chunk's digest (`H4`).
+//! A cluster without keys uses a checksum instead.
+//!
+//! A chunk travels between the frames of its stream, so the stream's session key does not protect it. A
+//! removed key may therefore decrypt a chunk only if the preceding frame contains the chunk's digest (`H4`).
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -17,12 +20,12 @@ use super::cipher::{Cipher, TAG_BYTES};
 use super::{CHECKSUM_BYTES, KEYS_MAX};
 use crate::sync::lock::lock;
 
-/// Most senders whose ciphers are remembered. When there are more, all are forgotten and made again when needed.
+/// Maximum senders with a cached cipher. The cache is cleared when it is full.
 const CIPHERS_MAX: usize = 1_024;
 /// Bytes of an encoded [`ChunkName`].
 const NAME_BYTES: usize = 20;
 
-/// Seals the chunks of this member and opens those of others.
+/// Encrypts this member's chunks and decrypts those of its peers.
 pub(crate) struct ChunkSealer {
     label: [u8; 32],
     ring: Option<Mutex<ChunkKeys>>,
@@ -31,13 +34,13 @@ pub(crate) struct ChunkSealer {
 
 struct ChunkKeys {
     keys: Vec<[u8; 32]>,
-    /// Replaced keys, and when they were replaced. Chunks sealed with them still go to members that lack those chunks.
+    /// Removed keys with their removal times. Peers may still relay chunks that these keys encrypted.
     dropped: Vec<(Instant, [u8; 32])>,
-    /// Id of this member, and the cipher for its chunks.
+    /// This member's ID, and the cipher for its chunks.
     own: Option<(u64, Cipher)>,
-    /// The cipher that opened a sender's last chunk, if it is that of the primary key.
+    /// Cached ciphers by sender ID. Only ciphers of the primary key are cached.
     others: HashMap<u64, Cipher>,
-    /// When this member last got a chunk under another key than its primary one, or replaced the primary key.
+    /// When this member last changed its primary key, or received a chunk encrypted under another key.
     mixed_at: Option<Instant>,
 }
 
@@ -48,7 +51,7 @@ fn cipher(key: &[u8; 32], sender: u64) -> Cipher {
 }
 
 impl ChunkSealer {
-    /// `keys`: those of the cluster, checked already. `retention`: how long chunks are kept.
+    /// `keys` must already be validated. `retention` is how long chunks are kept for repair.
     pub(crate) fn new(label: &str, keys: &[[u8; 32]], retention: Duration) -> ChunkSealer {
         let ring = ChunkKeys {
             keys: keys.to_vec(),
@@ -64,7 +67,7 @@ impl ChunkSealer {
         }
     }
 
-    /// Replaces the keys. A replaced key still opens chunks for as long as those are kept.
+    /// Replaces the keys. A removed key still decrypts chunks for the retention time.
     pub(crate) fn set_keys(&self, keys: &[[u8; 32]]) {
         let Some(ring) = &self.ring else { return };
         let mut ring = lock(ring);
@@ -82,14 +85,15 @@ impl ChunkSealer {
         ring.others.clear();
     }
 
-    /// Whether this member may still send chunks under a key that their receiver has removed. A chunk can wait in a queue after its
-    /// retention, hence twice that time.
+    /// Whether this member may still send chunks under a key that the receiver has removed. The window is
+    /// twice the retention time, because a chunk can stay in a send queue after its retention expires.
     pub(crate) fn needs_digests(&self) -> bool {
         let mixed_at = self.ring.as_ref().and_then(|ring| lock(ring).mixed_at);
         mixed_at.is_some_and(|at| at.elapsed() < self.retention.saturating_mul(2))
     }
 
-    /// A seal that opens the chunk `unverified` with current keys only. Other chunks were checked when they arrived.
+    /// Returns a view that decrypts the chunk `unverified` with current keys only. Other chunks were verified
+    /// on arrival.
     pub(crate) fn distrusting(&self, unverified: Option<ChunkName>) -> impl Seal {
         Distrusting { sealer: self, unverified }
     }
@@ -129,7 +133,7 @@ impl Seal for ChunkSealer {
                 }
             }
         };
-        // Fails only beyond 256 GiB; then the tag is wrong, and nobody takes the chunk.
+        // Encryption fails only above 256 GiB. The tag is then invalid, so receivers reject the chunk.
         let tag = cipher.encrypt(name.first, &self.aad(name), text);
         text.extend_from_slice(&tag.unwrap_or_default());
     }
@@ -156,7 +160,7 @@ impl Seal for Distrusting<'_> {
 }
 
 impl ChunkSealer {
-    /// Opens a chunk with a current key, or with one that was removed less than `grace` ago.
+    /// Decrypts a chunk with a current key, or with one that was removed less than `grace` ago.
     fn open_within<'a>(
         &self,
         grace: Duration,

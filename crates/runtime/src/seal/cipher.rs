@@ -2,15 +2,15 @@
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 
-/// Bytes of the tag that proves a text authentic.
+/// Length of the authentication tag.
 pub(super) const TAG_BYTES: usize = 16;
 
-/// Encrypts texts with one key, and decrypts them. It keeps only the key: ring prepares one quickly, and what it makes of it is larger than
-/// the key, for each member.
+/// An AEAD cipher. It stores only the raw key: there is one cipher per peer, and `ring`'s prepared key is
+/// larger and cheap to rebuild.
 #[derive(Clone)]
 pub(super) struct Cipher {
     key: [u8; 32],
-    /// Whether the counter is at the end of the nonce, as Noise has it, or at its start.
+    /// Whether the counter goes at the end of the nonce, as Noise requires, instead of at the start.
     is_noise: bool,
 }
 
@@ -28,14 +28,14 @@ impl Cipher {
         self.is_noise
     }
 
-    /// Encrypts a text in place and returns its tag, which also covers `about`. No counter may be used twice with one key. None if the text
-    /// has more than 256 GiB.
+    /// Encrypts `text` in place and returns the tag, which also covers `aad`. A counter must never be reused
+    /// with the same key. Returns `None` if `text` exceeds 256 GiB.
     pub(super) fn encrypt(&self, counter: u64, about: &[u8], text: &mut [u8]) -> Option<[u8; TAG_BYTES]> {
         let tag = self.key()?.seal_in_place_separate_tag(self.nonce(counter), Aad::from(about), text).ok()?;
         tag.as_ref().try_into().ok()
     }
 
-    /// Decrypts a text in place. If the tag is wrong, it returns false, and the text is lost.
+    /// Decrypts `text` in place. If authentication fails, returns false and destroys `text`.
     pub(super) fn decrypt(&self, counter: u64, about: &[u8], text: &mut [u8], tag: &[u8; TAG_BYTES]) -> bool {
         let (about, tag) = (Aad::from(about), (*tag).into());
         self.key().is_some_and(|key| {
@@ -43,7 +43,7 @@ impl Cipher {
         })
     }
 
-    /// Decrypts a text in place as [`Cipher::decrypt`] does. If the tag is wrong, the text stays as it was.
+    /// Like [`Cipher::decrypt`], but leaves `text` unchanged if authentication fails.
     pub(super) fn try_decrypt(
         &self,
         counter: u64,
@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn encrypts_as_other_libraries_do() {
-        // By the cipher `chacha20-poly1305` of Node.js, whose nonce was 7 and eleven zeros.
+        // Produced by Node.js's `chacha20-poly1305`, with a nonce of 7 followed by eleven zero bytes.
         let sealed = "068ef822914d0c8c8cf12008f7d88f41ff33d446 466cad35fdc99dc4bb94e8ee55a9c3fb";
         let mut text = [5; 20];
         let tag = Cipher::new(&[1; 32]).encrypt(7, b"about", &mut text).unwrap();

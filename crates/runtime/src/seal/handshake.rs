@@ -4,7 +4,8 @@
 //! offer   preamble 30 | ephemeral key 32 | tag 16
 //! reply   2 u8 | ephemeral key 32 | encrypted id of the acceptor 8 | tag 16
 //! ```
-//! The prologue is the hash of the label and the preamble, so the session keys depend on both ids and on the purpose of the stream.
+//! The prologue is the hash of the label and the preamble, so the session keys depend on both ids and on the
+//! purpose of the stream.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use crate::sync::lock::lock;
 pub(crate) const OFFER_BYTES: usize = noise::MESSAGE_BYTES;
 /// Bytes of a reply.
 pub(crate) const REPLY_BYTES: usize = 1 + noise::MESSAGE_BYTES + 8;
-/// First byte of a reply. It tells a reply from the preamble by which a member without keys answers.
+/// First byte of a reply. It distinguishes a reply from the preamble that a member without keys sends.
 pub(crate) const REPLY: u8 = 2;
 
 /// A handshake that waits for the acceptor's reply.
@@ -31,7 +32,8 @@ pub(crate) struct Offer {
 }
 
 impl Offer {
-    /// Finishes the handshake. Fails unless the process that the offer named has replied to this very offer.
+    /// Completes the handshake. Fails unless the reply matches this offer and comes from the intended
+    /// receiver.
     pub(crate) fn finish(self, reply: &[u8; REPLY_BYTES]) -> Result<Session, Cause> {
         let [REPLY, message @ ..] = reply else { return Err(Cause::Unauthentic) };
         let (transport, payload) = self.initiator.finish(message).ok_or(Cause::Unauthentic)?;
@@ -44,7 +46,8 @@ impl Offer {
 }
 
 impl Sealer {
-    /// Begins a handshake under the primary key, and returns the bytes to write. `receiver` is 0 for whichever process answers.
+    /// Starts a handshake under the primary key, and returns the bytes to write. A `receiver` of 0 accepts
+    /// any member.
     pub(crate) fn offer(
         &self,
         purpose: Purpose,
@@ -64,10 +67,10 @@ impl Sealer {
         Ok((Offer { initiator, key, sender, receiver }, bytes))
     }
 
-    /// Accepts an offer under any current key, and returns the reply to write. `me` is the id of this member.
+    /// Accepts an offer under any current key, and returns the reply to write. `me` is this member's ID.
     ///
     /// # Errors
-    /// [`Cause::Replay`] if the offer was seen before, or is authentic and for another process.
+    /// [`Cause::Replay`] if the offer is a duplicate, or is authentic but addressed to another process.
     pub(crate) fn reply(
         &self,
         preamble: &Preamble,
@@ -84,7 +87,8 @@ impl Sealer {
             .into_iter()
             .find_map(|key| Some((Responder::start(&prologue, &psk(&key), offer)?, key)))
             .ok_or_else(|| self.refuse_label(preamble.label))?;
-        // An offer has no randomness of the acceptor. The receiver's id and the counter make it valid at one process, once.
+        // An offer contains no randomness from the acceptor. The receiver ID and the counter prevent its
+        // replay.
         if receiver != me && (receiver != 0 || preamble.purpose == Purpose::Messages) {
             return Err(Cause::Replay);
         }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// One installation of a cluster key. A key that is removed and installed again is a new `Key`, so its earlier streams stay closed.
+/// An installed cluster key. Reinstalling a removed key creates a new `Key`, so its earlier streams stay
+/// closed.
 pub(crate) struct Key {
     pub(super) bytes: [u8; 32],
     is_primary: AtomicBool,
@@ -11,7 +12,7 @@ pub(crate) struct Key {
 }
 
 impl Key {
-    /// Whether this is the first key of the list, which encrypts.
+    /// Whether this is the first key of the ring, which is used for encryption.
     pub(super) fn is_primary(&self) -> bool {
         self.is_primary.load(Ordering::Acquire)
     }
@@ -21,7 +22,8 @@ impl Key {
     }
 }
 
-/// Returns the list that replaces `before`, without duplicates, and marks the keys that it lacks as removed.
+/// Builds the ring that replaces `before`, without duplicates. Keys missing from `keys` are marked as
+/// removed.
 pub(super) fn replace(before: &[Arc<Key>], keys: &[[u8; 32]]) -> Vec<Arc<Key>> {
     let mut after: Vec<Arc<Key>> = Vec::with_capacity(keys.len());
     for bytes in keys {

@@ -1,4 +1,5 @@
-//! Seals: what keeps other clusters, outsiders and flipped bits out.
+//! Encryption and integrity checks. To *seal* a packet is to encrypt it or, in a cluster without keys, to
+//! append a checksum. To *open* it is to verify and decrypt it.
 //!
 //! ```text
 //! datagram, sealed    header 12 | counter u64 | ciphertext | tag 16      24 B over the plain one
@@ -6,10 +7,12 @@
 //! frame, sealed       length u32 | ciphertext of header and body | tag 16
 //! frame, unsealed     length u32 | header | body | checksum u64
 //! ```
-//! Sealed with ChaCha20-Poly1305 (RFC 8439) under a subkey of the cluster key: BLAKE3 in its key derivation mode over
-//! (key, sender id), so a counter must only be unique per sender id. The nonce is the counter, the additional data label,
-//! header and, with [`HEADER_BOUND`], the receiver's id. The checksum is BLAKE3 keyed with the label, cut to 64 bits: it keeps clusters apart and finds damage, but
-//! it is no protection against attackers.
+//! Datagrams use ChaCha20-Poly1305 (RFC 8439). Each sender has a subkey, derived with BLAKE3 from the cluster
+//! key and its ID, so the nonce counter only has to be unique per sender. The associated data is the label,
+//! the header and, with [`HEADER_BOUND`], the receiver's ID.
+//!
+//! The checksum is BLAKE3 keyed with the label, truncated to 64 bits. It separates clusters and detects
+//! corruption, but does not stop attackers.
 
 mod chunk;
 mod cipher;
@@ -38,9 +41,9 @@ pub(crate) use salted::Salt;
 pub(crate) use stream::{FrameOpener, FrameSealer, Session, StreamKeys};
 use window::Window;
 
-/// Most cluster keys in a ring: three would do for any rotation.
+/// Maximum keys in a ring. A rotation needs at most three.
 pub const KEYS_MAX: usize = 16;
-/// Bytes a seal adds to a plain datagram.
+/// Bytes that encryption adds to a datagram.
 pub(crate) const SEALED_BYTES: usize = COUNTER_BYTES + TAG_BYTES;
 /// Bytes a checksum adds.
 pub(crate) const CHECKSUM_BYTES: usize = 8;
@@ -49,37 +52,38 @@ const COUNTER_BYTES: usize = 8;
 /// Bytes of the label's hash and the header.
 const AAD_BYTES: usize = 32 + HEADER_BYTES;
 
-/// Why bytes from the wire were dropped here.
+/// Why an incoming packet was dropped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Cause {
     /// Too short for header and seal.
     Size,
     /// Another cluster's label.
     Label,
-    /// No key fits, or the checksum is wrong.
+    /// No key decrypts it, or its checksum is wrong.
     Unauthentic,
-    /// Seen before, too old to tell, or meant for another process.
+    /// A duplicate, older than the replay window, or addressed to another process.
     Replay,
 }
 
-/// Why this member cannot open what another process sends.
+/// How a sender's configuration differs from this member's.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Mismatch {
     /// Another cluster's label.
     Label,
-    /// Sealed by a key that is not in the ring.
+    /// The sender's key is not in the ring.
     Key,
-    /// Not sealed, though this cluster has keys.
+    /// The sender has no keys, but this member has.
     Unsealed,
-    /// Sealed, though this member has no keys.
+    /// The sender has keys, but this member has none.
     Sealed,
 }
 
-/// A datagram or frame could not be sealed: it names no sender, or all counters are used up.
+/// A datagram or frame could not be sealed, for example because its sender ID is invalid or the nonce counter
+/// is exhausted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Unsealable;
 
-/// Seals what leaves and opens what arrives.
+/// Seals outgoing packets and opens incoming ones.
 pub(crate) struct Sealer {
     label: [u8; 32],
     label_hash: u16,
@@ -89,23 +93,25 @@ pub(crate) struct Sealer {
 
 struct KeyRing {
     keys: Vec<Arc<Key>>,
-    /// Counter of the next datagram. It never goes back, not even when the key or this member's id changes, so no nonce is used twice.
+    /// Counter of the next datagram. It survives changes of the key and of this member's ID, so no nonce is
+    /// reused.
     counter: u64,
-    /// Id of this member, and the cipher for what it sends.
+    /// This member's ID, and the cipher for its datagrams.
     own: Option<(u64, Cipher)>,
-    /// The sender id of the latest own datagram. Other members learn an id only from datagrams, so they bind theirs to this one.
+    /// Sender ID of the last outgoing datagram. Peers learn IDs only from datagrams, so they bind their
+    /// datagrams to this ID.
     own_id: u64,
     peers: Peers,
-    /// Number of the latest Noise handshake that this member began.
+    /// Counter of the last Noise handshake that this member started.
     offers: u64,
-    /// The replay windows for the Noise handshakes of other members.
+    /// Replay windows for the Noise handshakes of peers.
     openers: Peers,
     salts: salted::Salts,
 }
 
 impl Sealer {
-    /// `counter` is the first one to use. It is the wall clock in nanoseconds, so that no counter repeats even if a later run gets the same
-    /// sender id by chance. `peers_max` bounds how many replay windows are kept.
+    /// `counter` is the first nonce. Callers pass the wall clock in nanoseconds, so that nonces stay unique
+    /// even if a later process picks the same sender ID. `peers_max` limits the number of replay windows.
     pub(crate) fn new(
         label: &str,
         keys: &[[u8; 32]],
@@ -142,7 +148,8 @@ impl Sealer {
         if self.ring.is_some() { SEALED_BYTES } else { CHECKSUM_BYTES }
     }
 
-    /// Replaces the keys, and keeps the replay windows. Once this returns, no frame of a removed key is sealed or opened.
+    /// Replaces the keys, and keeps the replay windows. After this returns, no frame is sealed or opened with
+    /// a removed key.
     pub(crate) fn set_keys(&self, keys: &[[u8; 32]]) -> Result<(), Error> {
         check(keys)?;
         let Some(ring) = &self.ring else {
@@ -156,17 +163,17 @@ impl Sealer {
         Ok(())
     }
 
-    /// Notifies of each later call of [`Sealer::set_keys`].
+    /// Subscribes to later calls of [`Sealer::set_keys`].
     pub(crate) fn rotations(&self) -> watch::Receiver<()> {
         self.rotations.subscribe()
     }
 
-    /// Resolves when this condition on keys holds, now or after a rotation.
+    /// Waits until `holds` returns true. It is checked immediately and after each key rotation.
     pub(crate) async fn until(&self, holds: impl Fn() -> bool) {
         let _ = self.rotations().wait_for(|()| holds()).await;
     }
 
-    /// Replaces `out` by the sealed datagram.
+    /// Seals `plain` into `out`, replacing its contents.
     pub(crate) fn seal(&self, plain: &[u8], out: &mut Vec<u8>) -> Result<(), Unsealable> {
         let (header, body) = plain.split_at_checked(HEADER_BYTES).ok_or(Unsealable)?;
         out.clear();
@@ -200,12 +207,13 @@ impl Sealer {
         Ok(())
     }
 
-    /// Decrypts a datagram in place, and returns the plain one.
+    /// Verifies and decrypts a datagram in place, and returns the plaintext.
     pub(crate) fn open<'a>(&self, datagram: &'a mut [u8]) -> Result<&'a [u8], Cause> {
         self.open_with_key(datagram).map(|(plain, _)| plain)
     }
 
-    /// As [`Sealer::open`], and also returns the key that authenticated the datagram, if the cluster has keys.
+    /// Like [`Sealer::open`], but also returns the key that authenticated the datagram, if the cluster has
+    /// keys.
     pub(crate) fn open_with_key<'a>(
         &self,
         datagram: &'a mut [u8],
@@ -231,19 +239,20 @@ impl Sealer {
             if id == 0 { None } else { ring.open(id, counter, aad, text, tag)? }
         };
         if key.is_none() {
-            // After a restart, datagrams for the previous process still arrive. They are no sign of a wrong key.
+            // Datagrams bound to the previous process still arrive after a restart. They do not indicate a
+            // wrong key.
             return Err(match self.refuse(header) {
                 Cause::Unauthentic if is_bound(header) => Cause::Replay,
                 cause => cause,
             });
         }
-        // Moves the header next to the body, so that the plain datagram is one piece again.
+        // Overwrite the counter with the header, so that header and body are contiguous.
         datagram.copy_within(..HEADER_BYTES, COUNTER_BYTES);
         Ok((datagram.get(COUNTER_BYTES..length - TAG_BYTES).ok_or(Cause::Size)?, key))
     }
 
-    /// How the sender of a datagram that [`Sealer::open`] has refused for this cause is configured differently. None if it is no datagram
-    /// of hearsay, or if nothing differs.
+    /// Infers how the sender's configuration differs, after [`Sealer::open`] rejected `datagram` with
+    /// `cause`. Returns `None` if it is not a hearsay datagram, or if `cause` implies no difference.
     pub(crate) fn mismatch(&self, datagram: &[u8], cause: Cause) -> Option<Mismatch> {
         let (plain, sum) = datagram.split_at_checked(datagram.len().checked_sub(CHECKSUM_BYTES)?)?;
         wire::peek_header(plain).ok()?;
@@ -268,7 +277,7 @@ impl Sealer {
         *blake3::keyed_hash(&self.label, plain).as_bytes().first_chunk().unwrap_or(&[0; CHECKSUM_BYTES])
     }
 
-    /// The additional data of a datagram, and its length: only that of a bound datagram includes the receiver.
+    /// Returns a datagram's associated data and its length. Only bound datagrams include the receiver ID.
     fn aad(&self, header: &[u8], receiver: u64) -> ([u8; AAD_BYTES + 8], usize) {
         let mut aad = [0; AAD_BYTES + 8];
         let (label, rest) = aad.split_at_mut(32);
@@ -289,7 +298,7 @@ impl KeyRing {
         self.own.as_ref().map(|(_, cipher)| cipher)
     }
 
-    /// Decrypts in place and marks the counter as seen. Returns the key that fits, if any.
+    /// Decrypts in place and records the counter in the replay window. Returns the matching key, if any.
     fn open(
         &mut self,
         id: u64,
@@ -322,15 +331,15 @@ impl KeyRing {
     }
 }
 
-/// What is kept of each sender that has sent an authentic datagram.
+/// Cached cipher and replay window of an authenticated sender.
 #[derive(Default)]
 struct Peer {
     cipher: Option<(Arc<Key>, Cipher)>,
     window: Window,
 }
 
-/// Senders in two halves: when the young half is full, it becomes the old one, and the old one is dropped. A sender that is heard moves to
-/// the young half. So those that were silent longest go, roughly as in an LRU cache.
+/// An approximate LRU cache of senders, in two generations. A lookup moves a sender to `young`. When `young`
+/// is full, it replaces `old`, whose senders are evicted.
 struct Peers {
     half_max: usize,
     young: HashMap<u64, Box<Peer>>,

@@ -1,10 +1,12 @@
-//! `Noise_NNpsk0_25519_ChaChaPoly_SHA256` (Noise Protocol Framework, revision 34) over the primitives of `ring`.
+//! `Noise_NNpsk0_25519_ChaChaPoly_SHA256` (Noise Protocol Framework, revision 34) over the primitives of
+//! `ring`.
 //!
 //! ```text
 //! -> psk, e
 //! <- e, ee
 //! ```
-//! The `snow` crate has no X25519 from `ring` and would add a second cryptography library to the binary. The tests run both roles against it.
+//! The `snow` crate has no X25519 from `ring` and would add a second cryptography library to the binary. The
+//! tests run both roles against it.
 
 use ring::agreement::{EphemeralPrivateKey, UnparsedPublicKey, X25519, agree_ephemeral};
 use ring::rand::SystemRandom;
@@ -19,7 +21,7 @@ pub(super) const MESSAGE_BYTES: usize = PUBLIC_KEY_BYTES + TAG_BYTES;
 
 type Hash = [u8; 32];
 
-/// The transport ciphers that a finished handshake yields.
+/// The ciphers that result from a completed handshake.
 pub(super) struct Transport {
     pub(super) send: Cipher,
     pub(super) receive: Cipher,
@@ -38,7 +40,7 @@ pub(super) struct Responder {
 }
 
 impl Initiator {
-    /// Appends the first message, whose payload is empty, to `out`. None if the system provides no randomness.
+    /// Appends the first message, which has no payload, to `out`. Returns `None` if the system RNG fails.
     pub(super) fn start(prologue: &[u8], psk: &[u8; 32], out: &mut Vec<u8>) -> Option<Initiator> {
         let mut state = Symmetric::new(prologue, psk);
         let ephemeral = state.write_ephemeral(out)?;
@@ -46,7 +48,7 @@ impl Initiator {
         Some(Initiator { state, ephemeral })
     }
 
-    /// Reads the second message and returns its payload. None if it is not authentic.
+    /// Reads the second message and returns its payload, or `None` if authentication fails.
     pub(super) fn finish(self, message: &[u8]) -> Option<(Transport, Vec<u8>)> {
         let Initiator { mut state, ephemeral } = self;
         let (remote, rest) = message.split_first_chunk()?;
@@ -59,7 +61,8 @@ impl Initiator {
 }
 
 impl Responder {
-    /// Reads the first message. None if it is not authentic. Uses no public-key operation, so a sender without the key costs only hashes.
+    /// Reads the first message. Returns `None` if authentication fails. This needs no public-key operation,
+    /// so rejecting a sender without the key is cheap.
     pub(super) fn start(prologue: &[u8], psk: &[u8; 32], message: &[u8; MESSAGE_BYTES]) -> Option<Responder> {
         let mut state = Symmetric::new(prologue, psk);
         let (remote, rest) = message.split_first_chunk()?;
@@ -68,7 +71,8 @@ impl Responder {
         Some(Responder { state, remote: *remote })
     }
 
-    /// Appends the second message to `out`. None if the system provides no randomness, or the initiator's public key has low order.
+    /// Appends the second message to `out`. Returns `None` if the system RNG fails or the initiator's public
+    /// key has low order.
     pub(super) fn finish(self, payload: &[u8], out: &mut Vec<u8>) -> Option<Transport> {
         let Responder { mut state, remote } = self;
         let ephemeral = state.write_ephemeral(out)?;
@@ -142,7 +146,7 @@ impl Symmetric {
         is_authentic.then_some(payload)
     }
 
-    /// The ciphers for what the initiator sends and for what the responder sends.
+    /// Returns the initiator's and the responder's sending cipher.
     fn split(self) -> [Cipher; 2] {
         hkdf(&self.chaining_key, &[]).map(|key| Cipher::noise(&key))
     }

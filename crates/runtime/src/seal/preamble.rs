@@ -1,14 +1,14 @@
-//! The unencrypted bytes with which a stream begins.
+//! The unencrypted header that starts every stream.
 //!
 //! ```text
 //! Noise handshake    kind u8 | 1 u8      | label hash u16 | port u16 | sender id u64 | receiver id u64 | counter u64
-//! salted handshake   kind u8 | sealed u8 | label hash u16 | port u16 | sender id u64 | salt 16
+//! salted handshake   kind u8 | 0 u8      | label hash u16 | port u16 | sender id u64 | salt 16
 //! ```
 
 /// Bytes of a preamble.
 pub(crate) const PREAMBLE_BYTES: usize = 30;
 
-/// First byte of a preamble, by what the stream carries and by its handshake.
+/// The first byte of a preamble encodes the stream's purpose and its handshake.
 const GOSSIP_SALTED: u8 = 1;
 const GOSSIP_NOISE: u8 = 2;
 const MESSAGES_SALTED: u8 = 0xb5;
@@ -22,7 +22,7 @@ pub(crate) enum Purpose {
 }
 
 impl Purpose {
-    /// The purpose of a stream with this first byte; none if no preamble begins so.
+    /// The purpose that a preamble's first byte encodes, or `None` for an unknown byte.
     pub(crate) fn of(first: u8) -> Option<Purpose> {
         match first {
             GOSSIP_SALTED | GOSSIP_NOISE => Some(Purpose::Gossip),
@@ -32,12 +32,13 @@ impl Purpose {
     }
 }
 
-/// Which handshake a preamble begins.
+/// The handshake that a preamble starts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Handshake {
-    /// `receiver` is 0 if the opener does not know the process at the address. `counter` numbers the handshakes of the opener.
+    /// `receiver` is 0 if the opener does not know which member has the address. `counter` numbers the
+    /// opener's handshakes.
     Noise { receiver: u64, counter: u64 },
-    /// For clusters without keys, and for members that lack the Noise handshake.
+    /// For clusters without keys. The salt is part of the wire format, but receivers ignore it.
     Salted { sealed: bool, salt: [u8; 16] },
 }
 
@@ -45,14 +46,14 @@ pub(crate) enum Handshake {
 pub(crate) struct Preamble {
     pub(crate) purpose: Purpose,
     pub(super) label: u16,
-    /// The port that the writer listens on. The connection itself comes from another one.
+    /// The port that the sender listens on, as opposed to the connection's source port.
     pub(crate) port: u16,
     pub(crate) id: u64,
     pub(crate) handshake: Handshake,
 }
 
 impl Preamble {
-    /// Whether the writer has cluster keys.
+    /// Whether the sender has cluster keys.
     pub(crate) fn is_sealed(&self) -> bool {
         !matches!(self.handshake, Handshake::Salted { sealed: false, .. })
     }
@@ -77,7 +78,7 @@ impl Preamble {
         bytes
     }
 
-    /// None if the preamble has an unknown kind or is malformed.
+    /// Returns `None` if the preamble is malformed or has an unknown kind.
     pub(crate) fn decode(bytes: &[u8; PREAMBLE_BYTES]) -> Option<Preamble> {
         let [kind, sealed, l0, l1, p0, p1, rest @ ..] = bytes;
         let (id, rest) = rest.split_first_chunk()?;

@@ -1,5 +1,6 @@
-//! Seals the frames of a stream. Each direction has its own key from the handshake, and its own consecutive counter as nonce. So frames
-//! cannot be replayed, reordered, reflected, cut out or moved to another stream.
+//! Seals the frames of a stream. Each direction has its own session key, and uses a consecutive counter as
+//! its nonce. An attacker therefore cannot replay, reorder, reflect or drop frames, or move them to another
+//! stream.
 
 use std::sync::Arc;
 
@@ -9,26 +10,27 @@ use super::cipher::{Cipher, TAG_BYTES};
 use super::key::Key;
 use super::{CHECKSUM_BYTES, Cause, Sealer, Unsealable, sender};
 
-/// The cluster key that authenticated one direction of a stream, and the cipher of that direction. None in a cluster without keys.
+/// The cluster key that authenticated one direction of a stream, and that direction's cipher. `None` in a
+/// cluster without keys.
 type Keyed = Option<(Arc<Key>, Cipher)>;
 
-/// Both directions of a stream whose handshake is finished.
+/// Both directions of a stream after its handshake.
 pub(crate) struct Session {
     pub(crate) sealer: FrameSealer,
     pub(crate) opener: FrameOpener,
 }
 
-/// Seals the frames that this end of a stream writes.
+/// Seals the outgoing frames of a stream.
 pub(crate) struct FrameSealer {
-    /// The id of this member, which every frame must name.
+    /// This member's ID, which the header of every frame must contain.
     pub(crate) id: u64,
     keyed: Keyed,
     counter: u64,
 }
 
-/// Opens the frames that the other end of a stream writes.
+/// Opens the incoming frames of a stream.
 pub(crate) struct FrameOpener {
-    /// The id of the other end, which every frame must name.
+    /// The peer's ID, which the header of every frame must contain.
     pub(crate) id: u64,
     keyed: Keyed,
     counter: u64,
@@ -52,7 +54,7 @@ impl StreamKeys {
         [&self.send, &self.receive].into_iter().flatten().any(|key| key.is_removed())
     }
 
-    /// Whether the opener should replace the stream: its key is no longer the primary one, or a key was removed.
+    /// Whether the opener should reconnect, because its key is not the primary key or a key was removed.
     pub(crate) fn is_outdated(&self) -> bool {
         self.is_removed() || self.send.as_ref().is_some_and(|key| !key.is_primary())
     }
@@ -63,7 +65,7 @@ impl FrameSealer {
         FrameSealer { id, keyed, counter: 0 }
     }
 
-    /// Whether the key comes from a Noise handshake.
+    /// Whether frames are encrypted, as opposed to checksummed.
     pub(crate) fn is_noise(&self) -> bool {
         self.keyed.as_ref().is_some_and(|(_, cipher)| cipher.is_noise())
     }
@@ -74,7 +76,7 @@ impl FrameOpener {
         FrameOpener { id, keyed, counter: 0 }
     }
 
-    /// Whether the key comes from a Noise handshake.
+    /// Whether frames are encrypted, as opposed to checksummed.
     pub(crate) fn is_noise(&self) -> bool {
         self.keyed.as_ref().is_some_and(|(_, cipher)| cipher.is_noise())
     }
@@ -86,14 +88,15 @@ impl FrameOpener {
 }
 
 impl Sealer {
-    /// The bytes of one frame as they go on the stream, length first.
+    /// Returns a sealed frame with its length prefix.
     pub(crate) fn seal_frame(&self, by: &mut FrameSealer, plain: &[u8]) -> Result<Vec<u8>, Unsealable> {
         let mut out = Vec::new();
         self.append_frame(by, &[plain], &mut out)?;
         Ok(out)
     }
 
-    /// Appends one frame to the bytes that go on the stream. `parts` are its plain bytes. Fails once the stream's key is removed.
+    /// Seals the concatenation of `parts` as one frame, and appends it to `out`. Fails if the stream's key
+    /// was removed.
     pub(crate) fn append_frame(
         &self,
         by: &mut FrameSealer,
@@ -125,12 +128,13 @@ impl Sealer {
         Ok(())
     }
 
-    /// Bytes that a seal adds to a plain frame, the length field not counted.
+    /// Bytes that sealing adds to a frame, excluding the length prefix.
     pub(crate) fn frame_overhead(&self) -> usize {
         if self.ring.is_some() { TAG_BYTES } else { CHECKSUM_BYTES }
     }
 
-    /// Decrypts one frame in place. `frame` begins after the length that precedes it on the stream. Fails once the stream's key is removed.
+    /// Verifies and decrypts a frame in place. `frame` excludes the length prefix. Fails if the stream's key
+    /// was removed.
     pub(crate) fn open_frame(&self, by: &mut FrameOpener, frame: &mut Vec<u8>) -> Result<(), Cause> {
         let text_bytes = frame.len().checked_sub(self.frame_overhead()).ok_or(Cause::Size)?;
         if text_bytes < HEADER_BYTES {

@@ -3,7 +3,7 @@ use super::*;
 const KEY: [u8; 32] = [7; 32];
 const OTHER: [u8; 32] = [8; 32];
 
-/// A plain datagram of the cluster `x`.
+/// Builds an unsealed datagram for the cluster `x`.
 fn plain(sender: u64, body: &[u8]) -> Vec<u8> {
     let mut bytes = vec![1, 0];
     bytes.extend_from_slice(&wire::label_hash("x").to_le_bytes());
@@ -217,7 +217,7 @@ fn the_table_of_senders_is_bounded_and_keeps_those_heard() {
     assert_eq!(opened(&b, &first), Err(Cause::Replay), "outsiders push nobody out");
 }
 
-/// A frame without its length.
+/// Seals a frame and strips its length prefix.
 fn frame(by: &Sealer, with: &mut FrameSealer, plain: &[u8]) -> Vec<u8> {
     let bytes = by.seal_frame(with, plain).unwrap();
     let length = u32::from_le_bytes(bytes[..4].try_into().unwrap()) as usize;
@@ -231,7 +231,7 @@ fn reply(by: &Sealer, offer: &[u8], me: u64) -> Result<(Session, Vec<u8>), Cause
     by.reply(&Preamble::decode(preamble).ok_or(Cause::Unauthentic)?, rest.try_into().unwrap(), me)
 }
 
-/// The sessions of the opener 1 and the acceptor 2.
+/// Runs a handshake between opener 1 and acceptor 2, and returns their sessions.
 fn sessions(opener: &Sealer, acceptor: &Sealer) -> (Session, Session) {
     let (offer, bytes) = opener.offer(Purpose::Gossip, (1, 7), 2).unwrap();
     let (accepted, answer) = reply(acceptor, &bytes, 2).unwrap();
@@ -299,7 +299,7 @@ fn session_keys_depend_on_the_randomness_of_the_acceptor() {
     let (_, answer) = reply(&sealer("x", &[KEY]), &bytes, 2).unwrap();
     let mut wire =
         frame(&a, &mut offer.finish(answer[..].try_into().unwrap()).unwrap().sealer, &plain(1, b"pay"));
-    // The same key and id, and no memory of the offer: all that a later holder of the key has.
+    // An attacker who obtains the key later can reuse the acceptor's ID with an empty replay window.
     let again = sealer("x", &[KEY]);
     let (mut session, _) = reply(&again, &bytes, 2).unwrap();
     assert_eq!(again.open_frame(&mut session.opener, &mut wire), Err(Cause::Unauthentic));

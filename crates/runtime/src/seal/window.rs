@@ -1,11 +1,12 @@
-//! Replay window of one sender (as RFC 6479 does it for IPsec).
+//! A sliding replay window for one sender, as in IPsec (RFC 6479).
 
-/// For this many counters below the largest one, the window knows which of them were seen. Older ones are refused.
+/// Number of recent counters that the window tracks. Older counters are rejected.
 pub(super) const WINDOW: u64 = 1_024;
-/// Words of the bit ring. It has room for twice the window, so that whole words can be cleared ahead of it.
+/// Words in the bitmap. It covers twice the window, so that whole words can be cleared as the window
+/// advances.
 const WORDS: u64 = 2 * WINDOW / 64;
 
-/// The largest counter seen and a ring of bits for those below it.
+/// The highest counter received, and a circular bitmap of the counters below it.
 pub(super) struct Window {
     next: u64,
     bits: [u64; WORDS as usize],
@@ -18,7 +19,7 @@ impl Default for Window {
 }
 
 impl Window {
-    /// Whether this counter was seen, or is too old to tell.
+    /// Whether `counter` was already received, or is older than the window.
     pub(super) fn has(&self, counter: u64) -> bool {
         if counter >= self.next {
             return false;
@@ -26,7 +27,7 @@ impl Window {
         self.next - 1 - counter >= WINDOW || self.word(counter) & bit(counter) != 0
     }
 
-    /// Records that this counter was seen.
+    /// Records `counter` as received.
     pub(super) fn mark(&mut self, counter: u64) {
         if counter >= self.next {
             let (last, now) = (self.next.saturating_sub(1) / 64, counter / 64);

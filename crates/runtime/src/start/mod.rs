@@ -1,4 +1,4 @@
-//! From options to a running member.
+//! Starts a member: validates the options, binds the sockets, restores the state and spawns the driver.
 
 mod port_sharing;
 mod restore;
@@ -32,21 +32,23 @@ use crate::storage::{self, DiskStore, Writer};
 use crate::tasks::address::{self, Advertise};
 use crate::tasks::seeds::SeedLookup;
 
-/// Longest time to resolve the name in `bind` or `advertise`.
+/// Timeout for resolving the names in `bind` and `advertise`.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Binds, joins by the seeds in the background and returns; the first `Event::JoinEnded` says how the join went (further
-/// ones follow new seeds, and new tries while alone). The future may be awaited on any executor; if it is dropped, the
-/// member stops.
+/// Starts a member, which then joins its seeds in the background.
+///
+/// The first `Event::JoinEnded` reports the outcome of the join. Further ones follow new seeds, and retries
+/// while the member is alone. The future can be awaited on any executor. Dropping it stops the member.
 ///
 /// # Errors
-/// [`Error::Bind`], [`Error::Option`], [`Error::Keys`], [`Error::Resolve`] (bind and advertise only; seeds that fail are
-/// events), [`Error::Call`], [`Error::Storage`], [`Error::System`].
+/// [`Error::Bind`], [`Error::Option`], [`Error::Keys`], [`Error::Call`], [`Error::Storage`],
+/// [`Error::System`], or [`Error::Resolve`] for `bind` and `advertise`. Seeds that fail to resolve are
+/// reported as events.
 pub async fn start(options: Options, listener: Arc<dyn Listener>) -> Result<Handle, Error> {
     start_with(options, listener, TestParts::default()).await
 }
 
-/// Like [`start`], with a store that is open already.
+/// Like [`start`], with an already opened store.
 #[cfg(test)]
 pub(crate) async fn start_on(
     options: Options,
@@ -56,7 +58,7 @@ pub(crate) async fn start_on(
     start_with(options, listener, TestParts { store, udp: None }).await
 }
 
-/// Parts that tests provide in place of those that the options describe.
+/// Test doubles that override the options.
 #[derive(Default)]
 struct TestParts {
     store: Option<DiskStore>,
@@ -111,7 +113,7 @@ async fn begin(
         let resolved = seed_lookup.resolved.as_deref().unwrap_or_default();
         found = address::choose(&advertise, &text, local, resolved)?;
     }
-    // If a neighbour has the port of `bind`, an advertised port leads to it and not to this member.
+    // If another member owns the configured port, the advertised port would reach that member.
     let is_own = |port: u16| port != 0 && neighbour.is_none();
     let fixed_port = |address: SocketAddr| if is_own(address.port()) { address.port() } else { local.port() };
     let address = fixed.map(|address| SocketAddr::new(address.ip(), fixed_port(address)));
@@ -139,7 +141,7 @@ async fn begin(
             Some(store)
         }
     };
-    // Boxed, because a future keeps memory for each variable through which a value moves.
+    // Boxed, because a future reserves memory for every variable that the value moves through.
     let mut gossip = Box::new(Gossip::new(
         config,
         Identity { name, generation_stored, address, tags },
@@ -198,14 +200,14 @@ async fn begin(
     Ok(handle)
 }
 
-/// Runs work that waits for the disk on another thread, so that no member of this process waits for it.
+/// Runs disk I/O on a blocking thread, so that it does not stall the other members of this process.
 async fn blocking<T: Send + 'static>(
     act: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
     tokio::task::spawn_blocking(act).await.map_err(|error| Error::Failed(error.to_string()))?
 }
 
-/// Gives the stored state to the state machine, and saves the record of this run before other members hear of it.
+/// Loads the stored state into the engine, and persists this instance's record before any peer learns of it.
 fn restore(
     mut gossip: Box<Gossip>,
     mut store: DiskStore,
@@ -223,7 +225,7 @@ fn restore(
     Ok((gossip, store))
 }
 
-/// Resolves the option `path`, whose value is `text`.
+/// Resolves the `host:port` in `text`. `path` names the option in errors.
 async fn resolve_option(text: &str, path: &'static str) -> Result<SocketAddr, Error> {
     let target = Target::parse(text).map_err(|must| Error::Option { path, must })?;
     address_of(&target, text).await
@@ -232,7 +234,7 @@ async fn resolve_option(text: &str, path: &'static str) -> Result<SocketAddr, Er
 async fn address_of(target: &Target, text: &str) -> Result<SocketAddr, Error> {
     let found = target.resolve(RESOLVE_TIMEOUT).await;
     let found = found.map_err(|reason| Error::Resolve { name: text.to_owned(), reason })?;
-    // Most names of machines have an IPv4 address, and most clusters speak it.
+    // Prefer IPv4, which most hosts and clusters use.
     let first = found.iter().find(|address| address.is_ipv4()).or(found.first());
     first.copied().ok_or_else(|| Error::Resolve { name: text.to_owned(), reason: "no address".to_owned() })
 }
@@ -261,7 +263,8 @@ mod tests {
         }
     }
 
-    /// In place of the UDP socket the member gets a TCP listener with a waiting connection: it is always readable, and each read fails.
+    /// Substitutes a TCP listener with a pending connection for the UDP socket. It is always readable, and
+    /// every read fails.
     #[tokio::test]
     async fn a_socket_that_only_fails_is_given_up_after_rests() {
         let broken = TcpListener::bind("127.0.0.1:0").unwrap();

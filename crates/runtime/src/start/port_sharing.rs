@@ -1,5 +1,5 @@
-//! Lets several processes of one machine share one configuration: the first takes the port of `bind`, and the others take free ports and
-//! join by the first (`J10`).
+//! Lets several processes on one machine share a configuration (`J10`). The first one owns the configured
+//! port. The others bind free ports and join through the owner.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -22,32 +22,32 @@ use crate::shared::Shared;
 use crate::tasks::accept::Acceptor;
 use crate::tasks::liveness;
 
-/// The owner of the port has this long to answer: it may still be starting, or it may be leaving, which frees the port.
+/// How long to wait for the port's owner. It may still be starting, or may be leaving and about to free the
+/// port.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time between two questions to the owner.
+/// Interval between HELLOs to the owner.
 const HELLO_INTERVAL: Duration = Duration::from_millis(100);
-/// How often a port is tried again that is taken though nobody receives datagrams there: its owner may have ended just now.
+/// Retries for a port that is in use but refuses datagrams. Its owner may have just exited.
 const TRIES: u32 = 6;
 const TRY_INTERVAL: Duration = Duration::from_millis(50);
-/// Time between two tries to take over the port of `bind` while no line tells that its owner has ended.
+/// Interval between attempts to take over the port, if no liveness connection reports the owner's exit.
 const TAKE_OVER_INTERVAL: Duration = Duration::from_secs(2);
 
-/// First number of the streams that are accepted at the port of `bind` once it is taken over. Streams at this member's first port begin at
-/// 1.
+/// First ID for streams accepted on the taken-over port. IDs on this member's original port start at 1.
 const FIRST_STREAM: u64 = (1 << 62) + 1;
 
-/// Who has the port of `bind`.
+/// What listens on the configured port.
 enum Owner {
     /// A member of the same cluster.
     Member,
-    /// Nobody who receives datagrams.
+    /// The port refuses datagrams.
     Nobody,
-    /// Somebody who does not answer as a member of this cluster.
+    /// A process that does not respond as a member of this cluster.
     Stranger,
 }
 
-/// Binds `at`. If another member of the cluster has this port, which an authentic answer proves, binds a free port of the same address
-/// instead, and also returns where that member is reached.
+/// Binds `at`. If an authenticated member of this cluster owns that port, binds a free port on the same IP
+/// instead, and also returns the owner's address.
 ///
 /// # Errors
 /// [`Error::Bind`].
@@ -78,15 +78,17 @@ pub(crate) async fn bind_beside(
     }
 }
 
-/// Whether this error of a bind may mean that another member has the port. Windows denies access to a port that a member has bound
-/// exclusively for all interfaces.
+/// Whether a bind error may mean that another member owns the port. Windows reports "permission denied" for a
+/// port that is bound exclusively on all interfaces.
 fn may_have_owner(kind: ErrorKind) -> bool {
     kind == ErrorKind::AddrInUse || cfg!(windows) && kind == ErrorKind::PermissionDenied
 }
 
-/// Sends a HELLO without a cookie. Any member answers it with a CHALLENGE to the address in it, and keeps no state for it. The HELLO leaves
-/// through a connected socket, because the kernel reports to such a socket that nobody receives there. The answer comes to a second socket,
-/// as it may leave from another port (see [`take_over_port`]).
+/// Identifies the port's owner with a HELLO that has no cookie. A member replies statelessly, with a
+/// CHALLENGE to the address in the HELLO.
+///
+/// The HELLO is sent from a connected socket, which receives ICMP errors. A second, unconnected socket
+/// receives the reply, which may come from another port (see [`take_over_port`]).
 async fn send_hello(owner: SocketAddr, label: &str, sealer: &Sealer) -> Owner {
     let free = SocketAddr::new(owner.ip(), 0);
     let (Ok(to), Ok(from)) = (UdpSocket::bind(free).await, UdpSocket::bind(free).await) else {
@@ -155,11 +157,11 @@ fn is_challenge(datagram: &mut [u8], sealer: &Sealer) -> bool {
         .is_ok_and(|d| d.messages.iter().any(|m| matches!(m, Message::Challenge { .. })))
 }
 
-/// Takes over the port as soon as its owner has gone, so that it goes on leading newcomers into the cluster. This member keeps its own
-/// port as well, and answers from there.
+/// Binds the configured port when its owner exits, so that joining members can still use it as a seed. This
+/// member keeps its own port too, and replies from there.
 ///
-/// With lines it knows of that end at once, before a process that replaces the owner has started. Otherwise that process would get the
-/// port, take itself for the first one, and use a name that another one may have.
+/// A liveness connection reports the exit before a replacement process can start. Otherwise the replacement
+/// would get the port, consider itself the first process, and could use a name that is already taken.
 pub(crate) async fn take_over_port(acceptor: Acceptor, port: SocketAddr, has_lines: bool) {
     let sockets = 'free: loop {
         let shared = &acceptor.streams.shared;
@@ -205,7 +207,7 @@ async fn receive(shared: &Shared, messages: &Messages, udp: &UdpSocket, port: u1
             Ok(plain) if Messages::is_for_messenger(plain) => messages.handle_datagram(from, plain),
             Ok(plain) => {
                 let taken = shared.with(|gossip, now| {
-                    // A datagram that this member itself sent to the port shows it that no other member has the port.
+                    // A datagram from this member itself proves that no other member has the port.
                     let is_own = wire::peek_header(plain)
                         .is_ok_and(|h| gossip.me().is_some_and(|me| me.id() == h.sender));
                     let from = if is_own { SocketAddr::new(from.ip(), port) } else { from };

@@ -1,4 +1,5 @@
-//! Gives the stored state to the state machine at a start. One thread reads, decodes and hashes rows while another one inserts them.
+//! Loads the stored state into the engine at startup. One thread reads, decodes and hashes rows, while
+//! another inserts them.
 
 use std::panic::resume_unwind;
 use std::sync::mpsc::{channel, sync_channel};
@@ -11,10 +12,10 @@ use crate::error::Error;
 use crate::shared::now_since;
 use crate::storage::DiskStore;
 
-/// Most chunks that the reader is ahead.
+/// Maximum chunks buffered between the two threads.
 const CHUNKS_AHEAD: usize = 2;
 
-/// Reads all rows into the state machine. Blocks.
+/// Reads all rows into the engine. Blocks.
 ///
 /// # Errors
 /// [`Error::Storage`]; [`Error::System`] if no thread can be started.

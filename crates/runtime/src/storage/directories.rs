@@ -1,7 +1,8 @@
-//! The folders of one storage path: the path itself, and its subfolders `2`, `3` and so on for processes that run at the same time.
+//! Shares a storage path among concurrent processes. They use the path itself and its subdirectories `2`, `3`
+//! and so on.
 //!
-//! A process takes the first folder that nobody uses, and takes over what it finds in all others that are free. So what any run has
-//! saved is there at the next start, whichever folder it lies in.
+//! A process locks the first free directory, and merges the stores of all other free directories into it.
+//! Saved data is therefore found at the next start, whichever directory it was written to.
 
 use std::fs;
 use std::io;
@@ -12,22 +13,24 @@ use super::files::{Files, Folder, IN_USE};
 use super::{DiskStore, FILE, Failure};
 use crate::error::Error;
 
-/// Most processes that can share one storage path, each with its own folder.
+/// Maximum processes that can share a storage path.
 const SHARED_MAX: u32 = 1_024;
-/// How long to wait for a folder in use: a process that was killed a moment ago may have freed its port, but not its folder yet.
+/// How long to wait for a locked directory. A process that was just killed may release its port before its
+/// lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The folders of one storage path by number; 1 is the path itself.
+/// The numbered directories of a storage path. Number 1 is the path itself.
 pub(super) trait Folders {
     fn path(&self, number: u32) -> PathBuf;
-    /// Creates the folder if it does not exist, and locks it. Fails with [`IN_USE`] if another member has it.
+    /// Creates the directory if necessary, and locks it. Fails with [`IN_USE`] if another member holds the
+    /// lock.
     fn lock(&self, number: u32) -> Result<Box<dyn Files>, Failure>;
-    /// Numbers of the folders that hold a store, ascending.
+    /// Numbers of the directories that contain a store, in ascending order.
     fn filled(&self) -> io::Result<Vec<u32>>;
 }
 
-/// Folders of the file system.
+/// The directories on the real file system.
 struct PathFolders<'a>(&'a Path);
 
 impl Folders for PathFolders<'_> {
@@ -56,11 +59,14 @@ impl Folders for PathFolders<'_> {
     }
 }
 
-/// Opens or makes the store of a member of this cluster, with all that earlier runs have saved below this path. `is_shared`: another
-/// process with the same configuration runs, so a folder in use is no mistake. Tombstones live for `tombstone_lifetime`. Blocks.
+/// Opens or creates a member's store, and merges in what earlier processes saved under `path`. Blocks.
+///
+/// `is_shared` means that another process with the same configuration is running, so a locked directory is
+/// expected.
 ///
 /// # Errors
-/// [`Error::Storage`]: in use, read-only, full disk, not a store, of another version or cluster, damaged. All files are then as they were.
+/// [`Error::Storage`] if the store is locked, read-only, on a full disk, corrupt, or from another version or
+/// cluster. No file is changed then.
 pub(crate) fn open(
     path: &Path,
     label: &str,
@@ -83,7 +89,7 @@ pub(super) fn open_in(
         let path = folders.path(number);
         let files = match folders.lock(number) {
             Ok(files) => files,
-            // Another member uses this folder. It shares its state through the cluster.
+            // A running member uses this directory, and replicates its state through the cluster.
             Err(failure) if failure.0 == IN_USE => continue,
             Err(failure) => return Err(failure.at(&path)),
         };
@@ -98,7 +104,7 @@ pub(super) fn open_in(
     Ok(store)
 }
 
-/// The first folder that nobody uses, locked.
+/// Locks the first free directory.
 fn lock_own(folders: &dyn Folders, is_shared: bool) -> Result<(u32, Box<dyn Files>), Error> {
     let end = Instant::now() + LOCK_TIMEOUT;
     let mut number = 1;

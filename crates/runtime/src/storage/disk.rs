@@ -1,4 +1,4 @@
-//! A disk in memory for tests, which decide when it fails or loses its power.
+//! An in-memory disk for tests, with injectable I/O errors and power failures.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::files::{Files, OpenFile};
 
-/// Bytes written at this place of a file, but not synced yet.
+/// An unsynced write: its offset and bytes.
 #[derive(Clone, Debug)]
 struct Change(usize, Vec<u8>);
 
@@ -38,9 +38,9 @@ struct State {
     names: BTreeMap<String, usize>,
     synced_names: Vec<BTreeMap<String, usize>>,
     is_full: bool,
-    /// Bytes that all files together may have. `None`: any number.
+    /// Limit on the total size of all files, or `None` for no limit.
     capacity: Option<usize>,
-    /// How many changes succeed before one fails. If `is_cut`, all later ones fail, too.
+    /// Operations that succeed before one fails. With `is_cut`, all later ones fail too.
     left: Option<u64>,
     is_cut: bool,
 }
@@ -80,29 +80,30 @@ impl Disk {
         self.0.lock().unwrap()
     }
 
-    /// Makes the disk full or not. While it is full, all changes fail.
+    /// Sets whether the disk is full, in which case all modifications fail.
     pub(super) fn fill(&self, is_full: bool) {
         self.state().is_full = is_full;
     }
 
-    /// Limits the bytes of all files together.
+    /// Limits the total size of all files.
     pub(super) fn resize(&self, capacity: usize) {
         self.state().capacity = Some(capacity);
     }
 
-    /// After this many changes one fails, or, if `is_cut`, all from then on.
+    /// Fails the operation that follows `changes` successful ones. With `is_cut`, all later ones fail too.
     pub(super) fn fail_after(&self, changes: u64, is_cut: bool) {
         let mut state = self.state();
         (state.left, state.is_cut) = (Some(changes), is_cut);
     }
 
-    /// Ends the failures after a kill of the process. All that it has written stays, synced or not.
+    /// Simulates a process kill. Injected failures stop, and unsynced writes survive.
     pub(super) fn kill(&self) {
         let mut state = self.state();
         (state.left, state.is_cut) = (None, false);
     }
 
-    /// Simulates a loss of power. Random parts of what was not synced are lost. `dice` returns a number from 0 to below its argument.
+    /// Simulates a power failure, which loses random parts of the unsynced data. `random(n)` must return a
+    /// number in `0..n`.
     pub(super) fn lose_power(&self, mut dice: impl FnMut(usize) -> usize) {
         let mut state = self.state();
         (state.left, state.is_cut, state.is_full) = (None, false, false);
@@ -134,7 +135,7 @@ impl Disk {
         state.names.get(name).map(|&inode| state.inodes[inode].seen.len())
     }
 
-    /// Adds bytes to a file, which is created if it does not exist.
+    /// Appends to a file, creating it if necessary.
     pub(super) fn append(&self, name: &str, bytes: &[u8]) {
         let len = self.len(name).unwrap_or(0);
         if !self.state().names.contains_key(name) {
@@ -146,7 +147,7 @@ impl Disk {
         Change(len, bytes.to_vec()).apply(&mut state.inodes[inode].synced);
     }
 
-    /// Shortens a file to this length.
+    /// Truncates a file to `len`.
     pub(super) fn cut(&self, name: &str, len: usize) {
         let mut state = self.state();
         let inode = state.names[name];
@@ -161,7 +162,7 @@ impl Open {
         act(&mut self.disk.state().inodes[self.inode])
     }
 
-    /// Whether a change succeeds, and whether all later ones fail, too.
+    /// Returns the outcome of the next operation, and whether a failure is permanent.
     fn try_change(&self) -> (io::Result<()>, bool) {
         let mut state = self.disk.state();
         (state.try_change(), state.is_cut)
@@ -182,7 +183,7 @@ impl OpenFile for Open {
     }
     fn write(&mut self, at: u64, bytes: &[u8]) -> io::Result<()> {
         let (tried, _) = self.try_change();
-        // A write that fails leaves half of its bytes.
+        // A failed write still stores half of its bytes.
         let part = if tried.is_ok() { bytes } else { &bytes[..bytes.len() / 2] };
         let (len, free) = (self.act(|inode| inode.seen.len()), self.disk.state().free());
         let room = free.map_or(usize::MAX, |free| (len + free).saturating_sub(at as usize));
@@ -197,7 +198,7 @@ impl OpenFile for Open {
                 waiting.iter().for_each(|change| change.apply(&mut inode.synced));
             }
             (Err(_), true) => {}
-            // Linux does the same: after a failed sync, the lost writes count as synced.
+            // Like Linux, treat the lost writes as clean after a failed sync.
             (Err(_), false) => inode.waiting.clear(),
         });
         tried
@@ -251,7 +252,7 @@ impl Files for Disk {
 }
 
 impl State {
-    /// Changes the names of files. After a loss of power, the names may be those of any moment since the last sync of the folder.
+    /// Modifies the directory. A power failure can restore any state since the directory was last synced.
     fn change_names(&mut self, change: impl FnOnce(&mut BTreeMap<String, usize>)) {
         if self.synced_names.is_empty() {
             self.synced_names.push(BTreeMap::new());

@@ -1,4 +1,4 @@
-//! What a store needs of the file system, and the real folder that provides it.
+//! The file system interface of a store, and its real implementation.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Seek as _, SeekFrom, Write as _};
@@ -6,34 +6,35 @@ use std::path::{Path, PathBuf};
 
 use super::{FILE, Failure};
 
-/// The process that has locked this file may use the folder. The file is empty and never removed.
+/// Locking this file grants the use of its directory. The file is empty and never removed.
 pub(super) const LOCK: &str = "hearsay.lock";
 
 /// One open file.
 pub(super) trait OpenFile: Send {
     fn len(&self) -> io::Result<u64>;
-    /// Reads up to `out.len()` bytes from this place on. Returns how many were read; 0 at the end of the file.
+    /// Reads up to `out.len()` bytes at offset `at`. Returns the number read, or 0 at EOF.
     fn read(&mut self, at: u64, out: &mut [u8]) -> io::Result<usize>;
-    /// Writes all bytes at this place. After an error any part of them may be written.
+    /// Writes all of `bytes` at offset `at`. After an error, any part of them may have been written.
     fn write(&mut self, at: u64, bytes: &[u8]) -> io::Result<()>;
-    /// All that was written before survives a loss of power once this returns.
+    /// Makes all earlier writes durable.
     fn sync(&mut self) -> io::Result<()>;
 }
 
-/// The files of one folder.
+/// The files of one directory.
 pub(super) trait Files: Send {
     /// Opens a file. `None` if it does not exist.
     fn open(&self, name: &str) -> io::Result<Option<Box<dyn OpenFile>>>;
-    /// Creates an empty file, or empties the present one.
+    /// Creates a file, or truncates an existing one.
     fn create(&self, name: &str) -> io::Result<Box<dyn OpenFile>>;
-    /// Replaces the file `to` by the file `from`. After a crash it is either wholly the old or wholly the new one.
+    /// Atomically replaces `to` with `from`.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     fn remove(&self, name: &str) -> io::Result<()>;
-    /// Whether the file is still there, in the folder that is locked. An open file can be written after somebody has removed it.
+    /// Whether the file still exists in the locked directory. Writes to an open file succeed even after it
+    /// was deleted.
     fn has(&self, name: &str) -> io::Result<bool>;
-    /// All files created, renamed and removed before stay so after a loss of power once this returns.
+    /// Makes all earlier creations, renames and removals durable.
     fn sync(&self) -> io::Result<()>;
-    /// Bytes that the disk has left. `None` if that is unknown.
+    /// Free space on the disk in bytes, or `None` if it is unknown.
     fn free_bytes(&self) -> Option<u64>;
 }
 
@@ -54,8 +55,8 @@ impl OpenFile for File {
     }
 }
 
-/// On macOS Rust's sync makes the drive itself write its cache (`F_FULLFSYNC`), which network and FUSE volumes refuse. For those a plain
-/// `fsync` has to do.
+/// Falls back to a plain `fsync` if a full sync is unsupported. On macOS, Rust uses `F_FULLFSYNC`, which
+/// network and FUSE volumes reject.
 fn full_or_plain(full: io::Result<()>, plain: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     match full {
         Err(error) if error.raw_os_error().is_some_and(|code| FULL_SYNC_REFUSED.contains(&code)) => plain(),
@@ -76,7 +77,8 @@ fn plain_sync(file: &File) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Creates a directory that only its owner can enter. An existing one keeps its mode, and missing parents get the default mode.
+/// Creates a directory that only its owner can enter. An existing one keeps its mode, and missing parents get
+/// the default mode.
 fn create_private_directory(path: &Path) -> io::Result<()> {
     if let Some(parent) = path.parent() {
         fs::create_dir_all(parent)?;
@@ -105,7 +107,7 @@ fn private_file() -> OpenOptions {
 fn copy_access(replaced: &Path, file: &File) -> io::Result<()> {
     use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
     let mode = fs::metadata(replaced).map_or(0o600, |old| {
-        // Only root may give a file away.
+        // Only root can change a file's owner.
         drop(fchown(file, Some(old.uid()), None));
         // Access that was granted to one group must not pass to another.
         let has_group = fchown(file, None, Some(old.gid())).is_ok();
@@ -120,7 +122,7 @@ fn copy_access(_replaced: &Path, _file: &File) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether `path` still leads to this open file.
+/// Whether `path` still refers to the open `file`.
 #[cfg(unix)]
 fn is_at(file: &File, path: &Path) -> io::Result<bool> {
     use std::os::unix::fs::MetadataExt as _;
@@ -149,21 +151,21 @@ fn file_id(file: &File) -> io::Result<[u32; 3]> {
     Ok([found.dwVolumeSerialNumber, found.nFileIndexHigh, found.nFileIndexLow])
 }
 
-/// The refusal to lock a folder that another member has.
+/// The failure text for a directory that another member has locked.
 pub(super) const IN_USE: &str = "is in use by another member or process";
 
-/// A folder that is locked until this is dropped. The system frees the lock of a killed process.
+/// A directory that stays locked until this is dropped or the process exits.
 pub(super) struct Folder {
     path: PathBuf,
     lock: File,
 }
 
 impl Folder {
-    /// Creates the folder if it does not exist, and locks it.
+    /// Creates the directory if necessary, and locks it.
     pub(super) fn lock(path: &Path) -> Result<Folder, Failure> {
         create_private_directory(path).map_err(|error| Failure(format!("cannot be created: {error}")))?;
-        // The names of folders that were just made must survive too. A folder that may not be read cannot be synced, so errors are
-        // ignored.
+        // Make newly created directories durable. Errors are ignored, because an unreadable ancestor cannot
+        // be synced.
         if cfg!(unix) {
             for folder in fs::canonicalize(path)?.ancestors().skip(1) {
                 drop(File::open(folder).and_then(|folder| folder.sync_all()));
@@ -203,7 +205,7 @@ impl Files for Folder {
         fs::remove_file(self.path.join(name))
     }
     fn has(&self, name: &str) -> io::Result<bool> {
-        // Another process may have made and locked a new folder of this path.
+        // Another process may have recreated and locked a directory at this path.
         match is_at(&self.lock, &self.path.join(LOCK)) {
             Ok(true) => self.path.join(name).try_exists(),
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
@@ -214,13 +216,13 @@ impl Files for Folder {
         super::free_space::free_bytes(&self.path)
     }
     fn sync(&self) -> io::Result<()> {
-        // Windows opens no folder as a file, and keeps names in a journal of its own.
+        // Windows cannot open a directory as a file, and journals directory changes itself.
         if !cfg!(unix) {
             return Ok(());
         }
         let folder = File::open(&self.path)?;
         match full_or_plain(folder.sync_all(), || plain_sync(&folder)) {
-            // Some file systems sync no folders.
+            // Some file systems cannot sync directories.
             Err(error) if error.kind() == ErrorKind::InvalidInput => Ok(()),
             done => done,
         }
@@ -260,7 +262,7 @@ mod tests {
         for code in FULL_SYNC_REFUSED {
             assert_eq!(done(error(code)), (true, true), "{code}");
         }
-        // Errors of a drive that fails or is full.
+        // `EIO` and `ENOSPC`.
         for code in [5, 28] {
             assert_eq!(done(error(code)), (false, false), "{code}");
         }

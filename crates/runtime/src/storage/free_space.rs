@@ -1,8 +1,8 @@
-//! Asks the system how much room a disk has left.
+//! Queries the free disk space.
 
 use std::path::Path;
 
-/// Bytes that this user may still write to the file system of `directory`. `None` if the system does not say.
+/// Bytes available to this user on the file system of `directory`. `None` if the system does not report it.
 #[cfg(any(target_os = "linux", target_vendor = "apple"))]
 pub(super) fn free_bytes(directory: &Path) -> Option<u64> {
     let found = rustix::fs::statvfs(directory).ok()?;
@@ -21,7 +21,8 @@ pub(super) fn free_bytes(directory: &Path) -> Option<u64> {
     // The name of a network share must end with a separator.
     let name: Vec<u16> = directory.join("").as_os_str().encode_wide().chain([0]).collect();
     let mut free = 0;
-    // SAFETY: `name` ends with a zero, both pointers outlive the call, and the other two results are optional.
+    // SAFETY: `name` ends with a zero, both pointers outlive the call, and the other two results are
+    // optional.
     let is_known = unsafe { GetDiskFreeSpaceExW(name.as_ptr(), &raw mut free, null_mut(), null_mut()) } != 0;
     is_known.then_some(free)
 }

@@ -1,4 +1,5 @@
-//! The real store on a disk in memory, with batches of arbitrary bytes behind valid checksums.
+//! Runs the real store on an in-memory disk, so that the fuzzer can write arbitrary batches with valid
+//! checksums.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -10,14 +11,15 @@ use super::files::Files as _;
 use super::{DiskStore, FILE, Failure, rows};
 use crate::error::Error;
 
-/// The body of a batch with these rows.
+/// Encodes rows as the body of a batch.
 pub fn encode_rows(writes: &[Write]) -> Vec<u8> {
     let mut body = Vec::new();
     writes.iter().for_each(|write| rows::put(write, &mut body));
     body
 }
 
-/// A store that is opened anew for each call, as after a restart. Every call fails with [`Error::Storage`] if the file is rejected.
+/// A store that is reopened for each call, as after a restart. Calls fail with [`Error::Storage`] if the file
+/// is rejected.
 #[derive(Debug)]
 pub struct MemoryStore(Disk);
 
@@ -26,7 +28,7 @@ fn failed(failure: impl Into<Failure>) -> Error {
 }
 
 impl MemoryStore {
-    /// A store whose batches have these bodies, whether or not they consist of rows.
+    /// Creates a store with one batch per body. The bodies need not be valid rows.
     pub fn new(bodies: &[&[u8]]) -> Result<MemoryStore, Error> {
         let memory = MemoryStore(Disk::default());
         let mut store = memory.open()?;
@@ -57,7 +59,8 @@ impl MemoryStore {
         self.open()?.take_over(&mut other.open()?, Duration::from_secs(86_400))
     }
 
-    /// Flips bits of one byte of the file, without correcting a checksum. `at` wraps around at the end of the file.
+    /// Flips bits of one byte of the file, without correcting a checksum. `at` wraps around at the end of the
+    /// file.
     pub fn damage(&self, at: u64, bits: u8) -> Result<(), Error> {
         let mut file = self.0.open(FILE).map_err(failed)?.ok_or_else(|| failed(Failure::new("is gone")))?;
         let (at, mut byte) = (at % file.len().map_err(failed)?, [0]);

@@ -1,4 +1,5 @@
-//! Tells a storage directory from its copies, so that a copy never reports the votes of the original (`L22`).
+//! Distinguishes a storage directory from its copies, so that a copy never reports the original's votes
+//! (`L22`).
 
 use std::fs::Metadata;
 use std::path::Path;
@@ -6,10 +7,10 @@ use std::time::Duration;
 
 use super::files::LOCK;
 
-/// A number for this storage path, from the creation time and the inode of its lock file. A copy of the files has another number. `None`
-/// if the lock file cannot be read.
+/// Derives an ID for a storage path from the creation time and inode of its lock file, so that a copy gets
+/// another ID. Returns `None` if the lock file cannot be read.
 pub(crate) fn identity(path: &Path) -> Option<u64> {
-    // Every process creates this file first, if it is missing, and none writes to it or removes it.
+    // The lock file is stable: processes create it if it is missing, but never write or remove it.
     let lock = path.join(LOCK);
     let metadata = lock.metadata().ok()?;
     let created = created(&lock).or_else(|| changed(&metadata))?;
@@ -35,8 +36,8 @@ fn created(file: &Path) -> Option<Duration> {
     file.metadata().ok()?.created().ok()?.duration_since(std::time::UNIX_EPOCH).ok()
 }
 
-/// For file systems without creation times. No copy can preserve the ctime. `chown` and `chmod` change it, which only makes the directory
-/// count as a copy.
+/// For file systems without creation times. No copy can preserve the ctime. `chown` and `chmod` change it,
+/// which only makes the directory count as a copy.
 #[cfg(unix)]
 fn changed(metadata: &Metadata) -> Option<Duration> {
     use std::os::unix::fs::MetadataExt;
@@ -73,7 +74,7 @@ mod tests {
         assert!(identity.is_some());
     }
 
-    /// Version 0.1.0 has saved its votes under the creation time that the standard library reports.
+    /// Version 0.1.0 saved its votes under the creation time that the standard library reports.
     #[cfg(target_env = "gnu")]
     #[test]
     fn the_creation_time_is_that_of_the_standard_library() {

@@ -1,4 +1,4 @@
-//! The file: a log of batches, each complete or ignored.
+//! The storage file: an append-only log of atomic batches.
 //!
 //! ```text
 //! 0      "hearsay\n" | version u32 | nonce u64 | label length u8 | label | zeros
@@ -6,13 +6,14 @@
 //! 12288  batch*                       batch length u32 | check u64 | body
 //! ```
 //!
-//! Numbers are little-endian. A check is a chained checksum: the first 8 bytes of BLAKE3 over the previous check and the bytes that it
-//! covers. Before the check of a batch comes that of the batch before it. Before those of the first batch and of the marks comes the check
-//! of the head, which is not written down. So a batch is valid only in its place in its file.
+//! Integers are little-endian. A *check* is a chained checksum: the first 8 bytes of BLAKE3 over the previous
+//! check and the covered bytes. Each batch chains to the batch before it. The first batch and the marks chain
+//! to the header's check, which is not stored. A batch is therefore valid only at its position in its own
+//! file.
 //!
-//! Before a batch is written, a mark says how far the file is known to be on the disk. The two marks are written in turn, so that a
-//! half-written one leaves the other. A wrong check before the larger mark is damage. A wrong check after it belongs to a batch that a
-//! crash cut short, and that was never reported as saved.
+//! A *mark* is written before each batch, and records how much of the file is known to be durable. The two
+//! marks alternate, so one survives a torn write. An invalid batch before the larger mark is corruption. An
+//! invalid batch after it was torn by a crash, and was never reported as saved.
 
 use std::io::{self, BufReader, Read};
 
@@ -20,19 +21,19 @@ use super::Failure;
 use super::files::OpenFile;
 
 const MAGIC: &[u8; 8] = b"hearsay\n";
-/// Version of the file and its rows.
+/// Format version of the file and its rows.
 const VERSION: u32 = 1;
-/// Bytes at the start of the file that its first checksum covers.
+/// Length of the header that the first checksum covers.
 const HEAD_BYTES: usize = 512;
-/// Where the marks stand.
+/// Offsets of the two marks.
 const MARKS_AT: [u64; 2] = [4_096, 8_192];
-/// Where the first batch stands.
+/// Offset of the first batch.
 pub(super) const FIRST_BATCH_AT: u64 = 12_288;
-/// Length and check of a batch.
+/// Size of a batch's length and check fields.
 const FRAME_BYTES: usize = 12;
-/// How the refusal of another cluster's store begins.
+/// Prefix of the failure text for another cluster's store.
 pub(super) const OTHER_CLUSTER: &str = "belongs to cluster";
-/// Bytes read at a time.
+/// Size of the read buffer.
 const BUFFER_BYTES: usize = 256 << 10;
 
 fn check(before: u64, bytes: &[u8]) -> u64 {
@@ -45,7 +46,7 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
     bytes.get(at..).and_then(|bytes| bytes.first_chunk()).map_or(0, |bytes| u64::from_le_bytes(*bytes))
 }
 
-/// Reads a file from the place `at` on.
+/// Reads a file sequentially from offset `at`.
 struct ReadFrom<'a> {
     bytes: &'a mut dyn OpenFile,
     at: u64,
@@ -59,26 +60,26 @@ impl Read for ReadFrom<'_> {
     }
 }
 
-/// Is called for each batch with the place of its body in the file, and the body.
+/// A callback for each batch, which receives the body's file offset and the body.
 pub(super) type Each<'a> = &'a mut dyn FnMut(u64, &[u8]) -> Result<(), Failure>;
 
-/// The log, open.
+/// An open log file.
 pub(super) struct Log {
     bytes: Box<dyn OpenFile>,
-    /// Where the next batch goes, over whatever a crash or an error left there. All before it is on the disk.
+    /// Offset of the next batch. Everything before it is durable, and any garbage after it is overwritten.
     pub(super) end: u64,
     /// Check of the last batch.
     last_check: u64,
-    /// Check of the head.
+    /// Check of the header.
     head_check: u64,
     /// Index of the mark to be written next.
     next_mark: usize,
-    /// The file has blocks on the disk up to here, which can be beyond `end`.
+    /// End of the allocated disk space, which can be beyond `end`.
     allocated: u64,
 }
 
 impl Log {
-    /// Begins an empty log. It is on the disk only after [`Log::settle`].
+    /// Creates an empty log. It is durable only after [`Log::settle`].
     pub(super) fn create(mut bytes: Box<dyn OpenFile>, label: &str) -> Result<Log, Failure> {
         let nonce = getrandom::u64().map_err(io::Error::other)?;
         let short = u8::try_from(label.len())
@@ -92,8 +93,7 @@ impl Log {
         Ok(Log { bytes, end: FIRST_BATCH_AT, last_check: sum, head_check: sum, next_mark: 0, allocated: 0 })
     }
 
-    /// Reads a log from its beginning to its end. If nothing is wrong, all of it is on the disk when this returns; else nothing was
-    /// written.
+    /// Opens and scans a log. On success, all of it is durable. An invalid log is left unchanged.
     pub(super) fn open(mut bytes: Box<dyn OpenFile>, label: &str, each: Each<'_>) -> Result<Log, Failure> {
         let mut start = Vec::new();
         ReadFrom { bytes: &mut *bytes, at: 0 }.take(FIRST_BATCH_AT).read_to_end(&mut start)?;
@@ -123,8 +123,9 @@ impl Log {
         if end < mark {
             return Err(damaged_batch(end));
         }
-        // Bytes whose sync has failed may still be read here, and later syncs do not report them. So what lies behind the mark is
-        // written again, and the mark too, before a newer mark covers those bytes or the other mark is overwritten.
+        // Bytes from a failed sync may be readable without being durable, and later syncs do not report that.
+        // Rewrite the mark and all data after it, before a newer mark covers that data or the other mark is
+        // overwritten.
         let mut tail = Vec::new();
         ReadFrom { bytes: &mut *bytes, at: mark }.take(end - mark).read_to_end(&mut tail)?;
         bytes.write(mark, &tail)?;
@@ -141,7 +142,8 @@ impl Log {
         if end < self.end { Err(damaged_batch(end)) } else { Ok(()) }
     }
 
-    /// Adds a batch. It survives a loss of power once this returns. After an error the log does not hold it, and it may be added again.
+    /// Appends a batch durably. After an error, the log does not contain the batch, and the call can be
+    /// retried.
     pub(super) fn append(&mut self, body: &[u8]) -> io::Result<()> {
         self.mark()?;
         let (end, last_check) = self.put(body)?;
@@ -150,12 +152,13 @@ impl Log {
         Ok(())
     }
 
-    /// As [`Log::append`], but fails unless `spare` bytes after the batch are allocated too. They are zeros, which no reader takes for a batch.
+    /// Like [`Log::append`], but also allocates `spare` bytes after the batch, or fails. They are zeros,
+    /// which never parse as a batch.
     pub(super) fn append_with_spare(&mut self, body: &[u8], spare: u64) -> io::Result<()> {
         let end = self.end + (FRAME_BYTES + body.len()) as u64;
         let mut allocated = self.allocated;
         if spare > 0 && allocated < end + spare {
-            // Half as much again, so that most small batches need no zeros.
+            // Allocate 50% extra, so that most small batches need no further allocation.
             let from = allocated.max(end);
             allocated = end + spare + spare / 2;
             self.bytes.write(from, &vec![0; (allocated - from) as usize])?;
@@ -165,7 +168,7 @@ impl Log {
         Ok(())
     }
 
-    /// Adds a batch that is only certain to be on the disk when [`Log::settle`] has returned: for a file that is not in use yet.
+    /// Appends a batch that is durable only after [`Log::settle`]. For files that are not in use yet.
     pub(super) fn append_lazily(&mut self, body: &[u8]) -> io::Result<()> {
         (self.end, self.last_check) = self.put(body)?;
         Ok(())
@@ -183,7 +186,7 @@ impl Log {
             .write(MARKS_AT[self.next_mark], &[mark, check(self.head_check, &mark).to_le_bytes()].concat())
     }
 
-    /// Syncs the file. Only when a mark is on the disk may the other one be overwritten.
+    /// Syncs the file and switches marks. A mark may be overwritten only when the other one is durable.
     fn sync(&mut self) -> io::Result<()> {
         self.bytes.sync()?;
         self.next_mark = 1 - self.next_mark;
@@ -204,7 +207,7 @@ fn damaged_batch(at: u64) -> Failure {
     Failure::damaged(format!("the batch at byte {at}"))
 }
 
-/// Reads batches up to the first one with a wrong check. Returns its place, and the check of the batch before it.
+/// Reads batches until one is invalid. Returns its offset, and the check of the last valid batch.
 fn scan(bytes: &mut dyn OpenFile, head_check: u64, len: u64, each: Each<'_>) -> Result<(u64, u64), Failure> {
     let mut reader = BufReader::with_capacity(BUFFER_BYTES, ReadFrom { bytes, at: FIRST_BATCH_AT });
     let (mut at, mut last_check, mut body) = (FIRST_BATCH_AT, head_check, Vec::new());

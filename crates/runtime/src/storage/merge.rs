@@ -1,8 +1,8 @@
-//! Merges another store of the same storage path into that of this member.
+//! Merges another store under the same storage path into this member's store.
 //!
-//! The newest version of each key wins, as between members. If one of the two stores was left so long ago that tombstones may have been
-//! forgotten since, a key that only this one holds was either deleted later or never known to the other one. The last second as of which
-//! both were synchronised tells the two apart.
+//! The newest version of each key wins, as in replication. A store is *stale* if it was unused for so long
+//! that tombstones may have expired. A key found only in a stale store was either deleted later, or never
+//! reached the other store. It counts as deleted if it was written before the two stores were last in sync.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -19,11 +19,11 @@ use crate::error::Error;
 /// Rows are copied in batches of about this size.
 const BATCH_BYTES: usize = 8 << 20;
 
-/// What one of the two stores holds, entries by their versions.
+/// A summary of one store, with only the version of each entry.
 #[derive(Default)]
 struct Held {
     own: Option<Own>,
-    /// For each member the last second as of which this store had everything that the member had.
+    /// For each member, the last second at which this store had all of that member's data.
     synced: BTreeMap<MemberId, Second>,
     members: BTreeMap<Arc<str>, Acquaintance>,
     entries: HashMap<u64, Version>,
@@ -48,20 +48,20 @@ impl Held {
         *synced = second.max(*synced);
     }
 
-    /// The last second as of which both stores had everything that some third member had.
+    /// The last second at which both stores were in sync with a common member.
     fn synced_with(&self, other: &Held) -> Option<Second> {
         self.synced.iter().filter_map(|(id, t)| Some(*other.synced.get(id)?.min(t))).max()
     }
 }
 
-/// Whether the first store was left so long before the second one that it may have missed deletes.
+/// Whether `left` was last used so long before `other` that it may have missed deletes.
 fn is_stale(left: &Own, other: &Own, tombstone_lifetime: Duration) -> bool {
     let half = u32::try_from(tombstone_lifetime.as_secs() / 2).unwrap_or(u32::MAX);
     left.seen.second() < other.seen.second().minus(half)
 }
 
 impl DiskStore {
-    /// Copies the rows of another store that this one lacks. After an error the call may be repeated. Blocks.
+    /// Copies the rows of `other` that this store lacks. Can be retried after an error. Blocks.
     ///
     /// # Errors
     /// [`Error::Storage`], with the path of the store that failed.
@@ -73,7 +73,7 @@ impl DiskStore {
         let (mut mine, mut theirs) = (Held::default(), Held::default());
         let at = self.path.to_path_buf();
         other.single()?.iter().for_each(|row| theirs.index_row(row));
-        // A store that no run has used yet is empty.
+        // A store without an own row has never been used.
         let Some(their_own) = theirs.own.clone() else { return Ok(()) };
         self.read(|rows| rows.iter().for_each(|row| mine.index_row(row)))?;
         let synced = mine.synced_with(&theirs);
@@ -111,13 +111,14 @@ impl DiskStore {
                 .filter(|(key_hash, version)| !key_hashes.contains(key_hash) && was_known(version));
             gone.for_each(|(&key_hash, _)| rows::put(&Write::NoEntry { key_hash }, &mut body));
         }
-        // Last, and with the rest of the entries in one batch: what the comparison above relies on.
+        // The comparison above depends on these rows, so write them last, atomically with the remaining
+        // entries.
         put_members(mine, &theirs, &their_own, &mut body);
         failure.map_or_else(|| self.add(&body), Err).map_err(|failure| failure.at(&at))
     }
 }
 
-/// Adds the merged rows about this member's runs, its history and other members.
+/// Appends the merged own row, sync history and saved peers to `body`.
 fn put_members(mut mine: Held, theirs: &Held, their_own: &Own, body: &mut Vec<u8>) {
     theirs.synced.iter().for_each(|(id, second)| mine.raise(*id, *second));
     let my_own = mine.own.as_ref().unwrap_or(their_own);
@@ -132,7 +133,8 @@ fn put_members(mut mine: Held, theirs: &Held, their_own: &Own, body: &mut Vec<u8
     for member in theirs.members.values() {
         let run = |member: &Acquaintance| (member.generation, member.incarnation);
         let is_known = mine.members.get(&member.name).is_some_and(|known| run(known) >= run(member));
-        // Processes that shared this path may have saved each other as members. Their stores are one now, so such a row is left out.
+        // Processes that shared this path may have saved each other as peers. Skip those rows, because their
+        // stores are being merged.
         if !is_known && member.name != my_own.name && member.name != their_own.name {
             rows::put(&Write::Member(member.clone()), body);
         }

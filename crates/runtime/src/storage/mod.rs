@@ -1,16 +1,8 @@
-//! The optional store on disk: a log in a folder that only this member uses, rewritten when about half of its rows are outdated.
+//! The optional store on disk: an append-only log in a locked directory.
 //!
-//! The state is in memory anyway, and the file is only read at a start. So rows are only ever added, a batch costs two writes and one sync,
-//! and the valid rows are copied to a new file now and then. A row is valid if no later one has replaced or removed it.
-//!
-//! - `mod.rs` the store: opening, reading it whole, writing a batch, rewriting the file
-//! - `log.rs` the file: a sequence of batches, each complete or ignored
-//! - `rows.rs` encodes rows, and finds out which of them are valid
-//! - `room.rs` keeps room for a rewrite and for votes, and recovers a full disk; `free.rs` asks the system for the free space
-//! - `files.rs` the folder and its files, as traits that tests implement in memory
-//! - `folders.rs` which folder a process takes, if several share one path
-//! - `merge.rs` takes over what another folder holds
-//! - `writer.rs` the thread that answers `Output::Persist` with `handle_persisted`
+//! The state is held in memory, so the log is needed only at startup. Appending a batch costs two writes and
+//! one sync. When about half of the rows are obsolete, the log is compacted by copying the valid rows to a
+//! new file. A row is *valid* unless a later row replaces or removes it.
 
 mod directories;
 #[cfg(any(test, feature = "fuzzing"))]
@@ -45,21 +37,22 @@ pub(crate) use directories::open;
 pub(crate) use identity::identity;
 pub(crate) use writer::Writer;
 
-/// Name of the file in the folder.
+/// Name of the log file.
 const FILE: &str = "hearsay.log";
-/// Name of a rewritten file until it replaces [`FILE`].
+/// Name of the new file during a compaction, until it replaces [`FILE`].
 const NEXT: &str = "hearsay.next";
-/// Rows read at a time.
+/// Rows per chunk when reading the store.
 const ROWS_PER_READ: usize = 1_024;
-/// Bytes of rows copied at a time.
+/// Batch size during a compaction.
 const COPY_BYTES: usize = 256 << 10;
-/// A file is rewritten when it is longer than this plus twice the bytes that its valid rows had when it was last read or rewritten.
+/// The file is compacted when it exceeds this plus twice the size of its valid rows at the last read or
+/// compaction.
 const SLACK_BYTES: u64 = 1 << 20;
 
-/// Adds rows to a rewritten file before it replaces the old one.
+/// Appends rows to a compacted file before it replaces the old one.
 type Append<'a> = &'a dyn Fn(&mut Log) -> Result<(), Failure>;
 
-/// Why the file cannot be used, as the end of a sentence that begins with its path.
+/// Why the file cannot be used. The text completes a sentence that starts with its path.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Failure(String);
 
@@ -83,30 +76,32 @@ impl From<std::io::Error> for Failure {
     }
 }
 
-/// The store of one member: a log in a locked folder.
+/// A member's store: a log in a locked directory.
 pub(crate) struct DiskStore {
     /// Path of the file.
     pub(crate) path: PathBuf,
     label: String,
     files: Box<dyn Files>,
-    /// `None` after an error from which it has to be opened again.
+    /// `None` if an error requires the file to be reopened.
     log: Option<Log>,
-    /// Which rows are valid. `None` after a write, until it is needed again.
+    /// Index of the valid rows. A write discards it, and it is rebuilt on demand.
     index: Option<Index>,
-    /// The file is rewritten when it has this many bytes.
+    /// File size that triggers the next compaction.
     rewrite_at: u64,
     room: Room,
-    /// Whether this member has voted for locks, so that its file keeps room for further votes.
+    /// Whether this member is a lock voter, so that the file must reserve space for further votes.
     has_voted: bool,
-    /// Whether the folder must be synced before the next write, because the name of the file may not be on the disk yet.
+    /// Whether the directory must be synced before the next write, because the file's entry may not be
+    /// durable.
     is_name_due: bool,
 }
 
 impl DiskStore {
-    /// Opens or makes the store of this cluster in a locked folder. Blocks.
+    /// Opens or creates the store in a locked directory. Blocks.
     ///
     /// # Errors
-    /// [`Error::Storage`]: read-only, full disk, not a store, of another version or cluster, damaged. The file is then as it was.
+    /// [`Error::Storage`] if the store is read-only, on a full disk, corrupt, or from another version or
+    /// cluster. The file is unchanged then.
     fn open(path: PathBuf, label: &str, files: Box<dyn Files>) -> Result<DiskStore, Error> {
         let label = label.to_owned();
         let room = Room::default();
@@ -126,13 +121,13 @@ impl DiskStore {
         Ok(store)
     }
 
-    /// Opens the file, if it exists, and finds out which rows are valid.
+    /// Opens and indexes the file, if it exists.
     fn open_file(&mut self) -> Result<Option<Log>, Failure> {
         let Some(bytes) = self.files.open(FILE)? else { return Ok(None) };
         let mut index = Index::default();
         let log = Log::open(bytes, &self.label, &mut |at, body| index_row(&mut index, at, body))?;
         self.index = Some(index);
-        // A crash may have left a half-written new file.
+        // A crash may have interrupted a compaction.
         drop(self.files.remove(NEXT));
         self.begin(&log);
         Ok(Some(log))
@@ -147,15 +142,16 @@ impl DiskStore {
         Ok(log)
     }
 
-    /// Records that this log is the store's file from now on.
+    /// Resets the bookkeeping for a newly opened or compacted log.
     fn begin(&mut self, log: &Log) {
         self.rewrite_at = log.end * 2 + SLACK_BYTES;
         self.room = Room::default();
-        // This also holds for a file that was there: the process that renamed it may have been killed before the sync.
+        // An existing file needs the sync too: the process that renamed it may have been killed before
+        // syncing.
         self.is_name_due = true;
     }
 
-    /// The log, opened again if it has to be.
+    /// Returns the log, reopening it if necessary.
     fn log(&mut self) -> Result<&mut Log, Failure> {
         let log = match self.log.take() {
             Some(log) => log,
@@ -164,7 +160,7 @@ impl DiskStore {
         Ok(self.log.insert(log))
     }
 
-    /// Which rows are valid. Reads the file if that is not known.
+    /// Takes the index of valid rows, rebuilding it from the file if necessary.
     fn take_index(&mut self) -> Result<Index, Failure> {
         self.log()?;
         if let Some(index) = self.index.take() {
@@ -175,7 +171,7 @@ impl DiskStore {
         Ok(index)
     }
 
-    /// The row about this member's last run, if there is one. Blocks.
+    /// Returns the row that describes this member's previous instance, if any. Blocks.
     ///
     /// # Errors
     /// [`Error::Storage`].
@@ -186,7 +182,7 @@ impl DiskStore {
         }))
     }
 
-    /// The rows of those kinds of which a store has at most one each.
+    /// Returns the own row and the history row, of which a store has at most one each.
     fn single(&mut self) -> Result<Vec<Write>, Error> {
         let index = self.take_index().map_err(|failure| failure.at(&self.path))?;
         let rows = index.single();
@@ -194,7 +190,7 @@ impl DiskStore {
         Ok(rows)
     }
 
-    /// Passes all valid rows to `chunk`, some at a time, the row about this member's last run first. Blocks.
+    /// Passes all valid rows to `chunk` in batches, starting with the own row. Blocks.
     ///
     /// # Errors
     /// [`Error::Storage`].
@@ -240,28 +236,27 @@ impl DiskStore {
         })
     }
 
-    /// Writes these rows, all or none; they survive a loss of power when this returns. After an error they may be written again.
-    /// Blocks.
+    /// Writes rows atomically and durably. Can be retried after an error. Blocks.
     pub(crate) fn write(&mut self, writes: &[Write]) -> Result<(), Failure> {
         self.add(&rows::body(writes))
     }
 
-    /// What is written to a removed file would not be there at the next start.
+    /// Fails if the file was deleted, because writes to it would be lost at the next start.
     fn check_present(&self) -> Result<(), Failure> {
         if self.files.has(FILE)? { Ok(()) } else { Err(Failure::new("is gone")) }
     }
 
-    /// Writes a body of rows.
+    /// Appends a batch of encoded rows.
     fn add(&mut self, body: &[u8]) -> Result<(), Failure> {
         self.add_with_spare(body, 0)
     }
 
-    /// Writes a body of rows, and leaves `spare` bytes allocated after it.
+    /// Appends a batch of encoded rows, and keeps `spare` bytes allocated after it.
     fn add_with_spare(&mut self, body: &[u8], spare: u64) -> Result<(), Failure> {
         self.check_present()?;
         let end = self.log()?.end;
         if end >= self.rewrite_at && !self.try_rewrite()? {
-            // There may be room for a new file later.
+            // Retry the compaction later, when there may be enough space.
             self.rewrite_at = end + end / 4;
         }
         self.sync_name()?;
@@ -278,20 +273,21 @@ impl DiskStore {
         Ok(())
     }
 
-    /// Removes the file. Once this returns, not even a loss of power brings it back.
+    /// Removes the file durably.
     fn remove(mut self) -> Result<(), Failure> {
-        // Some systems do not remove a file that is open.
+        // Some systems cannot remove an open file.
         self.log = None;
         self.files.remove(FILE)?;
         Ok(self.files.sync()?)
     }
 
-    /// Rewrites the file, and returns whether that worked. If not, the old file can still be used.
+    /// Compacts the file, and returns whether that succeeded. After a failure, the old file remains usable.
     fn try_rewrite(&mut self) -> Result<bool, Failure> {
         self.try_rewrite_with(&HashSet::new(), &|_| Ok(()))
     }
 
-    /// As [`DiskStore::try_rewrite`], without the entries of the key hashes `replaced`, and with the rows that `append` adds.
+    /// Like [`DiskStore::try_rewrite`], but omits the entries whose key hashes are in `replaced`, and adds
+    /// the rows from `append`.
     fn try_rewrite_with(&mut self, replaced: &HashSet<u64>, append: Append<'_>) -> Result<bool, Failure> {
         let index = self.take_index()?;
         let is_done = self.rewrite(&index, replaced, append).is_ok();
@@ -319,7 +315,7 @@ impl DiskStore {
         next.append_lazily(&body)?;
         append(&mut next)?;
         next.settle()?;
-        // Some systems do not replace a file that is open.
+        // Some systems cannot replace an open file.
         self.log = None;
         self.files.rename(NEXT, FILE)?;
         self.begin(&next);
@@ -331,14 +327,14 @@ impl DiskStore {
 impl Drop for DiskStore {
     fn drop(&mut self) {
         if let Some(log) = &mut self.log {
-            // An error does not matter: all that was written is on the disk. Without this mark, damage to the last batch alone would look
-            // like a write that a crash cut short.
+            // The final mark distinguishes corruption of the last batch from a torn write. An error is
+            // harmless, because all batches are already durable.
             drop(log.settle());
         }
     }
 }
 
-/// Enters the rows of a batch in the index.
+/// Adds the rows of a batch to the index.
 fn index_row(index: &mut Index, at: u64, body: &[u8]) -> Result<(), Failure> {
     rows::for_each_row(at, body, |at, row| index.index_row(at, row)).ok_or_else(|| damaged_row(at))
 }

@@ -1,10 +1,12 @@
-//! Keeps enough of the disk free for a rewrite, which is the only way in which the file shrinks.
+//! Reserves enough free disk space for a compaction, which is the only way to shrink the file.
 //!
-//! A batch is not appended if it would use up that reserve. It goes straight into a rewrite instead, together with all changes that wait
-//! behind it, so deletes and overwrites need no room of their own. Deletes alone must not go ahead: a program that moves a value writes
-//! the new key and then deletes the old one, and would lose both.
+//! A batch that would use up the reserve is not appended. It is written as part of a compaction instead,
+//! together with all queued changes, so deletes and overwrites need no extra space. Deletes must not overtake
+//! other writes: a program that moves a value writes the new key and deletes the old one, and would lose
+//! both.
 //!
-//! Votes of the lock protocol do go ahead, because locks stop without them. They use room that other rows must leave free.
+//! Lock votes do overtake, because locks are unavailable without them. They use space that other rows must
+//! leave free.
 
 use std::collections::HashSet;
 
@@ -14,41 +16,47 @@ use super::log::{FIRST_BATCH_AT, Log};
 use super::rows;
 use super::{DiskStore, Failure};
 
-/// Bytes that a rewrite needs besides the rows: the frames of its batches, and the rest of its last block.
+/// Overhead of a compacted file: its batch headers and the rest of its last block.
 const REWRITE_EXTRA_BYTES: u64 = 16 << 10;
 /// Bytes kept free beyond the reserve, for votes and for the rows that each start writes.
 const MARGIN_BYTES: u64 = 128 << 10;
-/// Bytes that a voter's file keeps allocated after its last batch, so that it can vote after other programs have filled the disk.
+/// Bytes that a voter preallocates after its last batch, so that it can still vote after other programs fill
+/// the disk.
 const VOTES_BYTES: u64 = 32 << 10;
-/// A rewrite for lack of room must gain at least an eighth of the state. Otherwise a nearly full disk would be rewritten for each batch.
+/// A compaction for lack of space must free an eighth of the state's size. Otherwise a nearly full disk would
+/// compact for every batch.
 const GAIN_SHARE: u64 = 8;
-/// A rewrite that saves waiting changes must leave room to append a thirty-second of the state, for the same reason.
+/// A compaction that saves queued changes must leave space to append a thirty-second of the state, for the
+/// same reason.
 const APPEND_SHARE: u64 = 32;
-/// If the disk is already too full for a rewrite, an eighth of the state is reserved, so that deleting most keys still recovers it.
+/// If the disk is already too full to compact, an eighth of the state's size is reserved, so that deleting
+/// most keys still recovers it.
 const LAST_RESERVE_SHARE: u64 = 8;
 /// On such a disk the file is measured again each time it has grown by a sixteenth.
 const MEASURE_SHARE: u64 = 16;
 
-/// Returns a page of the changes that wait behind a batch, after this many of them: empty at their end, `None` if the member has failed.
+/// Returns a page of the changes queued behind a batch, from the given offset. The page is empty at the end,
+/// and `None` if the member has failed.
 pub(super) type Waiting<'a> = &'a dyn Fn(usize) -> Option<Vec<Write>>;
 
-/// What is known of the room that a rewrite needs.
+/// An estimate of the space that a compaction needs.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Room {
-    /// Bytes that a rewritten file would have had when the file ended at `measured_at`.
+    /// Size that a compacted file would have had when the log's length was `measured_at`.
     needed: u64,
     measured_at: u64,
-    /// Whether the last batch found too little room to keep the reserve.
+    /// Whether the last batch would have used up the reserve.
     is_short: bool,
 }
 
 impl Room {
-    /// An upper bound of the bytes that a rewrite needs now.
+    /// An upper bound on the size of a compacted file, given the log's length `end`.
     fn needed_max(self, end: u64) -> u64 {
         self.needed + end.saturating_sub(self.measured_at)
     }
 
-    /// Whether a rewrite still fits after a batch. The batch counts twice: in the file, and in its copy.
+    /// Whether a compaction still fits after appending a batch. The batch counts twice: in the file and in
+    /// its copy.
     fn keeps_reserve(self, end: u64, free: u64, batch: u64) -> bool {
         free >= self.needed_max(end) + 2 * batch + MARGIN_BYTES
     }
@@ -57,15 +65,15 @@ impl Room {
         free >= self.needed + REWRITE_EXTRA_BYTES
     }
 
-    /// Whether a batch may be written to a disk that is too full for a rewrite. Some file systems report no free space and still accept
-    /// writes, so at 0 the system decides.
+    /// Whether a batch may be written to a disk that is too full to compact. Some file systems report no free
+    /// space but accept writes, so the write is attempted if `free` is 0.
     fn keeps_last_reserve(self, free: u64, batch: u64) -> bool {
         !self.allows_rewrite(free) && (free == 0 || free >= batch + self.needed / LAST_RESERVE_SHARE)
     }
 }
 
 impl DiskStore {
-    /// As [`DiskStore::write`], but fails if the rows would use up the room for a rewrite. Blocks.
+    /// Like [`DiskStore::write`], but fails if the rows would use up the space for a compaction. Blocks.
     pub(super) fn write_within_reserve(
         &mut self,
         writes: &[Write],
@@ -81,7 +89,7 @@ impl DiskStore {
         written
     }
 
-    /// Writes the rows of votes into the room that other batches leave free. Blocks.
+    /// Writes votes into the space that other batches leave free. Blocks.
     pub(super) fn write_votes(&mut self, votes: &[Write]) -> Result<(), Failure> {
         self.has_voted |= votes.iter().any(Write::is_cast_vote);
         // Outdated votes must not use up the reserve, or deleting keys could no longer recover the disk.
@@ -135,8 +143,9 @@ impl DiskStore {
         )))
     }
 
-    /// Saves a batch and all waiting changes in one rewrite, if the resulting state leaves the reserve. Returns whether it did. The
-    /// changes are read twice, to measure and to write them, so that only a page of them is in memory.
+    /// Saves a batch and all queued changes in one compaction, if the result leaves the reserve intact.
+    /// Returns whether it did. The changes are read twice, to measure and to write them, so that only one
+    /// page is in memory.
     fn rewrite_with_changes(&mut self, batch: &[Write], waiting: Waiting<'_>) -> Result<bool, Failure> {
         let Some(free) = self.files.free_bytes() else { return Ok(false) };
         let (mut replaced, mut count, mut added) = (HashSet::new(), 0, 0);
@@ -159,7 +168,8 @@ impl DiskStore {
         }
         self.try_rewrite_with(&replaced, &|next: &mut Log| {
             next.append_lazily(&body)?;
-            // The queue only grows at its end while a batch is unsaved, so it still begins with the keys that were measured.
+            // The queue only grows at its end while a batch is unsaved, so it still begins with the keys that
+            // were measured.
             let mut from = 0;
             while from < count {
                 let page = waiting(from).filter(|page| !page.is_empty());
@@ -171,7 +181,7 @@ impl DiskStore {
         })
     }
 
-    /// The bytes of a rewritten file without the entries of the key hashes `replaced`.
+    /// Computes the size of a compacted file without the entries whose key hashes are in `replaced`.
     fn measure(&mut self, replaced: &HashSet<u64>) -> Result<u64, Failure> {
         let index = self.take_index()?;
         let mut needed = FIRST_BATCH_AT;
@@ -194,7 +204,7 @@ fn key_hash_of(write: &Write) -> Option<u64> {
     }
 }
 
-/// Encodes rows for a rewritten file, which has no entry for a removal to remove.
+/// Encodes rows for a compacted file. Removals are omitted, because that file lacks the removed entries.
 fn body_without_removals<'a>(writes: impl Iterator<Item = &'a Write>) -> Vec<u8> {
     let mut body = Vec::new();
     writes

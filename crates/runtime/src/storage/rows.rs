@@ -1,4 +1,4 @@
-//! Encodes and decodes rows. Numbers are little-endian. The body of a batch consists of rows, one after the other.
+//! Encodes and decodes rows. The body of a batch is a sequence of rows. Integers are little-endian.
 //!
 //! ```text
 //! row          tag u8 | key length u16 | value length u32 | key | value
@@ -35,7 +35,7 @@ pub(super) struct Row<'a> {
 }
 
 impl<'a> Row<'a> {
-    /// Takes a row from the front of a body.
+    /// Splits the first row off `body`.
     fn take(body: &mut &'a [u8]) -> Option<Row<'a>> {
         let mut r = Reader::new(body);
         let (tag, key_bytes, value_bytes) = (r.u8().ok()?, r.u16().ok()?, r.u32().ok()?);
@@ -71,7 +71,7 @@ impl<'a> Row<'a> {
     }
 }
 
-/// Reads a value that takes all of these bytes.
+/// Decodes a value that must consume all of `bytes`.
 fn value<'a, T>(bytes: &'a [u8], read: impl FnOnce(&mut Reader<'a>) -> Decode<T>) -> Option<T> {
     let mut r = Reader::new(bytes);
     read(&mut r).ok().filter(|_| r.is_empty())
@@ -81,8 +81,8 @@ fn is_name(name: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&name.len())
 }
 
-/// Calls `act` with each row of a batch and its place in the file, where the body begins at `at`. `None` if a row is malformed or `act`
-/// returns that.
+/// Calls `act` with each row of a batch and its file offset. `at` is the body's offset. Returns `None` if a
+/// row is malformed or `act` fails.
 pub(super) fn for_each_row(
     at: u64,
     body: &[u8],
@@ -96,7 +96,7 @@ pub(super) fn for_each_row(
     Some(())
 }
 
-/// The valid rows of a file, by their places in it: for each key the last one, unless a later row removes the key.
+/// The offsets of a file's valid rows: the last row of each key, unless a later row removes the key.
 #[derive(Default)]
 pub(super) struct Index {
     own: Option<(u64, Write)>,
@@ -105,7 +105,7 @@ pub(super) struct Index {
     entries: HashMap<u64, u64, BuildHasherDefault<AsIs>>,
 }
 
-/// Uses the key hash of an entry as its hash in the table, because it is a hash already.
+/// An identity hasher, for keys that are already hashes.
 #[derive(Default)]
 struct AsIs(u64);
 
@@ -120,7 +120,7 @@ impl Hasher for AsIs {
 }
 
 impl Index {
-    /// Enters the next row of the file; `None` if it is malformed.
+    /// Indexes the file's next row. Returns `None` if it is malformed.
     pub(super) fn index_row(&mut self, at: u64, row: &Row<'_>) -> Option<()> {
         match row.tag {
             OWN => self.own = Some((at, row.parse()?)),
@@ -134,12 +134,12 @@ impl Index {
         Some(())
     }
 
-    /// The rows of those kinds of which a store has at most one each: that about this member's last run, then its history.
+    /// Returns the own row and then the history row, if present.
     pub(super) fn single(&self) -> Vec<Write> {
         [&self.own, &self.history].into_iter().flatten().map(|(_, row)| row.clone()).collect()
     }
 
-    /// Whether this row is valid.
+    /// Whether the row at offset `at` is the current one for its key.
     pub(super) fn is_valid(&self, at: u64, row: &Row<'_>) -> bool {
         let held = match row.tag {
             OWN => self.own.as_ref().map(|(at, _)| at),
@@ -156,14 +156,14 @@ fn key_hash(key: &[u8]) -> Option<u64> {
     key.try_into().ok().map(u64::from_le_bytes)
 }
 
-/// The body of a batch with these rows.
+/// Encodes rows as the body of a batch.
 pub(super) fn body(writes: &[Write]) -> Vec<u8> {
     let mut body = Vec::new();
     writes.iter().for_each(|write| put(write, &mut body));
     body
 }
 
-/// Adds a row to a body.
+/// Appends an encoded row to `out`.
 pub(super) fn put(write: &Write, out: &mut Vec<u8>) {
     match write {
         Write::Own(own) => put_row(OWN, &[], own, Own::put, out),
@@ -197,7 +197,7 @@ mod tests {
 
     use super::*;
 
-    /// Folders of other releases hold these bytes.
+    /// Other releases have stored these exact bytes.
     #[test]
     fn the_bytes_of_rows_never_change() {
         let (generation, id, incarnation) = (Generation(1), MemberId(2), Incarnation(3));

@@ -1,8 +1,8 @@
-//! The thread that writes to the disk. It takes one batch at a time; meanwhile the state machine gathers the next, so that writes
-//! share commits without waiting for each other.
+//! The thread that writes to disk. While it writes one batch, the engine collects the next, so writes are
+//! group-committed.
 //!
-//! If the disk fails, the member goes on in memory: the batch is kept and tried again, and the listener is told, once as it
-//! begins and once as it ends. Votes of the lock protocol are saved on their own meanwhile.
+//! If the disk fails, the member keeps running in memory and the batch is retried. The listener is notified
+//! of the failure and of the recovery. Lock votes are saved separately meanwhile.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -17,15 +17,16 @@ use crate::listener::Listener;
 use crate::metrics::Count;
 use crate::shared::Shared;
 
-/// A batch that failed is tried again after this.
+/// Minimum delay before retrying a failed batch.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// A try on a full disk can read the whole file, so the pause after it is at least this many times as long as the try.
+/// An attempt on a full disk can read the whole file, so the retry delay is at least this multiple of its
+/// duration.
 const RETRY_FACTOR: u32 = 4;
-/// While a batch cannot be saved, the thread looks for new votes at this interval.
+/// Polling interval for new votes while a batch cannot be saved.
 const VOTES_INTERVAL: Duration = Duration::from_millis(10);
-/// Longest time to save what is left when a member stops.
+/// Maximum time to save the remaining changes when a member stops.
 const SAVE_REST_MAX: Duration = Duration::from_secs(30);
-/// A member that stops waits this long for the thread, even if a write never returns.
+/// Maximum time that a stopping member waits for the thread, in case a write hangs.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(33);
 
 enum Order {
@@ -33,7 +34,7 @@ enum Order {
     Close(oneshot::Sender<()>),
 }
 
-/// Sends batches to the thread, which ends when this is dropped.
+/// Sends batches to the writer thread, which exits when this is dropped.
 pub(crate) struct Writer {
     orders: Sender<Order>,
 }
@@ -55,14 +56,14 @@ impl Writer {
         Ok(Writer { orders })
     }
 
-    /// Hands over a batch.
+    /// Queues a batch.
     pub(crate) fn write(&self, batch: Batch) {
-        // A thread that is gone has nobody left to answer.
+        // Sending fails only if the thread has exited.
         let _ = self.orders.send(Order::Write(batch));
     }
 
-    /// Saves what is not saved yet, unless the disk fails, for at most [`SAVE_REST_MAX`], and closes the file. Returns after
-    /// [`CLOSE_TIMEOUT`] in any case.
+    /// Saves the remaining changes for up to [`SAVE_REST_MAX`], unless the disk fails, and closes the file.
+    /// Always returns within [`CLOSE_TIMEOUT`].
     pub(crate) async fn close(self) {
         let (closed, done) = oneshot::channel();
         if self.orders.send(Order::Close(closed)).is_ok() {
@@ -84,7 +85,7 @@ impl WriterThread {
             match self.orders.recv() {
                 Ok(Order::Write(mut batch)) => {
                     if let Err(closing) = self.save(&mut batch) {
-                        // The disk may work again since the last try.
+                        // The disk may have recovered since the last attempt.
                         if closing.is_some() && self.write(&batch).is_ok() {
                             self.saved(&batch);
                             self.save_rest();
@@ -105,7 +106,7 @@ impl WriterThread {
         }
     }
 
-    /// Writes a batch, again and again until it is on the disk or the member ends.
+    /// Writes a batch, retrying until it is durable or the member stops.
     fn save(&mut self, batch: &mut Batch) -> Result<(), Option<oneshot::Sender<()>>> {
         let mut tried_at = Instant::now();
         let mut written = self.write(batch);
@@ -118,7 +119,7 @@ impl WriterThread {
             while Instant::now() < retry_at {
                 match self.orders.recv_timeout(VOTES_INTERVAL) {
                     Ok(Order::Close(closed)) => return Err(Some(closed)),
-                    // The state machine sends no further batch before this one is saved.
+                    // The engine sends no further batch until this one is saved.
                     Ok(Order::Write(_)) | Err(RecvTimeoutError::Timeout) => {}
                     Err(RecvTimeoutError::Disconnected) => return Err(None),
                 }
@@ -138,7 +139,8 @@ impl WriterThread {
         Ok(())
     }
 
-    /// Moves the latest votes into a batch that has failed, in the place of their older rows. Returns whether there were any.
+    /// Moves the latest votes into a failed batch, replacing their older rows. Returns whether there were
+    /// any.
     fn take_votes(&self, batch: &mut Batch) -> bool {
         let votes = self.shared.at_end(|gossip, _| gossip.take_votes()).unwrap_or_default();
         let has_votes = !votes.is_empty();
@@ -149,11 +151,13 @@ impl WriterThread {
         has_votes
     }
 
-    /// Saves the votes of a batch that has failed. They then leave the batch, which would otherwise overwrite later votes.
+    /// Saves the votes of a failed batch separately, and removes them from it so that they cannot overwrite
+    /// later votes.
     fn save_votes(&mut self, batch: &mut Batch) {
         let is_vote = |row: &Write| row.vote_name().is_some();
         let votes: Vec<Write> = batch.writes.iter().filter(|row| is_vote(row)).cloned().collect();
-        // The failure of the batch is reported already, and its next try includes the votes.
+        // An error needs no handling: the batch's failure is already reported, and its retry includes the
+        // votes.
         if !votes.is_empty() && self.store.write_votes(&votes).is_ok() {
             batch.writes.retain(|row| !is_vote(row));
             self.shared.at_end(|gossip, _| gossip.handle_votes_persisted());
@@ -161,13 +165,13 @@ impl WriterThread {
         }
     }
 
-    /// Writes a batch once. If the disk is full, the changes that wait behind the batch may make room.
+    /// Makes one attempt to write a batch. On a full disk, the queued changes may free enough space.
     fn write(&mut self, batch: &Batch) -> Result<(), Failure> {
         let waiting = |from| self.shared.at_end(|gossip, _| gossip.peek_unsaved(from));
         self.store.write_within_reserve(&batch.writes, &waiting)
     }
 
-    /// Tells the state machine and those who wait for it that a batch is on the disk.
+    /// Notifies the engine and pending flushes that a batch is durable.
     fn saved(&self, batch: &Batch) {
         let through = self.shared.at_end(|gossip, _| {
             gossip.handle_persisted(batch.seq);
@@ -182,7 +186,7 @@ impl WriterThread {
     fn fails(&self, failure: Failure) {
         let text: Arc<str> = Arc::from(failure.at(&self.store.path).to_string());
         self.shared.counters.storage_failures.one();
-        // Told before any flush rejects: whoever sees the rejection finds the member unhealthy.
+        // Notify the listener first, so that the member is already unhealthy when a flush rejects.
         if self.shared.saved.borrow().failure.is_none() {
             self.listener.storage(Some(text.to_string()));
         }

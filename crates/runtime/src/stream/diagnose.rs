@@ -1,4 +1,4 @@
-//! Asks over a stream who is behind an address from which no datagram comes or to which streams have failed.
+//! Finds out over TCP what listens at an address that sends no datagrams, or to which streams fail.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -16,20 +16,22 @@ use crate::net::diagnostics::Answerer;
 use crate::net::socket::connect;
 use crate::seal::{PREAMBLE_BYTES, Purpose};
 
-/// Time to connect, and then to answer.
+/// Timeout for connecting, and separately for the response.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Time to answer for an address that kept the last inquiry waiting. A proxy that tries its backends closes within it.
+/// Response timeout for an address that was slow in the previous inquiry. It is long enough for a proxy to
+/// try its backends and close.
 const LATE_TIMEOUT: Duration = Duration::from_secs(11);
-/// A member sends and closes nothing before it has received a handshake. A peer that does so within this time is not a member.
+/// A member neither writes nor closes before it receives a handshake. A peer that does so within this time is
+/// not a member.
 const UNSOLICITED_TIMEOUT: Duration = Duration::from_millis(100);
-/// An incomplete handshake is held open this much longer than twice the time after which the inquiry was closed.
+/// The second connection of [`explain_close`] is held for twice the duration of the first, plus this margin.
 const HOLD_MARGIN: Duration = Duration::from_millis(500);
-/// Longest time for which it is held open. A member closes it after [`crate::net::socket::PROOF_TIMEOUT`].
+/// Maximum time to hold that connection. A member closes it after [`crate::net::socket::PROOF_TIMEOUT`].
 const HOLD_MAX: Duration = Duration::from_secs(4);
 const OTHER_PROGRAM: &str = "another program or an incompatible version answers there";
 
 impl Streams {
-    /// Connects to this address and finds out what listens there.
+    /// Connects to `to` and classifies what listens there.
     pub(crate) async fn inquire(&self, to: SocketAddr) -> Answerer {
         if self.shared.faults.is_cut(to) {
             return Answerer::Unreachable("partitioned by an injected test fault".to_owned());
@@ -42,7 +44,8 @@ impl Streams {
         if let Some(other) = unlike_a_member(&socket, UNSOLICITED_TIMEOUT).await {
             return other;
         }
-        // The first inquiry is short, because a paused seed must be known before this member would become ready alone.
+        // The first inquiry has a short timeout, so that a paused seed is detected before this member becomes
+        // ready alone.
         let before = self.shared.evidence.answerer(connected_at, to);
         let was_late = matches!(before, Some((_, Answerer::Still | Answerer::EmptyProxy)));
         match timeout(if was_late { LATE_TIMEOUT } else { TIMEOUT }, self.answer_of(socket, to)).await {
@@ -50,17 +53,18 @@ impl Streams {
             Ok(Err(Failure::Refused)) => explain_close(to, connected_at.elapsed()).await,
             Ok(Err(Failure::Mismatch(mismatch))) => Answerer::Other(mismatch),
             Ok(Err(Failure::Foreign)) => Answerer::Unreachable(OTHER_PROGRAM.to_owned()),
-            // The system accepts connections for a process that is stopped; a member with other keys closes them at once.
+            // The kernel accepts connections for a paused process. A member with other keys would close
+            // immediately.
             Err(_) => Answerer::Still,
         }
     }
 
-    /// Sends INQUIRY, and succeeds if NOTED comes back.
+    /// Sends INQUIRY and waits for NOTED.
     async fn answer_of(&self, mut socket: TcpStream, to: SocketAddr) -> Result<(), Failure> {
         let known =
             self.shared.with(|gossip, _| (gossip.id(), gossip.inquiry(), gossip.stream_receiver_at(to)));
         let (me, plain, recorded) = known.map_err(|_| Failure::Refused)?;
-        // The question is for whichever process has the address now.
+        // Any member that currently has the address may respond.
         let anyone = StreamReceiver { id: MemberId::NONE, ..recorded };
         let Opened { sealer, inbound, unsent } =
             handshake::open(&self.shared, &mut socket, Purpose::Gossip, me, anyone).await?;
@@ -86,7 +90,8 @@ async fn connect_to(to: SocketAddr) -> Result<TcpStream, Answerer> {
     Err(Answerer::Unreachable(why))
 }
 
-/// What the peer is, if it sends or closes within this time although it has no complete handshake yet.
+/// Classifies a peer that writes or closes within `within`, before the handshake is complete. A member does
+/// neither, and yields `None`.
 async fn unlike_a_member(socket: &TcpStream, within: Duration) -> Option<Answerer> {
     match timeout(within, socket.peek(&mut [0])).await.ok()? {
         Ok(1..) => Some(Answerer::Unreachable(OTHER_PROGRAM.to_owned())),
@@ -94,8 +99,9 @@ async fn unlike_a_member(socket: &TcpStream, within: Duration) -> Option<Answere
     }
 }
 
-/// Finds out what has closed an inquiry without answering, after the connection `lasted` this long (`H3`). A member with other keys and a
-/// proxy without a backend both do so, but only the member keeps a second connection open while its handshake is incomplete.
+/// Classifies a peer that closed an inquiry after `lasted`, without responding (`H3`). It is either a member
+/// with other keys or a proxy without a backend. Only a member keeps a second connection open during an
+/// incomplete handshake.
 async fn explain_close(to: SocketAddr, lasted: Duration) -> Answerer {
     // A member rejects a handshake immediately.
     if lasted > UNSOLICITED_TIMEOUT + TIMEOUT {
@@ -105,7 +111,7 @@ async fn explain_close(to: SocketAddr, lasted: Duration) -> Answerer {
         Ok(socket) => socket,
         Err(unreachable) => return unreachable,
     };
-    // No other kind of connection begins with this byte, so a member reads a preamble.
+    // Only a preamble starts with this byte, so a member waits for the missing last byte.
     if socket.write_all(&[1; PREAMBLE_BYTES - 1]).await.is_err() {
         return Answerer::EmptyProxy;
     }

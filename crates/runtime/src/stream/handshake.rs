@@ -1,4 +1,4 @@
-//! Runs the handshake of a gossip or message stream on its socket, and decides which handshake a peer may use (`H1` to `H3`).
+//! Runs the handshake of a gossip or message stream on its socket (`H1` to `H3`).
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -15,30 +15,31 @@ use crate::seal::{
 };
 use crate::shared::Shared;
 
-/// Longest first frame of a salted stream that is read before its sender has answered a challenge. An INQUIRY fits.
+/// Longest first frame of a salted stream that is read before its sender has answered a challenge. An INQUIRY
+/// fits.
 const UNCHALLENGED_BYTES_MAX: usize = 512;
 /// Longest pause between two checks for the answer to a challenge.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_millis(50);
 
-/// Why the handshake of an opener failed.
+/// Why the opener's handshake failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Failure {
-    /// The connection ended, or the answer is not authentic.
+    /// The connection closed, or the response failed authentication.
     Refused,
-    /// A member without keys has shown how it is configured.
+    /// A member without keys responded with a preamble that shows a different configuration.
     Mismatch(Mismatch),
-    /// The answer is not one of hearsay.
+    /// The peer does not speak the hearsay protocol.
     Foreign,
 }
 
-/// What opens the frames of the other end.
+/// State of the receiving direction of a stream.
 pub(crate) enum Inbound {
     Ready(FrameOpener),
-    /// The acceptor of a salted stream has yet to send its preamble. This is the opener's salt.
+    /// The acceptor of a salted stream has not sent its preamble yet.
     AfterPreamble(Salt),
 }
 
-/// A stream that this member has opened, ready for its first frame.
+/// An outgoing stream that is ready for its first frame.
 pub(crate) struct Opened {
     pub(crate) sealer: FrameSealer,
     pub(crate) inbound: Inbound,
@@ -46,7 +47,7 @@ pub(crate) struct Opened {
     pub(crate) unsent: Vec<u8>,
 }
 
-/// A stream whose opener has authenticated.
+/// An incoming stream whose handshake succeeded.
 pub(crate) struct Accepted {
     /// The address that the opener listens on.
     pub(crate) from: SocketAddr,
@@ -57,7 +58,8 @@ pub(crate) struct Accepted {
     pub(crate) first: Option<Vec<u8>>,
 }
 
-/// Runs the opener's handshake. The receiver's record alone selects it, so no failure leads to the weaker one.
+/// Runs the opener's handshake: Noise if this member has keys, and salted otherwise. There is no fallback.
+/// `to` is [`MemberId::NONE`] if any member may respond.
 pub(crate) async fn open(
     shared: &Shared,
     socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
@@ -86,7 +88,7 @@ pub(crate) async fn open(
 }
 
 impl Inbound {
-    /// Reads the first frame of the other end, and returns it with what opens the following ones.
+    /// Reads the peer's first frame, and returns it with the opener for later frames.
     pub(crate) async fn read_first(
         self,
         shared: &Shared,
@@ -111,7 +113,8 @@ impl Inbound {
     }
 }
 
-/// Reads the first bytes of an acceptor. Another program is recognised by its first byte, because it may never send enough for a preamble.
+/// Reads the start of the acceptor's response. The first byte is checked early, because another program may
+/// never send a whole preamble.
 async fn read_answer(
     socket: &mut (impl AsyncRead + Unpin),
     bytes: &mut [u8; PREAMBLE_BYTES],
@@ -124,7 +127,7 @@ async fn read_answer(
     socket.read_exact(rest).await.map(drop).map_err(|_| Failure::Refused)
 }
 
-/// Decodes the preamble of an acceptor.
+/// Decodes the acceptor's preamble, and checks that its configuration matches.
 fn check_answer(shared: &Shared, bytes: &[u8; PREAMBLE_BYTES]) -> Result<Preamble, Failure> {
     let preamble = Preamble::decode(bytes).ok_or(Failure::Foreign)?;
     shared.sealer.mismatch_of(&preamble).map_or(Ok(preamble), |mismatch| Err(Failure::Mismatch(mismatch)))
@@ -135,7 +138,8 @@ fn refused(shared: &Shared, cause: Cause) -> Failure {
     Failure::Refused
 }
 
-/// Runs the acceptor's handshake. None if the connection is to be closed. The caller limits the time.
+/// Runs the acceptor's handshake. Returns `None` if the connection must be closed. The caller applies the
+/// timeout.
 pub(crate) async fn accept(
     shared: &Shared,
     socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
@@ -195,7 +199,8 @@ pub(crate) async fn accept(
     Some(Accepted { from, session: Session { sealer, opener }, unsent: unsent.to_vec(), first: Some(first) })
 }
 
-/// Waits until this process has shown that it is running and lacks the Noise handshake. None if it has that handshake.
+/// Waits until this process has shown that it is running and lacks the Noise handshake. None if it has that
+/// handshake.
 async fn challenge(shared: &Shared, sender: MemberId) -> Option<()> {
     let mut pause = Duration::from_millis(1);
     loop {

@@ -1,8 +1,9 @@
-//! Streams: frames over TCP, each with its length before it. A frame is built like a datagram, but may be longer.
+//! Gossip streams: length-prefixed frames over TCP. A frame has the format of a datagram, but can be longer.
 //!
-//! Each stream has its own task. The task passes [`StreamEvent`]s to the driver by a bounded channel, so it stops reading while the driver
-//! is slow. The driver gives it one frame at a time, and the next one after the event `Writable`. When the driver drops its end of the
-//! channel, the task sends what it was given, and closes the stream.
+//! Each stream has its own task, which sends [`StreamEvent`]s to the driver over a bounded channel. A slow
+//! driver therefore applies backpressure. The driver passes the task one frame at a time, and waits for
+//! `Writable` before the next. When the driver drops its sender, the task writes the queued frames and closes
+//! the stream.
 
 mod diagnose;
 pub(crate) mod handshake;
@@ -31,19 +32,18 @@ use crate::sync::lock::lock;
 use handshake::{Accepted, Inbound, Opened};
 use read::{PIECE_BYTES, STALL_TIMEOUT, read_sealed};
 
-/// Time to connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A stream is closed when no frame was read or written for this long.
+/// A stream is closed after this long without a frame in either direction.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long the other end has to close the stream after this one has closed it.
+/// How long to wait for the peer to close its half, after shutting down the local half.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Most events that wait for the driver.
+/// Capacity of the event channel to the driver.
 pub(crate) const EVENTS_MAX: usize = 16;
 
-/// Most frames that wait between the driver and one stream: the one being written and the next.
+/// Maximum outgoing frames per stream: the one being written and the next.
 pub(crate) const FRAMES_MAX: usize = 2;
 
-/// What a stream tells the driver.
+/// An event that a stream task sends to the driver.
 pub(crate) enum StreamEvent {
     Opened(StreamId),
     Accepted { stream: StreamId, from: SocketAddr, frames: mpsc::Sender<Vec<u8>> },
@@ -52,17 +52,17 @@ pub(crate) enum StreamEvent {
     Closed(StreamId),
 }
 
-/// What every stream task needs.
+/// The context that all stream tasks share.
 #[derive(Clone)]
 pub(crate) struct Streams {
     pub(crate) shared: Arc<Shared>,
-    /// Boxed, because a channel of tokio keeps memory for 32 events.
+    /// Events are boxed because a tokio channel preallocates 32 slots.
     pub(crate) events: mpsc::Sender<Box<StreamEvent>>,
-    /// Longest plain frame.
+    /// Maximum plaintext length of a frame.
     pub(crate) frame_bytes_max: usize,
 }
 
-/// The writing half and what seals its frames.
+/// The sending direction of a stream.
 struct Writer {
     half: OwnedWriteHalf,
     sealer: FrameSealer,
@@ -73,7 +73,7 @@ struct Writer {
 /// When a frame was last read or written on a stream.
 type LastUse = Mutex<tokio::time::Instant>;
 
-/// Counts a stream as open for as long as it lives.
+/// Counts a stream in the `streams_open` gauge until it is dropped.
 pub(crate) struct Open<'a>(&'a Shared);
 
 impl<'a> Open<'a> {
@@ -91,7 +91,7 @@ impl Drop for Open<'_> {
 }
 
 impl Streams {
-    /// Connects, then serves the stream until it ends.
+    /// Connects, then serves the stream until it closes.
     pub(crate) async fn open(self, stream: StreamId, to: SocketAddr, orders: mpsc::Receiver<Vec<u8>>) {
         let faults = &self.shared.faults;
         faults.hold_frame(Way::Out).await;
@@ -135,8 +135,9 @@ impl Streams {
         }
     }
 
-    /// Tells the driver of an accepted stream once its first frame has proved authentic. An outsider costs a task for at most
-    /// five seconds; it gets no answer, or only the greeting of a member without keys. `pending` is dropped after the handshake.
+    /// Serves an incoming stream. The driver is notified only after the first frame is authenticated. An
+    /// unauthenticated peer has five seconds for the handshake, and receives at most the preamble of a member
+    /// without keys. `pending` is dropped after the handshake.
     pub(crate) async fn accept(
         self,
         stream: StreamId,
@@ -177,7 +178,7 @@ impl Streams {
         self.emit(StreamEvent::Closed(stream)).await;
     }
 
-    /// Reads and writes until either end closes, a fault cuts, or time runs out.
+    /// Reads and writes until either side closes, an injected partition begins, or a timeout expires.
     async fn serve(
         &self,
         stream: StreamId,
@@ -194,8 +195,8 @@ impl Streams {
             () = idled(&used) => false,
         };
         if closed_by_us && writer.half.shutdown().await.is_ok() {
-            // What the other end still sends is read and dropped: closing over unread bytes would reset the connection
-            // and could take the last frame with it.
+            // Drain the socket first. Closing with unread data would reset the connection, which could
+            // discard the last frame sent.
             let mut rest = vec![0; 4_096];
             let drain = async { while matches!(read.read(&mut rest).await, Ok(1..)) {} };
             let _ = timeout(LINGER_TIMEOUT, drain).await;
@@ -221,7 +222,8 @@ impl Streams {
         self.emit(StreamEvent::Frame(stream, frame)).await
     }
 
-    /// The next frame, decrypted. None at the end of the stream, or if the frame is too long or not authentic.
+    /// Reads and decrypts the next frame. Returns `None` at EOF, or if the frame is oversized or fails
+    /// authentication.
     async fn read_frame(&self, read: &mut OwnedReadHalf, opener: &mut FrameOpener) -> Option<Vec<u8>> {
         let mut frame = read_sealed(&self.shared, read, self.frame_bytes_max).await?;
         let opened = self.shared.sealer.open_frame(opener, &mut frame);
@@ -233,7 +235,8 @@ impl Streams {
         self.shared.counters.frame_bytes_received.add(4 + plain.len() + self.shared.sealer.frame_overhead());
     }
 
-    /// Writes all frames that the driver hands over. True once the driver has closed its end; false if the stream broke.
+    /// Writes the driver's frames. Returns true when the driver closes the channel, and false if the stream
+    /// fails.
     async fn write_all(
         &self,
         stream: StreamId,
@@ -243,7 +246,7 @@ impl Streams {
     ) -> bool {
         while let Some(plain) = orders.recv().await {
             self.shared.faults.hold_frame(Way::Out).await;
-            // Boxed, because many streams only wait, and a task keeps memory for every future that it may await.
+            // Boxed to keep idle streams small: a task reserves memory for every future that it may await.
             if Box::pin(self.write_frame(writer, &plain)).await.is_err() {
                 return false;
             }
@@ -277,7 +280,7 @@ impl Streams {
     }
 }
 
-/// Resolves when nothing has happened for [`IDLE_TIMEOUT`].
+/// Resolves when the stream has been idle for [`IDLE_TIMEOUT`].
 async fn idled(used: &LastUse) {
     loop {
         let end = *lock(used) + IDLE_TIMEOUT;

@@ -8,12 +8,14 @@ use tokio::time::timeout;
 use crate::seal::Cause;
 use crate::shared::Shared;
 
-/// Longest time without progress in the middle of a frame, either way.
+/// Maximum time without progress while reading or writing a frame.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(15);
-/// Most bytes read or written at once. So memory grows with the bytes that have arrived, not with the length that a frame claims.
+/// Maximum bytes per read or write. Buffers therefore grow with the bytes received, not with the announced
+/// length.
 pub(super) const PIECE_BYTES: usize = 64 * 1024;
 
-/// The next frame, still sealed and without its length. None at the end of the stream, or if its plain form is over `frame_bytes_max`.
+/// Reads the next sealed frame, without its length prefix. Returns `None` at EOF, or if the plaintext would
+/// exceed `frame_bytes_max`.
 pub(super) async fn read_sealed(
     shared: &Shared,
     socket: &mut (impl AsyncRead + Unpin),

@@ -17,7 +17,7 @@ use crate::tasks::accept::Acceptor;
 const KEY: [u8; 32] = [7; 32];
 const FRAME_MAX: usize = 1 << 20;
 
-/// One end of a stream: a member without a driver, whose stream events the test reads.
+/// A member without a driver. The test consumes its stream events.
 struct End {
     streams: Streams,
     events: mpsc::Receiver<Box<StreamEvent>>,
@@ -43,7 +43,7 @@ impl End {
         self.streams.shared.local
     }
 
-    /// A plain frame of this member.
+    /// Builds an unsealed frame from this member.
     fn plain(&self, body: usize) -> Vec<u8> {
         let mut bytes = vec![1, 0];
         bytes.extend_from_slice(&wire::label_hash("x").to_le_bytes());
@@ -152,7 +152,7 @@ async fn outsiders_get_no_answer_and_are_counted() {
     let mut raw = TcpStream::connect(b.address()).await.unwrap();
     raw.write_all(&[0xff; 2_000]).await.unwrap();
     let mut answer = Vec::new();
-    // The other end closes or resets the connection, but never sends a byte.
+    // The acceptor closes or resets the connection without sending a byte.
     let _ = timeout(Duration::from_secs(10), raw.read_to_end(&mut answer)).await.unwrap();
     assert!(answer.is_empty());
     assert_eq!(b.host().dropped_unauthentic, 2);

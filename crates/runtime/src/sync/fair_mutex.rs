@@ -1,5 +1,6 @@
-//! A mutex whose busiest user can give way. The standard mutex lets the driver lock it again before a waiting thread has woken, so a `set`
-//! could wait through a whole series of repair messages. Strict fairness would instead cost a context switch for each contended call.
+//! A mutex that prevents starvation cooperatively. With the standard mutex, the driver can relock before a
+//! waiting thread wakes, so a `set` could wait through a long series of repair messages. Strict fairness
+//! would cost a context switch for each contended call.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
@@ -7,16 +8,16 @@ use std::time::{Duration, Instant};
 
 use crate::sync::lock::lock;
 
-/// The driver gives way to a thread that has waited for this long, and at most this often.
+/// The driver yields to a thread that has waited this long. This is also the minimum time between yields.
 const WAIT_MAX: Duration = Duration::from_millis(2);
-/// For how long it gives way. That is enough for some hundred calls.
+/// Duration of a yield, enough for a few hundred calls.
 const PAUSE: Duration = Duration::from_millis(1);
 const NO_WAITER: u64 = u64::MAX;
 
 pub(crate) struct FairMutex<T> {
     inner: Mutex<T>,
     origin: Instant,
-    /// When the latest waiting thread began to wait, in nanoseconds since `origin`.
+    /// When the most recent waiter started waiting, in nanoseconds since `origin`.
     waiting_since: AtomicU64,
     /// When the last pause ended, in the same unit.
     paused_until: AtomicU64,
@@ -32,7 +33,7 @@ impl<T> FairMutex<T> {
         u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(NO_WAITER)
     }
 
-    /// Locks, also after a panic.
+    /// Locks the mutex, ignoring poisoning.
     pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
         if let Ok(guard) = self.inner.try_lock() {
             return guard;
@@ -40,7 +41,7 @@ impl<T> FairMutex<T> {
         let since = self.nanos();
         self.waiting_since.store(since, Ordering::Relaxed);
         let guard = lock(&self.inner);
-        // Another thread may have begun to wait meanwhile.
+        // Keep the timestamp if another thread has started waiting meanwhile.
         let _ = self.waiting_since.compare_exchange(since, NO_WAITER, Ordering::Relaxed, Ordering::Relaxed);
         guard
     }
@@ -50,7 +51,7 @@ impl<T> FairMutex<T> {
         since != NO_WAITER && Duration::from_nanos(self.nanos().saturating_sub(since)) >= WAIT_MAX
     }
 
-    /// Blocks this thread briefly if another one has waited long for the mutex. The caller must not hold it.
+    /// Sleeps briefly if another thread is starving. The caller must not hold the mutex.
     pub(crate) fn give_way(&self) {
         if self.is_starving() {
             std::thread::sleep(PAUSE);

@@ -1,13 +1,14 @@
-//! Locks a mutex, and reads the text of a caught panic.
+//! Helpers for surviving a panic.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Locks also after a panic: each member has its own state, and one that panicked is stopped.
+/// Locks `mutex`, ignoring poisoning. This is safe because each member has its own state, and stops after a
+/// panic.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Text of a caught panic.
+/// Extracts the message of a caught panic.
 pub(crate) fn panic_text(payload: &(dyn std::any::Any + Send)) -> String {
     let text =
         payload.downcast_ref::<&str>().copied().or_else(|| payload.downcast_ref::<String>().map(|s| &**s));

@@ -1,4 +1,4 @@
-//! How other threads and tasks wake the driver.
+//! The signal with which other threads and tasks wake the driver.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,8 +6,8 @@ use std::task::{Context, Poll, Waker};
 
 use crate::sync::lock::lock;
 
-/// Wakes the one task that waits for it. What is signalled while nobody waits counts for the next wait. Unlike `tokio::sync::Notify` it
-/// keeps no list of those that wait, which an idle member would build and take apart at each heartbeat.
+/// Wakes a single task. A signal without a waiter is kept for the next poll. Unlike `tokio::sync::Notify`, it
+/// has no waiter list, which an idle member would update on every heartbeat.
 #[derive(Default)]
 pub(crate) struct Signal {
     is_set: AtomicBool,
@@ -19,19 +19,20 @@ impl Signal {
         if self.is_set.swap(true, Ordering::AcqRel) {
             return;
         }
-        // The lock is released first: the woken thread may preempt this one, and would then block on it in `poll`.
+        // The lock is released first: the woken thread may preempt this one, and would then block on it in
+        // `poll`.
         let waker = lock(&self.waker).clone();
         if let Some(waker) = waker {
             waker.wake();
         }
     }
 
-    /// Forgets who waited. A waker keeps the memory of its task, and through that tokio's descriptors.
+    /// Drops the stored waker, which would keep its task and tokio's descriptors alive.
     pub(crate) fn forget(&self) {
         lock(&self.waker).take();
     }
 
-    /// Ready if there was a signal since this was last ready.
+    /// Consumes the signal if it is set, and otherwise registers the task for a wakeup.
     pub(crate) fn poll(&self, context: &Context<'_>) -> Poll<()> {
         if !self.is_set.load(Ordering::Acquire) {
             let mut waker = lock(&self.waker);
@@ -39,7 +40,7 @@ impl Signal {
                 *waker = Some(context.waker().clone());
             }
         }
-        // Checked after the waker is stored: a signal that came before has woken nobody.
+        // Check again after storing the waker, because a signal set just before that woke no task.
         if self.is_set.swap(false, Ordering::AcqRel) { Poll::Ready(()) } else { Poll::Pending }
     }
 }

@@ -1,5 +1,5 @@
-//! Accepts the connections that others open. The first byte of a connection tells what it carries: frames of the state machine, messages,
-//! or nothing at all (an idle line, `D16`).
+//! Accepts incoming TCP connections. The first byte identifies a gossip stream, a message stream or a
+//! liveness connection (`D16`).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,13 +18,12 @@ use crate::seal::Purpose;
 use crate::stream::Streams;
 use crate::tasks::liveness;
 
-/// Further connections are refused while this many authenticated streams are open. Lines do not count.
+/// Maximum authenticated incoming streams, excluding liveness connections. Further connections are rejected.
 const ACCEPTED_MAX: usize = 256;
-/// Pause after a connection could not be accepted. Most likely the process has no file descriptors left, so that an immediate retry would
-/// only spin.
+/// Delay after a failed `accept`. The usual cause is descriptor exhaustion, so an immediate retry would spin.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Serves the connections that others open to one member.
+/// Serves a member's incoming connections.
 #[derive(Clone)]
 pub(crate) struct Acceptor {
     pub(crate) streams: Streams,
@@ -32,7 +31,8 @@ pub(crate) struct Acceptor {
 }
 
 impl Acceptor {
-    /// Accepts until `stop` changes; then closes what was accepted. Streams are numbered from `first`, which is odd.
+    /// Accepts connections until `stop` changes, then closes them all. Stream IDs start at `first`, which
+    /// must be odd.
     pub(crate) async fn run(self, listener: TcpListener, mut stop: watch::Receiver<bool>, first: u64) {
         let counters = &self.streams.shared.counters;
         let mut tasks = JoinSet::new();
@@ -42,7 +42,7 @@ impl Acceptor {
         loop {
             let accepted = tokio::select! {
                 accepted = listener.accept() => accepted,
-                // Frees the memory of tasks that have ended.
+                // Reap finished tasks to free their memory.
                 Some(_) = tasks.join_next() => continue,
                 _ = stop.changed() => return tasks.shutdown().await,
             };
@@ -53,12 +53,13 @@ impl Acceptor {
             };
             let from = canonical_address(from);
             if unproven.is_full_for(from.ip()) {
-                // In a burst of members, earlier connections have their handshake in the socket and only need a turn to read it.
+                // When many members connect together, let earlier connections read their queued handshakes
+                // before evicting one.
                 tokio::task::yield_now().await;
             }
-            // When connections come in quick succession, ended tasks are still in the set, and must not count.
+            // Reap finished tasks, so that they do not count towards the limit.
             while tasks.try_join_next().is_some() {}
-            // Lines are idle, so they do not count towards the limit.
+            // Liveness connections are idle, so they do not count towards the limit.
             let idle = liveness::ACCEPTED_MAX - lines.available_permits();
             if tasks.len() >= ACCEPTED_MAX + idle + unproven.len() {
                 counters.streams_refused.one();
@@ -86,7 +87,7 @@ impl Acceptor {
         lines: Arc<Semaphore>,
     ) {
         let first = messages::first_byte(&socket, PROOF_TIMEOUT).await;
-        // Nothing is sent on an idle line, not even by the kernel.
+        // A liveness connection must stay silent, so it gets no TCP keepalive.
         if !matches!(first, Some(liveness::MAGIC | liveness::WHO)) {
             tune_stream(&socket);
         }
@@ -98,7 +99,7 @@ impl Acceptor {
                 liveness::accept(self.streams.shared, socket, pending, lines).await;
             }
             Some(_) => self.streams.accept(stream, socket, from, pending).await,
-            // Nothing came within the timeout. Waiting for a proof as well would hold a place for twice as long.
+            // The first byte timed out. Waiting for a handshake too would occupy the slot for twice as long.
             None => self.streams.shared.counters.streams_refused.one(),
         }
     }

@@ -1,5 +1,5 @@
-//! The address that this member gives to others (`J7`): the one that the user has set, or one that follows from the interfaces, the routes
-//! to the seeds and later the reports of other members.
+//! Chooses the address that this member advertises (`J7`). Unless it is configured, it is derived from the
+//! interfaces, the routes to the seeds and, later, the reports of peers.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -13,13 +13,13 @@ use crate::net::interfaces;
 use crate::net::resolve::Target;
 use crate::shared::Shared;
 
-/// Time between two looks at the interfaces.
+/// Interval between checks of the network interfaces.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The option `advertise`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Advertise {
-    /// Not set: the bound address counts, or the best of all interfaces if the member is bound to all.
+    /// Not set. Uses the bound address, or the best interface if that is a wildcard.
     Any,
     /// An address or DNS name. Port 0, or an IP address without a port, stands for the bound port.
     Fixed(Target),
@@ -33,7 +33,7 @@ impl Advertise {
     /// Parses the option.
     ///
     /// # Errors
-    /// What the option must be, as the end of a sentence.
+    /// The expected format, which completes the sentence "... must be".
     pub(crate) fn parse(text: &str) -> Result<Advertise, String> {
         if let Some((ip, prefix)) = text.split_once('/') {
             let ip: Option<IpAddr> = ip.parse().ok();
@@ -62,10 +62,10 @@ impl Advertise {
     }
 }
 
-/// Chooses an interface when the member starts. None if others are to use the bound address.
+/// Chooses an interface at startup. Returns `None` if the bound address is to be advertised.
 ///
 /// # Errors
-/// [`Error::Resolve`]: `text`, which is the option as the user wrote it, matches no interface.
+/// [`Error::Resolve`] if no interface matches. `text` is the option's original value, for the message.
 pub(crate) fn choose(
     advertise: &Advertise,
     text: &str,
@@ -85,7 +85,8 @@ pub(crate) fn choose(
     Ok(Some(found))
 }
 
-/// Chooses the address of this member again every five seconds, and whenever the seeds have been resolved. Tells the protocol what changed.
+/// Chooses the address again every five seconds and after each seed lookup, and reports changes to the
+/// engine.
 pub(crate) async fn watch(shared: Arc<Shared>, advertise: Advertise, mut last: Local) {
     let mut resolved = shared.resolved.subscribe();
     while !shared.is_stopping() {
@@ -105,7 +106,7 @@ pub(crate) async fn watch(shared: Arc<Shared>, advertise: Advertise, mut last: L
     }
 }
 
-/// Chooses among the interfaces. What other members report may correct this choice later.
+/// Picks the best interface. Reports from peers may override the choice later.
 fn find_local(advertise: &Advertise, local: SocketAddr, seeds: &[Seed]) -> Local {
     let only = *advertise != Advertise::Any;
     let mut interfaces: Vec<Interface> = interfaces::all()
@@ -124,7 +125,7 @@ fn find_local(advertise: &Advertise, local: SocketAddr, seeds: &[Seed]) -> Local
         let usable = addresses.filter(|(_, a)| a.is_ipv4() == is_ipv4 && is_usable(a.ip(), local));
         usable.filter_map(|(name, a)| Some((routed(a)?, name))).next()
     };
-    // IPv4 comes first, because then members without IPv6 can reach this one too.
+    // Prefer IPv4, which members without IPv6 can reach too.
     let by_seed = to_seed(true).or_else(|| to_seed(false));
     let by_route = || OUTSIDE.into_iter().filter(|to| is_usable(to.ip(), local)).find_map(routed);
     let (ip, why) = if let Some((ip, seed)) = by_seed {
@@ -143,15 +144,15 @@ fn find_local(advertise: &Advertise, local: SocketAddr, seeds: &[Seed]) -> Local
     Local { interfaces, proposed: SocketAddr::new(ip, local.port()), why, by_seed: by_seed.is_some(), only }
 }
 
-/// Addresses, first private and then global, whose routes show which interface leads out of this machine. Nothing is sent there.
+/// Private and global addresses whose routes reveal the outbound interface. No packet is sent to them.
 const OUTSIDE: [SocketAddr; 3] = [
     SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 255, 255, 255)), 9),
     SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 9),
     SocketAddr::new(IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)), 9),
 ];
 
-/// Whether a socket bound to `local` can send to this address. Link-local IPv6 addresses do not count, because other members cannot use
-/// them.
+/// Whether a socket bound to `local` can send to this address. Link-local IPv6 addresses do not count,
+/// because other members cannot use them.
 fn is_usable(ip: IpAddr, local: SocketAddr) -> bool {
     match ip {
         IpAddr::V4(_) => local.is_ipv4() || local.ip().is_unspecified(),
@@ -168,7 +169,8 @@ fn rank(ip: IpAddr) -> u8 {
     }
 }
 
-/// The source address of datagrams to `to`. Connecting a UDP socket sends nothing: the system only chooses a route.
+/// The source address of datagrams to `to`. Connecting a UDP socket sends nothing: the system only chooses a
+/// route.
 fn route(to: SocketAddr) -> Option<IpAddr> {
     let any: IpAddr = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).ok()?;

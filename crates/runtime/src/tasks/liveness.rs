@@ -1,6 +1,8 @@
-//! Lines (`D16`): a member keeps idle connections to some others. When a process ends, its kernel closes them, and the ports then show
-//! whether it is gone. Nothing is sent on a line once both ends have named themselves, so that no firewall has a packet to answer with
-//! a reset.
+//! Liveness connections (`D16`): idle TCP connections that detect a peer's exit immediately.
+//!
+//! When a process exits, its kernel closes its connections. The peer then checks the process's ports to
+//! confirm the exit. Nothing is sent after both sides have identified themselves, so that no packet can
+//! provoke a reset from a firewall.
 
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};
@@ -23,53 +25,55 @@ use crate::net::socket::{PROOF_TIMEOUT, connect, connect_once, is_within_machine
 use crate::seal::Key;
 use crate::shared::{Phase, Shared};
 
-/// First byte of a line.
+/// First byte of a liveness connection.
 pub(crate) const MAGIC: u8 = 0xb6;
-/// First byte of a connection that only asks who is there.
+/// First byte of a connection that only requests the listener's identity.
 pub(crate) const WHO: u8 = 0xb7;
-/// Said before a line is closed by a member that lives on.
+/// Sent before an intentional close, so that the peer does not take it for a crash.
 const BYE: u8 = 0;
-/// Longest name of an end, sealed.
+/// Maximum length of a sealed identity message.
 const NAME_BYTES_MAX: usize = 256;
-/// Lines that others opened, at most; a further one is closed in order.
+/// Maximum incoming liveness connections. Further ones are closed gracefully.
 pub(crate) const ACCEPTED_MAX: usize = 128;
-/// A member that has just joined gets its lines after this, so that those of many newcomers are chosen together.
+/// Delay before connecting to new partners, so that a burst of joins is handled in one pass.
 const OPEN_DELAY: Duration = Duration::from_millis(10);
-/// A line that could not be opened is tried again after this, then after twice as long each time. The others may not know a newcomer yet.
+/// Backoff for reconnecting. The first retries are quick, because the peer may not know a joining member yet.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 const AGAIN_MAX: Duration = Duration::from_secs(300);
-/// A line is replaced after this: gateways forget idle connections after some minutes.
+/// The opener replaces a connection at this interval, because gateways drop idle flows after a few minutes.
 const RENEW_INTERVAL: Duration = Duration::from_secs(180);
-/// Who accepted a line closes it after this: its opener would have replaced it.
+/// The acceptor closes a connection at this age. A working opener would have replaced it earlier.
 const ACCEPTED_TTL: Duration = Duration::from_secs(600);
-/// The kernel closes the sockets of a process one after the other, and packets are lost: ports are looked at again after these pauses,
-/// in ms.
+/// Delays in ms before successive port checks. Checks are repeated because the kernel closes a process's
+/// sockets one by one, and packets can be lost.
 pub(crate) const PORT_CHECK_DELAYS: [u64; 8] = [0, 2, 10, 30, 100, 200, 400, 800];
-/// Time for a port to answer.
+/// Timeout of one TCP port check.
 const PORT_TIMEOUT: Duration = Duration::from_millis(250);
-/// Time for the refusal of each datagram, in ms. The port may still have been open for the first ones.
+/// Timeouts in ms for the ICMP error of successive UDP probes. The port may still be open for the first
+/// probes.
 const REFUSALS: [u64; 4] = [4, 16, 50, 80];
-/// Windows resets the connections of a killed process. Firewalls reset connections too, so this counts only within one machine.
+/// Whether the OS resets a killed process's connections, as Windows does. Firewalls send resets too, so they
+/// count only between local processes.
 const RESETS: bool = cfg!(windows);
 
-/// The other end of a connection, and the cluster key by which it has authenticated.
+/// The peer's identity, and the cluster key that authenticated it.
 type Named = (LineEnd, Option<Arc<Key>>);
 
-/// The lines that this member has opened.
+/// This member's outgoing liveness connections.
 #[derive(Default)]
 pub(crate) struct Lines {
     by_partner: HashMap<MemberId, AbortHandle>,
-    /// When to look after them before the next second begins.
+    /// Deadline for a refresh ahead of the regular one, which runs every second.
     pub(crate) due: Option<Instant>,
 }
 
 impl Lines {
-    /// New partners need lines [`OPEN_DELAY`].
+    /// Schedules a refresh within [`OPEN_DELAY`].
     pub(crate) fn hasten(&mut self) {
         self.due.get_or_insert_with(|| Instant::now() + OPEN_DELAY);
     }
 
-    /// Keeps one line to each partner, and no other.
+    /// Opens a connection to each partner that the engine chose, and closes all others.
     pub(crate) fn follow(&mut self, shared: &Arc<Shared>, tasks: &mut JoinSet<()>) {
         self.due = None;
         let Ok(partners) = shared.with(|gossip, _| gossip.line_partners()) else { return };
@@ -86,7 +90,7 @@ impl Lines {
     }
 }
 
-/// Holds a line to this partner, until this member has left.
+/// Maintains a connection to the partner `id` until this member leaves.
 async fn hold(shared: Arc<Shared>, id: MemberId) {
     tokio::select! {
         () = hold_always(&shared, id) => {}
@@ -102,7 +106,7 @@ async fn hold_always(shared: &Shared, id: MemberId) {
             && let Some(((end, key), connection)) = Box::pin(open(shared, to)).await
             && end.id == id
         {
-            // The one before it is closed once this one is there.
+            // The assignment closes the previous connection only after the new one is open.
             line = Some(Line::new(end, connection).under(key));
         }
         if let Some(held) = &mut line {
@@ -122,7 +126,7 @@ async fn hold_always(shared: &Shared, id: MemberId) {
     }
 }
 
-/// Opens a line to whoever has this port. None if that is no member of the cluster.
+/// Opens a liveness connection to `to`. Returns `None` unless a member of this cluster responds.
 async fn open(shared: &Shared, to: SocketAddr) -> Option<(Named, Connection<'_>)> {
     let opened = timeout(PROOF_TIMEOUT, async {
         let mut connection = Connection { shared, socket: connect(to).await.ok()? };
@@ -132,21 +136,22 @@ async fn open(shared: &Shared, to: SocketAddr) -> Option<(Named, Connection<'_>)
     opened.await.ok()?
 }
 
-/// Opens a line to the member that has this port, and waits for its end. None if there is no such member.
+/// Connects to the member at `port`, and waits until the connection closes. Returns `None` if no member
+/// responds.
 pub(crate) async fn until_ended(shared: &Shared, port: SocketAddr) -> Option<()> {
     let ((end, key), connection) = open(shared, port).await?;
     Line::new(end, connection).under(key).end_within(ACCEPTED_TTL).await;
     Some(())
 }
 
-/// Where a member can be reached now.
+/// The member's current address, unless an injected fault partitions it.
 fn address_of(shared: &Shared, id: MemberId) -> Option<SocketAddr> {
     let at = shared.with(|gossip, _| gossip.line_address(id)).ok()??;
     (!shared.faults.is_cut(at)).then_some(at)
 }
 
-/// A line or question of another member; its first byte is still to be read. `pending` is dropped once it has named itself. `free` has a
-/// permit for each line that may still be accepted.
+/// Serves an incoming liveness connection or identity request, starting at its first byte. `pending` is
+/// dropped after the handshake. `free` has one permit per available connection slot.
 pub(crate) async fn accept(
     shared: Arc<Shared>,
     mut socket: TcpStream,
@@ -156,7 +161,7 @@ pub(crate) async fn accept(
     let named = timeout(PROOF_TIMEOUT, async {
         let first = socket.read_u8().await.ok()?;
         let end = read_name(&shared, &mut socket).await?;
-        // An opener that waited too long has given up, and one of an older release does so without BYE.
+        // The opener may have timed out and closed the connection. That must not be taken for a crash.
         if !is_silent(&socket) {
             return None;
         }
@@ -182,19 +187,20 @@ pub(crate) async fn accept(
     }
 }
 
-/// Whether the other end has neither closed this connection nor sent anything more. It asks the kernel, because tokio may not know yet.
+/// Whether the peer has neither closed the connection nor sent more data. Queries the kernel, because tokio's
+/// readiness may be stale.
 fn is_silent(socket: &TcpStream) -> bool {
     let peeked = SockRef::from(socket).peek(&mut [MaybeUninit::uninit()]);
     peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
 }
 
-/// Names this member on a new connection, and returns who answers.
+/// Exchanges identities on a new connection, and returns the peer's.
 async fn identify(shared: &Shared, socket: &mut TcpStream, first: u8) -> Option<Named> {
     name_self(shared, socket, &[first]).await?;
     read_name(shared, socket).await
 }
 
-/// Names this member, after these bytes and in one packet with them.
+/// Sends `prefix` and this member's identity in one packet.
 async fn name_self(shared: &Shared, socket: &mut TcpStream, after: &[u8]) -> Option<()> {
     let resets = RESETS && is_within_machine(socket);
     let plain = shared.with(|gossip, _| gossip.line_name(resets)).ok()?;
@@ -215,7 +221,8 @@ async fn read_name(shared: &Shared, socket: &mut TcpStream) -> Option<Named> {
     Some((shared.with(|gossip, _| gossip.line_end(plain)).ok()??, key))
 }
 
-/// A connection that the other end may take for a line, even if the handshake fails here. However it is dropped, it sends BYE first.
+/// Sends BYE when it is dropped. This also covers a failed handshake, because the peer may already consider
+/// the connection established.
 struct Connection<'a> {
     shared: &'a Shared,
     socket: TcpStream,
@@ -223,7 +230,7 @@ struct Connection<'a> {
 
 impl Drop for Connection<'_> {
     fn drop(&mut self) {
-        // A member that lives on or has left says so. One that only stops does not: it is gone, as if it had been killed.
+        // A member that stops without leaving sends no BYE, so that peers treat it as crashed.
         let has_left = *self.shared.phase.borrow() == Phase::Left;
         if has_left || !self.shared.is_stopping() {
             let _ = self.socket.try_write(&[BYE]);
@@ -231,7 +238,7 @@ impl Drop for Connection<'_> {
     }
 }
 
-/// An open line. Its task may be aborted.
+/// An established liveness connection. Dropping it notifies the engine, even if its task was aborted.
 struct Line<'a> {
     shared: &'a Shared,
     end: LineEnd,
@@ -239,14 +246,14 @@ struct Line<'a> {
     connection: Connection<'a>,
 }
 
-/// How the other end has ended a line.
+/// How the peer closed a liveness connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum How {
-    /// It said so, and lives on.
+    /// The peer sent BYE, so it has not crashed.
     InOrder,
-    /// Its kernel did: the process may have ended.
+    /// The peer's kernel closed the connection, so the process may have exited.
     Closed,
-    /// Firewalls and operators do so too.
+    /// The connection was reset or failed. Firewalls and operators can cause this too.
     Broken,
 }
 
@@ -260,13 +267,13 @@ impl<'a> Line<'a> {
         Line { shared, end, key: None, connection }
     }
 
-    /// The line ends in order when this key is removed.
+    /// Ties the connection to `key`, so that it closes gracefully when the key is removed.
     fn under(mut self, key: Option<Arc<Key>>) -> Line<'a> {
         self.key = key;
         self
     }
 
-    /// Waits for its end; none if that does not come within this time.
+    /// Waits for the connection to close. Returns `None` if it is still open after `time`.
     async fn end_within(&mut self, time: Duration) -> Option<How> {
         let is_removed = || self.key.as_ref().is_some_and(|key| key.is_removed());
         let ended = tokio::select! {
@@ -291,17 +298,18 @@ impl Drop for Line<'_> {
     }
 }
 
-/// What the ports of a member say.
+/// The result of checking a member's ports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Seen {
-    /// Both refuse, or another member of the cluster has them.
+    /// Both ports refuse traffic, or another member of the cluster has taken them.
     Gone,
-    /// The member has named itself.
+    /// The member identified itself.
     There,
     Unclear,
 }
 
-/// A line to this member has ended: is its process gone? Meanwhile an ordinary probe asks the member itself.
+/// Checks whether a member has exited after its connection closed. If that is unclear, the failure detector
+/// probes the member meanwhile.
 async fn judge(shared: &Shared, id: MemberId, how: How) {
     if how == How::InOrder {
         return;
@@ -326,7 +334,7 @@ async fn judge(shared: &Shared, id: MemberId, how: How) {
     }
 }
 
-/// Another member has found the process of this one gone: looks as well.
+/// Checks a member's ports after a peer has reported its exit.
 pub(crate) async fn confirm_exit(shared: Arc<Shared>, id: MemberId) {
     if check_ports(&shared, id, &PORT_CHECK_DELAYS).await == Seen::Gone {
         let _ = shared.with(|gossip, now| gossip.handle_process_ended(now, id));
@@ -334,10 +342,10 @@ pub(crate) async fn confirm_exit(shared: Arc<Shared>, id: MemberId) {
     }
 }
 
-/// Looks at the ports of a member after each of these pauses, until they say something.
+/// Checks a member's ports after each of `pauses`, until a result is conclusive.
 async fn check_ports(shared: &Shared, id: MemberId, pauses: &[u64]) -> Seen {
     for pause in pauses {
-        // Even an empty sleep lasts until the next millisecond.
+        // Even a zero sleep would wait for tokio's next millisecond tick.
         if *pause > 0 {
             sleep(Duration::from_millis(*pause)).await;
         }
@@ -350,7 +358,7 @@ async fn check_ports(shared: &Shared, id: MemberId, pauses: &[u64]) -> Seen {
     Seen::Unclear
 }
 
-/// Locks wait for somebody who may run at the address of a seed: looks whether anybody does.
+/// Checks whether any member runs at a seed's address. Locks wait until that is ruled out.
 pub(crate) async fn check_seed(shared: Arc<Shared>, look: SeedCheck) {
     if shared.faults.is_cut(look.at) {
         return;
@@ -362,7 +370,7 @@ pub(crate) async fn check_seed(shared: Arc<Shared>, look: SeedCheck) {
                 shared.wake.set();
             }
         }
-        // A member waits for the first byte. A proxy without a member behind it closes the connection.
+        // A member waits for the first byte, whereas a proxy without a backend closes the connection.
         Ok(Ok(socket)) => {
             let is_empty_proxy = shared.evidence.is_empty_proxy(Instant::now(), look.at)
                 || matches!(timeout(PORT_TIMEOUT, socket.peek(&mut [0])).await, Ok(Ok(0) | Err(_)));
@@ -389,14 +397,14 @@ async fn check_ports_once(shared: &Shared, id: MemberId, at: SocketAddr) -> Seen
     }
 }
 
-/// Only a connected socket hears that nobody receives there.
+/// Whether the UDP port is closed. Only a connected socket receives the ICMP error.
 async fn is_datagram_refused(at: SocketAddr) -> io::Result<bool> {
     let any = if at.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
     socket.connect(at).await?;
     let is_refusal = |kind| matches!(kind, ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset);
     for time in REFUSALS {
-        // Empty: a member that lives after all drops it.
+        // The probe is empty, so a running member just drops it.
         if let Err(error) = socket.send(&[]).await {
             return Ok(is_refusal(error.kind()));
         }
@@ -409,15 +417,15 @@ async fn is_datagram_refused(at: SocketAddr) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Waits until a connected socket has got a datagram, or the refusal of one that it has sent.
+/// Waits until a connected socket receives a datagram or an ICMP error.
 pub(crate) async fn answer(socket: &UdpSocket) -> io::Result<usize> {
     // On Linux a refusal does not make the socket readable.
     let ready = || async { socket.ready(Interest::READABLE | Interest::ERROR).await.map(drop) };
     once_ready(ready, || socket.take_error()?.map_or_else(|| socket.try_recv(&mut [0]), Err)).await
 }
 
-/// Reads from a socket once it is ready. Under Wine one can be ready without end though nothing is there. `recv` of tokio then tries
-/// again and again without yielding, so that no timeout can end it; this pauses after each try.
+/// Reads from a socket when it is ready, and sleeps after a spurious wakeup. Under Wine, a socket can stay
+/// ready without data. tokio's `recv` would then spin without yielding, so no timeout could cancel it.
 async fn once_ready<T, R>(ready: impl Fn() -> R, read: impl Fn() -> io::Result<T>) -> io::Result<T>
 where
     R: Future<Output = io::Result<()>>,
@@ -462,7 +470,8 @@ mod tests {
     async fn a_refusal_ends_the_wait_for_an_answer() {
         let closed = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        // A socket that is connected elsewhere refuses as a closed one does, and nobody else can take its port.
+        // A socket connected to itself refuses datagrams like a closed one, and keeps other tests off its
+        // port.
         closed.connect(closed.local_addr().unwrap()).unwrap();
         socket.connect(closed.local_addr().unwrap()).await.unwrap();
         socket.send(&[]).await.unwrap();
@@ -501,7 +510,7 @@ mod tests {
         closing.abort();
     }
 
-    /// A member that answers questions and takes lines, as [`crate::tasks::accept`] has it do.
+    /// Serves liveness connections and identity requests, like [`crate::tasks::accept`].
     async fn listening(shared: &Arc<Shared>, tcp: std::net::TcpListener) {
         let listener = TcpListener::from_std(tcp).unwrap();
         let free = Arc::new(Semaphore::new(ACCEPTED_MAX));
@@ -525,7 +534,8 @@ mod tests {
         answering.abort();
     }
 
-    /// On Linux all of 127.0.0.0/8 is local, so a connection can have two different addresses without leaving the machine.
+    /// On Linux all of 127.0.0.0/8 is local, so a connection can have two different addresses without leaving
+    /// the machine.
     #[cfg_attr(not(target_os = "linux"), ignore = "needs the address 127.0.0.2")]
     #[tokio::test]
     async fn a_reset_from_another_address_is_no_sign_of_an_exit() {
@@ -546,7 +556,7 @@ mod tests {
         let answering = tokio::spawn(async move { listening(&acceptor, theirs.tcp).await });
         let shared = without_driver(&sockets(), &keys());
         let ((end, key), _) = open(&shared, at).await.unwrap();
-        // The acceptor closes lines of unknown members, so another socket stands in for one that stays open.
+        // The acceptor closes connections from unknown members, so use another socket that stays open.
         let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut line =
             line_over(&shared, end, connect(silent.local_addr().unwrap()).await.unwrap()).under(key);
@@ -557,7 +567,7 @@ mod tests {
         answering.abort();
     }
 
-    /// What is left to read of a connection after its opener's name.
+    /// Reads the opener's identity, and returns all bytes that follow it.
     async fn after_name(socket: &mut TcpStream) -> Vec<u8> {
         assert_eq!(socket.read_u8().await.unwrap(), MAGIC);
         let mut name = vec![0; usize::from(socket.read_u16_le().await.unwrap())];

@@ -1,4 +1,4 @@
-//! Resolves the names of the seeds in the background, again and again, because a name may lead to another address later (`J4`).
+//! Resolves the seeds periodically, because DNS records can change (`J4`).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,40 +12,44 @@ use tokio::time::{Instant, sleep};
 use crate::net::resolve::resolve_seeds;
 use crate::shared::{SeedNames, Shared};
 
-/// Longest time for a lookup; the first one has [`SeedLookup::first_timeout`].
+/// Timeout of a DNS lookup. The first lookup uses [`SeedLookup::first_timeout`].
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// While this member knows no other, seeds are resolved again after this long, then after pauses that grow by half each time.
+/// Initial interval between lookups while this member has no peers. It grows by half each time.
 const ALONE_RESOLVE_DELAY: Duration = Duration::from_secs(5);
-/// Longest pause while alone.
+/// Maximum interval while this member has no peers.
 const ALONE_MAX: Duration = Duration::from_secs(10);
-/// The pause while alone and a name has no address. The name may list this member as soon as its readiness probe passes.
+/// Interval while this member has no peers and a name has no address. DNS may list this member as soon as its
+/// readiness probe passes.
 const UNLISTED_RESOLVE_INTERVAL: Duration = Duration::from_secs(2);
-/// While other members are known, seeds are resolved at most this often, to find a seed that has moved to another address (`J4`).
+/// Minimum interval while this member has peers. Lookups continue in order to find seeds that have moved
+/// (`J4`).
 const AMONG_OTHERS_MIN: Duration = Duration::from_secs(10);
-/// The pause grows by this much with each living member, so that all of them together ask the name service at most four times a second.
+/// The interval grows by this much per live member, which limits the whole cluster to four lookups a second.
 const PER_MEMBER_DELAY: Duration = Duration::from_millis(250);
-/// After a member has died or left, seeds are resolved again after this time and a random part of a quarter of the usual pause.
+/// Delay of the lookup after a member dies or leaves. Up to a quarter of the usual interval is added as
+/// jitter.
 const DEPARTURE_RESOLVE_DELAY: Duration = Duration::from_secs(1);
 
-/// When another member of this machine has the port of `bind`, this one joins by that neighbour alone for up to this time, and only then by
-/// the seeds. So one member decides which of several processes with the same configuration may have its name.
+/// How long to join only through the owner of a shared port, before using the seeds. A single member then
+/// decides which of several identically configured processes gets a name.
 const NEIGHBOUR_JOIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time between two checks whether the join by the neighbour has ended.
+/// Polling interval while joining through the port's owner.
 const NEIGHBOUR_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What the background lookup of the seeds needs to know at its start.
+/// Initial state of the seed lookup task.
 pub(crate) struct SeedLookup {
-    /// The address of the other member of this machine that has the port of `bind`, if there is one.
+    /// The address of the local member that owns the configured port, if there is one.
     pub(crate) neighbour: Option<SocketAddr>,
-    /// The seeds, if they were resolved already to choose the address of this member.
+    /// The seeds, if choosing the advertised address has already resolved them.
     pub(crate) resolved: Option<Vec<Seed>>,
-    /// Longest time for the first lookup.
+    /// Timeout of the first lookup.
     pub(crate) first_timeout: Duration,
-    /// Whether the seeds are not known yet, because they come by [`Handle::set_seeds`](crate::Handle::set_seeds).
+    /// Whether [`Handle::set_seeds`](crate::Handle::set_seeds) will provide the seeds later.
     pub(crate) seeds_follow: bool,
 }
 
-/// Runs until it is aborted or the member stops. Seeds that are set after this call are not missed, even if the task is first polled later.
+/// Runs until it is aborted or the member stops. Subscribes before the first poll, so that no change of the
+/// seeds is missed.
 pub(crate) fn run(shared: Arc<Shared>, background: SeedLookup) -> impl Future<Output = ()> + Send {
     let seeds = shared.seeds.subscribe();
     follow(shared, background, seeds)
@@ -66,7 +70,8 @@ async fn follow(shared: Arc<Shared>, background: SeedLookup, mut seeds: watch::R
         found
     };
     if neighbour.is_some() && !seeds_follow {
-        // Users are told of one end of a join only, and the join by the neighbour has ended. So the seeds start no further join.
+        // Users expect one `JoinEnded` event, which the join through the port's owner has produced. Do not
+        // start a second join.
         let SeedNames { names, .. } = seeds.borrow_and_update().clone();
         let found = look_up(&names, first_timeout).await;
         emit(&shared, |gossip, now| gossip.refresh_seeds(now, found));
@@ -80,7 +85,8 @@ async fn follow(shared: Arc<Shared>, background: SeedLookup, mut seeds: watch::R
         let is_urgent = has_names && shared.with(|gossip, _| gossip.has_lost_seeds()).unwrap_or(false);
         let due = async {
             if is_urgent {
-                // Seeds that restart at new addresses wait only about a second for a call before they bootstrap (`L17`).
+                // Seeds that restart at new addresses wait only about a second to be contacted before they
+                // bootstrap (`L17`).
                 let members = u32::try_from(living(&shared)).unwrap_or(u32::MAX);
                 let is_keeper =
                     |gossip: &mut Gossip, _| gossip.locks_term().is_some_and(|t| t.keeper == gossip.id());
@@ -97,8 +103,8 @@ async fn follow(shared: Arc<Shared>, background: SeedLookup, mut seeds: watch::R
                 }
                 let SeedNames { names, asked } = seeds.borrow_and_update().clone();
                 let found = look_up(&names, first_timeout).await;
-                // A name that was not found is looked up again at once, with more time: the name service may be slow, or may only now learn
-                // of it.
+                // Retry a failed name immediately with the longer timeout. DNS may be slow, or the record may
+                // have just appeared.
                 let is_missing = found.iter().any(|seed| seed.addresses.is_err()) || is_unlisted(&found);
                 emit(&shared, |gossip, now| gossip.join_with_requested(now, found, asked));
                 pause = ALONE_RESOLVE_DELAY;
@@ -127,15 +133,16 @@ async fn follow(shared: Arc<Shared>, background: SeedLookup, mut seeds: watch::R
     }
 }
 
-/// Waits until `at`, or up to two seconds longer. It looks at the time only when the driver is awake anyway ([`Shared::second`]), because a
-/// timer of tokio would wake the thread up to three times.
+/// Waits until `at`, or up to two seconds longer. Uses [`Shared::second`], because a tokio timer would wake
+/// the thread up to three times.
 async fn wait_until(shared: &Shared, at: Instant) {
     while Instant::now() < at {
         shared.second.notified().await;
     }
 }
 
-/// Joins by the neighbour. Resolves once another member is known, the neighbour has not answered in time, or after [`NEIGHBOUR_JOIN_TIMEOUT`].
+/// Joins through the port's owner. Resolves when a peer is known, the join has failed, or
+/// [`NEIGHBOUR_JOIN_TIMEOUT`] has passed.
 async fn join_by(shared: &Shared, neighbour: SocketAddr) {
     emit(shared, |gossip, now| gossip.join(now, vec![seed_of(neighbour)]));
     let end = Instant::now() + NEIGHBOUR_JOIN_TIMEOUT;
@@ -145,7 +152,7 @@ async fn join_by(shared: &Shared, neighbour: SocketAddr) {
     }
 }
 
-/// Whether the name of a seed has no address.
+/// Whether any seed's name resolved to no address.
 fn is_unlisted(seeds: &[Seed]) -> bool {
     seeds.iter().any(|seed| seed.addresses.as_ref().is_ok_and(Vec::is_empty))
 }
@@ -164,15 +171,15 @@ fn living(shared: &Shared) -> usize {
     shared.with(|gossip, _| gossip.living()).unwrap_or(1)
 }
 
-/// Time between two resolutions by one member of a cluster with this many living members.
+/// Interval between one member's lookups, given the number of live members.
 fn resolve_pause(living: usize) -> Duration {
     AMONG_OTHERS_MIN.max(PER_MEMBER_DELAY * u32::try_from(living).unwrap_or(u32::MAX))
 }
 
-/// A random number from 0 to below 1, so that members that started together do not ask together.
+/// A random number in `0..1`, so that members that started together spread their lookups.
 fn chance() -> f64 {
     let mut bytes = [0; 4];
-    // If the system has no random bytes, the result is 0.
+    // If the system RNG fails, the result is 0.
     let _ = getrandom::fill(&mut bytes);
     f64::from(u32::from_le_bytes(bytes)) / 2f64.powi(32)
 }

@@ -1,4 +1,4 @@
-//! Tests what is on the disk after kills, losses of power and errors at any moment.
+//! Tests durability across kills, power failures and I/O errors at arbitrary points.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +9,12 @@ use super::{FIRST_BATCH_AT, entry, member, on, own, rows};
 use crate::storage::disk::Disk;
 use crate::storage::*;
 
-/// Drops the store as the end of a killed process does: without the mark that an orderly end writes.
+/// Drops the store like a killed process, without writing the final mark.
 pub(super) fn kill(mut store: DiskStore) {
     store.log = None;
 }
 
-/// Random numbers that depend only on the seed (xorshift64).
+/// A deterministic random number generator (xorshift64).
 pub(super) struct Dice(pub(super) u64);
 
 impl Dice {
@@ -119,7 +119,7 @@ fn slow_errors_of_the_disk_now_and_then_cost_nothing() {
             disk.fail_after(dice.below(40) as u64, false);
             while store.write(&rows).is_err() {
                 failed += 1;
-                // The operator may restart the member, because it reports that the disk fails.
+                // An operator may restart a member that reports a failing disk.
                 if dice.below(3) == 0 {
                     drop(store);
                     store = on(&disk);
@@ -127,7 +127,7 @@ fn slow_errors_of_the_disk_now_and_then_cost_nothing() {
             }
             assert_eq!(disk.len(NEXT), None);
             apply(&mut expected, &rows);
-            // Each batch whose write succeeded is on the disk, even if an earlier error left garbage there.
+            // Every successful write is durable, even if an earlier error left garbage in the file.
             if dice.below(20) == 0 {
                 drop(store);
                 disk.lose_power(|end| dice.below(end));
@@ -149,7 +149,7 @@ fn a_file_does_not_grow_for_ever_and_needs_no_room_for_a_second_one() {
         store.write(&[entry(7, &turn.to_le_bytes().repeat(2_500), None)]).unwrap();
         longest = longest.max(disk.len(FILE).unwrap());
     }
-    // The longest file has twice the bytes of its valid rows, 1 MiB, and the last batch before the rewrite.
+    // The upper bound is twice the valid rows, plus 1 MiB, plus the last batch before the compaction.
     assert!((1 << 20..(1 << 20) + 2 * 130_000 + 20_000).contains(&longest), "{longest}");
     assert_eq!(rows(&mut store).len(), 100);
     assert_eq!(disk.len(NEXT), None);
@@ -185,7 +185,7 @@ fn what_a_killed_process_left_unsynced_is_synced_before_a_mark_covers_it() {
     let disk = Disk::default();
     let mut store = on(&disk);
     store.write(&[own(0)]).unwrap();
-    // The mark and the batch are written, but the process ends before the sync.
+    // The mark and the batch are written, but the process is killed before the sync.
     disk.fail_after(2, true);
     store.write(&[own(1)]).unwrap_err();
     kill(store);
@@ -195,7 +195,8 @@ fn what_a_killed_process_left_unsynced_is_synced_before_a_mark_covers_it() {
     disk.fail_after(2, true);
     store.write(&[own(2)]).unwrap_err();
     drop(store);
-    // The first number chooses the names of the files. Then each 2 keeps an unsynced write, and each 0 drops it.
+    // The first number selects the directory's state. Each later 2 keeps an unsynced write, and each 0 drops
+    // it.
     let mut fates = [0, 2, 0, 2, 2].into_iter();
     disk.lose_power(|_| fates.next().unwrap_or_default());
     assert_eq!(rows(&mut on(&disk)), [own(1)]);
@@ -242,7 +243,7 @@ fn a_kill_before_a_name_is_synced_costs_nothing_later() {
     }
 }
 
-/// Rows of all kinds, with more bytes than a rewrite copies at a time.
+/// Rows of all kinds, large enough that a compaction needs several batches.
 fn some_of_all() -> Vec<Write> {
     let heard = Write::History(vec![(MemberId(1), Second(2))]);
     let mut rows = vec![own(1), heard, member("b", "10.0.0.1:7")];
@@ -284,7 +285,7 @@ fn without_room_the_next_try_comes_a_quarter_later() {
     }
 }
 
-/// The process is killed, or the disk fails, at one moment. Then the store is opened again, and the power fails at another moment.
+/// Injects a kill or I/O error, reopens the store, and then injects a power failure.
 #[test]
 fn a_start_after_a_kill_trusts_nothing_that_is_not_on_the_disk() {
     let mut dice = Dice(0x9e37_79b9_7f4a_7c15);

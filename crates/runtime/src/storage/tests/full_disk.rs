@@ -44,7 +44,7 @@ fn state(handle: &Handle) -> Vec<(Arc<[u8]>, u8)> {
     entries.iter().map(|entry| (entry.key.clone(), entry.value[0])).collect()
 }
 
-/// Writes new keys from `first` on until a flush rejects. Returns the number of keys, and the error.
+/// Writes new keys, starting at `first`, until a flush fails. Returns the number of keys and the error.
 async fn fill(handle: &Handle, first: usize) -> (usize, String) {
     for key in first..DISK_BYTES / VALUE_BYTES {
         set(handle, key, 1);
@@ -79,9 +79,9 @@ async fn slow_a_full_disk_recovers_when_keys_are_deleted_and_they_stay_deleted()
     let (keys, error) = fill(&handle, 0).await;
     assert!(keys * VALUE_BYTES > DISK_BYTES * 2 / 5, "{keys}");
     assert!(error.contains("full disk") && error.contains("Delete keys"), "{error}");
-    // These wait in front of the deletes.
+    // These writes are queued before the deletes.
     (keys..keys + 5).for_each(|key| set(&handle, key, 1));
-    // One of these is in the batch that failed.
+    // One of these keys is in the failed batch.
     (keys - 20..keys).for_each(|key| delete(&handle, key));
     flush_again(&handle).await;
     assert_eq!(state(&handle).len(), keys - 15);
@@ -174,7 +174,7 @@ async fn lock_and_release(handle: &Handle) {
 async fn slow_a_member_with_a_full_disk_votes_and_its_newest_vote_outlasts_the_recovery() {
     let disk = small_disk();
     let handle = start(&disk).await;
-    // A disk in memory has no identity, without which no votes are saved.
+    // Votes are saved only if the directory has an identity, which an in-memory disk lacks.
     handle.update(|gossip, _| gossip.use_folder(1)).unwrap();
     lock_and_release(&handle).await;
     let (keys, _) = fill(&handle, 0).await;
@@ -204,7 +204,7 @@ async fn slow_a_member_with_a_full_disk_votes_and_its_newest_vote_outlasts_the_r
     assert!(rows(&mut on(&disk)).iter().any(is_newest));
 }
 
-/// The rows of a vote with this number.
+/// Builds the rows of a vote in term `number`.
 fn vote(number: u64) -> Vec<Write> {
     let row = |part| Acquaintance {
         name: format!("\u{2}{part:034x}").into(),
@@ -249,7 +249,7 @@ fn values(key_hashes: std::ops::Range<u64>) -> Vec<Write> {
     key_hashes.map(|key_hash| entry(key_hash, &[1; VALUE_BYTES], None)).collect()
 }
 
-/// A store that has no room to append the returned batch.
+/// Returns a store, and a batch that it has no space to append.
 fn nearly_full() -> (Disk, DiskStore, Vec<Write>) {
     let disk = small_disk();
     let mut store = on(&disk);

@@ -1,7 +1,12 @@
-//! Tests random histories of processes that share one storage path. They start while others run, are killed at any write, and find damaged
-//! ends of files and full disks; the power fails, and all restart. All that any process has flushed must be there at the next start.
+//! Randomized tests of processes that share a storage path. They start concurrently, are killed at arbitrary
+//! writes, and encounter corrupt file tails, full disks and power failures. Every flushed write must be
+//! present at the next start.
 //!
-//! `HEARSAY_STORAGE_SEEDS=FIRST..END cargo test -p hearsay-runtime --lib storage::tests::histories` plays other seeds than the usual ones.
+//! To run other seeds:
+//!
+//! ```text
+//! HEARSAY_STORAGE_SEEDS=FIRST..END cargo test -p hearsay-runtime --lib storage::tests::histories
+//! ```
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -23,7 +28,7 @@ use crate::storage::*;
 const HOUR: u64 = 3_600_000;
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// A folder in memory with its lock.
+/// An in-memory directory and its lock.
 #[derive(Clone, Default)]
 struct Place {
     disk: Disk,
@@ -62,7 +67,7 @@ impl Files for Locked {
     }
 }
 
-/// The numbered folders of one storage path, in memory in place of the file system.
+/// The numbered directories of an in-memory storage path.
 #[derive(Default)]
 struct LiveAddresses(Mutex<BTreeMap<u32, Place>>);
 
@@ -94,7 +99,7 @@ impl Folders for LiveAddresses {
 
 type State = BTreeMap<u64, Arc<Entry>>;
 
-/// One process, with the state that it holds in memory.
+/// A simulated process and its in-memory state.
 struct Run {
     id: u64,
     store: DiskStore,
@@ -152,7 +157,7 @@ fn state_of(store: &mut DiskStore) -> State {
     held.collect()
 }
 
-/// How often each thing happened in some histories, so that the test can check that all of them happened.
+/// Counts the scenarios that occurred, so that the test can assert their coverage.
 #[derive(Default, Debug)]
 struct Count {
     overlaps: u32,
@@ -232,7 +237,7 @@ impl World {
         for other in &mut self.runs {
             run.state.iter().for_each(|(place, entry)| other.take(*place, entry));
         }
-        // As a real member does, it saves its run before other members know of it.
+        // Like a real member, save the own row before peers learn of this instance.
         if run.flush(self.at).is_ok() {
             self.runs.push(run);
         }
@@ -259,7 +264,7 @@ impl World {
         }
     }
 
-    /// A run ends in order, or is killed while it saves.
+    /// Stops a random process, either gracefully or by killing it during a flush.
     fn end(&mut self, is_killed: bool) {
         if self.runs.is_empty() {
             return;
@@ -303,7 +308,7 @@ fn slow_what_any_run_has_flushed_is_there_at_the_next_start() {
     );
 }
 
-/// Fills a folder with what a process leaves there that ended at the time `at`.
+/// Writes the store that a process would leave behind if it exited at time `at`.
 fn leave(
     places: &LiveAddresses,
     number: u32,
@@ -332,7 +337,8 @@ fn a_folder_left_for_long_brings_no_deleted_value_back_and_keeps_what_only_it_ha
     let shared = entry(3, old - HOUR, 1, 10);
     for left in [1, 2] {
         let places = LiveAddresses::default();
-        // Both processes were synchronised up to `old`. Then the one in folder `left` wrote once more, and ended.
+        // Both processes were in sync until `old`. The one in directory `left` then wrote once more and
+        // exited.
         let all = [Arc::clone(&deleted), Arc::clone(&unknown), Arc::clone(&shared)];
         leave(&places, left, 1, old + 2_000, &[], &all);
         leave(&places, 3 - left, 2, long_after, &[(1, old)], &[Arc::clone(&shared)]);

@@ -1,4 +1,4 @@
-//! Tests of the store: which rows come back, which files are refused, and what survives a failing disk.
+//! Tests of the store: round trips, rejected files and disk failures.
 
 mod crashes;
 mod full_disk;
@@ -20,12 +20,12 @@ use super::*;
 use crate::listener::Listener;
 use crate::options::Options;
 
-/// The place of the first batch in a file.
+/// Offset of the first batch in a file.
 pub(super) const FIRST_BATCH_AT: usize = log::FIRST_BATCH_AT as usize;
-/// Long enough for any disk.
+/// A flush timeout that is long enough for any disk.
 const SOON: Duration = Duration::from_secs(30);
 
-/// A temporary folder, which is removed when this is dropped.
+/// A temporary directory that is removed on drop.
 struct Folder(PathBuf);
 
 impl Folder {
@@ -45,7 +45,7 @@ impl Drop for Folder {
     }
 }
 
-/// Opens the store as the only process with this path does.
+/// Opens a store whose path is not shared.
 fn open(path: &Path, label: &str) -> Result<DiskStore, Error> {
     super::open(path, label, false, Duration::from_secs(86_400))
 }
@@ -153,7 +153,7 @@ fn a_file_or_folder_that_was_removed_takes_no_more_writes() {
         if whole { fs::remove_dir_all(&folder.0) } else { fs::remove_file(folder.file()) }.unwrap();
         assert_eq!(store.write(&[own(2)]), Err(Failure::new("is gone")));
         if whole {
-            // Of another process, which has the path now.
+            // Another process recreates the directory at the same path.
             let mut next = open(&folder.0, "test").unwrap();
             next.write(&[own(3)]).unwrap();
             assert_eq!(store.write(&[own(2)]), Err(Failure::new("is gone")));
@@ -205,7 +205,7 @@ fn damage_anywhere_is_found_or_harmless() {
                 assert_eq!(error.code(), "ERR_HEARSAY_STORAGE");
                 found += 1;
             }
-            // The damage hit bytes that are not used: zeros of the head, or the mark that would be overwritten next.
+            // The damage hit unused bytes: the header's padding, or the mark that is overwritten next.
             Ok(mut store) => {
                 let mut held = Vec::new();
                 match store.read(|chunk| held.extend_from_slice(chunk)) {
@@ -262,7 +262,7 @@ fn a_full_disk_loses_nothing_and_works_again_when_there_is_room() {
     assert_eq!(rows(&mut store), [entry(1, b"new", None), entry(2, b"new", None)]);
 }
 
-/// Records what a listener hears about the disk, and the notes for the log.
+/// Records the storage failures and log records that a member reports.
 #[derive(Default)]
 pub(super) struct StorageReports(Mutex<Vec<Option<String>>>, Mutex<Vec<LogRecord>>);
 
