@@ -1,4 +1,4 @@
-//! The calls of [`NativeCluster`] that control how the group of lock voters is bootstrapped.
+//! The methods of [`NativeCluster`] that control how the group of lock voters is bootstrapped.
 
 use napi_derive::napi;
 
@@ -7,14 +7,14 @@ use crate::convert::{JsError, millis, refused};
 
 #[napi]
 impl NativeCluster {
-    /// Lets this member bootstrap one group within this time, although `locks.bootstrap` is `'manual'`. Zero withdraws the permission.
-    /// Returns whether this member lacks a group.
+    /// Permits this member to bootstrap one group within `timeout_ms`, although `locks.bootstrap` is
+    /// `'manual'`. Zero revokes the permission. Returns whether this member has no group yet.
     #[napi]
     pub fn permit_bootstrap(&self, timeout_ms: f64) -> Result<bool, JsError> {
         self.update(|gossip, now| gossip.permit_bootstrap(now, millis(timeout_ms)))?.map_err(refused)
     }
 
-    /// Lets this member bootstrap without waiting for calls from running members. For test clusters only.
+    /// Lets this member bootstrap without waiting to be contacted by running members. For test clusters only.
     #[napi]
     pub fn skip_bootstrap_wait(&self) -> Result<(), JsError> {
         self.update(|gossip, _| gossip.skip_bootstrap_wait())

@@ -1,8 +1,10 @@
-//! The calls that are made often, as functions that need no `this`.
+//! A fast path for frequently called methods.
 //!
-//! For each call of a method, napi-rs looks up and checks the Rust object behind `this`, which takes longer than most of these calls. A
-//! function that holds its member needs none of that. So the class has accessors in place of these methods. When one is first read, it puts
-//! such a function on the object, which then hides it. Callers need not know, and a member has only the functions that it uses.
+//! For each method call, napi-rs unwraps and checks the Rust object behind `this`, which takes longer than
+//! most of these methods. A closure that captures its member avoids that cost. These methods are therefore
+//! replaced with getters on the prototype. On first access, a getter defines such a closure on the instance,
+//! which shadows the getter. This is invisible to callers, and a member allocates only the closures that it
+//! uses.
 
 use std::rc::Rc;
 
@@ -16,7 +18,7 @@ use napi_derive::napi;
 use crate::cluster::NativeCluster;
 use crate::convert::JsError;
 
-/// A call of a method from JavaScript. Its arguments and its result are values of Node-API.
+/// A type-erased method, whose arguments and result are Node-API values.
 type Call = Rc<dyn Fn(&NativeCluster, &FunctionCallContext<'_>) -> napi::Result<sys::napi_value>>;
 
 /// Replaces the methods when the addon is loaded.
@@ -56,12 +58,13 @@ fn function<A>(name: &'static str, method: impl Method<A>) -> napi::Result<Prope
     accessor(name, Rc::new(move |member, call| method.call(member, call)))
 }
 
-/// The accessor that puts a function on an object. Apart from [`function`], so that the addon has this code only once.
+/// Creates the getter that defines a closure on its instance. It is separate from [`function`] to avoid one
+/// copy per signature.
 fn accessor(name: &'static str, method: Call) -> napi::Result<Property> {
     let attributes = PropertyAttributes::Configurable | PropertyAttributes::Enumerable;
     let property = Property::new().with_utf8_name(name)?.with_property_attributes(attributes);
     Ok(property.with_getter_closure(move |env, mut this: This<'_>| {
-        // SAFETY: both values come from the call of this accessor. A `this` of another class is refused.
+        // SAFETY: both values come from this getter's call. A `this` of another class is rejected.
         let object = unsafe { ClassInstance::<NativeCluster>::from_napi_value(env.raw(), this.raw()) }?;
         let (member, method) = (NativeCluster::clone(&object), Rc::clone(&method));
         let function =
@@ -99,7 +102,8 @@ method!(A 0, B 1, C 2);
 method!(A 0, B 1, C 2, D 3);
 method!(A 0, B 1, C 2, D 3, E 4);
 
-/// The argument at this place. One that the caller leaves out is undefined. Not inlined, so that the addon has this once for each type.
+/// Converts the argument at index `at`. A missing argument is `undefined`. Not inlined, to keep the binary
+/// small.
 #[inline(never)]
 fn argument<T: FromNapiValue>(call: &FunctionCallContext<'_>, at: usize) -> napi::Result<T> {
     if at < call.length() {
@@ -110,7 +114,7 @@ fn argument<T: FromNapiValue>(call: &FunctionCallContext<'_>, at: usize) -> napi
     unsafe { T::from_napi_value(env, ToNapiValue::to_napi_value(env, ())?) }
 }
 
-/// The value that JavaScript gets, or the error that is thrown there.
+/// Converts a result to a JavaScript value, or throws its error.
 #[inline(never)]
 fn result<R: ToNapiValue>(env: &Env, result: Result<R, JsError>) -> napi::Result<sys::napi_value> {
     match result {
@@ -123,14 +127,15 @@ fn result<R: ToNapiValue>(env: &Env, result: Result<R, JsError>) -> napi::Result
     }
 }
 
-/// Bytes that are copied into memory of JavaScript, which is free again as soon as nobody uses it. Memory of this addon would only be given
-/// back in a later turn of the event loop, so that a loop over large values would take as much as all of them.
+/// Bytes that are copied into a JavaScript-owned buffer, which the garbage collector can free immediately. An
+/// external buffer is freed only in a later turn of the event loop, so a loop over large values would keep
+/// them all in memory.
 pub struct Copied<T>(pub T);
 
 impl<T: AsRef<[u8]>> ToNapiValue for Copied<T> {
     unsafe fn to_napi_value(env: sys::napi_env, value: Copied<T>) -> napi::Result<sys::napi_value> {
         let copy = BufferSlice::copy_from(&Env::from_raw(env), value.0.as_ref())?;
-        // SAFETY: the caller promises that this is the environment of the call.
+        // SAFETY: the caller guarantees that `env` belongs to the current call.
         unsafe { ToNapiValue::to_napi_value(env, &copy) }
     }
 }

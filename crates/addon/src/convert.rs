@@ -1,4 +1,4 @@
-//! Converts between the types of JavaScript and those of the runtime. Milliseconds become durations here.
+//! Converts between JavaScript's types and the runtime's.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use hearsay_runtime::{Error, Options};
 use napi::bindgen_prelude::Uint8Array;
 use napi_derive::napi;
 
-/// What a call throws. Its code is one of those in `ts/common/errors.ts`.
+/// An error to throw in JavaScript. `ts/common/errors.ts` lists the codes.
 pub type JsError = napi::Error<&'static str>;
 
-/// Turns an error of the runtime into one that JavaScript can catch.
+/// Converts a runtime error to a JavaScript error.
 pub fn refused(error: impl Into<Error>) -> JsError {
     let error = error.into();
     JsError::new(error.code(), error.to_string())
@@ -26,27 +26,28 @@ pub fn refused(error: impl Into<Error>) -> JsError {
 pub struct StartOptions {
     /// Name of the member.
     pub name: String,
-    /// Label that keeps clusters apart.
+    /// The cluster label, which keeps separate clusters from merging.
     pub cluster: String,
     /// `host:port` on which the member listens.
     pub bind: String,
-    /// `host:port` by which others reach the member, or the name of an interface, or a network.
+    /// The address that peers use to reach the member: `host:port`, an interface name or a network.
     pub advertise: Option<String>,
     /// `host:port` of each seed.
     pub seeds: Vec<String>,
-    /// Whether the seeds come from a function of the user. Then a call of `join` brings them.
+    /// Whether the seeds come from a user callback, and are passed to `join` later.
     pub seeds_follow: Option<bool>,
-    /// Keys and values of the tags in turn.
+    /// The tags, as alternating keys and values.
     pub tags: Vec<String>,
     /// Cluster keys of 32 bytes each.
     pub keys: Vec<Uint8Array>,
     /// Set of defaults: `local`, `lan` or `wan`.
     pub profile: String,
-    /// Names and values in turn of the options that `hearsay_proto::config` declares. A missing one has the default of the profile.
+    /// The options declared in `hearsay_proto::config`, as alternating names and values. Omitted ones use the
+    /// profile's default.
     pub settings: Vec<String>,
-    /// Whether JavaScript reads streams of messages itself and passes the bytes to `received`.
+    /// Whether JavaScript reads message streams itself and passes the bytes to `received`.
     pub reads_streams: Option<bool>,
-    /// `storage.path`: folder of the store on disk, as an absolute path.
+    /// `storage.path`: the absolute path of the storage directory.
     pub storage_path: Option<String>,
 }
 
@@ -55,24 +56,24 @@ pub struct StartOptions {
 pub struct PhiSettings {
     /// Assumed distribution of heartbeat intervals: `normal`, `exponential` or `pekko`.
     pub model: Option<String>,
-    /// Phi from which on the observed process is not available.
+    /// Phi at which the monitored process counts as unavailable.
     pub threshold: Option<f64>,
-    /// How many of the latest heartbeat intervals are used.
+    /// Number of recent heartbeat intervals to sample.
     pub window_size: Option<u32>,
-    /// Least standard deviation that is assumed of the intervals.
+    /// Lower bound for the standard deviation of the intervals.
     pub min_std_dev_ms: Option<f64>,
-    /// Silence that is accepted on top of the mean interval.
+    /// Pause that is tolerated in addition to the mean interval.
     pub acceptable_pause_ms: Option<f64>,
-    /// Interval that is assumed after the first heartbeat.
+    /// Initial estimate of the interval, used after the first heartbeat.
     pub first_heartbeat_estimate_ms: Option<f64>,
 }
 
-/// The model of this name; an unknown one is refused.
+/// Parses the name of a phi model.
 pub fn model(name: &str) -> Result<Model, JsError> {
     Model::read(name).ok_or_else(|| JsError::new("ERR_HEARSAY_OPTION", format!("no model is named {name}")))
 }
 
-/// Tags from a list with keys and values in turn.
+/// Builds tags from alternating keys and values.
 pub fn tags(flat: Vec<String>) -> Tags {
     let mut flat = flat.into_iter();
     let mut tags = Tags::new();
@@ -82,10 +83,10 @@ pub fn tags(flat: Vec<String>) -> Tags {
     tags
 }
 
-/// Cluster keys as the runtime takes them.
+/// Converts cluster keys to fixed-size arrays.
 ///
 /// # Errors
-/// If a key has not 32 bytes.
+/// If a key is not 32 bytes long.
 pub fn keys(given: &[Uint8Array]) -> Result<Vec<[u8; 32]>, JsError> {
     let wrong = |_| JsError::new("ERR_HEARSAY_OPTION", "a key must have 32 bytes".to_owned());
     given.iter().map(|key| key.as_ref().try_into().map_err(wrong)).collect()
@@ -100,7 +101,7 @@ impl StartOptions {
     /// Converts to the options of the runtime.
     ///
     /// # Errors
-    /// If the profile or an option is unknown or has no such value, or a key has not 32 bytes.
+    /// If the profile or an option is unknown or invalid, or a key is not 32 bytes long.
     pub fn into_options(self) -> Result<Options, JsError> {
         let mut config = match self.profile.as_str() {
             "local" => Config::local(),
@@ -128,13 +129,13 @@ impl StartOptions {
     }
 }
 
-/// Packed records, little-endian. Strings and byte strings have a u32 length before them, lists their number, and numbers are f64. Each
-/// method adds to the end, and returns the same records for the next one.
+/// A buffer of little-endian records for JavaScript. Strings, byte strings and lists have a u32 length
+/// prefix, and numbers are f64. The appending methods can be chained.
 #[derive(Default)]
 pub struct Packed(pub Vec<u8>);
 
 impl Packed {
-    /// Adds a record: its length in four bytes, its kind in one, and then what `body` adds.
+    /// Appends a record: a u32 length, a kind byte, and the fields that `body` appends.
     pub fn record(&mut self, kind: u8, body: impl FnOnce(&mut Packed) -> &mut Packed) {
         let at = self.0.len();
         body(self.plain(&[0, 0, 0, 0, kind]));
@@ -144,18 +145,18 @@ impl Packed {
         }
     }
 
-    /// Length of the record at this place, its own length included.
+    /// Length of the record at offset `at`, including its length prefix.
     pub fn record_at(&self, at: usize) -> Option<usize> {
         let head: [u8; 4] = self.0.get(at..at + 4)?.try_into().ok()?;
         Some(u32::from_le_bytes(head) as usize + 4)
     }
 
-    /// The kind of the record at this place.
+    /// Kind of the record at offset `at`.
     pub fn kind_at(&self, at: usize) -> Option<u8> {
         self.0.get(at + 4).copied()
     }
 
-    /// Adds bytes without a length before them.
+    /// Adds bytes without a length prefix.
     pub fn plain(&mut self, bytes: &[u8]) -> &mut Packed {
         self.0.extend_from_slice(bytes);
         self
@@ -186,7 +187,7 @@ impl Packed {
         self.bytes(text.as_bytes())
     }
 
-    /// Adds a list, each item of it by `add`.
+    /// Adds a list, calling `add` for each item.
     pub fn list<T>(
         &mut self,
         items: impl IntoIterator<Item = T, IntoIter: ExactSizeIterator>,
@@ -202,7 +203,7 @@ impl Packed {
         self.list(names, |to, name| to.text(name))
     }
 
-    /// Adds a message of another member: the name of that member, the topic, and the payload.
+    /// Adds a message: its sender's name, topic and payload.
     pub fn message(&mut self, from: &str, topic: &str, payload: &[u8]) -> &mut Packed {
         self.text(from).text(topic).bytes(payload)
     }
@@ -238,7 +239,7 @@ impl Packed {
         })
     }
 
-    /// Adds what the heal of a partition has moved.
+    /// Adds the statistics of a healed partition.
     pub fn healed(&mut self, healed: &Healed) -> &mut Packed {
         self.number(healed.keys_received as f64).number(healed.keys_sent as f64);
         self.number(healed.bytes as f64).number(healed.duration_ms as f64).names(&healed.members)

@@ -1,5 +1,5 @@
-//! The bounded ring between the thread of the driver and that of JavaScript. The driver packs events into it, and JavaScript copies them
-//! out in batches, after one wake-up for each burst.
+//! The bounded event queue from the driver to JavaScript. The driver packs events into it. JavaScript is
+//! woken once per burst, and copies them out in batches.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -11,20 +11,23 @@ use hearsay_proto::output::{Change, Event, LockRefusal};
 use crate::codes::QUERY_LOST;
 use crate::convert::Packed;
 
-/// Most events that wait. Control events, such as the end of a join or stop, are taken even beyond it.
+/// Maximum queued events. Control events, such as the completion of a join or stop, are exempt.
 pub const EVENTS_MAX: usize = 8_192;
-/// Most bytes of waiting events, unless a single one is longer.
+/// Maximum bytes of queued events. A single event may exceed this.
 pub const BYTES_MAX: usize = 8 << 20;
-/// Most bytes of waiting mail, which has no part in the other two limits: its senders have been told that it has arrived.
+/// Maximum bytes of queued reliable messages. They have a separate, larger limit because they are already
+/// acknowledged to their senders.
 pub const MAIL_BYTES_MAX: usize = 64 << 20;
-/// Bytes of memory that the ring keeps when it is empty. A join needs far more than a member usually does later.
+/// Capacity that an empty queue retains. A join needs far more memory than normal operation.
 const SPARE_BYTES: usize = 512;
-/// When changes wait by key, about this many bytes of them are packed at once.
+/// Coalesced changes are packed in batches of about this many bytes.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// Declares the kinds of packed events: number, name, and the fields in the order in which they are packed, each with the method of `Reader`
-/// in `ts/addon/reader.ts` that reads it. `scripts/build/generate.mjs` writes their types and the code that reads them to `ts/addon/events.ts`.
-/// When the queue is full, events are dropped, but not those of `control`, which are few and for which somebody waits.
+/// Declares the event kinds: number, name, and fields in packing order. Each field names the method of
+/// `Reader` in `ts/addon/reader.ts` that decodes it. `scripts/build/generate.mjs` generates the types and
+/// decoder in `ts/addon/events.ts` from this.
+///
+/// A full queue drops events, except for the `control` group. Those are rare, and callers wait for them.
 macro_rules! kinds {
     ($($(#[$doc:meta])* $number:literal $name:ident ($($field:ident: $read:ident),*) $($group:ident)?;)*) => {
         /// Kinds of packed events.
@@ -60,59 +63,61 @@ kinds! {
     /// `joined`: whether a seed answered.
     12 JoinEnded(joined: flag) control;
     13 NameConflict(member: member) control;
-    /// This member was away so long that it dropped old entries. `dropped`: how many.
+    /// This member was absent for so long that it dropped old entries. `dropped` is their number.
     14 Rejoined(dropped: number);
     /// The clock of this member minus the median of all clocks.
     15 ClockOff(offMs: number);
-    /// This member has told the others that it leaves.
+    /// This member has finished announcing its leave.
     16 LeaveEnded() control;
-    /// The ring was full: the numbers of events dropped, of changes merged, and of messages dropped.
+    /// The queue overflowed. Counts the dropped events, coalesced changes and dropped messages.
     17 Lagged(events: number, changes: number, messages: number);
-    /// The sockets are bound, and calls work.
+    /// The sockets are bound, and the member accepts commands.
     18 Started() control;
     19 StartFailed(code: text, message: text) control;
-    /// The state machine failed.
+    /// The engine failed.
     20 Failed(reason: text) control;
     /// The sockets are closed, and no other event follows.
     21 Stopped() control;
     22 Broadcast(message: message) message;
-    /// A message that is repeated until it is acknowledged. Direct messages, which are sent once by a stream, come by the inbox instead.
+    /// A reliable message, which is retried until it is acknowledged. Messages that are sent once over a
+    /// stream use the inbox instead.
     23 Mail(message: message) message;
     /// `gone`: whether the receiver left or died before it was delivered.
     24 MailEnded(number: number, delivered: flag, gone: flag) control;
-    /// `query` is the number for the answer.
+    /// `query` identifies the query in the call to `answer`.
     25 Query(query: number, message: message) message;
     /// The status can also be [`QUERY_LOST`].
     26 Answer(query: number, answer: answer);
     /// The members that did not answer, and those that left or died before they could.
     27 QueryEnded(query: number, silent: names, gone: names) control;
-    /// The end of a wait for acknowledgements: how many members acknowledged, and how many were to.
+    /// A wait for acknowledgements has finished: `count` members acknowledged, out of `of`.
     28 Confirmed(waiter: number, count: number, of: number, missing: names) control;
-    /// Why the store on disk fails, or an empty text if it works again.
+    /// Why the store on disk is failing, or an empty string if it has recovered.
     29 Storage(failure: text) control;
-    /// `code` and `message` are those of the error, both empty if there is none.
+    /// `code` and `message` describe the error, and are empty on success.
     30 Flushed(number: number, code: text, message: text) control;
     /// This member has joined and its replica is complete.
     31 Ready(member: member) control;
-    /// A member of another cluster answers at an address. `member` had it before; an empty text if there was none.
+    /// A member of another cluster responds at an address. `member` is the address's previous owner, or an
+    /// empty string.
     32 OtherCluster(address: text, member: text);
-    /// A problem of this member's health began or ended.
+    /// A health problem has appeared or was resolved.
     33 Problems() control;
-    /// This member leaves, and no member that stays has confirmed so many writes.
+    /// This member is leaving, and no remaining member has confirmed this number of its writes.
     34 WritesUnconfirmed(writes: number) control;
-    /// JavaScript is to read a stream of messages.
+    /// JavaScript must take over reading a message stream.
     40 Adopt(stream: number, fd: number) control;
-    /// After a backlog, the other members have taken most of what waited for them.
+    /// The send backlog has mostly drained.
     41 Drained() control;
-    /// The address that this member gives to others, and why it was chosen.
+    /// The address that this member advertises, and why it was chosen.
     44 AddressChosen(address: text, why: text);
-    /// A decision of the protocol, for the log of the user.
+    /// A log record of a protocol decision.
     50 Noted(level: level, message: text, facts: json);
     /// `token` is the fencing token.
     60 LockGranted(request: number, token: number) control;
     61 LockLost(request: number) control;
     62 LockRefused(request: number, code: text, message: text) control;
-    /// The round under this lock can read its value or, the second time, its write is confirmed.
+    /// The atomic update under this lock can read its value or, on the second event, its write is confirmed.
     63 UpdateAdvanced(request: number) control;
 }
 
@@ -120,23 +125,25 @@ kinds! {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[must_use]
 pub enum Wake {
-    /// JavaScript sleeps: wake it, once.
+    /// JavaScript is idle and must be woken.
     Now,
     /// JavaScript is awake or about to be.
     No,
 }
 
-/// What [`EventQueue::drain`] did.
+/// The result of [`EventQueue::drain`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Drained {
-    /// How many bytes of whole events were copied. Zero means that no event waits, and that the next one wakes JavaScript.
+    /// Bytes of complete events copied. Zero means that the queue is empty, and that the next event wakes
+    /// JavaScript.
     Bytes(usize),
     /// Nothing was copied, because the next event alone needs a buffer of this length.
     Needs(usize),
 }
 
-/// The ring. When it is full, events are dropped and counted; changes of the replica are kept as the newest per key, so that
-/// a slow reader never misses the last value. Their number is bounded by the keys of the replica.
+/// A bounded event queue. When it is full, events are dropped and counted. State changes are coalesced to the
+/// newest per key instead, so a slow reader never misses the final value. The replica's keys bound their
+/// number.
 #[derive(Default)]
 pub struct EventQueue {
     inner: Mutex<Inner>,
@@ -149,13 +156,13 @@ struct Inner {
     drained: usize,
     /// Number of packed events that are not drained yet.
     waiting: usize,
-    /// How many of them are mail, and their bytes.
+    /// Count and total bytes of the queued reliable messages.
     mail: (usize, usize),
-    /// Changes that found no room, the newest of each key.
+    /// The newest change of each key that did not fit into the queue.
     newest: BTreeMap<Key, Change>,
-    /// Events dropped since the last [`Kind::Lagged`], messages not counted.
+    /// Events dropped since the last [`Kind::Lagged`], excluding messages.
     dropped: u64,
-    /// Changes since the last [`Kind::Lagged`] that a newer one of the same key replaced.
+    /// Changes replaced by a newer one of the same key since the last [`Kind::Lagged`].
     merged: u64,
     /// Messages dropped since the last [`Kind::Lagged`].
     messages_dropped: u64,
@@ -173,7 +180,7 @@ impl EventQueue {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a watcher of the keys that begin with `prefix`. Only changes that somebody watches are packed.
+    /// Adds a watcher for keys that start with `prefix`. Only changes of watched keys are queued.
     pub fn watch(&self, prefix: &str) {
         *self.lock().watched.entry(prefix.as_bytes().to_vec()).or_default() += 1;
     }
@@ -196,12 +203,12 @@ impl EventQueue {
         !self.lock().watched.is_empty()
     }
 
-    /// Drops all events, also later ones.
+    /// Discards all queued and future events.
     pub fn close(&self) {
         *self.lock() = Inner { closed: true, ..Inner::default() };
     }
 
-    /// How many events wait, and how many events and changes were lost so far.
+    /// Returns the number of queued events, and the total number lost.
     pub fn counts(&self) -> (usize, u64) {
         let inner = self.lock();
         (inner.waiting + inner.newest.len(), inner.lost_total)
@@ -283,7 +290,7 @@ impl EventQueue {
         }
     }
 
-    /// Wakes JavaScript because messages wait in the inbox.
+    /// Requests a wakeup for messages in the inbox.
     pub fn nudge(&self) -> Wake {
         let mut inner = self.lock();
         if inner.closed { Wake::No } else { inner.wake() }
@@ -298,7 +305,8 @@ impl EventQueue {
         inner.wake()
     }
 
-    /// Queues an answer. Without room its payload is dropped, but not the answer, because its reader waits for it.
+    /// Queues a query's answer. A full queue drops only its payload, because the caller is waiting for the
+    /// answer.
     fn answer(&self, query: u32, from: &str, status: u8, payload: &[u8]) -> Wake {
         let mut inner = self.lock();
         if inner.closed {
@@ -328,7 +336,7 @@ impl EventQueue {
         inner.wake()
     }
 
-    /// Queues an event of this kind, whose fields `body` adds.
+    /// Queues an event whose fields `body` appends.
     pub fn pack(&self, kind: Kind, body: impl FnOnce(&mut Packed) -> &mut Packed) -> Wake {
         let mut inner = self.lock();
         if inner.closed {
@@ -344,8 +352,8 @@ impl EventQueue {
         inner.wake()
     }
 
-    /// Copies whole events to `out`, oldest first. Call it until it returns [`Drained::Bytes`]`(0)`: only then does a new event wake
-    /// JavaScript again.
+    /// Copies whole events to `out`, oldest first. Call it until it returns [`Drained::Bytes`]`(0)`: only
+    /// then does a new event wake JavaScript again.
     pub fn drain(&self, out: &mut [u8]) -> Drained {
         let mut inner = self.lock();
         inner.refill();
@@ -380,11 +388,11 @@ impl EventQueue {
 }
 
 impl Inner {
-    /// Whether anybody watches this key.
+    /// Whether any watched prefix matches `key`.
     fn is_watched(&self, key: &[u8]) -> bool {
         let mut start = key;
-        // `prefix` is the greatest one that does not sort after `start`. If `start` does not begin with it, any other prefix of `start`
-        // is also a prefix of what the two have in common.
+        // `prefix` is the greatest one that does not sort after `start`. If `start` does not begin with it,
+        // any other prefix of `start` is also a prefix of what the two have in common.
         while let Some((prefix, _)) =
             self.watched.range::<[u8], _>((Bound::Unbounded, Bound::Included(start))).next_back()
         {
@@ -415,7 +423,8 @@ impl Inner {
         }
     }
 
-    /// If the ring is empty, frees its memory, and packs the changes that wait by key and then the numbers of what was lost.
+    /// If the queue is drained, shrinks its buffer, then packs the coalesced changes and a [`Kind::Lagged`]
+    /// event for any losses.
     fn refill(&mut self) {
         if self.drained < self.packed.0.len() {
             return;

@@ -1,8 +1,10 @@
-//! The binding between the runtime and JavaScript. It only converts, and decides nothing.
+//! The N-API bindings between the runtime and JavaScript. They convert values, and contain no protocol logic.
 //!
-//! Data that would be slow to convert value by value crosses as packed bytes: [`convert`] writes them, `ts/addon/packed.ts` reads them. Events
-//! are queued in a bounded ring that JavaScript drains ([`events`]). Nothing here returns a promise: events tell that a start, a leave or a
-//! stop has ended, so no pending promise can hold or outlive a thread.
+//! Data that would be slow to convert value by value is passed as packed bytes, which [`convert`] writes and
+//! `ts/addon/packed.ts` reads. Events go through a bounded queue that JavaScript drains ([`events`]).
+//!
+//! No function returns a promise. Events report the completion of a start, leave or stop, so a pending
+//! promise can neither keep a thread alive nor outlive it.
 #![deny(clippy::indexing_slicing)]
 
 mod bootstrap;
@@ -34,7 +36,7 @@ pub use tools::{NativeMerkle, NativePhi, NativeRing, RingEntry, RingTable};
 #[global_allocator]
 static ALLOCATOR: hearsay_runtime::allocator::Discarding = hearsay_runtime::allocator::Discarding::new();
 
-/// Version of this addon. The TypeScript layer refuses an addon of another version than its own.
+/// Version of this addon. The TypeScript layer rejects an addon whose version differs from its own.
 #[napi]
 pub fn native_version() -> &'static str {
     env!("CARGO_PKG_VERSION")

@@ -1,4 +1,4 @@
-//! The calls of [`NativeCluster`] for locks.
+//! The methods of [`NativeCluster`] for distributed locks.
 
 use hearsay_locks::types::{Presence, key_of};
 use napi_derive::napi;
@@ -6,7 +6,8 @@ use napi_derive::napi;
 use crate::cluster::NativeCluster;
 use crate::convert::{JsError, millis, refused};
 
-/// A voter of the locks. The optional fields are absent if this member has no record of it, and `zone` also without that tag.
+/// A lock voter. The optional fields are absent if this member has no record of the voter. `zone` is also
+/// absent without that tag.
 #[napi(object)]
 pub struct NativeVoter {
     /// The member ID.
@@ -17,9 +18,9 @@ pub struct NativeVoter {
     pub address: Option<String>,
     /// The `zone` tag.
     pub zone: Option<String>,
-    /// Equal for the members on one machine.
+    /// An identifier that members on the same machine share.
     pub host: Option<String>,
-    /// Whether it grants the locks.
+    /// Whether the voter is the lock coordinator.
     pub coordinator: bool,
     /// Whether it is reachable, or known to have exited.
     #[napi(ts_type = "'alive' | 'dead' | 'exited'")]
@@ -28,7 +29,8 @@ pub struct NativeVoter {
 
 #[napi]
 impl NativeCluster {
-    /// Asks for a lock and returns the number of the request. The event `LockGranted` or `LockRefused` with this number follows.
+    /// Requests a lock and returns the request number. The `LockGranted` or `LockRefused` event with that
+    /// number follows.
     #[napi]
     pub fn lock(&self, key: String, timeout_ms: f64) -> Result<f64, JsError> {
         let request =
@@ -36,7 +38,7 @@ impl NativeCluster {
         Ok(request.map_err(refused)? as f64)
     }
 
-    /// Gives a lock back, or gives up waiting for it.
+    /// Releases a lock, or cancels the request for it.
     #[napi]
     pub fn unlock(&self, request: f64) -> Result<(), JsError> {
         self.update(|gossip, now| gossip.unlock(now, request as u64))
@@ -48,8 +50,8 @@ impl NativeCluster {
         self.read(|gossip, now| gossip.holds_lock(now, request as u64))
     }
 
-    /// Says that the event loop is not blocked, and returns after how many milliseconds it must be said again. Without that for
-    /// `locks.blockedMaxMs`, the member gives its locks back.
+    /// Reports that the event loop is responsive, and returns the milliseconds until the next call is due.
+    /// The member releases its locks after `locks.blockedMaxMs` without a call.
     #[napi]
     pub fn attend_locks(&self) -> Result<f64, JsError> {
         let again = self.update(|gossip, now| gossip.attend_locks(now))?;
@@ -76,7 +78,7 @@ impl NativeCluster {
         Ok(voters.collect())
     }
 
-    /// Whether this member has met the rest of the cluster, so that claims can be decided.
+    /// Whether this member has made contact with the rest of the cluster, so that claims can be decided.
     #[napi]
     pub fn has_met(&self) -> Result<bool, JsError> {
         self.update(|gossip, now| gossip.has_met(now))

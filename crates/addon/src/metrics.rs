@@ -23,8 +23,8 @@ fn to_camel_case(name: &str) -> String {
     result
 }
 
-/// All counters and gauges except those that JavaScript itself keeps. Values of the same name are added up, since for example both the
-/// protocol and the sockets drop datagrams.
+/// Collects all counters and gauges except JavaScript's own. Values with the same name are summed: for
+/// example, both the engine and the sockets drop datagrams.
 pub fn parts(metrics: &Metrics) -> Parts {
     let mut parts = Parts::new();
     let mut put = |part: &str, name: &str, value: f64| {

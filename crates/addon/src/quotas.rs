@@ -1,4 +1,4 @@
-//! Settings of namespaces: quotas and short tombstones.
+//! The methods of [`NativeCluster`] for per-namespace quotas and tombstone retention.
 
 use hearsay_proto::store::Quota;
 use napi_derive::napi;
@@ -8,14 +8,14 @@ use crate::convert::JsError;
 
 #[napi]
 impl NativeCluster {
-    /// Limits what local writes let a namespace hold. `Infinity` stands for no limit.
+    /// Sets a namespace's quota, which is enforced on local writes. `Infinity` means no limit.
     #[napi]
     pub fn set_quota(&self, namespace: String, entries_max: f64, bytes_max: f64) -> Result<(), JsError> {
         let quota = Quota { entries_max: entries_max as usize, bytes_max: bytes_max as usize };
         self.update(|gossip, _| gossip.set_quota(namespace.as_bytes(), quota))
     }
 
-    /// From now on writes with a TTL in this namespace leave tombstones that last about as long as the TTL.
+    /// Makes later writes with a TTL in this namespace leave tombstones that last about as long as the TTL.
     #[napi]
     pub fn shorten_tombstones(&self, namespace: String) -> Result<(), JsError> {
         self.update(|gossip, _| gossip.shorten_tombstones(namespace.as_bytes()))
@@ -27,7 +27,7 @@ impl NativeCluster {
         self.update(|gossip, _| gossip.waive_quotas(are_waived))
     }
 
-    /// Begins or ends a waiver of the quota for one key.
+    /// Sets whether one key is exempt from its namespace's quota.
     #[napi]
     pub fn waive_quota_of(&self, key: String, is_waived: bool) -> Result<(), JsError> {
         self.update(|gossip, _| gossip.waive_quota_of(key.as_bytes(), is_waived))

@@ -1,4 +1,4 @@
-//! Runs a simulation on its own thread, and passes its figures to a JavaScript function.
+//! Runs a simulation on its own thread, and passes the results to a JavaScript callback.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -19,23 +19,24 @@ const SEALED_BYTES: usize = 24;
 /// Bytes that the checksum adds to a datagram if there are no keys.
 const CHECKSUM_BYTES: usize = 8;
 
-/// The JavaScript function that gets the figures. It keeps the process alive until it has been called and dropped.
+/// The callback that receives the results. It keeps the process alive until it has been called and dropped.
 type Done = ThreadsafeFunction<Option<String>, (), Option<String>, Status, false, false, 1>;
 
-/// Settings of a simulation, checked by `ts/tools/simulation.ts`. Shares are from 0 to 1, durations are in ms.
+/// Settings of a simulation, validated by `ts/tools/simulation.ts`. Fractions are from 0 to 1, and durations
+/// are in ms.
 #[napi(object, object_to_js = false)]
 pub struct SimulationSettings {
     /// What is simulated: `rumor`, `broadcast`, `query`, `crash`, `join` or `partition`.
     pub kind: String,
     /// Number of members.
     pub members: u32,
-    /// Seed of all random choices, a whole number.
+    /// The random seed, an integer.
     pub seed: f64,
-    /// Share of datagrams lost.
+    /// Fraction of datagrams that are lost.
     pub loss: f64,
-    /// Share of datagrams that arrive twice.
+    /// Fraction of datagrams that are duplicated.
     pub duplicate: f64,
-    /// Share of datagrams that are held back, so that later ones overtake them.
+    /// Fraction of datagrams that are reordered.
     pub reorder: f64,
     /// Mean one-way delay of a datagram.
     pub delay_ms: f64,
@@ -45,11 +46,11 @@ pub struct SimulationSettings {
     pub bytes: u32,
     /// Time within which all members start (`join`), or for which the partition lasts.
     pub lasts_ms: f64,
-    /// Share of the members on the smaller side of a partition.
+    /// Fraction of the members on the smaller side of a partition.
     pub share: f64,
 }
 
-/// A running simulation. It stops when this object is garbage-collected, or when its environment ends.
+/// A running simulation. It stops when this object is garbage-collected or its environment exits.
 #[napi]
 pub struct NativeSimulation {
     stop: Arc<AtomicBool>,
@@ -63,7 +64,8 @@ impl Drop for NativeSimulation {
 
 #[napi]
 impl NativeSimulation {
-    /// Starts a simulation. `done` is called once, with the figures as JSON text, or with null if the simulation was stopped or failed.
+    /// Starts a simulation. `done` is called once, with the results as JSON, or with null if the simulation
+    /// was stopped or failed.
     #[napi(factory)]
     pub fn start(
         options: StartOptions,
@@ -102,7 +104,7 @@ impl NativeSimulation {
         let stopped = Arc::clone(&stop);
         let simulate = move || {
             let figures = catch_unwind(AssertUnwindSafe(|| run(&request, stopped))).ok().flatten();
-            // This fails only if the environment has ended.
+            // This fails only if the environment has exited.
             let _ = done.call(figures, ThreadsafeFunctionCallMode::NonBlocking);
         };
         std::thread::Builder::new()
@@ -112,7 +114,7 @@ impl NativeSimulation {
         Ok(NativeSimulation { stop })
     }
 
-    /// Ends the simulation soon. `done` is called with null.
+    /// Cancels the simulation. `done` is called with null.
     #[napi]
     pub fn stop(&self) {
         self.stop.store(true, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! The calls of [`NativeCluster`] that read expiry times and snapshots.
+//! The methods of [`NativeCluster`] that read TTLs and snapshots.
 
 use napi_derive::napi;
 
@@ -8,7 +8,8 @@ use crate::convert::{JsError, Packed};
 
 #[napi]
 impl NativeCluster {
-    /// Milliseconds until a key expires: `Infinity` without a TTL, -1 for an ephemeral value, and null if the key has no value.
+    /// Milliseconds until a key expires: `Infinity` without a TTL, -1 for an ephemeral value, and null if the
+    /// key has no value.
     #[napi]
     pub fn ttl_ms(&self, key: String) -> Result<Option<f64>, JsError> {
         self.read(|gossip, now| {
@@ -21,18 +22,19 @@ impl NativeCluster {
         })
     }
 
-    /// Opens a point-in-time snapshot of all values except ephemeral ones. Returns its ID, or null if too many are open.
+    /// Opens a point-in-time snapshot of all values except ephemeral ones. Returns its ID, or null if too
+    /// many are open.
     #[napi]
     pub fn open_snapshot(&self) -> Result<Option<u32>, JsError> {
         self.update(|gossip, now| gossip.open_snapshot(now))
     }
 
-    /// The next page of a snapshot, or null if it was abandoned. Packed: whether it is the last page, then a list of key, value and expiry
-    /// time (0 for none).
+    /// Returns the next page of a snapshot, or null if the snapshot was abandoned. The page is packed as a
+    /// last-page flag, then a list of key, value and expiry time (0 for none).
     #[napi(ts_return_type = "Buffer | null")]
     pub fn read_snapshot(&self, id: u32) -> Result<Option<Copied<Vec<u8>>>, JsError> {
         let Some(mut page) = self.update(|gossip, _| gossip.read_snapshot(id))? else { return Ok(None) };
-        // JavaScript can neither read nor write other keys.
+        // Skip keys that are not UTF-8, which JavaScript can neither read nor write.
         page.entries.retain(|entry| std::str::from_utf8(&entry.key).is_ok());
         let mut packed = Packed::default();
         packed.flag(page.is_last).list(&page.entries, |to, entry| {

@@ -1,13 +1,15 @@
-//! Strings that cross to and from JavaScript on every write, without an allocation.
+//! Allocation-free conversions for the strings that every write passes to and from JavaScript.
 
 use hearsay_proto::output::Written;
 use napi::bindgen_prelude::{FromNapiValue, ToNapiValue, sys};
 use napi::check_status;
 
-/// The most bytes that Node-API leaves unused when it truncates a string: three of a character that does not fit, and the terminator.
+/// Maximum bytes that Node-API leaves unused when it truncates a string: three for a partial character, and
+/// the terminator.
 const UNUSED_BYTES_MAX: usize = 4;
 
-/// The UTF-8 of a string argument. One of somewhat less than `N` bytes is read in one pass; `String` measures it first, and allocates.
+/// A string argument as UTF-8. A string that fits into `N` bytes is copied inline in one pass, whereas
+/// `String` measures it first and allocates.
 pub enum Text<const N: usize> {
     Short([u8; N], usize),
     Long(String),
@@ -25,7 +27,8 @@ impl<const N: usize> Text<N> {
 impl<const N: usize> FromNapiValue for Text<N> {
     unsafe fn from_napi_value(env: sys::napi_env, value: sys::napi_value) -> napi::Result<Text<N>> {
         let (mut bytes, mut len) = ([0; N], 0);
-        // SAFETY: the caller promises that both belong to the current call, and Node-API writes at most `N` bytes.
+        // SAFETY: the caller guarantees that `env` and `value` belong to the current call, and Node-API
+        // writes at most `N` bytes.
         let status = unsafe {
             sys::napi_get_value_string_utf8(env, value, bytes.as_mut_ptr().cast(), N, &raw mut len)
         };
@@ -46,7 +49,8 @@ impl ToNapiValue for VersionText {
         let [digits @ .., _] = &mut text;
         *digits = written.version.digits();
         let len = 32 + isize::from(written.backlogged);
-        // SAFETY: the caller promises that this is the environment of the call, and `text` has `len` bytes.
+        // SAFETY: the caller guarantees that `env` belongs to the current call, and `text` has at least `len`
+        // bytes.
         check_status!(unsafe {
             sys::napi_create_string_latin1(env, text.as_ptr().cast(), len, &raw mut value)
         })?;

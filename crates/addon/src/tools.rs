@@ -24,7 +24,7 @@ pub struct NativePhi {
 
 #[napi]
 impl NativePhi {
-    /// A detector without heartbeats.
+    /// Creates a detector that has seen no heartbeat.
     #[napi(factory)]
     pub fn create(settings: PhiSettings) -> Result<NativePhi, JsError> {
         let mut options = PhiOptions::default();
@@ -39,9 +39,9 @@ impl NativePhi {
         Ok(NativePhi { inner: PhiAccrualDetector::new(options).map_err(phi_refused)? })
     }
 
-    /// Records the first `count` numbers of an array as times of heartbeats. Then writes into the first three places what JavaScript needs
-    /// to compute phi until the next heartbeat: the time of the last one, and mean and standard deviation of the intervals, all in ms. The
-    /// mean is infinite while phi stays 0.
+    /// Records the first `count` elements of the array as heartbeat times. Then overwrites its first three
+    /// elements with the last heartbeat's time, and the mean and standard deviation of the intervals, all in
+    /// ms. JavaScript computes phi from these. The mean is infinite while phi stays 0.
     #[napi]
     pub fn heartbeats(&mut self, mut times: Float64ArraySlice<'_>, count: u32) -> Result<(), JsError> {
         let mut last = f64::NEG_INFINITY;
@@ -50,14 +50,15 @@ impl NativePhi {
             last = now_ms;
         }
         let (mean_ms, std_dev_ms) = self.inner.fit().unwrap_or((f64::INFINITY, 1.0));
-        // SAFETY: JavaScript's thread is in this call, and nothing else holds the array's memory meanwhile.
+        // SAFETY: the JavaScript thread is blocked in this call, so nothing else accesses the array's memory.
         for (place, value) in unsafe { times.as_mut() }.iter_mut().zip([last, mean_ms, std_dev_ms]) {
             *place = value;
         }
         Ok(())
     }
 
-    /// Phi at this time. JavaScript computes phi by itself, and calls this only for the error if the time is wrong.
+    /// Phi at the given time. JavaScript computes phi itself, and calls this only to get the error for an
+    /// invalid time.
     #[napi]
     pub fn phi(&self, now_ms: f64) -> Result<f64, JsError> {
         self.inner.phi(now_ms).map_err(phi_refused)
@@ -96,19 +97,19 @@ impl NativeMerkle {
         NativeMerkle { inner: MerkleMap::new() }
     }
 
-    /// Sets a key to the UTF-8 of a string. False if it had this value already.
+    /// Sets a key to a string, encoded as UTF-8. Returns false if the value is unchanged.
     #[napi]
     pub fn set_text(&mut self, key: String, value: String) -> bool {
         self.inner.set(key.as_bytes(), value.as_bytes())
     }
 
-    /// Sets a key to bytes. False if it had this value already.
+    /// Sets a key to bytes. Returns false if the value is unchanged.
     #[napi]
     pub fn set_bytes(&mut self, key: String, value: Uint8Array) -> bool {
         self.inner.set(key.as_bytes(), value.as_ref())
     }
 
-    /// Removes a key; false if it was not there.
+    /// Removes a key. Returns false if it was absent.
     #[napi]
     pub fn delete(&mut self, key: String) -> bool {
         self.inner.delete(key.as_bytes())
@@ -138,7 +139,7 @@ impl NativeMerkle {
         hex(&self.inner.root())
     }
 
-    /// Keys whose values differ between the two maps or which only one has, in key order.
+    /// Returns the keys that differ between the two maps or exist in only one, in key order.
     #[napi]
     pub fn diff(&self, other: &NativeMerkle) -> Vec<String> {
         let keys = self.inner.diff(&other.inner).keys;
@@ -154,29 +155,29 @@ fn ring_refused(error: RingError) -> JsError {
     JsError::new(code, error.to_string())
 }
 
-/// A name on a ring, with its weight and zone.
+/// A node of a hash ring.
 #[napi(object)]
 pub struct RingEntry {
-    /// The name.
+    /// The node's name.
     pub name: String,
-    /// Share of the keys relative to other names.
+    /// The node's share of the keys, relative to other nodes.
     pub weight: f64,
-    /// What may fail together, such as a machine or data centre. Replicas go to different zones.
+    /// The failure domain, such as a machine or data centre. Replicas go to different zones.
     pub zone: Option<String>,
 }
 
-/// The points of a ring, by which JavaScript looks keys up without a call to the addon.
+/// A ring's points as typed arrays, so that JavaScript can look up keys without calling the addon.
 #[napi(object)]
 pub struct RingTable {
-    /// Upper halves of the points, in order.
+    /// Upper 32 bits of each point, in ascending order.
     pub high: Uint32Array,
-    /// Lower halves of the points.
+    /// Lower 32 bits of each point.
     pub low: Uint32Array,
     /// For each point the index of its name in `names`.
     pub owners: Uint32Array,
     /// For each value of the top bits of a hash, the first point at or above it. A lookup starts there.
     pub starts: Uint32Array,
-    /// Names of the ring by their indexes. An index that is not used has an empty text.
+    /// The node names by index. An unused index has an empty string.
     pub names: Vec<String>,
 }
 
@@ -188,14 +189,14 @@ pub struct NativeRing {
 
 #[napi]
 impl NativeRing {
-    /// A ring without names.
+    /// Creates an empty ring.
     #[napi(factory)]
     pub fn create(virtual_nodes: u32, zone_aware: bool) -> Result<NativeRing, JsError> {
         let inner = HashRing::new(RingOptions { virtual_nodes, zone_aware }).map_err(ring_refused)?;
         Ok(NativeRing { inner })
     }
 
-    /// Adds or changes names and removes others in one step. False if nothing changed.
+    /// Adds, changes and removes nodes in one step. Returns false if nothing changed.
     #[napi]
     pub fn change(&mut self, added: Vec<RingEntry>, removed: Vec<String>) -> Result<bool, JsError> {
         let added =
@@ -203,13 +204,13 @@ impl NativeRing {
         self.inner.change(added, removed.iter().map(String::as_str)).map_err(ring_refused)
     }
 
-    /// The `n` names that own the key, the first one first.
+    /// Returns the `n` nodes that own the key, starting with the primary.
     #[napi]
     pub fn owners(&self, key: String, n: u32) -> Vec<&str> {
         self.inner.owners(key.as_bytes(), n as usize)
     }
 
-    /// A hash of the ring, 16 hex digits: equal rings have the same one.
+    /// A hash of the ring as 16 hex digits. Equal rings have equal hashes.
     #[napi]
     pub fn version(&self) -> String {
         format!("{:016x}", self.inner.version())

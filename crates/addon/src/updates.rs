@@ -1,4 +1,4 @@
-//! The calls of [`NativeCluster`] for `state.update` and for writes that a lock fences.
+//! The methods of [`NativeCluster`] for `state.update` and for writes fenced by a lock.
 
 use std::sync::Arc;
 
@@ -30,7 +30,8 @@ impl NativeCluster {
         self.read(|gossip, _| gossip.check_write(key.as_bytes(), bytes as usize))?.map_err(refused)
     }
 
-    /// As `lock`, for the lock of a state key. The event `LockLost` also follows if its round makes no progress.
+    /// Like `lock`, for the lock of a state key. `LockLost` is also emitted if the update's round makes no
+    /// progress.
     #[napi]
     pub fn lock_for_update(&self, key: String, timeout_ms: f64) -> Result<f64, JsError> {
         let key = key_of(key.as_bytes());
@@ -38,13 +39,14 @@ impl NativeCluster {
         Ok(request.map_err(refused)? as f64)
     }
 
-    /// Begins a round under the lock of this request. The event `UpdateAdvanced` follows when the value can be read.
+    /// Begins a round under the lock of this request. The event `UpdateAdvanced` follows when the value can
+    /// be read.
     #[napi]
     pub fn begin_update(&self, request: f64, key: String) -> Result<(), JsError> {
         self.update(|gossip, now| gossip.begin_update(now, request as u64, key.as_bytes()))?.map_err(refused)
     }
 
-    /// The value that a round is to change.
+    /// Returns the current value for a round to update.
     #[napi(ts_return_type = "Buffer | null")]
     pub fn read_update(&self, request: f64, key: String) -> Result<Option<Copied<Arc<[u8]>>>, JsError> {
         let value =
@@ -52,8 +54,8 @@ impl NativeCluster {
         Ok(value.map_err(refused)?.map(Copied))
     }
 
-    /// Writes the result of a round, or deletes the key, if the lock of the key and the lock `fence` are held. After `written` the event
-    /// `UpdateAdvanced` follows once all live members have the write.
+    /// Writes a round's result or deletes the key, provided that the key's lock and the lock `fence` are
+    /// held. After `written`, the `UpdateAdvanced` event follows once all live members have the write.
     #[napi(ts_return_type = "'written' | 'lockLost' | 'fenced'")]
     pub fn write_update(
         &self,
@@ -78,14 +80,14 @@ impl NativeCluster {
         })
     }
 
-    /// Forgets a round that has not finished.
+    /// Abandons an unfinished round.
     #[napi]
     pub fn end_update(&self, request: f64, key: String) -> Result<(), JsError> {
         self.update(|gossip, _| gossip.end_update(request as u64, key.as_bytes()))
     }
 
-    /// Continues the round that was suspended under the lock `before`, under a new lock. The event `UpdateAdvanced` follows, or `LockLost`
-    /// if another round came between.
+    /// Resumes a round that was suspended under the lock `before`, under the new lock `request`.
+    /// `UpdateAdvanced` follows, or `LockLost` if another round ran in between.
     #[napi]
     pub fn resume_update(&self, before: f64, request: f64, key: String) -> Result<(), JsError> {
         self.update(|gossip, now| gossip.resume_update(now, before as u64, request as u64, key.as_bytes()))
@@ -108,7 +110,7 @@ impl NativeCluster {
         }))
     }
 
-    /// As `setBytes`, if the lock of the request `fence` is held; otherwise null.
+    /// Like `setBytes`, but returns null without writing unless the lock request `fence` is held.
     #[napi(ts_return_type = "string | null")]
     pub fn set_fenced(
         &self,
@@ -129,7 +131,7 @@ impl NativeCluster {
         Ok(written.transpose().map_err(refused)?.map(VersionText))
     }
 
-    /// As `delete`, if the lock of the request `fence` is held; otherwise null.
+    /// Like `delete`, but returns null without deleting unless the lock request `fence` is held.
     #[napi]
     pub fn delete_fenced(&self, fence: f64, key: String) -> Result<Option<bool>, JsError> {
         let deleted = self.update(|gossip, now| {
@@ -138,13 +140,13 @@ impl NativeCluster {
         Ok(deleted.transpose().map_err(refused)?.map(|written| written.is_some()))
     }
 
-    /// Which voters are missing, if updates cannot run without them.
+    /// Describes the missing voters, if their absence blocks updates.
     #[napi]
     pub fn missing_quorum(&self) -> Result<Option<String>, JsError> {
         self.read(|gossip, now| gossip.updates_problem(now))
     }
 
-    /// Milliseconds within which a member whose host has vanished is declared dead, with a margin.
+    /// Milliseconds within which a member on a failed host is declared dead, including a margin.
     #[napi]
     pub fn detection_ms(&self) -> Result<f64, JsError> {
         self.read(|gossip, _| gossip.detection_time().as_secs_f64() * 1e3)
