@@ -2,6 +2,7 @@
 //! and how values become bytes.
 #![forbid(unsafe_code)]
 
+mod backoff;
 pub mod bucket;
 pub mod codec;
 mod id;
@@ -9,4 +10,5 @@ pub mod rng;
 pub mod tables;
 pub mod time;
 
+pub use backoff::Backoff;
 pub use id::MemberId;
