@@ -9,8 +9,7 @@
 use std::rc::Rc;
 
 use napi::bindgen_prelude::{
-    BufferSlice, ClassInstance, FromNapiValue, FunctionCallContext, JsObjectValue, JsValue, Object, This,
-    ToNapiValue, sys,
+    ClassInstance, FromNapiValue, FunctionCallContext, JsObjectValue, JsValue, Object, This, ToNapiValue, sys,
 };
 use napi::{Env, Property, PropertyAttributes, Status};
 use napi_derive::napi;
@@ -124,18 +123,5 @@ fn result<R: ToNapiValue>(env: &Env, result: Result<R, JsError>) -> napi::Result
             env.throw_error(&error.reason, Some(error.status))?;
             Err(napi::Error::from_status(Status::PendingException))
         }
-    }
-}
-
-/// Bytes that are copied into a JavaScript-owned buffer, which the garbage collector can free immediately. An
-/// external buffer is freed only in a later turn of the event loop, so a loop over large values would keep
-/// them all in memory.
-pub struct Copied<T>(pub T);
-
-impl<T: AsRef<[u8]>> ToNapiValue for Copied<T> {
-    unsafe fn to_napi_value(env: sys::napi_env, value: Copied<T>) -> napi::Result<sys::napi_value> {
-        let copy = BufferSlice::copy_from(&Env::from_raw(env), value.0.as_ref())?;
-        // SAFETY: the caller guarantees that `env` belongs to the current call.
-        unsafe { ToNapiValue::to_napi_value(env, &copy) }
     }
 }

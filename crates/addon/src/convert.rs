@@ -9,7 +9,8 @@ use hearsay_proto::member::{Member, Tags};
 use hearsay_proto::output::{Change, Healed};
 use hearsay_proto::phi::Model;
 use hearsay_runtime::{Error, Options};
-use napi::bindgen_prelude::Uint8Array;
+use napi::Env;
+use napi::bindgen_prelude::{BufferSlice, ToNapiValue, Uint8Array, sys};
 use napi_derive::napi;
 
 /// An error to throw in JavaScript. `ts/common/errors.ts` lists the codes.
@@ -19,6 +20,19 @@ pub type JsError = napi::Error<&'static str>;
 pub fn refused(error: impl Into<Error>) -> JsError {
     let error = error.into();
     JsError::new(error.code(), error.to_string())
+}
+
+/// Converts the error of a call to the member `name` into a JavaScript error that names the member.
+pub fn about(name: &str, error: impl Into<Error>) -> JsError {
+    let error = error.into();
+    let text = match &error {
+        Error::Call(CallError::UnknownMember) => {
+            format!("no member is called '{name}'; members() lists those that are")
+        }
+        Error::Call(CallError::Gone(how)) => format!("{name} {how}"),
+        _ => return refused(error),
+    };
+    JsError::new(error.code(), text)
 }
 
 /// Options of `Cluster.start`, checked by `ts/options/check.ts`.
@@ -243,6 +257,19 @@ impl Packed {
     pub fn healed(&mut self, healed: &Healed) -> &mut Packed {
         self.number(healed.keys_received as f64).number(healed.keys_sent as f64);
         self.number(healed.bytes as f64).number(healed.duration_ms as f64).names(&healed.members)
+    }
+}
+
+/// Bytes that are copied into a JavaScript-owned buffer, which the garbage collector can free immediately. An
+/// external buffer is freed only in a later turn of the event loop, so a loop over large values would keep
+/// them all in memory.
+pub struct Copied<T>(pub T);
+
+impl<T: AsRef<[u8]>> ToNapiValue for Copied<T> {
+    unsafe fn to_napi_value(env: sys::napi_env, value: Copied<T>) -> napi::Result<sys::napi_value> {
+        let copy = BufferSlice::copy_from(&Env::from_raw(env), value.0.as_ref())?;
+        // SAFETY: the caller guarantees that `env` belongs to the current call.
+        unsafe { ToNapiValue::to_napi_value(env, &copy) }
     }
 }
 

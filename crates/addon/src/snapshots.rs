@@ -2,9 +2,8 @@
 
 use napi_derive::napi;
 
-use crate::calls::Copied;
 use crate::cluster::NativeCluster;
-use crate::convert::{JsError, Packed};
+use crate::convert::{Copied, JsError, Packed};
 
 #[napi]
 impl NativeCluster {

@@ -6,9 +6,8 @@ use hearsay_locks::types::key_of;
 use hearsay_proto::gossip::{UpdateObstacle, UpdateTtl, UpdateWrite, UpdateWritten};
 use napi_derive::napi;
 
-use crate::calls::Copied;
 use crate::cluster::{NativeCluster, check_memory};
-use crate::convert::{JsError, millis, refused};
+use crate::convert::{Copied, JsError, millis, refused};
 use crate::text::VersionText;
 
 /// What a round of `state.update` is waiting for.

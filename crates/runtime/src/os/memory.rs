@@ -10,8 +10,7 @@ use std::time::{Duration, Instant};
 
 use hearsay_proto::gossip::Gossip;
 
-use crate::os::reclaim::{TrimSchedule, trim};
-use crate::shared::Shared;
+use crate::os::reclaim::trim;
 use crate::sync::lock::lock;
 
 /// Memory usage is read again after this many bytes of writes.
@@ -28,9 +27,6 @@ const LIMIT_READ_INTERVAL: Duration = Duration::from_secs(10);
 /// Multiplies the cache time while the store's size is constant and at least half of the memory is free. A
 /// reading costs as much CPU as a second of idling.
 const IDLE_FACTOR: u32 = 6;
-const DEFRAGMENT_STEP_BYTES: usize = 512 << 10;
-const DEFRAGMENT_PAUSE: Duration = Duration::from_millis(1);
-const DEFRAGMENT_STEPS_MAX: usize = 128;
 /// cgroup v1 reports "unlimited" as a number above this.
 const NO_LIMIT: u64 = 1 << 60;
 
@@ -200,33 +196,9 @@ pub(crate) fn check_intake(gossip: &mut Gossip) {
     }
 }
 
-/// Returns freed memory to the system if that is due, and finds out whether exhausted memory has room again.
-/// Called every second or two.
-pub(crate) async fn tick(shared: &Shared, trims: &mut TrimSchedule) {
-    let is_exhausted = count(0, 0).is_err();
-    let heap = shared.with(|gossip, _| {
-        gossip.set_memory_exhausted(is_exhausted);
-        gossip.take_heap_use()
-    });
-    let heap = heap.ok();
-    if heap.is_some_and(|heap| trims.is_due(heap) || is_exhausted)
-        && tokio::task::spawn_blocking(trim).await.unwrap_or(false)
-    {
-        trims.record_trim();
-    }
-    if let Some(heap) = heap.filter(|_| cfg!(target_env = "musl")) {
-        trims.plan_defragmentation(heap);
-        defragment(shared, &mut trims.defragment_from).await;
-    }
-}
-
-/// Continues a defragmentation, if one is in progress.
-async fn defragment(shared: &Shared, position: &mut Option<u64>) {
-    for _ in 0..DEFRAGMENT_STEPS_MAX {
-        let Some(from) = *position else { return };
-        *position = shared.with(|gossip, _| gossip.defragment(from, DEFRAGMENT_STEP_BYTES)).ok().flatten();
-        tokio::time::sleep(DEFRAGMENT_PAUSE).await;
-    }
+/// Whether the container is too short of memory to store further entries.
+pub(crate) fn is_exhausted() -> bool {
+    count(0, 0).is_err()
 }
 
 #[cfg(test)]

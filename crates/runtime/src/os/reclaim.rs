@@ -55,6 +55,7 @@ pub(crate) struct TrimSchedule {
     latest: usize,
     /// The peak size since the last defragmentation started.
     fragmented_peak: usize,
+    /// Where the defragmentation in progress continues, if there is one.
     pub(crate) defragment_from: Option<u64>,
 }
 

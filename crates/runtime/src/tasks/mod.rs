@@ -3,4 +3,5 @@
 pub(crate) mod accept;
 pub(crate) mod address;
 pub(crate) mod liveness;
+pub(crate) mod reclaim;
 pub(crate) mod seeds;
