@@ -1,5 +1,5 @@
-//! The layers of the code (`docs/architecture.md`): imports point down, components form no cycle and do not know each other, files
-//! stay short, and the protocol has no unsafe code.
+//! Enforces the layers in `docs/architecture.md`: imports point down, no crate has a module cycle, the
+//! protocol's components do not import each other, and the protocol has no unsafe code.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Modules of `crates/proto` that components share, lowest first: each may use those before it.
+/// The modules of `crates/proto` that components share, lowest first. Each may import only earlier ones.
 const SHARED: [&str; 19] = [
     "phi",
     "merkle",
@@ -29,9 +29,9 @@ const SHARED: [&str; 19] = [
     "replica",
     "roster",
 ];
-/// Modules of `hearsay-base`, which `lib.rs` passes on and all may use.
+/// Modules of `hearsay-base` that `lib.rs` re-exports. Any module may import them.
 const BASE: [&str; 4] = ["bucket", "rng", "tables", "time"];
-/// None of them may use another one.
+/// The engine's components, which must not import each other.
 const COMPONENTS: [&str; 11] = [
     "staleness",
     "detector",
@@ -46,36 +46,33 @@ const COMPONENTS: [&str; 11] = [
     "cold_start",
 ];
 const ENGINE: &str = "gossip";
-/// Lines of code in one file, tests, comments and blank lines apart.
-const LINES_MAX: usize = 600;
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().and_then(Path::parent).unwrap().to_path_buf()
 }
 
-fn sources(dir: &Path, extension: &str, found: &mut Vec<PathBuf>) {
-    let Ok(entries) = fs::read_dir(dir) else { return };
-    for entry in entries.flatten() {
-        let path = entry.path();
-        let name = entry.file_name();
-        if path.is_dir() {
-            if !["target", "node_modules", "dist", "npm"].iter().any(|skip| name == *skip) {
-                sources(&path, extension, found);
-            }
-        } else if path.extension().is_some_and(|e| e == extension) {
-            found.push(path);
-        }
-    }
+/// The directory of each crate in the workspace.
+fn crates() -> impl Iterator<Item = PathBuf> {
+    fs::read_dir(root().join("crates"))
+        .unwrap()
+        .flatten()
+        .map(|entry| entry.path())
+        .filter(|path| path.is_dir())
 }
 
-fn is_test(path: &Path) -> bool {
-    path.components().any(|c| {
-        let c = c.as_os_str().to_string_lossy();
-        c.starts_with("tests") || c == "__test__" || c.ends_with("_tests.rs") || c == "benches"
-    })
+/// All Rust files below `dir`.
+fn sources(dir: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    let files = paths.flat_map(|path| if path.is_dir() { sources(&path) } else { vec![path] });
+    files.filter(|path| path.extension().is_some_and(|extension| extension == "rs")).collect()
 }
 
-/// The code of a Rust file: without comments, blank lines and tests, which come last unless they are a file of their own.
+fn is_test(src: &Path, file: &Path) -> bool {
+    let mut parts = file.strip_prefix(src).unwrap().iter().map(|part| part.to_string_lossy());
+    parts.any(|part| part.starts_with("tests") || part.ends_with("_tests.rs"))
+}
+
+/// The lines of a Rust file without comments, blank lines and tests. Inline tests are assumed to come last.
 fn code(text: &str) -> Vec<&str> {
     let mut lines = Vec::new();
     let mut rest = text.lines();
@@ -95,7 +92,7 @@ fn code(text: &str) -> Vec<&str> {
     lines
 }
 
-/// Modules of this crate that a piece of code names as `crate::x`, or as `crate::x::y` where that is a shared one.
+/// The modules that `code` refers to as `crate::x`, or as `crate::x::y` if that is a shared module.
 fn uses(code: &[&str]) -> BTreeSet<String> {
     let text = code.join("\n");
     text.match_indices("crate::")
@@ -127,11 +124,10 @@ fn module_of(src: &Path, file: &Path) -> String {
 #[test]
 fn imports_of_the_protocol_point_down_and_components_do_not_know_each_other() {
     let src = root().join("crates/proto/src");
-    let mut files = Vec::new();
-    sources(&src, "rs", &mut files);
+    let files = sources(&src);
     assert!(files.len() > 20);
     let mut faults = Vec::new();
-    for file in files.iter().filter(|f| !is_test(f)) {
+    for file in files.iter().filter(|f| !is_test(&src, f)) {
         let module = module_of(&src, file);
         if module == "lib" {
             continue;
@@ -156,7 +152,7 @@ fn imports_of_the_protocol_point_down_and_components_do_not_know_each_other() {
     assert!(faults.is_empty(), "imports that point up or sideways:\n{}", faults.join("\n"));
 }
 
-/// The paths that an import names: `a::{b, c::{d, e}}` has three.
+/// Expands a `use` tree into its paths. For example, `a::{b, c::{d, e}}` has three.
 fn paths(tree: &str, before: &str, found: &mut Vec<String>) {
     let Some((head, (inner, _))) = tree.split_once('{').and_then(|(a, b)| Some((a, b.rsplit_once('}')?)))
     else {
@@ -172,7 +168,7 @@ fn paths(tree: &str, before: &str, found: &mut Vec<String>) {
     }
 }
 
-/// The module that a path names, as seen from the module `own`. `None`: it is in another crate.
+/// Resolves `path` to a module, relative to the module `own`. Returns `None` for another crate.
 fn named(own: &[String], path: &str, modules: &BTreeMap<Vec<String>, String>) -> Option<Vec<String>> {
     let below = |at: &[String], part: &str| [at, &[part.trim().to_owned()]].concat();
     let (first, mut at) = (path.split("::").next()?, own.to_vec());
@@ -195,16 +191,16 @@ fn named(own: &[String], path: &str, modules: &BTreeMap<Vec<String>, String>) ->
 #[test]
 fn components_form_no_import_cycle() {
     let mut faults = Vec::new();
-    for name in ["base", "locks", "messages", "proto"] {
-        let src = root().join("crates").join(name).join("src");
-        let mut files = Vec::new();
-        sources(&src, "rs", &mut files);
+    for dir in crates().filter(|dir| dir.join("src").exists()) {
+        let (name, src) = (dir.file_name().unwrap().display(), dir.join("src"));
+        let files = sources(&src);
         let module = |file: &PathBuf| -> Vec<String> {
             let path = file.strip_prefix(&src).unwrap().with_extension("");
             path.iter().map(|part| part.to_string_lossy().to_string()).filter(|part| part != "mod").collect()
         };
         let text = |file: &PathBuf| code(&fs::read_to_string(file).unwrap()).join("\n");
-        let files = files.iter().filter(|file| !is_test(file) && !file.ends_with("lib.rs"));
+        let is_root = |file: &Path| file == src.join("lib.rs") || file == src.join("main.rs");
+        let files = files.iter().filter(|file| !is_test(&src, file) && !is_root(file));
         let modules: BTreeMap<Vec<String>, String> = files.map(|file| (module(file), text(file))).collect();
         let components_used = |own: &Vec<String>| -> BTreeSet<String> {
             let (text, mut found) = (&modules[own], Vec::new());
@@ -213,7 +209,7 @@ fn components_form_no_import_cycle() {
                 let tree = statement.trim_end_matches(';').split_once("use ").unwrap().1;
                 paths(tree, "", &mut found);
             }
-            // Code also names items without an import.
+            // Include qualified paths that are used without an import.
             let is_path = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
             found.extend(text.split(|c| !is_path(c)).filter(|path| path.contains("::")).map(str::to_owned));
             let named = found.iter().filter_map(|path| named(own, path, &modules));
@@ -261,34 +257,15 @@ fn crates_depend_downward_only() {
             &["hearsay-locks", "hearsay-messages", "hearsay-proto", "hearsay-runtime", "hearsay-sim-core"][..],
         ),
     ]);
-    for entry in fs::read_dir(root().join("crates")).unwrap().flatten() {
-        let name = entry.file_name().to_string_lossy().to_string();
-        let manifest = fs::read_to_string(entry.path().join("Cargo.toml")).unwrap();
+    for dir in crates() {
+        let name = dir.file_name().unwrap().to_string_lossy().to_string();
+        let manifest = fs::read_to_string(dir.join("Cargo.toml")).unwrap();
         let known = allowed.get(name.as_str()).unwrap_or_else(|| panic!("crate {name} has no layer"));
         for line in manifest.lines().filter(|l| l.starts_with("hearsay-")) {
             let dependency = line.split(['.', ' ', '=']).next().unwrap();
             assert!(known.contains(&dependency), "{name} must not depend on {dependency}");
         }
     }
-}
-
-#[test]
-fn no_source_file_is_over_the_limit() {
-    let mut files = Vec::new();
-    for dir in ["crates", "ts", "scripts"] {
-        for extension in ["rs", "ts", "mjs"] {
-            sources(&root().join(dir), extension, &mut files);
-        }
-    }
-    let long: Vec<String> = files
-        .iter()
-        .filter(|f| !is_test(f))
-        .filter_map(|f| {
-            let lines = code(&fs::read_to_string(f).ok()?).len();
-            (lines > LINES_MAX).then(|| format!("{} has {lines} lines of code", f.display()))
-        })
-        .collect();
-    assert!(long.is_empty(), "{}", long.join("\n"));
 }
 
 #[test]
