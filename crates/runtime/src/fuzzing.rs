@@ -9,7 +9,6 @@ use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll, Waker};
 
 use hearsay_messages::{Announced, Malformed};
-use hearsay_proto::gossip::StreamReceiver;
 use hearsay_proto::member::MemberId;
 use hearsay_proto::wire::{Header, begin, label_hash};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex, join};
@@ -23,6 +22,7 @@ pub use crate::storage::fuzzing::{MemoryStore, encode_rows};
 use crate::stream::handshake::{Accepted, Opened, accept, open};
 
 const LABEL: &str = "x";
+const KEYS: &[[u8; 32]] = &[[1; 32], [2; 32]];
 const OPENER: MemberId = MemberId(1);
 /// Maximum plaintext length of a frame in these targets.
 pub const FRAME_BYTES_MAX: usize = 2_048;
@@ -39,8 +39,12 @@ pub enum Protection {
 }
 
 impl Protection {
-    fn keys(self) -> &'static [[u8; 32]] {
-        if self == Protection::Checksum { &[] } else { &[[1; 32], [2; 32]] }
+    fn opener_keys(self) -> &'static [[u8; 32]] {
+        if self == Protection::Noise { KEYS } else { &[] }
+    }
+
+    fn acceptor_keys(self) -> &'static [[u8; 32]] {
+        if self == Protection::Checksum { &[] } else { KEYS }
     }
 }
 
@@ -60,7 +64,7 @@ pub struct MessageStream {
 
 impl MessageStream {
     pub fn new(protection: Protection) -> MessageStream {
-        let sealer = Sealer::new(LABEL, protection.keys(), 0, 4).unwrap();
+        let sealer = Sealer::new(LABEL, protection.opener_keys(), 0, 4).unwrap();
         let (writer, opener) = if protection == Protection::Noise {
             let (offer, bytes) = sealer.offer(Purpose::Messages, (OPENER.0, 1), 2).unwrap();
             let (preamble, rest) = bytes.split_first_chunk().unwrap();
@@ -69,9 +73,9 @@ impl MessageStream {
             (offer.finish(reply[..].try_into().unwrap()).unwrap().sealer, accepted.opener)
         } else {
             let (mut writer, preamble) =
-                sealer.begin_salted(Purpose::Messages, (OPENER.0, 1), [3; 16], None).unwrap();
+                sealer.begin_salted(Purpose::Messages, (OPENER.0, 1), [3; 16]).unwrap();
             let mut first = sealer.seal_frame(&mut writer, &plain(OPENER, 0, &[])).unwrap().split_off(4);
-            (writer, sealer.open_salted(&Preamble::decode(&preamble).unwrap(), None, &mut first).unwrap())
+            (writer, sealer.open_salted(&Preamble::decode(&preamble).unwrap(), &mut first).unwrap())
         };
         MessageStream { sealer, writer, frames: Frames::new(opener, FRAME_BYTES_MAX) }
     }
@@ -128,17 +132,17 @@ pub fn handshake(
 ) -> Handshaken {
     let (sockets, _, runtime) = &*HOST;
     let _timers = runtime.enter();
-    let shared = without_driver(sockets, protection.keys());
+    let sender = without_driver(sockets, protection.opener_keys());
+    let shared = without_driver(sockets, protection.acceptor_keys());
     let id = shared.with(|gossip, _| gossip.id()).unwrap();
     let (mut socket, mut network) = duplex(1 << 20);
     let mut opener = pin!(async {
         let purpose = if is_for_messages { Purpose::Messages } else { Purpose::Gossip };
-        let to = StreamReceiver { id, has_noise: protection == Protection::Noise };
         let Opened { mut sealer, inbound, unsent } =
-            open(&shared, &mut socket, purpose, OPENER, to).await.ok()?;
-        let first = shared.sealer.seal_frame(&mut sealer, &plain(OPENER, 0, &[1])).ok()?;
+            open(&sender, &mut socket, purpose, OPENER, id).await.ok()?;
+        let first = sender.sealer.seal_frame(&mut sealer, &plain(OPENER, 0, &[1])).ok()?;
         socket.write_all(&[unsent, first].concat()).await.ok()?;
-        inbound.read_first(&shared, &mut socket, FRAME_BYTES_MAX).await.ok()
+        inbound.read_first(&sender, &mut socket, FRAME_BYTES_MAX).await.ok()
     });
     assert!(poll_once(opener.as_mut()).is_none(), "the opener waits for an answer");
     let (mut offer, mut answer) = (Vec::with_capacity(256), Vec::new());

@@ -318,9 +318,8 @@ async fn connect(messages: &Messages, to: &Peer) -> Option<Connected> {
     let mut socket = socket::connect(to.address).await.ok()?;
     tune_stream(&socket);
     let me = lock(&messages.messenger).id();
-    let receiver = shared.with(|gossip, _| gossip.stream_receiver(to.id)).ok()?;
     let Opened { mut sealer, inbound, mut unsent } =
-        handshake::open(shared, &mut socket, Purpose::Messages, me, receiver).await.ok()?;
+        handshake::open(shared, &mut socket, Purpose::Messages, me, to.id).await.ok()?;
     if !sealer.is_noise() {
         shared.sealer.append_frame(&mut sealer, &[&messages.header(me), &hello()], &mut unsent).ok()?;
         socket.write_all(&unsent).await.ok()?;

@@ -24,10 +24,6 @@ impl Cipher {
         Cipher { key: *key, is_noise: true }
     }
 
-    pub(super) fn is_noise(&self) -> bool {
-        self.is_noise
-    }
-
     /// Encrypts `text` in place and returns the tag, which also covers `aad`. A counter must never be reused
     /// with the same key. Returns `None` if `text` exceeds 256 GiB.
     pub(super) fn encrypt(&self, counter: u64, about: &[u8], text: &mut [u8]) -> Option<[u8; TAG_BYTES]> {

@@ -36,8 +36,7 @@ pub(crate) use chunk::ChunkSealer;
 use cipher::{Cipher, TAG_BYTES};
 pub(crate) use handshake::{OFFER_BYTES, REPLY, REPLY_BYTES};
 pub(crate) use key::Key;
-pub(crate) use preamble::{Handshake, PREAMBLE_BYTES, Preamble, Purpose};
-pub(crate) use salted::Salt;
+pub(crate) use preamble::{PREAMBLE_BYTES, Preamble, Purpose};
 pub(crate) use stream::{FrameOpener, FrameSealer, Session, StreamKeys};
 use window::Window;
 
@@ -106,7 +105,6 @@ struct KeyRing {
     offers: u64,
     /// Replay windows for the Noise handshakes of peers.
     openers: Peers,
-    salts: salted::Salts,
 }
 
 impl Sealer {
@@ -130,7 +128,6 @@ impl Sealer {
                 peers: Peers::new(peers_max),
                 offers: counter,
                 openers: Peers::new(peers_max),
-                salts: salted::Salts::default(),
             }))
         };
         let label_hash = wire::label_hash(label);

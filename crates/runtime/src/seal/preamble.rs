@@ -34,12 +34,12 @@ impl Purpose {
 
 /// The handshake that a preamble starts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Handshake {
+pub(super) enum Handshake {
     /// `receiver` is 0 if the opener does not know which member has the address. `counter` numbers the
     /// opener's handshakes.
     Noise { receiver: u64, counter: u64 },
     /// For clusters without keys. The salt is part of the wire format, but receivers ignore it.
-    Salted { sealed: bool, salt: [u8; 16] },
+    Salted { salt: [u8; 16] },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,13 +49,13 @@ pub(crate) struct Preamble {
     /// The port that the sender listens on, as opposed to the connection's source port.
     pub(crate) port: u16,
     pub(crate) id: u64,
-    pub(crate) handshake: Handshake,
+    pub(super) handshake: Handshake,
 }
 
 impl Preamble {
     /// Whether the sender has cluster keys.
     pub(crate) fn is_sealed(&self) -> bool {
-        !matches!(self.handshake, Handshake::Salted { sealed: false, .. })
+        matches!(self.handshake, Handshake::Noise { .. })
     }
 
     pub(crate) fn encode(&self) -> [u8; PREAMBLE_BYTES] {
@@ -64,7 +64,7 @@ impl Preamble {
                 [GOSSIP_NOISE, MESSAGES_NOISE],
                 (u128::from(counter) << 64 | u128::from(receiver)).to_le_bytes(),
             ),
-            Handshake::Salted { salt, .. } => ([GOSSIP_SALTED, MESSAGES_SALTED], salt),
+            Handshake::Salted { salt } => ([GOSSIP_SALTED, MESSAGES_SALTED], salt),
         };
         let kind = if self.purpose == Purpose::Gossip { kinds[0] } else { kinds[1] };
         let mut bytes = [0; PREAMBLE_BYTES];
@@ -87,9 +87,7 @@ impl Preamble {
                 receiver: u64::from_le_bytes(*rest.first_chunk()?),
                 counter: u64::from_le_bytes(*rest.last_chunk()?),
             },
-            (GOSSIP_SALTED | MESSAGES_SALTED, 0 | 1) => {
-                Handshake::Salted { sealed: *sealed == 1, salt: rest.try_into().ok()? }
-            }
+            (GOSSIP_SALTED | MESSAGES_SALTED, 0) => Handshake::Salted { salt: rest.try_into().ok()? },
             _ => return None,
         };
         Some(Preamble {

@@ -67,7 +67,7 @@ impl FrameSealer {
 
     /// Whether frames are encrypted, as opposed to checksummed.
     pub(crate) fn is_noise(&self) -> bool {
-        self.keyed.as_ref().is_some_and(|(_, cipher)| cipher.is_noise())
+        self.keyed.is_some()
     }
 }
 
@@ -78,7 +78,7 @@ impl FrameOpener {
 
     /// Whether frames are encrypted, as opposed to checksummed.
     pub(crate) fn is_noise(&self) -> bool {
-        self.keyed.as_ref().is_some_and(|(_, cipher)| cipher.is_noise())
+        self.keyed.is_some()
     }
 
     /// Whether the cluster key that authenticated this direction was removed.

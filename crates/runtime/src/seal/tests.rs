@@ -351,18 +351,15 @@ fn a_stream_stops_with_the_removal_of_its_key_and_stays_closed() {
 }
 
 #[test]
-fn a_salted_stream_is_taken_once_and_its_answers_only_by_its_opener() {
-    let (a, b) = (sealer("x", &[KEY]), sealer("x", &[OTHER, KEY]));
-    let (mut out, preamble) = a.begin_salted(Purpose::Messages, (1, 7), [1; 16], None).unwrap();
-    let (preamble, wire) = (Preamble::decode(&preamble).unwrap(), frame(&a, &mut out, &plain(1, b"hi")));
-    let take = |by: &Sealer| by.open_salted(&preamble, None, &mut wire.clone()).err();
-    assert_eq!([take(&b), take(&b)], [None, Some(Cause::Replay)]);
-    assert_eq!([take(&sealer("x", &[OTHER])), take(&sealer("x", &[]))], [Some(Cause::Unauthentic); 2]);
-
-    let (mut back, preamble) = b.begin_salted(Purpose::Gossip, (2, 8), [2; 16], Some([1; 16])).unwrap();
-    let (preamble, wire) = (Preamble::decode(&preamble).unwrap(), frame(&b, &mut back, &plain(2, b"yes")));
-    a.set_keys(&[KEY, OTHER]).unwrap();
-    let opens = |answers| a.open_salted(&preamble, answers, &mut wire.clone()).is_ok();
-    assert_eq!([opens(Some([1; 16])), opens(Some([9; 16])), opens(None)], [true, false, false]);
-    assert!(a.begin_salted(Purpose::Gossip, (0, 7), [1; 16], None).is_err());
+fn only_members_without_keys_use_the_salted_handshake() {
+    let (keyless, keyed) = (sealer("x", &[]), sealer("x", &[KEY]));
+    assert!(keyed.begin_salted(Purpose::Messages, (1, 7), [1; 16]).is_err());
+    let (mut out, mut bytes) = keyless.begin_salted(Purpose::Messages, (1, 7), [1; 16]).unwrap();
+    let (preamble, wire) = (Preamble::decode(&bytes).unwrap(), frame(&keyless, &mut out, &plain(1, b"hi")));
+    let rejection = |by: &Sealer| by.open_salted(&preamble, &mut wire.clone()).err();
+    assert_eq!(rejection(&keyless), None);
+    assert_eq!(rejection(&keyed), Some(Cause::Unauthentic));
+    assert_eq!(rejection(&sealer("y", &[])), Some(Cause::Label));
+    bytes[1] = 1;
+    assert_eq!(Preamble::decode(&bytes), None, "a salted preamble that claims to have keys");
 }

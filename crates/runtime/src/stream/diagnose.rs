@@ -4,7 +4,6 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use hearsay_proto::gossip::StreamReceiver;
 use hearsay_proto::member::MemberId;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -48,7 +47,7 @@ impl Streams {
         // ready alone.
         let before = self.shared.evidence.answerer(connected_at, to);
         let was_late = matches!(before, Some((_, Answerer::Still | Answerer::EmptyProxy)));
-        match timeout(if was_late { LATE_TIMEOUT } else { TIMEOUT }, self.answer_of(socket, to)).await {
+        match timeout(if was_late { LATE_TIMEOUT } else { TIMEOUT }, self.answer_of(socket)).await {
             Ok(Ok(())) => Answerer::Member,
             Ok(Err(Failure::Refused)) => explain_close(to, connected_at.elapsed()).await,
             Ok(Err(Failure::Mismatch(mismatch))) => Answerer::Other(mismatch),
@@ -60,14 +59,12 @@ impl Streams {
     }
 
     /// Sends INQUIRY and waits for NOTED.
-    async fn answer_of(&self, mut socket: TcpStream, to: SocketAddr) -> Result<(), Failure> {
-        let known =
-            self.shared.with(|gossip, _| (gossip.id(), gossip.inquiry(), gossip.stream_receiver_at(to)));
-        let (me, plain, recorded) = known.map_err(|_| Failure::Refused)?;
+    async fn answer_of(&self, mut socket: TcpStream) -> Result<(), Failure> {
+        let known = self.shared.with(|gossip, _| (gossip.id(), gossip.inquiry()));
+        let (me, plain) = known.map_err(|_| Failure::Refused)?;
         // Any member that currently has the address may respond.
-        let anyone = StreamReceiver { id: MemberId::NONE, ..recorded };
         let Opened { sealer, inbound, unsent } =
-            handshake::open(&self.shared, &mut socket, Purpose::Gossip, me, anyone).await?;
+            handshake::open(&self.shared, &mut socket, Purpose::Gossip, me, MemberId::NONE).await?;
         let (mut read, half) = socket.into_split();
         let mut writer = Writer { half, sealer, unsent };
         self.write_frame(&mut writer, &plain).await.map_err(|_| Failure::Refused)?;

@@ -1,25 +1,17 @@
 //! Runs the handshake of a gossip or message stream on its socket (`H1` to `H3`).
 
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use hearsay_proto::gossip::{SaltedVerdict, StreamReceiver};
 use hearsay_proto::member::MemberId;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::read::read_sealed;
-use crate::metrics::Count;
 use crate::seal::{
-    Cause, FrameOpener, FrameSealer, Handshake, Mismatch, OFFER_BYTES, PREAMBLE_BYTES, Preamble, Purpose,
-    REPLY, REPLY_BYTES, Salt, Session,
+    Cause, FrameOpener, FrameSealer, Mismatch, OFFER_BYTES, PREAMBLE_BYTES, Preamble, Purpose, REPLY,
+    REPLY_BYTES, Session,
 };
 use crate::shared::Shared;
-
-/// Longest first frame of a salted stream that is read before its sender has answered a challenge. An INQUIRY
-/// fits.
-const UNCHALLENGED_BYTES_MAX: usize = 512;
-/// Longest pause between two checks for the answer to a challenge.
-const CHECK_INTERVAL_MAX: Duration = Duration::from_millis(50);
 
 /// Why the opener's handshake failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,7 +28,7 @@ pub(crate) enum Failure {
 pub(crate) enum Inbound {
     Ready(FrameOpener),
     /// The acceptor of a salted stream has not sent its preamble yet.
-    AfterPreamble(Salt),
+    AfterPreamble,
 }
 
 /// An outgoing stream that is ready for its first frame.
@@ -65,16 +57,16 @@ pub(crate) async fn open(
     socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
     purpose: Purpose,
     me: MemberId,
-    to: StreamReceiver,
+    to: MemberId,
 ) -> Result<Opened, Failure> {
     let sender = (me.0, shared.local.port());
-    if !shared.sealer.has_keys() || !to.has_noise {
+    if !shared.sealer.has_keys() {
         let salt = random_salt().ok_or(Failure::Refused)?;
         let (sealer, preamble) =
-            shared.sealer.begin_salted(purpose, sender, salt, None).map_err(|_| Failure::Refused)?;
-        return Ok(Opened { sealer, inbound: Inbound::AfterPreamble(salt), unsent: preamble.to_vec() });
+            shared.sealer.begin_salted(purpose, sender, salt).map_err(|_| Failure::Refused)?;
+        return Ok(Opened { sealer, inbound: Inbound::AfterPreamble, unsent: preamble.to_vec() });
     }
-    let (offer, bytes) = shared.sealer.offer(purpose, sender, to.id.0).map_err(|_| Failure::Refused)?;
+    let (offer, bytes) = shared.sealer.offer(purpose, sender, to.0).map_err(|_| Failure::Refused)?;
     socket.write_all(&bytes).await.map_err(|_| Failure::Refused)?;
     let mut reply = [0; REPLY_BYTES];
     let (start, rest) = reply.split_first_chunk_mut::<PREAMBLE_BYTES>().ok_or(Failure::Refused)?;
@@ -101,12 +93,12 @@ impl Inbound {
                 shared.sealer.open_frame(&mut opener, &mut frame).map_err(|cause| refused(shared, cause))?;
                 Ok((opener, frame))
             }
-            Inbound::AfterPreamble(salt) => {
+            Inbound::AfterPreamble => {
                 let mut bytes = [0; PREAMBLE_BYTES];
                 read_answer(socket, &mut bytes).await?;
                 let preamble = check_answer(shared, &bytes)?;
                 let mut frame = read_sealed(shared, socket, frame_bytes_max).await.ok_or(Failure::Refused)?;
-                let opener = shared.sealer.open_salted(&preamble, Some(salt), &mut frame);
+                let opener = shared.sealer.open_salted(&preamble, &mut frame);
                 Ok((opener.map_err(|cause| refused(shared, cause))?, frame))
             }
         }
@@ -155,7 +147,7 @@ pub(crate) async fn accept(
         return None;
     }
     let mut offer = [0; OFFER_BYTES];
-    if matches!(preamble.handshake, Handshake::Noise { .. }) {
+    if preamble.is_sealed() {
         socket.read_exact(&mut offer).await.ok()?;
     }
     if let Some(mismatch) = shared.sealer.mismatch_of(&preamble) {
@@ -169,56 +161,19 @@ pub(crate) async fn accept(
         }
     }
     let me = shared.with(|gossip, _| gossip.id()).ok()?;
-    let Handshake::Salted { salt, sealed } = preamble.handshake else {
+    if preamble.is_sealed() {
         let (session, unsent) = shared.sealer.reply(&preamble, &offer, me.0).map_err(count).ok()?;
         return Some(Accepted { from, session, unsent, first: None });
-    };
+    }
 
-    let sender = MemberId(preamble.id);
-    let length = socket.read_u32_le().await.ok()?;
-    if sealed && length as usize > UNCHALLENGED_BYTES_MAX {
-        challenge(shared, sender).await?;
-    }
-    let length = length.to_le_bytes();
-    let mut first = read_sealed(shared, &mut length.chain(&mut *socket), frame_bytes_max).await?;
-    let opener = shared.sealer.open_salted(&preamble, None, &mut first).map_err(count).ok()?;
-    let own = (me.0, shared.local.port());
-    let (mut sealer, unsent) =
-        shared.sealer.begin_salted(Purpose::Gossip, own, random_salt()?, Some(salt)).ok()?;
-    if sealed {
-        if let Some(noted) = shared.with(|gossip, now| gossip.answer_inquiry(now, &first)).ok()? {
-            let frame = shared.sealer.seal_frame(&mut sealer, &noted).ok()?;
-            let _ = socket.write_all(&[&unsent[..], &frame].concat()).await;
-            return None;
-        }
-        challenge(shared, sender).await?;
-        if opener.is_removed() {
-            return None;
-        }
-    }
+    let mut first = read_sealed(shared, socket, frame_bytes_max).await?;
+    let opener = shared.sealer.open_salted(&preamble, &mut first).map_err(count).ok()?;
+    let sender = (me.0, shared.local.port());
+    let (sealer, unsent) = shared.sealer.begin_salted(Purpose::Gossip, sender, random_salt()?).ok()?;
     Some(Accepted { from, session: Session { sealer, opener }, unsent: unsent.to_vec(), first: Some(first) })
 }
 
-/// Waits until this process has shown that it is running and lacks the Noise handshake. None if it has that
-/// handshake.
-async fn challenge(shared: &Shared, sender: MemberId) -> Option<()> {
-    let mut pause = Duration::from_millis(1);
-    loop {
-        match shared.with(|gossip, now| gossip.check_salted(now, sender)).ok()? {
-            SaltedVerdict::Accept => return Some(()),
-            SaltedVerdict::Reject => {
-                shared.counters.dropped_replay.one();
-                return None;
-            }
-            SaltedVerdict::Challenged => shared.wake.set(),
-            SaltedVerdict::Wait => {}
-        }
-        tokio::time::sleep(pause).await;
-        pause = (2 * pause).min(CHECK_INTERVAL_MAX);
-    }
-}
-
-fn random_salt() -> Option<Salt> {
+fn random_salt() -> Option<[u8; 16]> {
     let mut salt = [0; 16];
     getrandom::fill(&mut salt).ok().map(|()| salt)
 }

@@ -1,8 +1,6 @@
 use hearsay_proto::config::Config;
-use hearsay_proto::gossip::Gossip;
 use hearsay_proto::member::{Generation, HAS_NOISE, Incarnation, Liveness, Member, MemberId, Profile, Tags};
-use hearsay_proto::output::Output;
-use hearsay_proto::wire::{self, AckFlags, Framing, Header, Message};
+use hearsay_proto::wire;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -43,11 +41,23 @@ impl End {
         self.streams.shared.local
     }
 
+    fn id(&self) -> MemberId {
+        self.streams.shared.with(|gossip, _| gossip.id()).unwrap()
+    }
+
+    /// Adds a live member with the capability bits in `revision` to the roster.
+    fn add_peer(&self, address: SocketAddr, revision: u64) {
+        let (name, generation, tags) = (Arc::from("peer"), Generation(1), Tags::new());
+        let profile = Arc::new(Profile { name, generation, id: MemberId(77), revision, address, tags });
+        let peer = Member { profile, incarnation: Incarnation(0), liveness: Liveness::Alive };
+        self.streams.shared.with(|gossip, now| gossip.adopt(now, &[peer])).unwrap();
+    }
+
     /// Builds an unsealed frame from this member.
     fn plain(&self, body: usize) -> Vec<u8> {
         let mut bytes = vec![1, 0];
         bytes.extend_from_slice(&wire::label_hash("x").to_le_bytes());
-        bytes.extend_from_slice(&self.streams.shared.with(|gossip, _| gossip.id()).unwrap().0.to_le_bytes());
+        bytes.extend_from_slice(&self.id().0.to_le_bytes());
         bytes.resize(12 + body, 0x5a);
         bytes
     }
@@ -263,121 +273,34 @@ async fn idle_connections_are_evicted_and_a_member_at_the_same_address_gets_in()
     assert!(health.findings.iter().any(|found| found.code == "idle-connections" && !found.own));
 }
 
-/// A process that speaks the salted handshake with keys, as members without the Noise handshake do.
-const OLDER: MemberId = MemberId(77);
-
-impl End {
-    fn gossip<R>(&self, f: impl FnOnce(&mut Gossip, hearsay_proto::time::Now) -> R) -> R {
-        self.streams.shared.with(f).unwrap()
-    }
-
-    fn meet(&self, address: SocketAddr, revision: u64) {
-        let (name, generation, tags) = (Arc::from("older"), Generation(1), Tags::new());
-        let profile = Arc::new(Profile { name, generation, id: OLDER, revision, address, tags });
-        self.gossip(|gossip, now| {
-            gossip.adopt(now, &[Member { profile, incarnation: Incarnation(0), liveness: Liveness::Alive }]);
-        });
-    }
-
-    /// The sequence number of the next PING that this member sends.
-    async fn challenge(&self) -> u32 {
-        let ping = |gossip: &mut Gossip, now| loop {
-            let mut bytes = Vec::new();
-            match gossip.poll_output(now, &mut bytes) {
-                Output::Wait(_) => return None,
-                Output::Transmit { .. } => {
-                    let limits = wire::Limits { value_bytes_max: 1 << 20 };
-                    for message in wire::decode(&bytes, &limits, Framing::Datagram).unwrap().messages {
-                        if let Message::Ping { seq, .. } = message {
-                            return Some(seq);
-                        }
-                    }
-                }
-                _ => {}
-            }
-        };
-        loop {
-            if let Some(seq) = self.gossip(ping) {
-                return seq;
-            }
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    }
-}
-
-fn of_older(message: &Message, framing: Framing) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    wire::begin(&Header::new(wire::label_hash(&Config::lan().label), OLDER), &mut bytes);
-    assert!(wire::encode_message(message, &mut bytes, framing));
-    bytes
-}
-
-async fn open_salted(to: &End, message: &Message) -> TcpStream {
-    let sealer = crate::seal::Sealer::new("x", &[KEY], 0, 1).unwrap();
-    let (mut by, preamble) = sealer.begin_salted(Purpose::Gossip, (OLDER.0, 1), [1; 16], None).unwrap();
-    let frame = sealer.seal_frame(&mut by, &of_older(message, Framing::Frame)).unwrap();
-    let mut socket = TcpStream::connect(to.address()).await.unwrap();
-    socket.write_all(&[&preamble[..], &frame].concat()).await.unwrap();
-    socket
-}
-
-async fn rest_of(mut socket: TcpStream) -> Vec<u8> {
-    let mut answer = Vec::new();
-    let _ = timeout(4 * PROOF_TIMEOUT, socket.read_to_end(&mut answer)).await.unwrap();
-    answer
-}
-
 #[tokio::test]
-async fn the_salted_handshake_is_rejected_from_new_unknown_and_silent_processes() {
-    let mut ends = [end(&[KEY]), end(&[KEY]), end(&[KEY])];
-    let nowhere = SocketAddr::from(([127, 0, 0, 1], 1));
-    ends[0].meet(nowhere, HAS_NOISE);
-    ends[1].meet(nowhere, 0);
-    let mut sockets = Vec::new();
-    for end in &ends {
-        sockets.push(open_salted(end, &Message::NoStream).await);
-    }
-    for (end, socket) in ends.iter_mut().zip(sockets) {
-        assert_eq!(rest_of(socket).await, []);
-        assert!(end.events.try_recv().is_err());
+async fn a_member_with_keys_rejects_the_salted_handshake() {
+    for claims_keys in [0, 1] {
+        let (a, mut b) = (end(&[]), end(&[KEY]));
+        let (id, sealer) = (a.id(), &a.streams.shared.sealer);
+        let (mut by, mut preamble) = sealer.begin_salted(Purpose::Gossip, (id.0, 1), [1; 16]).unwrap();
+        preamble[1] = claims_keys;
+        let frame = sealer.seal_frame(&mut by, &a.plain(1)).unwrap();
+        let mut socket = TcpStream::connect(b.address()).await.unwrap();
+        socket.write_all(&[&preamble[..], &frame].concat()).await.unwrap();
+        let mut response = Vec::new();
+        let _ = timeout(4 * PROOF_TIMEOUT, socket.read_to_end(&mut response)).await.unwrap();
+        assert_eq!((response, b.host().dropped_unauthentic), (vec![], 1));
+        assert!(b.events.try_recv().is_err());
     }
 }
 
 #[tokio::test]
-async fn the_salted_handshake_is_accepted_from_an_older_member_that_answers_a_challenge() {
-    let (mut b, at) = (end(&[KEY]), SocketAddr::from(([127, 0, 0, 1], 1)));
-    b.meet(at, 0);
-    let _socket = open_salted(&b, &Message::NoStream).await;
-    let seq = timeout(PROOF_TIMEOUT, b.challenge()).await.unwrap();
-    assert!(b.events.try_recv().is_err());
-    let ack = of_older(&Message::Ack { seq, flags: AckFlags::default(), origin: None }, Framing::Datagram);
-    b.gossip(|gossip, now| gossip.handle_datagram(now, at, &ack));
-    b.accepted().await;
-    assert_eq!(b.frame().await, of_older(&Message::NoStream, Framing::Frame));
-}
-
-#[tokio::test]
-async fn a_salted_inquiry_is_answered_without_reaching_the_state_machine() {
-    let mut b = end(&[KEY]);
-    let socket = open_salted(&b, &Message::Inquiry { name: Arc::from("older"), address: b.address() }).await;
-    let answer = rest_of(socket).await;
-    let (preamble, frame) = answer.split_first_chunk().unwrap();
-    let (preamble, mut frame) = (crate::seal::Preamble::decode(preamble).unwrap(), frame[4..].to_vec());
-    b.streams.shared.sealer.open_salted(&preamble, Some([1; 16]), &mut frame).unwrap();
-    assert!(b.gossip(|gossip, _| gossip.is_inquiry_ack(&frame)));
-    assert!(b.events.try_recv().is_err());
-}
-
-#[tokio::test]
-async fn the_record_selects_the_handshake_and_a_failure_does_not_change_it() {
-    for (revision, first_byte) in [(None, 2), (Some(HAS_NOISE), 2), (Some(0), 1)] {
+async fn a_member_with_keys_offers_only_noise_even_after_a_failure() {
+    const NOISE_OFFER: u8 = 2;
+    for revision in [None, Some(HAS_NOISE), Some(0)] {
         let (mut a, listener) = (end(&[KEY]), TcpListener::bind("127.0.0.1:0").await.unwrap());
         let at = listener.local_addr().unwrap();
-        revision.into_iter().for_each(|revision| a.meet(at, revision));
+        revision.into_iter().for_each(|revision| a.add_peer(at, revision));
         for stream in [2, 4] {
             let frames = a.open(stream, at);
             frames.send(a.plain(1)).await.unwrap();
-            assert_eq!(listener.accept().await.unwrap().0.read_u8().await.unwrap(), first_byte);
+            assert_eq!(listener.accept().await.unwrap().0.read_u8().await.unwrap(), NOISE_OFFER);
             while !matches!(a.next().await, StreamEvent::Closed(_)) {}
         }
     }
