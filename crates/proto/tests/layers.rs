@@ -244,7 +244,7 @@ fn crates_depend_downward_only() {
         ("explore", &["hearsay-base", "hearsay-locks"][..]),
         ("proto", &["hearsay-base", "hearsay-locks"][..]),
         ("messages", &["hearsay-base", "hearsay-proto"][..]),
-        ("runtime", &["hearsay-locks", "hearsay-messages", "hearsay-proto"][..]),
+        ("runtime", &["hearsay-base", "hearsay-locks", "hearsay-messages", "hearsay-proto"][..]),
         ("bench", &["hearsay-proto"][..]),
         ("sim-core", &["hearsay-locks", "hearsay-messages", "hearsay-proto"][..]),
         ("sim", &["hearsay-locks", "hearsay-messages", "hearsay-proto", "hearsay-sim-core"][..]),

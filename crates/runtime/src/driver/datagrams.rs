@@ -90,7 +90,7 @@ impl Driver {
         }
         let now = Instant::now();
         self.reading_since.get_or_insert(now);
-        let mut left = if self.backoff.until(now).is_some() { 0 } else { most };
+        let mut left = if self.socket_errors.until(now).is_some() { 0 } else { most };
         let mut is_empty = left == 0;
         while left > 0 && !is_empty {
             let received = next(&self.udp, &mut buf);
@@ -131,7 +131,7 @@ impl Driver {
     fn received(&mut self, received: Received, buf: &mut [u8]) -> bool {
         match received {
             Ok((bytes, from)) => {
-                self.backoff.works();
+                self.socket_errors.works();
                 self.shared.counters.datagrams_received.one();
                 self.shared.counters.datagram_bytes_received.add(bytes);
                 if let Some(datagram) = buf.get_mut(..bytes) {
@@ -144,7 +144,7 @@ impl Driver {
                 true
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                self.backoff.works();
+                self.socket_errors.works();
                 false
             }
             // Either an ICMP error for an earlier datagram, which some systems report here, or a broken
@@ -152,10 +152,10 @@ impl Driver {
             Err(error) => {
                 self.shared.counters.receive_errors.one();
                 let now = Instant::now();
-                if self.backoff.fails(now, error.kind()) {
+                if self.socket_errors.fails(now, error.kind()) {
                     self.shared.fail(format!("the UDP socket failed: {error}"));
                 }
-                self.backoff.until(now).is_none()
+                self.socket_errors.until(now).is_none()
             }
         }
     }

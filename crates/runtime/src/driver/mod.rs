@@ -31,8 +31,8 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use crate::listener::Listener;
 use crate::messages::{Messages, run_messenger};
-use crate::net::backoff::Backoff;
 use crate::net::socket::Udp;
+use crate::net::socket_errors::SocketErrors;
 use crate::os::poll::Alarm;
 use crate::shared::{Phase, Shared};
 use crate::storage::Writer;
@@ -77,7 +77,7 @@ pub(crate) struct Driver {
     messages: Arc<Messages>,
     listener: Arc<dyn Listener>,
     udp: Udp,
-    backoff: Backoff,
+    socket_errors: SocketErrors,
     streams: HashMap<StreamId, mpsc::Sender<Vec<u8>>>,
     stream_host: Streams,
     /// The store on disk, if there is one.
@@ -180,7 +180,7 @@ impl Driver {
             messages,
             listener,
             udp,
-            backoff: Backoff::default(),
+            socket_errors: SocketErrors::default(),
             streams: HashMap::new(),
             stream_host,
             writer,
@@ -288,7 +288,7 @@ impl Driver {
             return Woken::default();
         }
         let due = self.delayed.peek().map(|Reverse(delayed)| delayed.due);
-        let pause = self.backoff.until(Instant::now());
+        let pause = self.socket_errors.until(Instant::now());
         let send_again_at = (!self.send_queue.is_empty()).then(|| Instant::now() + SEND_RETRY_DELAY);
         let second = Some(self.second + SECOND_SLACK);
         let timers = [self.shared.instant(self.deadline), due, pause, send_again_at, second, self.lines.due]

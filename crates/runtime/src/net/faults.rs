@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use hearsay_base::Backoff;
 use tokio::sync::watch;
 
 use crate::sync::lock::lock;
@@ -14,7 +15,7 @@ use crate::sync::lock::lock;
 /// Maximum injected delay.
 pub const DELAY_MAX: Duration = Duration::from_secs(60);
 /// Simulated TCP retransmission timeout for a lost segment.
-const RESEND_DELAY: Duration = Duration::from_millis(200);
+const RESEND: Backoff = Backoff::new(Duration::from_millis(200), RESEND_MAX);
 /// Maximum total delay that simulated losses add to a frame.
 const RESEND_MAX: Duration = Duration::from_secs(6);
 
@@ -143,10 +144,10 @@ impl Faults {
             return Duration::ZERO;
         }
         let mut state = self.lock();
-        let (loss, mut held, mut wait) = (state.loss(way), Duration::ZERO, RESEND_DELAY);
+        let (loss, mut held, mut wait) = (state.loss(way), Duration::ZERO, RESEND.first());
         while held < RESEND_MAX && loss > 0.0 && state.roll() < loss {
             held += wait;
-            wait *= 2;
+            wait = RESEND.next(wait);
         }
         state.delay(way) + held.min(RESEND_MAX)
     }

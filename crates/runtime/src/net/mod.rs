@@ -1,11 +1,11 @@
 //! Sockets, address resolution, fault injection and connection bookkeeping.
 
-pub(crate) mod backoff;
 pub(crate) mod diagnostics;
 pub(crate) mod faults;
 pub(crate) mod interfaces;
 pub(crate) mod resolve;
 pub(crate) mod socket;
+pub(crate) mod socket_errors;
 pub(crate) mod unauthenticated;
 #[cfg(windows)]
 mod winsock;

@@ -11,6 +11,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use hearsay_base::Backoff;
 use hearsay_proto::gossip::LineEnd;
 use hearsay_proto::member::MemberId;
 use hearsay_proto::output::SeedCheck;
@@ -38,8 +39,7 @@ pub(crate) const ACCEPTED_MAX: usize = 128;
 /// Delay before connecting to new partners, so that a burst of joins is handled in one pass.
 const OPEN_DELAY: Duration = Duration::from_millis(10);
 /// Backoff for reconnecting. The first retries are quick, because the peer may not know a joining member yet.
-const RETRY_DELAY: Duration = Duration::from_millis(50);
-const AGAIN_MAX: Duration = Duration::from_secs(300);
+const RECONNECT: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(300));
 /// The opener replaces a connection at this interval, because gateways drop idle flows after a few minutes.
 const RENEW_INTERVAL: Duration = Duration::from_secs(180);
 /// The acceptor closes a connection at this age. A working opener would have replaced it earlier.
@@ -100,7 +100,7 @@ async fn hold(shared: Arc<Shared>, id: MemberId) {
 
 async fn hold_always(shared: &Shared, id: MemberId) {
     let mut line: Option<Line<'_>> = None;
-    let mut pause = RETRY_DELAY;
+    let mut pause = RECONNECT.first();
     loop {
         if let Some(to) = address_of(shared, id)
             && let Some(((end, key), connection)) = Box::pin(open(shared, to)).await
@@ -112,7 +112,7 @@ async fn hold_always(shared: &Shared, id: MemberId) {
         if let Some(held) = &mut line {
             match held.end_within(RENEW_INTERVAL).await {
                 None => {
-                    pause = RETRY_DELAY;
+                    pause = RECONNECT.first();
                     continue;
                 }
                 Some(how) => {
@@ -122,7 +122,7 @@ async fn hold_always(shared: &Shared, id: MemberId) {
             }
         }
         sleep(pause).await;
-        pause = (2 * pause).min(AGAIN_MAX);
+        pause = RECONNECT.next(pause);
     }
 }
 

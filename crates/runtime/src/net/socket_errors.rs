@@ -3,25 +3,26 @@
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
+use hearsay_base::Backoff;
+
 /// Consecutive errors that trigger a pause.
 const ERRORS_MAX: u32 = 64;
-const FIRST_DELAY: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
 /// Consecutive pauses before the socket is declared broken, which takes about four seconds.
 const TRIES_MAX: u32 = 11;
 
 /// A socket's errors since its last successful read.
 #[derive(Default)]
-pub(crate) struct Backoff {
+pub(crate) struct SocketErrors {
     errors: u32,
     tries: u32,
     until: Option<Instant>,
 }
 
-impl Backoff {
+impl SocketErrors {
     /// Resets the error count after a successful read.
     pub(crate) fn works(&mut self) {
-        *self = Backoff::default();
+        *self = SocketErrors::default();
     }
 
     /// Records an error. Returns true if the socket must be declared broken.
@@ -34,7 +35,7 @@ impl Backoff {
         if self.errors < ERRORS_MAX {
             return false;
         }
-        let pause = FIRST_DELAY.saturating_mul(1 << self.tries.min(TRIES_MAX)).min(PAUSE_MAX);
+        let pause = BACKOFF.delay(self.tries);
         self.errors = 0;
         self.tries += 1;
         self.until = Some(now + pause);
@@ -52,7 +53,7 @@ mod tests {
     use super::*;
 
     /// Records errors until a pause starts. Returns its length, and whether the socket is declared broken.
-    fn one_try(pause: &mut Backoff, now: Instant) -> (Duration, bool) {
+    fn one_try(pause: &mut SocketErrors, now: Instant) -> (Duration, bool) {
         let mut is_given_up = false;
         while pause.until(now).is_none() {
             is_given_up = pause.fails(now, ErrorKind::Other);
@@ -62,7 +63,7 @@ mod tests {
 
     #[test]
     fn pauses_grow_to_a_second_and_end() {
-        let (mut pause, mut now, mut pauses) = (Backoff::default(), Instant::now(), Vec::new());
+        let (mut pause, mut now, mut pauses) = (SocketErrors::default(), Instant::now(), Vec::new());
         for _ in 0..TRIES_MAX - 1 {
             let (length, is_given_up) = one_try(&mut pause, now);
             assert!(!is_given_up);
@@ -75,16 +76,16 @@ mod tests {
 
     #[test]
     fn datagrams_to_a_closed_port_never_stop_the_socket() {
-        let (mut pause, now) = (Backoff::default(), Instant::now());
+        let (mut pause, now) = (SocketErrors::default(), Instant::now());
         assert!(!(0..10 * ERRORS_MAX * TRIES_MAX).any(|_| pause.fails(now, ErrorKind::ConnectionReset)));
         assert_eq!(pause.until(now), None);
     }
 
     #[test]
     fn one_datagram_makes_up_for_all_errors() {
-        let (mut pause, now) = (Backoff::default(), Instant::now());
+        let (mut pause, now) = (SocketErrors::default(), Instant::now());
         for _ in 0..3 * TRIES_MAX {
-            assert_eq!(one_try(&mut pause, now), (FIRST_DELAY, false));
+            assert_eq!(one_try(&mut pause, now), (BACKOFF.first(), false));
             pause.works();
         }
         for _ in 0..ERRORS_MAX - 1 {
