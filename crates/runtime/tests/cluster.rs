@@ -3,6 +3,8 @@
 // Clippy allows these only inside test functions, but helpers of tests need them, too.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod common;
+
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -46,6 +48,7 @@ struct Member {
 }
 
 async fn member(options: Options) -> Member {
+    common::raise_descriptor_limit();
     let diary = Arc::new(Diary::default());
     Member { handle: start(options, diary.clone()).await.unwrap(), diary }
 }

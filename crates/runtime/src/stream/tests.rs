@@ -1,3 +1,6 @@
+#[path = "../../tests/common/mod.rs"]
+mod common;
+
 use hearsay_proto::config::Config;
 use hearsay_proto::member::{Generation, HAS_NOISE, Incarnation, Liveness, Member, MemberId, Profile, Tags};
 use hearsay_proto::wire;
@@ -258,6 +261,7 @@ async fn a_rotation_closes_own_streams_at_the_second_round_and_accepted_ones_at_
 
 #[tokio::test]
 async fn idle_connections_are_evicted_and_a_member_at_the_same_address_gets_in() {
+    common::raise_descriptor_limit();
     let (mut a, mut b) = (end(&[KEY]), end(&[KEY]));
     let mut idle = Vec::new();
     for _ in 0..PER_ADDRESS_MAX + 40 {

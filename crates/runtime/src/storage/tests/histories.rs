@@ -358,5 +358,6 @@ fn a_subfolder_of_another_cluster_is_left_alone_and_a_damaged_one_is_refused() {
     assert_eq!(places.filled().unwrap(), [1, 2]);
     places.disk(3).append(FILE, b"no store");
     let refused = open_in(&places, "test", false, DAY).err().unwrap().to_string();
-    assert!(refused.contains("damaged") && refused.contains(&format!("3/{FILE}")), "{refused}");
+    let file = places.path(3).join(FILE).display().to_string();
+    assert!(refused.contains("damaged") && refused.contains(&file), "{refused}");
 }
