@@ -3,7 +3,7 @@
 use napi_derive::napi;
 
 use crate::cluster::NativeCluster;
-use crate::convert::{JsError, millis, refused};
+use crate::convert::{JsError, js_error, millis};
 
 #[napi]
 impl NativeCluster {
@@ -11,7 +11,7 @@ impl NativeCluster {
     /// `'manual'`. Zero revokes the permission. Returns whether this member has no group yet.
     #[napi]
     pub fn permit_bootstrap(&self, timeout_ms: f64) -> Result<bool, JsError> {
-        self.update(|gossip, now| gossip.permit_bootstrap(now, millis(timeout_ms)))?.map_err(refused)
+        self.update(|gossip, now| gossip.permit_bootstrap(now, millis(timeout_ms)))?.map_err(js_error)
     }
 
     /// Lets this member bootstrap without waiting to be contacted by running members. For test clusters only.

@@ -17,20 +17,20 @@ use napi_derive::napi;
 pub type JsError = napi::Error<&'static str>;
 
 /// Converts a runtime error to a JavaScript error.
-pub fn refused(error: impl Into<Error>) -> JsError {
+pub fn js_error(error: impl Into<Error>) -> JsError {
     let error = error.into();
     JsError::new(error.code(), error.to_string())
 }
 
 /// Converts the error of a call to the member `name` into a JavaScript error that names the member.
-pub fn about(name: &str, error: impl Into<Error>) -> JsError {
+pub fn member_error(name: &str, error: impl Into<Error>) -> JsError {
     let error = error.into();
     let text = match &error {
         Error::Call(CallError::UnknownMember) => {
             format!("no member is called '{name}'; members() lists those that are")
         }
         Error::Call(CallError::Gone(how)) => format!("{name} {how}"),
-        _ => return refused(error),
+        _ => return js_error(error),
     };
     JsError::new(error.code(), text)
 }
@@ -126,7 +126,7 @@ impl StartOptions {
         config.label = self.cluster;
         for setting in self.settings.chunks_exact(2) {
             let [name, value] = setting else { continue };
-            config.set(name, value).map_err(|error| refused(CallError::Config(error)))?;
+            config.set(name, value).map_err(|error| js_error(CallError::Config(error)))?;
         }
         let keys = keys(&self.keys)?;
         Ok(Options {

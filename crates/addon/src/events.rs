@@ -17,7 +17,7 @@ pub const EVENTS_MAX: usize = 8_192;
 pub const BYTES_MAX: usize = 8 << 20;
 /// Maximum bytes of queued reliable messages. They have a separate, larger limit because they are already
 /// acknowledged to their senders.
-pub const MAIL_BYTES_MAX: usize = 64 << 20;
+pub const RELIABLE_BYTES_MAX: usize = 64 << 20;
 /// Capacity that an empty queue retains. A join needs far more memory than normal operation.
 const SPARE_BYTES: usize = 512;
 /// Coalesced changes are packed in batches of about this many bytes.
@@ -155,11 +155,11 @@ struct Inner {
     packed: Packed,
     drained: usize,
     /// Number of packed events that are not drained yet.
-    waiting: usize,
+    queued: usize,
     /// Count and total bytes of the queued reliable messages.
-    mail: (usize, usize),
+    reliable: (usize, usize),
     /// The newest change of each key that did not fit into the queue.
-    newest: BTreeMap<Key, Change>,
+    coalesced: BTreeMap<Key, Change>,
     /// Events dropped since the last [`Kind::Lagged`], excluding messages.
     dropped: u64,
     /// Changes replaced by a newer one of the same key since the last [`Kind::Lagged`].
@@ -195,7 +195,7 @@ impl EventQueue {
             }
         }
         if inner.watched.is_empty() {
-            inner.newest.clear();
+            inner.coalesced.clear();
         }
     }
 
@@ -211,7 +211,7 @@ impl EventQueue {
     /// Returns the number of queued events, and the total number lost.
     pub fn counts(&self) -> (usize, u64) {
         let inner = self.lock();
-        (inner.waiting + inner.newest.len(), inner.lost_total)
+        (inner.queued + inner.coalesced.len(), inner.lost_total)
     }
 
     /// Queues an event of the runtime.
@@ -291,7 +291,7 @@ impl EventQueue {
     }
 
     /// Requests a wakeup for messages in the inbox.
-    pub fn nudge(&self) -> Wake {
+    pub fn request_wake(&self) -> Wake {
         let mut inner = self.lock();
         if inner.closed { Wake::No } else { inner.wake() }
     }
@@ -324,9 +324,9 @@ impl EventQueue {
         if inner.closed || !inner.is_watched(&change.entry.key) || change.entry.is_reserved() {
             return Wake::No;
         }
-        if !inner.newest.is_empty() || inner.is_full() {
+        if !inner.coalesced.is_empty() || inner.is_full() {
             let key = Key::clone(&change.entry.key);
-            if inner.newest.insert(key, change).is_some() {
+            if inner.coalesced.insert(key, change).is_some() {
                 inner.merged += 1;
                 inner.lost_total += 1;
             }
@@ -342,7 +342,8 @@ impl EventQueue {
         if inner.closed {
             return Wake::No;
         }
-        let is_full = if kind == Kind::Mail { inner.mail.1 >= MAIL_BYTES_MAX } else { inner.is_full() };
+        let is_full =
+            if kind == Kind::Mail { inner.reliable.1 >= RELIABLE_BYTES_MAX } else { inner.is_full() };
         if is_full && kind.group() != "control" {
             *if kind.group() == "message" { &mut inner.messages_dropped } else { &mut inner.dropped } += 1;
             inner.lost_total += 1;
@@ -357,12 +358,12 @@ impl EventQueue {
     pub fn drain(&self, out: &mut [u8]) -> Drained {
         let mut inner = self.lock();
         inner.refill();
-        let (mut end, mut events, mut mail) = (0, 0, (0, 0));
+        let (mut end, mut events, mut reliable) = (0, 0, (0, 0));
         while let Some(length) =
             inner.packed.record_at(inner.drained + end).filter(|length| end + length <= out.len())
         {
             if inner.packed.kind_at(inner.drained + end) == Some(Kind::Mail as u8) {
-                mail = (mail.0 + 1, mail.1 + length);
+                reliable = (reliable.0 + 1, reliable.1 + length);
             }
             end += length;
             events += 1;
@@ -372,8 +373,11 @@ impl EventQueue {
             (Some(from), Some(to)) if end > 0 => {
                 to.copy_from_slice(from);
                 inner.drained += end;
-                inner.waiting = inner.waiting.saturating_sub(events);
-                inner.mail = (inner.mail.0.saturating_sub(mail.0), inner.mail.1.saturating_sub(mail.1));
+                inner.queued = inner.queued.saturating_sub(events);
+                inner.reliable = (
+                    inner.reliable.0.saturating_sub(reliable.0),
+                    inner.reliable.1.saturating_sub(reliable.1),
+                );
                 Drained::Bytes(end)
             }
             _ => match inner.packed.record_at(at) {
@@ -406,8 +410,9 @@ impl Inner {
     }
 
     fn is_full(&self) -> bool {
-        let (mail, mail_bytes) = self.mail;
-        self.waiting >= EVENTS_MAX + mail || self.packed.0.len() - self.drained >= BYTES_MAX + mail_bytes
+        let (reliable, reliable_bytes) = self.reliable;
+        self.queued >= EVENTS_MAX + reliable
+            || self.packed.0.len() - self.drained >= BYTES_MAX + reliable_bytes
     }
 
     fn wake(&mut self) -> Wake {
@@ -417,9 +422,9 @@ impl Inner {
     fn write(&mut self, kind: Kind, body: impl FnOnce(&mut Packed) -> &mut Packed) {
         let before = self.packed.0.len();
         self.packed.record(kind as u8, body);
-        self.waiting += 1;
+        self.queued += 1;
         if kind == Kind::Mail {
-            self.mail = (self.mail.0 + 1, self.mail.1 + self.packed.0.len() - before);
+            self.reliable = (self.reliable.0 + 1, self.reliable.1 + self.packed.0.len() - before);
         }
     }
 
@@ -432,9 +437,9 @@ impl Inner {
         self.drained = 0;
         self.packed.0.clear();
         self.packed.0.shrink_to(SPARE_BYTES);
-        (self.waiting, self.mail) = (0, (0, 0));
+        (self.queued, self.reliable) = (0, (0, 0));
         while self.packed.0.len() < CHUNK_BYTES {
-            let Some((_, change)) = self.newest.pop_first() else { break };
+            let Some((_, change)) = self.coalesced.pop_first() else { break };
             self.write(Kind::Changed, |w| w.change(&change));
         }
         if self.dropped > 0 || self.merged > 0 || self.messages_dropped > 0 {
@@ -479,10 +484,10 @@ mod tests {
         kinds
     }
 
-    fn drain_all(ring: &EventQueue) -> Vec<u8> {
+    fn drain_all(queue: &EventQueue) -> Vec<u8> {
         let (mut out, mut all) = (vec![0; 64 << 10], Vec::new());
         loop {
-            match ring.drain(&mut out) {
+            match queue.drain(&mut out) {
                 Drained::Bytes(0) => return all,
                 Drained::Bytes(n) => all.extend_from_slice(&out[..n]),
                 Drained::Needs(n) => out = vec![0; n],
@@ -492,26 +497,26 @@ mod tests {
 
     #[test]
     fn one_wake_until_all_is_drained() {
-        let ring = EventQueue::default();
-        assert_eq!(ring.event(Event::LeaveEnded), Wake::Now);
-        assert_eq!(ring.event(Event::Rejoined { dropped: 3 }), Wake::No);
+        let queue = EventQueue::default();
+        assert_eq!(queue.event(Event::LeaveEnded), Wake::Now);
+        assert_eq!(queue.event(Event::Rejoined { dropped: 3 }), Wake::No);
         let mut out = [0; 9];
-        assert_eq!(ring.drain(&mut out), Drained::Bytes(5));
-        assert_eq!(ring.event(Event::LeaveEnded), Wake::No, "not drained to the end yet");
-        assert_eq!(ring.drain(&mut out), Drained::Needs(13), "13 bytes do not fit into 9");
-        assert_eq!(kinds(&drain_all(&ring)), [Kind::Rejoined as u8, Kind::LeaveEnded as u8]);
-        assert_eq!(ring.event(Event::LeaveEnded), Wake::Now);
+        assert_eq!(queue.drain(&mut out), Drained::Bytes(5));
+        assert_eq!(queue.event(Event::LeaveEnded), Wake::No, "not drained to the end yet");
+        assert_eq!(queue.drain(&mut out), Drained::Needs(13), "13 bytes do not fit into 9");
+        assert_eq!(kinds(&drain_all(&queue)), [Kind::Rejoined as u8, Kind::LeaveEnded as u8]);
+        assert_eq!(queue.event(Event::LeaveEnded), Wake::Now);
     }
 
     #[test]
     fn a_full_ring_counts_what_it_drops_but_never_control_events() {
-        let ring = EventQueue::default();
+        let queue = EventQueue::default();
         for _ in 0..EVENTS_MAX + 10 {
-            let _ = ring.event(Event::Rejoined { dropped: 1 });
+            let _ = queue.event(Event::Rejoined { dropped: 1 });
         }
-        let _ = ring.event(Event::JoinEnded { joined: true });
-        assert_eq!(ring.counts(), (EVENTS_MAX + 1, 10));
-        let all = kinds(&drain_all(&ring));
+        let _ = queue.event(Event::JoinEnded { joined: true });
+        assert_eq!(queue.counts(), (EVENTS_MAX + 1, 10));
+        let all = kinds(&drain_all(&queue));
         assert_eq!(all.len(), EVENTS_MAX + 2);
         assert_eq!(all[EVENTS_MAX], Kind::JoinEnded as u8);
         assert_eq!(all[EVENTS_MAX + 1], Kind::Lagged as u8);
@@ -519,64 +524,68 @@ mod tests {
 
     #[test]
     fn a_slow_reader_gets_the_newest_value_of_every_key() {
-        let ring = EventQueue::default();
-        assert_eq!(ring.event(change("k", b"nobody watches")), Wake::No);
-        ring.watch("");
+        let queue = EventQueue::default();
+        assert_eq!(queue.event(change("k", b"nobody watches")), Wake::No);
+        queue.watch("");
         for i in 0..EVENTS_MAX as u32 {
-            let _ = ring.event(change("busy", &i.to_le_bytes()));
+            let _ = queue.event(change("busy", &i.to_le_bytes()));
         }
         for i in 0..100u32 {
-            let _ = ring.event(change("a", &i.to_le_bytes()));
-            let _ = ring.event(change("b", &i.to_le_bytes()));
+            let _ = queue.event(change("a", &i.to_le_bytes()));
+            let _ = queue.event(change("b", &i.to_le_bytes()));
         }
-        assert_eq!(ring.counts().1, 198);
-        let all = drain_all(&ring);
+        assert_eq!(queue.counts().1, 198);
+        let all = drain_all(&queue);
         let kinds = kinds(&all);
         assert_eq!(kinds.len(), EVENTS_MAX + 3, "two keys and the lag behind the ring");
         assert_eq!(kinds.last(), Some(&(Kind::Lagged as u8)));
-        let newest = [&[4, 0, 0, 0][..], &99u32.to_le_bytes()].concat();
-        assert_eq!(all.windows(8).filter(|w| *w == newest).count(), 3, "busy passed 99, a and b end there");
+        let coalesced = [&[4, 0, 0, 0][..], &99u32.to_le_bytes()].concat();
+        assert_eq!(
+            all.windows(8).filter(|w| *w == coalesced).count(),
+            3,
+            "busy passed 99, a and b end there"
+        );
     }
 
     #[test]
     fn only_watched_keys_are_packed() {
-        let ring = EventQueue::default();
+        let queue = EventQueue::default();
         for prefix in ["a", "ab", "ab", "abcd", "b/", "c"] {
-            ring.watch(prefix);
+            queue.watch(prefix);
         }
-        ring.unwatch("c");
-        ring.unwatch("ab");
+        queue.unwatch("c");
+        queue.unwatch("ab");
         let is_packed = |key| {
-            let _ = ring.event(change(key, b"1"));
-            !drain_all(&ring).is_empty()
+            let _ = queue.event(change(key, b"1"));
+            !drain_all(&queue).is_empty()
         };
         let packed = ["a", "ab", "abc", "abcde", "ac", "b", "b/", "b/1", "b0", "c", "d", ""].map(is_packed);
         assert_eq!(packed.map(u8::from), [1, 1, 1, 1, 1, 0, 1, 1, 0, 0, 0, 0]);
-        ring.watch("e");
-        ring.watch("e");
-        ring.unwatch("e");
+        queue.watch("e");
+        queue.watch("e");
+        queue.unwatch("e");
         assert!(is_packed("e"), "another watcher is left");
-        ring.unwatch("e");
+        queue.unwatch("e");
         assert!(!is_packed("e"));
-        ring.watch("");
+        queue.watch("");
         assert!(is_packed("d") && is_packed(""));
     }
 
     #[test]
     fn messages_that_find_no_room_are_counted_and_answers_say_so() {
-        let ring = EventQueue::default();
+        let queue = EventQueue::default();
         let payload = || hearsay_proto::output::Payload::new(Arc::from(&b"payload"[..]), 3);
         for _ in 0..EVENTS_MAX + 5 {
             let (from, topic) = (Arc::from("m1"), Arc::from("t"));
-            let _ = ring.event(Event::BroadcastReceived { from, topic, payload: payload() });
+            let _ = queue.event(Event::BroadcastReceived { from, topic, payload: payload() });
         }
-        let _ = ring.event(Event::BroadcastsLagged { dropped: 7 });
+        let _ = queue.event(Event::BroadcastsLagged { dropped: 7 });
         let status = hearsay_proto::wire::AnswerStatus::Ok;
         let answer =
             Event::AnswerReceived { query: 1, from: Arc::from("m1"), status, payload: Arc::from(&b"x"[..]) };
-        let _ = ring.event(answer);
-        let _ = ring.event(Event::QueryEnded { query: 1, silent: Vec::new(), gone: Vec::new() });
-        let all = drain_all(&ring);
+        let _ = queue.event(answer);
+        let _ = queue.event(Event::QueryEnded { query: 1, silent: Vec::new(), gone: Vec::new() });
+        let all = drain_all(&queue);
         let kinds = kinds(&all);
         assert_eq!(kinds.len(), EVENTS_MAX + 3);
         assert_eq!(kinds[EVENTS_MAX..], [Kind::Answer as u8, Kind::QueryEnded as u8, Kind::Lagged as u8]);
@@ -587,41 +596,41 @@ mod tests {
 
     #[test]
     fn mail_waits_for_a_slow_reader_and_takes_no_room_from_other_events() {
-        let ring = EventQueue::default();
-        let mail = |bytes: usize| Event::DirectReceived {
+        let queue = EventQueue::default();
+        let reliable = |bytes: usize| Event::DirectReceived {
             from: Arc::from("m1"),
             topic: Arc::from("t"),
             payload: hearsay_proto::output::Payload::new(Arc::from(vec![7; bytes]), 0),
         };
         for _ in 0..EVENTS_MAX * 3 {
-            let _ = ring.event(mail(10));
+            let _ = queue.event(reliable(10));
         }
-        let _ = ring.event(Event::Rejoined { dropped: 1 });
-        assert_eq!(ring.counts(), (EVENTS_MAX * 3 + 1, 0));
-        assert_eq!(kinds(&drain_all(&ring)).len(), EVENTS_MAX * 3 + 1);
+        let _ = queue.event(Event::Rejoined { dropped: 1 });
+        assert_eq!(queue.counts(), (EVENTS_MAX * 3 + 1, 0));
+        assert_eq!(kinds(&drain_all(&queue)).len(), EVENTS_MAX * 3 + 1);
         for _ in 0..70 {
-            let _ = ring.event(mail(1 << 20));
+            let _ = queue.event(reliable(1 << 20));
         }
-        assert_eq!(ring.counts(), (64, 6), "beyond 64 MiB it is dropped and counted");
+        assert_eq!(queue.counts(), (64, 6), "beyond 64 MiB it is dropped and counted");
     }
 
     #[test]
     fn an_event_longer_than_the_buffer_says_what_it_needs() {
-        let ring = EventQueue::default();
-        ring.watch("");
-        let _ = ring.event(change("k", &vec![7; 1 << 20]));
+        let queue = EventQueue::default();
+        queue.watch("");
+        let _ = queue.event(change("k", &vec![7; 1 << 20]));
         let mut out = vec![0; 1024];
-        let Drained::Needs(length) = ring.drain(&mut out) else { panic!("must not fit") };
+        let Drained::Needs(length) = queue.drain(&mut out) else { panic!("must not fit") };
         assert!(length > 1 << 20);
-        assert_eq!(ring.drain(&mut vec![0; length]), Drained::Bytes(length));
+        assert_eq!(queue.drain(&mut vec![0; length]), Drained::Bytes(length));
     }
 
     #[test]
     fn a_closed_ring_takes_nothing() {
-        let ring = EventQueue::default();
-        let _ = ring.event(Event::LeaveEnded);
-        ring.close();
-        assert_eq!(ring.event(Event::LeaveEnded), Wake::No);
-        assert_eq!(ring.drain(&mut [0; 64]), Drained::Bytes(0));
+        let queue = EventQueue::default();
+        let _ = queue.event(Event::LeaveEnded);
+        queue.close();
+        assert_eq!(queue.event(Event::LeaveEnded), Wake::No);
+        assert_eq!(queue.drain(&mut [0; 64]), Drained::Bytes(0));
     }
 }

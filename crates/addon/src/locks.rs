@@ -4,7 +4,7 @@ use hearsay_locks::types::{Presence, key_of};
 use napi_derive::napi;
 
 use crate::cluster::NativeCluster;
-use crate::convert::{JsError, millis, refused};
+use crate::convert::{JsError, js_error, millis};
 
 /// A lock voter. The optional fields are absent if this member has no record of the voter. `zone` is also
 /// absent without that tag.
@@ -35,7 +35,7 @@ impl NativeCluster {
     pub fn lock(&self, key: String, timeout_ms: f64) -> Result<f64, JsError> {
         let request =
             self.update(|gossip, now| gossip.lock(now, key_of(key.as_bytes()), millis(timeout_ms)))?;
-        Ok(request.map_err(refused)? as f64)
+        Ok(request.map_err(js_error)? as f64)
     }
 
     /// Releases a lock, or cancels the request for it.

@@ -12,7 +12,7 @@ use napi::bindgen_prelude::Function;
 use napi::threadsafe_function::{ThreadsafeFunction, ThreadsafeFunctionCallMode};
 use napi_derive::napi;
 
-use crate::convert::{JsError, StartOptions, millis, refused};
+use crate::convert::{JsError, StartOptions, js_error, millis};
 
 /// Bytes that encryption adds to a datagram.
 const SEALED_BYTES: usize = 24;
@@ -78,7 +78,7 @@ impl NativeSimulation {
         let options = options.into_options()?;
         let mut config = options.config;
         config.seal_bytes = if options.keys.is_empty() { CHECKSUM_BYTES } else { SEALED_BYTES };
-        config.check().map_err(|error| refused(CallError::Config(error)))?;
+        config.check().map_err(|error| js_error(CallError::Config(error)))?;
         let request = Request {
             members: settings.members as usize,
             seed: settings.seed as u64,
@@ -110,7 +110,7 @@ impl NativeSimulation {
         std::thread::Builder::new()
             .name("hearsay-sim".into())
             .spawn(simulate)
-            .map_err(|error| refused(Error::System(error)))?;
+            .map_err(|error| js_error(Error::System(error)))?;
         Ok(NativeSimulation { stop })
     }
 

@@ -7,7 +7,7 @@ use hearsay_proto::gossip::{UpdateObstacle, UpdateTtl, UpdateWrite, UpdateWritte
 use napi_derive::napi;
 
 use crate::cluster::{NativeCluster, check_memory};
-use crate::convert::{Copied, JsError, millis, refused};
+use crate::convert::{Copied, JsError, js_error, millis};
 use crate::text::VersionText;
 
 /// What a round of `state.update` is waiting for.
@@ -26,7 +26,7 @@ impl NativeCluster {
     /// Throws if the key or the length of a value is over its limit.
     #[napi]
     pub fn check_write(&self, key: String, bytes: f64) -> Result<(), JsError> {
-        self.read(|gossip, _| gossip.check_write(key.as_bytes(), bytes as usize))?.map_err(refused)
+        self.read(|gossip, _| gossip.check_write(key.as_bytes(), bytes as usize))?.map_err(js_error)
     }
 
     /// Like `lock`, for the lock of a state key. `LockLost` is also emitted if the update's round makes no
@@ -35,14 +35,14 @@ impl NativeCluster {
     pub fn lock_for_update(&self, key: String, timeout_ms: f64) -> Result<f64, JsError> {
         let key = key_of(key.as_bytes());
         let request = self.update(|gossip, now| gossip.lock_for_update(now, key, millis(timeout_ms)))?;
-        Ok(request.map_err(refused)? as f64)
+        Ok(request.map_err(js_error)? as f64)
     }
 
     /// Begins a round under the lock of this request. The event `UpdateAdvanced` follows when the value can
     /// be read.
     #[napi]
     pub fn begin_update(&self, request: f64, key: String) -> Result<(), JsError> {
-        self.update(|gossip, now| gossip.begin_update(now, request as u64, key.as_bytes()))?.map_err(refused)
+        self.update(|gossip, now| gossip.begin_update(now, request as u64, key.as_bytes()))?.map_err(js_error)
     }
 
     /// Returns the current value for a round to update.
@@ -50,7 +50,7 @@ impl NativeCluster {
     pub fn read_update(&self, request: f64, key: String) -> Result<Option<Copied<Arc<[u8]>>>, JsError> {
         let value =
             self.handle()?.write(|gossip, now| gossip.read_update(now, request as u64, key.as_bytes()));
-        Ok(value.map_err(refused)?.map(Copied))
+        Ok(value.map_err(js_error)?.map(Copied))
     }
 
     /// Writes a round's result or deletes the key, provided that the key's lock and the lock `fence` are
@@ -72,7 +72,7 @@ impl NativeCluster {
         let write = UpdateWrite { value: value.map(Arc::from), ttl, fence: fence.map(|fence| fence as u64) };
         let written =
             self.update(|gossip, now| gossip.write_update(now, request as u64, key.as_bytes(), write))?;
-        Ok(match written.map_err(refused)? {
+        Ok(match written.map_err(js_error)? {
             UpdateWritten::Yes => "written",
             UpdateWritten::LockLost => "lockLost",
             UpdateWritten::Fenced => "fenced",
@@ -127,7 +127,7 @@ impl NativeCluster {
                 _ => gossip.set(now, key, value, ttl_ms.map(|ms| ms as u64)),
             })
         })?;
-        Ok(written.transpose().map_err(refused)?.map(VersionText))
+        Ok(written.transpose().map_err(js_error)?.map(VersionText))
     }
 
     /// Like `delete`, but returns null without deleting unless the lock request `fence` is held.
@@ -136,7 +136,7 @@ impl NativeCluster {
         let deleted = self.update(|gossip, now| {
             gossip.holds_lock(now, fence as u64).then(|| gossip.delete(now, key.as_bytes()))
         })?;
-        Ok(deleted.transpose().map_err(refused)?.map(|written| written.is_some()))
+        Ok(deleted.transpose().map_err(js_error)?.map(|written| written.is_some()))
     }
 
     /// Describes the missing voters, if their absence blocks updates.

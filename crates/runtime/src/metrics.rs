@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use hearsay_proto::metrics::place;
 
-use crate::seal::Cause;
+use crate::seal::DropCause;
 
 /// Declares counters and gauges like `hearsay_proto::metrics`, but generates two structs: atomics for
 /// updating, and a plain snapshot for reading.
@@ -107,12 +107,12 @@ counters! {
 }
 
 impl Counters {
-    pub(crate) fn dropped(&self, cause: Cause) {
+    pub(crate) fn dropped(&self, cause: DropCause) {
         match cause {
-            Cause::Size => &self.dropped_size,
-            Cause::Label => &self.dropped_label,
-            Cause::Unauthentic => &self.dropped_unauthentic,
-            Cause::Replay => &self.dropped_replay,
+            DropCause::Size => &self.dropped_size,
+            DropCause::Label => &self.dropped_label,
+            DropCause::Unauthentic => &self.dropped_unauthentic,
+            DropCause::Replay => &self.dropped_replay,
         }
         .one();
     }

@@ -12,11 +12,11 @@ use tokio::sync::{Notify, watch};
 
 use crate::error::Error;
 use crate::metrics::Counters;
-use crate::net::diagnostics::Evidence;
+use crate::net::diagnostics::SocketDiagnostics;
 use crate::net::faults::Faults;
-use crate::net::unauthenticated::Unproven;
+use crate::net::unauthenticated::Unauthenticated;
 use crate::os::process::Process;
-use crate::os::sleep::slept;
+use crate::os::sleep::suspended_time;
 use crate::seal::Sealer;
 use crate::sync::fair_mutex::FairMutex;
 use crate::sync::lock::{lock, panic_text};
@@ -50,7 +50,7 @@ pub(crate) struct Shared {
     pub(crate) is_polling: AtomicBool,
     /// Notified about once a second, when the driver is awake anyway. Tasks use it instead of timers, to save
     /// wakeups.
-    pub(crate) second: Notify,
+    pub(crate) each_second: Notify,
     stopping: AtomicBool,
     failure: Mutex<Option<String>>,
     pub(crate) phase: watch::Sender<Phase>,
@@ -62,8 +62,8 @@ pub(crate) struct Shared {
     pub(crate) faults: Faults,
     pub(crate) sealer: Sealer,
     pub(crate) counters: Counters,
-    pub(crate) evidence: Evidence,
-    pub(crate) unproven: Unproven,
+    pub(crate) diagnostics: SocketDiagnostics,
+    pub(crate) unauthenticated: Unauthenticated,
     /// The bound address.
     pub(crate) local: SocketAddr,
     /// Keeps the `hearsay` thread running until the member has stopped.
@@ -77,7 +77,7 @@ pub(crate) struct Shared {
 pub(crate) struct SeedNames {
     pub(crate) names: Vec<String>,
     /// Number of leading `names` that the latest call provided. The rest were kept from earlier calls.
-    pub(crate) asked: usize,
+    pub(crate) requested: usize,
 }
 
 /// The arguments of [`Shared::new`].
@@ -110,7 +110,7 @@ impl Shared {
             origin: parts.origin,
             wake: Signal::default(),
             is_polling: AtomicBool::new(false),
-            second: Notify::new(),
+            each_second: Notify::new(),
             stopping: AtomicBool::new(false),
             failure: Mutex::new(None),
             phase: watch::Sender::new(Phase::Running),
@@ -120,8 +120,8 @@ impl Shared {
             faults: Faults::default(),
             sealer: parts.sealer,
             counters: Counters::default(),
-            evidence: Evidence::default(),
-            unproven: Unproven::default(),
+            diagnostics: SocketDiagnostics::default(),
+            unauthenticated: Unauthenticated::default(),
             local: parts.local,
             process: Mutex::new(Some(parts.process)),
             saved: watch::Sender::new(saved),
@@ -132,7 +132,7 @@ impl Shared {
     /// Runs `f` on the engine under its lock. A panic stops the member, not the process.
     pub(crate) fn with<R>(&self, f: impl FnOnce(&mut Gossip, Now) -> R) -> Result<R, Error> {
         self.locked(|gossip, now| {
-            gossip.set_slept(slept());
+            gossip.set_slept(suspended_time());
             let value = f(gossip, now);
             crate::os::memory::check_intake(gossip);
             value
@@ -157,12 +157,12 @@ impl Shared {
     }
 
     /// Yields the engine's lock to a starved caller. The driver calls this between inputs.
-    pub(crate) fn give_way(&self) {
-        self.gossip.give_way();
+    pub(crate) fn yield_if_starved(&self) {
+        self.gossip.yield_if_starved();
     }
 
     /// Runs `f` on the engine even while the member is stopping. Returns `None` if `f` panics.
-    pub(crate) fn at_end<R>(&self, f: impl FnOnce(&mut Gossip, Now) -> R) -> Option<R> {
+    pub(crate) fn with_while_stopping<R>(&self, f: impl FnOnce(&mut Gossip, Now) -> R) -> Option<R> {
         let result = catch_unwind(AssertUnwindSafe(|| f(&mut self.gossip.lock(), now_since(self.origin))));
         result.map_err(|payload| self.fail(panic_text(payload.as_ref()))).ok()
     }

@@ -15,16 +15,16 @@ use hearsay_runtime::{Handle, Listener, Options, start};
 const KEY: [u8; 32] = [7; 32];
 const WRONG: [u8; 32] = [9; 32];
 /// Timeout for every wait in these tests.
-const PATIENCE: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 
 /// A listener that records all events.
 #[derive(Default)]
-struct Diary {
+struct Recorder {
     events: Mutex<Vec<Event>>,
     failed: Mutex<Option<String>>,
 }
 
-impl Listener for Diary {
+impl Listener for Recorder {
     fn event(&self, event: Event) {
         self.events.lock().unwrap().push(event);
     }
@@ -33,7 +33,7 @@ impl Listener for Diary {
     }
 }
 
-impl Diary {
+impl Recorder {
     fn has(&self, wanted: impl Fn(&Event) -> bool) -> bool {
         self.events.lock().unwrap().iter().any(wanted)
     }
@@ -44,13 +44,13 @@ impl Diary {
 
 struct Member {
     handle: Handle,
-    diary: Arc<Diary>,
+    recorder: Arc<Recorder>,
 }
 
 async fn member(options: Options) -> Member {
     common::raise_descriptor_limit();
-    let diary = Arc::new(Diary::default());
-    Member { handle: start(options, diary.clone()).await.unwrap(), diary }
+    let recorder = Arc::new(Recorder::default());
+    Member { handle: start(options, recorder.clone()).await.unwrap(), recorder }
 }
 
 fn options(i: usize, keys: &[[u8; 32]], seeds: &[&Member]) -> Options {
@@ -80,7 +80,7 @@ async fn cluster(count: usize, keys: &[[u8; 32]]) -> Vec<Member> {
 async fn until(what: &str, mut ready: impl FnMut() -> bool) -> Duration {
     let start = Instant::now();
     while !ready() {
-        assert!(start.elapsed() < PATIENCE, "not in time: {what}");
+        assert!(start.elapsed() < TIMEOUT, "not in time: {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     start.elapsed()
@@ -107,7 +107,7 @@ fn roots_agree(members: &[Member]) -> bool {
 async fn stop(members: Vec<Member>) {
     for member in members {
         member.handle.stop().await;
-        assert_eq!(*member.diary.failed.lock().unwrap(), None);
+        assert_eq!(*member.recorder.failed.lock().unwrap(), None);
     }
 }
 
@@ -116,9 +116,9 @@ async fn five_members_join_and_a_key_reaches_all_sealed_and_unsealed() {
     for keys in [&[][..], &[KEY]] {
         let members = cluster(5, keys).await;
         for m in &members {
-            let ended = || m.diary.has(|e| matches!(e, Event::JoinEnded { .. }));
+            let ended = || m.recorder.has(|e| matches!(e, Event::JoinEnded { .. }));
             until("start is told how the join went", ended).await;
-            assert_eq!(m.diary.count(|e| matches!(e, Event::MemberJoined(_))), 4);
+            assert_eq!(m.recorder.count(|e| matches!(e, Event::MemberJoined(_))), 4);
         }
         set(&members[3], "k", b"v");
         let took = until("the key is everywhere", || members.iter().all(|m| value(m, "k").is_some())).await;
@@ -144,15 +144,19 @@ async fn a_crash_is_found_and_a_leave_is_told_from_it() {
     let crashed = members.pop().unwrap();
     crashed.handle.stop().await;
     let died = |e: &Event| matches!(e, Event::MemberDied(m) if &**m.name() == "m4");
-    let took = until("all know of the crash", || members.iter().all(|m| m.diary.has(died))).await;
+    let took = until("all know of the crash", || members.iter().all(|m| m.recorder.has(died))).await;
     println!("crash known to all in {took:?}");
     let gone = members.pop().unwrap();
     gone.handle.leave(Duration::from_secs(2)).await;
-    assert!(gone.diary.has(|e| matches!(e, Event::LeaveEnded)));
+    assert!(gone.recorder.has(|e| matches!(e, Event::LeaveEnded)));
     let left = |e: &Event| matches!(e, Event::MemberLeft(m) if &**m.name() == "m3");
-    until("all know of the leave", || members.iter().all(|m| m.diary.has(left))).await;
+    until("all know of the leave", || members.iter().all(|m| m.recorder.has(left))).await;
     for m in &members {
-        assert_eq!(m.diary.count(|e| matches!(e, Event::MemberDied(_))), 1, "nobody else was declared dead");
+        assert_eq!(
+            m.recorder.count(|e| matches!(e, Event::MemberDied(_))),
+            1,
+            "nobody else was declared dead"
+        );
         assert_eq!(m.handle.read(|gossip, _| gossip.member("m3")).unwrap().unwrap().liveness, Liveness::Left);
     }
     stop(members).await;
@@ -186,7 +190,7 @@ async fn a_cut_splits_and_a_heal_brings_members_and_keys_back() {
     println!("keys healed in {:?}", until("the keys are everywhere", both).await);
     until("the roots agree", || roots_agree(&members)).await;
     for m in &members {
-        assert_eq!(m.diary.count(|e| matches!(e, Event::MemberRevived(_))), 2);
+        assert_eq!(m.recorder.count(|e| matches!(e, Event::MemberRevived(_))), 2);
         assert!(m.handle.metrics().host.dropped_fault > 0);
     }
     stop(members).await;
@@ -218,7 +222,7 @@ async fn a_wrong_key_or_label_stays_out_and_is_counted() {
     ];
     for outsider in &outsiders {
         until("its join has ended", || {
-            outsider.diary.has(|e| matches!(e, Event::JoinEnded { joined: false }))
+            outsider.recorder.has(|e| matches!(e, Event::JoinEnded { joined: false }))
         })
         .await;
         assert_eq!(outsider.handle.read(|gossip, _| gossip.living()).unwrap(), 1);
@@ -247,7 +251,8 @@ async fn keys_rotate_on_a_running_cluster_and_no_write_is_lost() {
         assert_eq!(m.handle.metrics().host.dropped_unauthentic, 0);
     }
     let late = member(options(3, &[KEY], &[&members[0]])).await;
-    until("its join has ended", || late.diary.has(|e| matches!(e, Event::JoinEnded { joined: false }))).await;
+    until("its join has ended", || late.recorder.has(|e| matches!(e, Event::JoinEnded { joined: false })))
+        .await;
     late.handle.stop().await;
     stop(members).await;
 }
@@ -258,8 +263,9 @@ async fn seeds_that_do_not_resolve_are_told_and_new_ones_are_joined_by() {
     let mut lost = options(1, &[], &[]);
     lost.seeds = vec!["no-such-name.invalid:7".to_owned()];
     let lost = member(lost).await;
-    let told = |e: &Event| matches!(e, Event::SeedFailed { seed, .. } if seed == "no-such-name.invalid:7");
-    until("the seed failed", || lost.diary.has(told)).await;
+    let is_reported =
+        |e: &Event| matches!(e, Event::SeedFailed { seed, .. } if seed == "no-such-name.invalid:7");
+    until("the seed failed", || lost.recorder.has(is_reported)).await;
     lost.handle.set_seeds(vec![first.handle.local_addr().to_string()], Vec::new()).unwrap();
     until("they met", || {
         first.handle.read(|gossip, _| gossip.living()).unwrap() == 2
@@ -273,7 +279,7 @@ async fn seeds_that_do_not_resolve_are_told_and_new_ones_are_joined_by() {
 async fn the_second_member_of_a_name_is_told_and_stops() {
     let members = cluster(2, &[]).await;
     let double = member(options(1, &[], &[&members[0]])).await;
-    until("the conflict is known", || double.diary.has(|e| matches!(e, Event::NameConflict { .. }))).await;
+    until("the conflict is known", || double.recorder.has(|e| matches!(e, Event::NameConflict { .. }))).await;
     until("it has stopped", || double.handle.is_stopped()).await;
     assert_eq!(members[0].handle.read(|gossip, _| gossip.living()).unwrap(), 2);
     stop(members).await;
@@ -294,7 +300,7 @@ async fn loss_and_delay_slow_a_write_and_do_not_stop_it() {
     until("all keys are everywhere", whole).await;
     assert!(start.elapsed() >= Duration::from_millis(60), "the delay held");
     for m in &members {
-        assert_eq!(m.diary.count(|e| matches!(e, Event::MemberDied(_))), 0);
+        assert_eq!(m.recorder.count(|e| matches!(e, Event::MemberDied(_))), 0);
         assert!(m.handle.metrics().host.dropped_fault > 0);
     }
     stop(members).await;
@@ -398,7 +404,7 @@ async fn a_member_with_little_cpu_drops_entries_before_it_delays_membership() {
     let by_datagram = |i, seeds: &[&Member]| {
         let mut options = options(i, &[], seeds);
         options.config.set("bandwidth.bytesPerSecondMax", "9000000").unwrap();
-        options.config.detector.patience = PATIENCE;
+        options.config.detector.patience = TIMEOUT;
         options
     };
     let writer = member(by_datagram(0, &[])).await;

@@ -8,8 +8,8 @@ use std::time::Duration;
 use hearsay_runtime::proto::Event;
 use hearsay_runtime::{Listener, Options, start};
 
-struct Deaf;
-impl Listener for Deaf {
+struct NoopListener;
+impl Listener for NoopListener {
     fn event(&self, _: Event) {}
 }
 
@@ -35,7 +35,7 @@ async fn one_thread_while_anybody_lives_and_none_after() {
         for i in 0..20 {
             let mut options = Options::new(format!("m{i}"));
             options.seeds = vec!["127.0.0.1:9".to_owned()];
-            handles.push(start(options, Arc::new(Deaf)).await.unwrap());
+            handles.push(start(options, Arc::new(NoopListener)).await.unwrap());
         }
         assert_eq!(threads(), 1, "one worker, however many members");
         for handle in &handles {

@@ -13,11 +13,11 @@ use hearsay_runtime::{Handle, Listener, Options, start};
 const SEED: &str = "HEARSAY_TEST_SEED";
 const NAME: &str = "HEARSAY_TEST_NAME";
 /// Timeout for every wait in this test.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-struct Deaf;
+struct NoopListener;
 
-impl Listener for Deaf {
+impl Listener for NoopListener {
     fn event(&self, _: Event) {}
     fn failed(&self, reason: String) {
         panic!("{reason}");
@@ -30,13 +30,13 @@ async fn member(name: &str, seeds: Vec<String>) -> Handle {
     options.config.detector.patience = Duration::from_secs(600);
     options.keys = vec![[7; 32]];
     options.seeds = seeds;
-    start(options, Arc::new(Deaf)).await.unwrap()
+    start(options, Arc::new(NoopListener)).await.unwrap()
 }
 
 async fn until(what: &str, mut ready: impl FnMut() -> bool) {
     let start = Instant::now();
     while !ready() {
-        assert!(start.elapsed() < PATIENCE, "not in time: {what}");
+        assert!(start.elapsed() < TIMEOUT, "not in time: {what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -64,7 +64,7 @@ fn process(name: &str, seed: &str) -> Process {
 async fn a_member_that_is_killed() {
     if let (Ok(seed), Ok(name)) = (std::env::var(SEED), std::env::var(NAME)) {
         let _member = member(&name, vec![seed]).await;
-        tokio::time::sleep(4 * PATIENCE).await;
+        tokio::time::sleep(4 * TIMEOUT).await;
     }
 }
 

@@ -13,13 +13,13 @@ use hearsay_runtime::{Error, Handle, Listener, Options, start};
 
 /// A listener that records how its member stopped.
 #[derive(Default)]
-struct Words {
+struct Outcome {
     stopped: AtomicUsize,
     failed: Mutex<Option<String>>,
     panics: AtomicBool,
 }
 
-impl Listener for Words {
+impl Listener for Outcome {
     fn event(&self, _: Event) {
         assert!(!self.panics.load(Ordering::Relaxed), "the listener is broken");
     }
@@ -31,13 +31,13 @@ impl Listener for Words {
     }
 }
 
-async fn member(options: Options) -> (Handle, Arc<Words>) {
-    let words = Arc::new(Words::default());
-    (start(options, words.clone()).await.unwrap(), words)
+async fn member(options: Options) -> (Handle, Arc<Outcome>) {
+    let outcome = Arc::new(Outcome::default());
+    (start(options, outcome.clone()).await.unwrap(), outcome)
 }
 
-async fn refusal(options: Options) -> Error {
-    start(options, Arc::new(Words::default())).await.err().expect("refused")
+async fn start_error(options: Options) -> Error {
+    start(options, Arc::new(Outcome::default())).await.err().expect("refused")
 }
 
 /// Waits up to a minute for `ready` to return true. Returns false on timeout.
@@ -53,8 +53,8 @@ async fn eventually(mut ready: impl FnMut() -> bool) -> bool {
 
 #[tokio::test]
 async fn two_members_start_and_stop_and_their_ports_are_free() {
-    let (a, said_a) = member(Options::new("a")).await;
-    let (b, said_b) = member(Options::new("b")).await;
+    let (a, outcome_a) = member(Options::new("a")).await;
+    let (b, outcome_b) = member(Options::new("b")).await;
     assert_ne!(a.local_addr(), b.local_addr());
     assert_eq!(a.read(|gossip, _| gossip.living()).unwrap(), 1);
     a.stop().await;
@@ -62,13 +62,13 @@ async fn two_members_start_and_stop_and_their_ports_are_free() {
     drop(UdpSocket::bind(a.local_addr()).unwrap());
     drop(TcpListener::bind(a.local_addr()).unwrap());
     assert!(a.is_stopped() && !b.is_stopped());
-    assert_eq!(said_a.stopped.load(Ordering::SeqCst), 1);
-    assert_eq!(said_b.stopped.load(Ordering::SeqCst), 0);
+    assert_eq!(outcome_a.stopped.load(Ordering::SeqCst), 1);
+    assert_eq!(outcome_b.stopped.load(Ordering::SeqCst), 0);
     b.leave(Duration::from_millis(50)).await;
     b.leave(Duration::from_millis(50)).await;
     b.stop().await;
     drop(UdpSocket::bind(b.local_addr()).unwrap());
-    assert_eq!(said_b.stopped.load(Ordering::SeqCst), 1);
+    assert_eq!(outcome_b.stopped.load(Ordering::SeqCst), 1);
 }
 
 #[tokio::test]
@@ -94,12 +94,12 @@ async fn after_a_stop_every_command_is_refused() {
 
 #[tokio::test]
 async fn a_dropped_handle_stops_its_member() {
-    let (a, said) = member(Options::new("a")).await;
+    let (a, outcome) = member(Options::new("a")).await;
     let (local, clone) = (a.local_addr(), a.clone());
     drop(a);
     assert!(!clone.is_stopped());
     drop(clone);
-    assert!(eventually(|| said.stopped.load(Ordering::SeqCst) == 1).await);
+    assert!(eventually(|| outcome.stopped.load(Ordering::SeqCst) == 1).await);
     assert!(UdpSocket::bind(local).is_ok());
 }
 
@@ -115,7 +115,7 @@ async fn what_cannot_be_is_refused_with_a_code_and_a_path() {
     // Only a port of another member of the same cluster can be shared.
     let held = UdpSocket::bind("127.0.0.1:0").unwrap();
     let foreign = held.local_addr().unwrap().to_string();
-    let in_use = refusal(with(&|o| o.bind = foreign.clone())).await;
+    let in_use = start_error(with(&|o| o.bind = foreign.clone())).await;
     assert_eq!(in_use.code(), "ERR_HEARSAY_BIND");
     assert!(in_use.to_string().contains(&foreign));
     drop(held);
@@ -133,12 +133,12 @@ async fn what_cannot_be_is_refused_with_a_code_and_a_path() {
         (&|o| o.bind = "192.0.2.1:0".to_owned(), "ERR_HEARSAY_BIND", "bind"),
     ];
     for (change, code, option) in cases {
-        let error = refusal(with(change)).await;
+        let error = start_error(with(change)).await;
         assert!(error.code() == code && error.to_string().contains(option), "{error}");
     }
-    let no_interface = refusal(with(&|o| o.advertise = Some("no-such-interface".to_owned()))).await;
+    let no_interface = start_error(with(&|o| o.advertise = Some("no-such-interface".to_owned()))).await;
     assert_eq!(no_interface.code(), "ERR_HEARSAY_RESOLVE", "{no_interface}");
-    let unknown = refusal(with(&|o| o.bind = "no-such-name.invalid:0".to_owned())).await;
+    let unknown = start_error(with(&|o| o.bind = "no-such-name.invalid:0".to_owned())).await;
     assert_eq!(unknown.code(), "ERR_HEARSAY_RESOLVE");
     assert!(unknown.to_string().contains("no-such-name.invalid:0"));
 }
@@ -157,12 +157,12 @@ async fn a_member_on_loopback_shares_the_port_of_a_member_on_all_interfaces() {
 
 #[tokio::test]
 async fn a_panic_in_the_state_machine_ends_the_member_and_nothing_else() {
-    let (a, said) = member(Options::new("a")).await;
+    let (a, outcome) = member(Options::new("a")).await;
     let (b, _) = member(Options::new("b")).await;
     let error = a.update(|_, _| panic!("invariant broken")).unwrap_err();
     assert_eq!(error.code(), "ERR_HEARSAY_INTERNAL");
     a.stop().await;
-    assert_eq!(said.failed.lock().unwrap().as_deref(), Some("invariant broken"));
+    assert_eq!(outcome.failed.lock().unwrap().as_deref(), Some("invariant broken"));
     assert_eq!(a.read(|gossip, _| gossip.len()).unwrap_err().code(), "ERR_HEARSAY_INTERNAL");
     assert!(b.read(|gossip, _| gossip.len()).is_ok());
 }
@@ -214,5 +214,5 @@ async fn the_advertised_address_is_the_option_the_bound_one_or_that_of_an_interf
     );
     let mut options = Options::new("d");
     options.advertise = Some("nosuch0".to_owned());
-    assert_eq!(refusal(options).await.code(), "ERR_HEARSAY_RESOLVE");
+    assert_eq!(start_error(options).await.code(), "ERR_HEARSAY_RESOLVE");
 }

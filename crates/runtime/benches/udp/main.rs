@@ -18,20 +18,20 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     const RUNS: usize = 9;
     const RUN: Duration = Duration::from_millis(500);
 
-    struct Deaf;
-    impl Listener for Deaf {
+    struct NoopListener;
+    impl Listener for NoopListener {
         fn event(&self, _: Event) {}
     }
 
-    let member = start(Options::new("member"), Arc::new(Deaf)).await?;
+    let member = start(Options::new("member"), Arc::new(NoopListener)).await?;
     let mut peers = peers::Peers::join(member.local_addr())?;
-    let asked = [("bare", bare::start()?), ("hearsay", member.local_addr())];
+    let targets = [("bare", bare::start()?), ("hearsay", member.local_addr())];
     let mut rates = [Vec::new(), Vec::new()];
     for _ in 0..RUNS {
-        for ((thread, address), rates) in asked.iter().zip(&mut rates) {
-            let before = processor_seconds(thread)?;
-            let moved = peers.ask(*address, RUN)?;
-            rates.push(moved as f64 / (processor_seconds(thread)? - before));
+        for ((thread, address), rates) in targets.iter().zip(&mut rates) {
+            let before = cpu_seconds(thread)?;
+            let moved = peers.run_load(*address, RUN)?;
+            rates.push(moved as f64 / (cpu_seconds(thread)? - before));
         }
     }
     let [bare, own] = rates.map(|mut rates| {
@@ -47,7 +47,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
 /// CPU seconds used so far by the threads called `name`.
 #[cfg(target_os = "linux")]
-fn processor_seconds(name: &str) -> std::io::Result<f64> {
+fn cpu_seconds(name: &str) -> std::io::Result<f64> {
     let mut nanos = 0.0;
     for task in std::fs::read_dir("/proc/self/task")? {
         let task = task?.path();

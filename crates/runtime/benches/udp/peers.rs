@@ -15,11 +15,11 @@ use hearsay_runtime::proto::{Config, Gossip, Identity, Output, Seed};
 /// Number of members that send PINGs at the same time.
 const PEERS: usize = 64;
 /// Time allowed for all peers to join.
-const MEETING: Duration = Duration::from_secs(3);
+const JOIN_TIME: Duration = Duration::from_secs(3);
 /// An unanswered PING is sent again after this time.
-const ANSWER_WITHIN: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Interval at which the peers run their timers and outputs.
-const TURN_EVERY: Duration = Duration::from_millis(20);
+const TURN_INTERVAL: Duration = Duration::from_millis(20);
 const DATAGRAM_BYTES: usize = 1_500;
 /// Position of the sequence number in a PING or ACK datagram. It follows the message's kind and length.
 const NUMBER: Range<usize> = HEADER_BYTES + 3..HEADER_BYTES + 7;
@@ -36,11 +36,11 @@ struct Peer {
     socket: UdpSocket,
     wait: Mono,
     ping: Vec<u8>,
-    asked: Option<Instant>,
+    sent_at: Option<Instant>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Heard {
+enum Received {
     Nothing,
     Answer,
     Other,
@@ -54,7 +54,7 @@ impl Peers {
             let peer = Peer::new(n, member, peers.now())?;
             peers.peers.push(peer);
         }
-        while peers.origin.elapsed() < MEETING {
+        while peers.origin.elapsed() < JOIN_TIME {
             peers.turn()?;
             std::thread::sleep(Duration::from_millis(1));
         }
@@ -66,27 +66,27 @@ impl Peers {
     ///
     /// This thread spins instead of sleeping, because the kernel charges the cost of a wakeup to the
     /// datagram's sender.
-    pub fn ask(&mut self, to: SocketAddr, time: Duration) -> io::Result<usize> {
+    pub fn run_load(&mut self, to: SocketAddr, time: Duration) -> io::Result<usize> {
         let (begun, mut moved) = (Instant::now(), 0);
-        self.peers.iter_mut().for_each(|peer| peer.asked = None);
+        self.peers.iter_mut().for_each(|peer| peer.sent_at = None);
         let mut turned = begun;
         while begun.elapsed() < time {
             let now = self.now();
             for peer in &mut self.peers {
-                let heard = peer.hear(now)?;
-                moved += usize::from(heard == Heard::Answer);
-                if heard == Heard::Answer || peer.asked.is_none_or(|at| at.elapsed() > ANSWER_WITHIN) {
+                let received = peer.receive(now)?;
+                moved += usize::from(received == Received::Answer);
+                if received == Received::Answer || peer.sent_at.is_none_or(|at| at.elapsed() > RETRY_DELAY) {
                     peer.socket.send_to(&peer.ping, to)?;
-                    peer.asked = Some(Instant::now());
+                    peer.sent_at = Some(Instant::now());
                     moved += 1;
                 }
             }
-            if turned.elapsed() > TURN_EVERY {
+            if turned.elapsed() > TURN_INTERVAL {
                 turned = Instant::now();
                 self.turn()?;
             }
         }
-        std::thread::sleep(ANSWER_WITHIN);
+        std::thread::sleep(RETRY_DELAY);
         self.turn()?;
         Ok(moved)
     }
@@ -94,11 +94,11 @@ impl Peers {
     fn turn(&mut self) -> io::Result<()> {
         let now = self.now();
         for peer in &mut self.peers {
-            while peer.hear(now)? != Heard::Nothing {}
+            while peer.receive(now)? != Received::Nothing {}
             if peer.wait <= now.mono {
                 peer.gossip.handle_timeout(now);
             }
-            peer.carry_out(now)?;
+            peer.execute_outputs(now)?;
         }
         Ok(())
     }
@@ -123,26 +123,26 @@ impl Peer {
         begin(&Header::new(label_hash(""), gossip.id()), &mut ping);
         encode_message(&Message::Ping { seq: 1, origin: None }, &mut ping, Framing::Datagram);
         seal(&mut ping);
-        Ok(Peer { gossip, socket, wait: Mono(0), ping, asked: None })
+        Ok(Peer { gossip, socket, wait: Mono(0), ping, sent_at: None })
     }
 
     /// Receives one datagram, and passes it to the engine unless it replies to [`Peer::ping`].
-    fn hear(&mut self, now: Now) -> io::Result<Heard> {
+    fn receive(&mut self, now: Now) -> io::Result<Received> {
         let mut datagram = [0; DATAGRAM_BYTES];
         match self.socket.recv_from(&mut datagram) {
             // A member replies with an ACK that has the PING's number. The baseline echoes the PING itself.
-            Ok(_) if datagram.get(NUMBER) == self.ping.get(NUMBER) => Ok(Heard::Answer),
+            Ok(_) if datagram.get(NUMBER) == self.ping.get(NUMBER) => Ok(Received::Answer),
             Ok((bytes, from)) => {
                 let plain = datagram.get(..bytes.saturating_sub(CHECKSUM_BYTES));
                 self.gossip.handle_datagram(now, from, plain.unwrap_or_default());
-                Ok(Heard::Other)
+                Ok(Received::Other)
             }
-            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(Heard::Nothing),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(Received::Nothing),
             Err(error) => Err(error),
         }
     }
 
-    fn carry_out(&mut self, now: Now) -> io::Result<()> {
+    fn execute_outputs(&mut self, now: Now) -> io::Result<()> {
         let mut bytes = Vec::new();
         loop {
             match self.gossip.poll_output(now, &mut bytes) {

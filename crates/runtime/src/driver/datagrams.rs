@@ -11,7 +11,7 @@ use hearsay_proto::gossip::Gossip;
 use super::Driver;
 use crate::messages::Messages;
 use crate::metrics::Count;
-use crate::net::faults::{Fate, Way};
+use crate::net::faults::{Direction, FaultAction};
 use crate::net::socket::{DATAGRAM_MAX, Udp};
 
 /// Received datagrams are passed to the engine in batches of about this many bytes.
@@ -40,10 +40,10 @@ type Received = io::Result<(usize, SocketAddr)>;
 
 impl Driver {
     pub(super) fn transmit(&mut self, to: SocketAddr, plain: &[u8]) {
-        match self.shared.faults.datagram(Way::Out, to) {
-            Fate::Pass => self.send(to, plain),
-            Fate::Drop => self.shared.counters.dropped_fault.one(),
-            Fate::Delay(by) => self.delay(by, true, to, plain),
+        match self.shared.faults.datagram(Direction::Out, to) {
+            FaultAction::Pass => self.send(to, plain),
+            FaultAction::Drop => self.shared.counters.dropped_fault.one(),
+            FaultAction::Delay(by) => self.delay(by, true, to, plain),
         }
     }
 
@@ -83,25 +83,25 @@ impl Driver {
 
     /// Reads up to `limit` datagrams with `next`, one of [`Udp`]'s receive methods. Returns whether the
     /// socket was drained.
-    pub(super) fn receive(&mut self, most: usize, next: fn(&Udp, &mut [u8]) -> Received) -> bool {
+    pub(super) fn receive(&mut self, limit: usize, next: fn(&Udp, &mut [u8]) -> Received) -> bool {
         let mut buf = take(&mut self.buffers.datagram);
         if buf.is_empty() {
             buf = vec![0; DATAGRAM_MAX];
         }
         let now = Instant::now();
         self.reading_since.get_or_insert(now);
-        let mut left = if self.socket_errors.until(now).is_some() { 0 } else { most };
+        let mut left = if self.socket_errors.until(now).is_some() { 0 } else { limit };
         let mut is_empty = left == 0;
         while left > 0 && !is_empty {
             let received = next(&self.udp, &mut buf);
             is_empty = !self.received(received, &mut buf);
             if self.buffers.arrived_bytes.len() >= ARRIVED_BYTES {
-                self.hand_in();
+                self.deliver_received();
             }
             left -= 1;
         }
         self.buffers.datagram = buf;
-        self.hand_in();
+        self.deliver_received();
         if is_empty {
             self.reading_since = None;
         }
@@ -109,7 +109,7 @@ impl Driver {
     }
 
     /// Passes the buffered datagrams to the engine in one turn, so that its replies can share datagrams.
-    fn hand_in(&mut self) {
+    fn deliver_received(&mut self) {
         if self.buffers.arrived.is_empty() {
             return;
         }
@@ -131,20 +131,20 @@ impl Driver {
     fn received(&mut self, received: Received, buf: &mut [u8]) -> bool {
         match received {
             Ok((bytes, from)) => {
-                self.socket_errors.works();
+                self.socket_errors.record_success();
                 self.shared.counters.datagrams_received.one();
                 self.shared.counters.datagram_bytes_received.add(bytes);
                 if let Some(datagram) = buf.get_mut(..bytes) {
-                    match self.shared.faults.datagram(Way::In, from) {
-                        Fate::Pass => self.open_datagram(from, datagram),
-                        Fate::Drop => self.shared.counters.dropped_fault.one(),
-                        Fate::Delay(by) => self.delay(by, false, from, datagram),
+                    match self.shared.faults.datagram(Direction::In, from) {
+                        FaultAction::Pass => self.open_datagram(from, datagram),
+                        FaultAction::Drop => self.shared.counters.dropped_fault.one(),
+                        FaultAction::Delay(by) => self.delay(by, false, from, datagram),
                     }
                 }
                 true
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                self.socket_errors.works();
+                self.socket_errors.record_success();
                 false
             }
             // Either an ICMP error for an earlier datagram, which some systems report here, or a broken
@@ -152,7 +152,7 @@ impl Driver {
             Err(error) => {
                 self.shared.counters.receive_errors.one();
                 let now = Instant::now();
-                if self.socket_errors.fails(now, error.kind()) {
+                if self.socket_errors.record_error(now, error.kind()) {
                     self.shared.fail(format!("the UDP socket failed: {error}"));
                 }
                 self.socket_errors.until(now).is_none()
@@ -171,7 +171,7 @@ impl Driver {
             Err(cause) => {
                 self.shared.counters.dropped(cause);
                 if let Some(mismatch) = self.shared.sealer.mismatch(datagram, cause) {
-                    self.shared.evidence.stranger(Instant::now(), from, mismatch);
+                    self.shared.diagnostics.record_mismatch(Instant::now(), from, mismatch);
                 }
             }
         }
@@ -181,8 +181,8 @@ impl Driver {
         if self.delayed.len() >= DELAYED_MAX {
             return self.shared.counters.dropped_fault.one();
         }
-        self.delayed_so_far = self.delayed_so_far.wrapping_add(1);
-        let (due, order) = (Instant::now() + by, self.delayed_so_far);
+        self.delayed_seq = self.delayed_seq.wrapping_add(1);
+        let (due, order) = (Instant::now() + by, self.delayed_seq);
         self.delayed.push(Reverse(Delayed { due, order, is_out, peer, bytes: bytes.to_vec() }));
     }
 
@@ -194,7 +194,7 @@ impl Driver {
                 self.send(delayed.peer, &delayed.bytes);
             } else {
                 self.open_datagram(delayed.peer, &mut delayed.bytes);
-                self.hand_in();
+                self.deliver_received();
             }
         }
     }

@@ -33,13 +33,13 @@ use crate::listener::Listener;
 use crate::messages::{Messages, run_messenger};
 use crate::net::socket::Udp;
 use crate::net::socket_errors::SocketErrors;
-use crate::os::poll::Alarm;
+use crate::os::poll::DeadlineTimer;
 use crate::shared::{Phase, Shared};
 use crate::storage::Writer;
 use crate::stream::{EVENTS_MAX, StreamEvent, Streams};
 use crate::sync::lock::{lock, panic_text};
 use crate::tasks::accept::Acceptor;
-use crate::tasks::liveness::Lines;
+use crate::tasks::liveness::LivenessConnections;
 use crate::tasks::seeds::{SeedLookup, run as look_up_seeds};
 use datagrams::Delayed;
 use outputs::gather;
@@ -52,13 +52,13 @@ const DATAGRAMS_AFTER_STALL: usize = 16_384;
 const STALL_THRESHOLD: Duration = Duration::from_millis(100);
 /// Records per second at which a member becomes busy. It then polls every [`POLL_INTERVAL`] instead of waking
 /// for each datagram.
-const BUSY_FROM: f64 = 250.0;
+const BUSY_ENTER_RATE: f64 = 250.0;
 /// Records per second below which a member stops being busy.
-const BUSY_UNTIL: f64 = 150.0;
+const BUSY_EXIT_RATE: f64 = 150.0;
 /// Polling interval of a busy member.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// How long [`Shared::second`] may be postponed to share another wakeup. Default heartbeats arrive within
-/// this time.
+/// How long [`Shared::each_second`] may be postponed to share another wakeup. Default heartbeats arrive
+/// within this time.
 const SECOND_SLACK: Duration = Duration::from_millis(1_100);
 /// Retry delay when the kernel's send buffer is full.
 const SEND_RETRY_DELAY: Duration = Duration::from_millis(1);
@@ -79,11 +79,11 @@ pub(crate) struct Driver {
     udp: Udp,
     socket_errors: SocketErrors,
     streams: HashMap<StreamId, mpsc::Sender<Vec<u8>>>,
-    stream_host: Streams,
+    stream_context: Streams,
     /// The store on disk, if there is one.
     writer: Option<Writer>,
     stream_events: mpsc::Receiver<Box<StreamEvent>>,
-    lines: Lines,
+    liveness: LivenessConnections,
     /// Streams that are open, and background tasks.
     tasks: JoinSet<()>,
     accepting: JoinHandle<()>,
@@ -94,9 +94,9 @@ pub(crate) struct Driver {
     broken: Vec<StreamId>,
     /// The engine's next timer deadline.
     deadline: Mono,
-    alarm: Alarm,
-    /// When [`Shared::second`] is due.
-    second: Instant,
+    deadline_timer: DeadlineTimer,
+    /// When [`Shared::each_second`] is due.
+    next_second: Instant,
     /// When to poll the socket next. `None` unless the member is busy.
     poll_at: Option<Instant>,
     /// When the driver started reading, if it has not drained the socket since.
@@ -107,7 +107,7 @@ pub(crate) struct Driver {
     send_queue: VecDeque<(SocketAddr, Vec<u8>)>,
     delayed: BinaryHeap<Reverse<Delayed>>,
     /// Sequence counter that preserves the order of delayed datagrams with equal deadlines.
-    delayed_so_far: u64,
+    delayed_seq: u64,
     /// Borrowed from the thread by [`Driver::with_buffers`]; empty while the driver waits.
     buffers: Buffers,
 }
@@ -142,14 +142,14 @@ pub(crate) async fn supervise(shared: Arc<Shared>, listener: Arc<dyn Listener>, 
     }
     shared.begin_stop();
     shared.wake.forget();
-    let last_words = catch_unwind(AssertUnwindSafe(|| {
+    let notified = catch_unwind(AssertUnwindSafe(|| {
         if let Some(reason) = shared.failure() {
             listener.failed(reason);
         }
         listener.stopped();
     }));
     // A panic in these final callbacks cannot be reported anywhere.
-    drop(last_words);
+    drop(notified);
     lock(&shared.process).take();
     shared.phase.send_replace(Phase::Stopped);
 }
@@ -167,13 +167,13 @@ impl Driver {
         writer: Option<Writer>,
     ) -> Driver {
         let (events, stream_events) = mpsc::channel(EVENTS_MAX);
-        let stream_host = Streams { shared: Arc::clone(&shared), events, frame_bytes_max };
-        let acceptor = Acceptor { streams: stream_host.clone(), messages: Arc::clone(&messages) };
+        let stream_context = Streams { shared: Arc::clone(&shared), events, frame_bytes_max };
+        let acceptor = Acceptor { streams: stream_context.clone(), messages: Arc::clone(&messages) };
         let (stop_accepting, stop) = watch::channel(false);
         let accepting = tokio::spawn(acceptor.run(tcp, stop, 1));
         let mut tasks = JoinSet::new();
         tasks.spawn(look_up_seeds(Arc::clone(&shared), seed_lookup));
-        tasks.spawn(crate::health::watch(stream_host.clone(), Arc::clone(&listener)));
+        tasks.spawn(crate::health::watch(stream_context.clone(), Arc::clone(&listener)));
         tasks.spawn(run_messenger(Arc::clone(&messages), Arc::clone(&listener)));
         Driver {
             shared,
@@ -182,31 +182,31 @@ impl Driver {
             udp,
             socket_errors: SocketErrors::default(),
             streams: HashMap::new(),
-            stream_host,
+            stream_context,
             writer,
             stream_events,
-            lines: Lines::default(),
+            liveness: LivenessConnections::default(),
             tasks,
             accepting,
             stop_accepting,
             opened: 0,
             broken: Vec::new(),
             deadline: Mono::FAR,
-            alarm: Alarm::default(),
-            second: Instant::now(),
+            deadline_timer: DeadlineTimer::default(),
+            next_second: Instant::now(),
             poll_at: None,
             reading_since: None,
             records_per_second: 0.0,
             send_queue: VecDeque::new(),
             delayed: BinaryHeap::new(),
-            delayed_so_far: 0,
+            delayed_seq: 0,
             buffers: Buffers::default(),
         }
     }
 
     /// Returns an acceptor that passes its streams to this driver.
     pub(crate) fn acceptor(&self) -> Acceptor {
-        Acceptor { streams: self.stream_host.clone(), messages: Arc::clone(&self.messages) }
+        Acceptor { streams: self.stream_context.clone(), messages: Arc::clone(&self.messages) }
     }
 
     /// Spawns a background task, which is aborted when the member stops.
@@ -224,7 +224,7 @@ impl Driver {
             let woken = self.wait().await;
             self.with_buffers(|driver| driver.work(woken));
         }
-        self.with_buffers(Driver::give_locks_back);
+        self.with_buffers(Driver::release_locks);
         // Boxed, because the task would otherwise reserve memory for this future for its whole life.
         Box::pin(self.end()).await;
     }
@@ -238,7 +238,7 @@ impl Driver {
 
     /// Runs one iteration of the loop: streams, handle calls, datagrams, then timers.
     fn work(&mut self, woken: Woken) {
-        let has_read_much = woken.stream.is_some() && self.stream_events(woken.stream);
+        let hit_frame_limit = woken.stream.is_some() && self.stream_events(woken.stream);
         if woken.is_called {
             let messages = Arc::clone(&self.messages);
             self.turn(|gossip, now| {
@@ -251,7 +251,7 @@ impl Driver {
             }
         }
         // While this task is busy with frames, tokio does not update the socket's readiness.
-        let next = if self.poll_at.is_some() || has_read_much { Udp::receive_direct } else { Udp::receive };
+        let next = if self.poll_at.is_some() || hit_frame_limit { Udp::receive_direct } else { Udp::receive };
         let mut is_empty = self.receive(DATAGRAMS_PER_TURN, next);
         self.flush_queue();
         self.release_delayed();
@@ -260,26 +260,26 @@ impl Driver {
         }
         if let Some(late) = self.late_by() {
             if self.poll_at.is_none() || !is_empty {
-                let most = if late > STALL_THRESHOLD { DATAGRAMS_AFTER_STALL } else { DATAGRAMS_PER_TURN };
-                is_empty = self.receive(most, Udp::receive_direct);
+                let limit = if late > STALL_THRESHOLD { DATAGRAMS_AFTER_STALL } else { DATAGRAMS_PER_TURN };
+                is_empty = self.receive(limit, Udp::receive_direct);
             }
             self.turn(Gossip::handle_timeout);
         } else if self.poll_at.is_some() {
             self.turn(|_, _| ());
         }
         let now = Instant::now();
-        if now >= self.second {
-            self.second = now + crate::health::JUDGE_INTERVAL;
+        if now >= self.next_second {
+            self.next_second = now + crate::health::CHECK_INTERVAL;
             while self.tasks.try_join_next().is_some() {}
             if let Some(dropped) = self.udp.dropped() {
                 self.shared.counters.dropped_kernel.store(dropped, Ordering::Relaxed);
             }
-            self.shared.second.notify_waiters();
-            self.lines.follow(&self.shared, &mut self.tasks);
-        } else if self.lines.due.is_some_and(|due| due <= now) {
-            self.lines.follow(&self.shared, &mut self.tasks);
+            self.shared.each_second.notify_waiters();
+            self.liveness.refresh(&self.shared, &mut self.tasks);
+        } else if self.liveness.due.is_some_and(|due| due <= now) {
+            self.liveness.refresh(&self.shared, &mut self.tasks);
         }
-        self.pace(now, is_empty);
+        self.update_polling(now, is_empty);
     }
 
     async fn wait(&mut self) -> Woken {
@@ -290,14 +290,15 @@ impl Driver {
         let due = self.delayed.peek().map(|Reverse(delayed)| delayed.due);
         let pause = self.socket_errors.until(Instant::now());
         let send_again_at = (!self.send_queue.is_empty()).then(|| Instant::now() + SEND_RETRY_DELAY);
-        let second = Some(self.second + SECOND_SLACK);
-        let timers = [self.shared.instant(self.deadline), due, pause, send_again_at, second, self.lines.due]
-            .into_iter()
-            .flatten()
-            .min();
+        let next_second = Some(self.next_second + SECOND_SLACK);
+        let timers =
+            [self.shared.instant(self.deadline), due, pause, send_again_at, next_second, self.liveness.due]
+                .into_iter()
+                .flatten()
+                .min();
         let at = self.poll_at.or(timers);
         let awaits_datagrams = pause.is_none() && self.poll_at.is_none();
-        let mut alarm = pin!(self.alarm.ring(at, self.shared.origin));
+        let mut deadline_timer = pin!(self.deadline_timer.sleep_until(at, self.shared.origin));
         // One hand-written poll is much cheaper than `select!`, and waiting dominates an idle member's CPU
         // time.
         poll_fn(|context| {
@@ -306,8 +307,12 @@ impl Driver {
                 Poll::Pending => None,
             };
             let is_called = self.shared.wake.poll(context).is_ready();
-            let is_heard = awaits_datagrams && self.udp.poll_readable(context).is_ready();
-            if stream.is_some() || is_called || is_heard || alarm.as_mut().poll(context).is_ready() {
+            let is_readable = awaits_datagrams && self.udp.poll_readable(context).is_ready();
+            if stream.is_some()
+                || is_called
+                || is_readable
+                || deadline_timer.as_mut().poll(context).is_ready()
+            {
                 Poll::Ready(Woken { stream, is_called })
             } else {
                 Poll::Pending
@@ -318,9 +323,9 @@ impl Driver {
 
     /// Switches between wakeups and polling. A wakeup costs as much as handling several records, so a busy
     /// member sleeps for [`POLL_INTERVAL`] and then handles all datagrams, writes and timers in one batch.
-    fn pace(&mut self, now: Instant, is_empty: bool) {
+    fn update_polling(&mut self, now: Instant, is_empty: bool) {
         let was_busy = self.poll_at.is_some();
-        let is_busy = self.records_per_second >= if was_busy { BUSY_UNTIL } else { BUSY_FROM };
+        let is_busy = self.records_per_second >= if was_busy { BUSY_EXIT_RATE } else { BUSY_ENTER_RATE };
         if was_busy && !is_busy && self.udp.watch().is_ok() {
             self.poll_at = None;
             self.shared.is_polling.store(false, Ordering::SeqCst);
@@ -355,9 +360,9 @@ impl Driver {
                 *records_per_second = gossip.records_per_second(now);
                 wait
             });
-            self.carry_out();
+            self.execute_outputs();
             self.messages.handle_engine(self.buffers.for_messenger.drain(..));
-            self.shared.give_way();
+            self.shared.yield_if_starved();
             let Ok(wait) = turned else { return };
             if let Some(wait) = wait {
                 self.deadline = wait;
@@ -368,13 +373,13 @@ impl Driver {
 
     /// Releases this member's locks at the coordinator, so that waiters need not wait for the lease to
     /// expire.
-    fn give_locks_back(&mut self) {
+    fn release_locks(&mut self) {
         let Buffers { output, gathered, outputs, .. } = &mut self.buffers;
-        let has_output = self.shared.at_end(|gossip, now| {
+        let has_output = self.shared.with_while_stopping(|gossip, now| {
             gossip.abandon_locks(now) && gather(gossip, now, output, gathered, outputs).is_some()
         });
         if has_output == Some(true) {
-            self.carry_out();
+            self.execute_outputs();
         }
     }
 
@@ -386,7 +391,9 @@ impl Driver {
         let _ = self.accepting.await;
         if let Some(writer) = self.writer {
             writer.close().await;
-            let unsaved = self.shared.at_end(|gossip, _| gossip.flush().saturating_sub(gossip.persisted()));
+            let unsaved = self
+                .shared
+                .with_while_stopping(|gossip, _| gossip.flush().saturating_sub(gossip.persisted()));
             if let Some(changes) = unsaved.filter(|changes| *changes > 0) {
                 let facts = vec![("changes", Fact::Number(changes as f64))];
                 let text = "stopped before all writes were saved";

@@ -21,7 +21,7 @@ const GATHER_BYTES: usize = 256 * 1024;
 const GATHER_MAX: usize = 1_024;
 
 impl Driver {
-    pub(super) fn carry_out(&mut self) {
+    pub(super) fn execute_outputs(&mut self) {
         let mut outputs = take(&mut self.buffers.outputs);
         let gathered = take(&mut self.buffers.gathered);
         for (output, bytes) in outputs.drain(..) {
@@ -37,7 +37,7 @@ impl Driver {
                         writer.write(batch);
                     }
                 }
-                Output::RefreshLines => self.lines.hasten(),
+                Output::RefreshLines => self.liveness.schedule_refresh(),
                 Output::CheckPorts(member) => {
                     drop(self.tasks.spawn(liveness::confirm_exit(Arc::clone(&self.shared), member)))
                 }

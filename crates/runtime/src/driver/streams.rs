@@ -22,10 +22,10 @@ impl Driver {
             self.broken.push(stream);
             return;
         }
-        let (frames, orders) = mpsc::channel(FRAMES_MAX);
+        let (frames, outgoing) = mpsc::channel(FRAMES_MAX);
         self.streams.insert(stream, frames);
         self.opened += 1;
-        self.tasks.spawn(self.stream_host.clone().open(stream, to, orders));
+        self.tasks.spawn(self.stream_context.clone().open(stream, to, outgoing));
     }
 
     pub(super) fn send_frame(&mut self, stream: StreamId, plain: Vec<u8>) {

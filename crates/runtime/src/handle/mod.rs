@@ -103,7 +103,7 @@ impl Handle {
     /// # Errors
     /// [`Error::Stopped`]; [`Error::Failed`].
     pub fn health(&self) -> Result<Health, Error> {
-        Ok(health::judge(&self.shared)?.0)
+        Ok(health::check(&self.shared)?.0)
     }
 
     /// Replaces the seeds, then resolves and joins them in the background. `kept` are seeds from earlier
@@ -115,10 +115,10 @@ impl Handle {
         if self.is_stopped() {
             return Err(self.shared.stopped_error());
         }
-        let asked = seeds.len();
+        let requested = seeds.len();
         seeds.extend(kept);
         check_seeds(&seeds)?;
-        self.shared.seeds.send_replace(SeedNames { names: seeds, asked });
+        self.shared.seeds.send_replace(SeedNames { names: seeds, requested });
         Ok(())
     }
 
@@ -167,17 +167,17 @@ impl Handle {
         if !self.shared.has_storage {
             return Err(Error::NoStorage);
         }
-        let asked = self.update(|gossip, _| gossip.flush())?;
+        let requested = self.update(|gossip, _| gossip.flush())?;
         let process = lock(&self.shared.process).clone().ok_or(Error::Stopped)?;
         let shared = Arc::clone(&self.shared);
         let wait = async move {
             let (mut saved, mut phase) = (shared.saved.subscribe(), shared.phase.subscribe());
-            let done = saved.wait_for(|saved| saved.through >= asked || saved.failure.is_some());
+            let done = saved.wait_for(|saved| saved.through >= requested || saved.failure.is_some());
             let ended = phase.wait_for(|phase| *phase >= Phase::Stopped);
             tokio::select! {
                 biased;
                 done = done => match done {
-                    Ok(saved) if saved.through >= asked => Ok(true),
+                    Ok(saved) if saved.through >= requested => Ok(true),
                     Ok(saved) => Err(Error::StorageFails(saved.failure.as_deref().unwrap_or_default().to_owned())),
                     Err(_) => Err(Error::Stopped),
                 },

@@ -6,7 +6,7 @@ use std::mem::take;
 use hearsay_messages::{Announced, Malformed};
 use hearsay_proto::wire::{HEADER_BYTES, peek_header};
 
-use crate::seal::{Cause, FrameOpener, Sealer};
+use crate::seal::{DropCause, FrameOpener, Sealer};
 
 /// Header flag of a frame that ends with the BLAKE3 digest of the following chunk (`H4`). Only encrypted
 /// streams use it.
@@ -53,7 +53,7 @@ impl Frames {
         sealer: &Sealer,
         bytes: &[u8],
         mut each: impl FnMut(Piece<'_>) -> Result<Option<Announced>, Malformed>,
-    ) -> Result<(), Option<Cause>> {
+    ) -> Result<(), Option<DropCause>> {
         let mut left = bytes;
         loop {
             let piece = if self.rest.is_empty() {
@@ -63,8 +63,8 @@ impl Frames {
                 Cow::Borrowed(piece)
             } else {
                 let length = self.length(sealer, &self.rest)?.unwrap_or(LENGTH_BYTES);
-                let lacking = length.saturating_sub(self.rest.len());
-                let Some((more, behind)) = left.split_at_checked(lacking) else { break };
+                let missing = length.saturating_sub(self.rest.len());
+                let Some((more, behind)) = left.split_at_checked(missing) else { break };
                 self.rest.extend_from_slice(more);
                 left = behind;
                 if self.length(sealer, &self.rest)?.is_none_or(|length| length > self.rest.len()) {
@@ -75,9 +75,9 @@ impl Frames {
             let handled = if let Some(announced) = self.chunk.take() {
                 let digest = self.digest.take();
                 if self.opener.is_removed() || digest.is_some_and(|digest| blake3::hash(&piece) != digest) {
-                    return Err(Some(Cause::Unauthentic));
+                    return Err(Some(DropCause::Unauthentic));
                 }
-                let needs_current_key = digest.is_none() && self.opener.is_noise();
+                let needs_current_key = digest.is_none() && self.opener.is_encrypted();
                 each(Piece::Chunk { announced, sealed: piece, needs_current_key })
             } else {
                 each(Piece::Frame(self.open(sealer, piece.get(LENGTH_BYTES..).unwrap_or_default())?))
@@ -86,42 +86,42 @@ impl Frames {
         }
         if !left.is_empty() {
             let length = self.length(sealer, if self.rest.is_empty() { left } else { &self.rest })?;
-            let come = self.rest.len() + left.len();
+            let received = self.rest.len() + left.len();
             // Memory grows with the bytes received, not with the announced length.
-            let room = length.unwrap_or(0).saturating_sub(come).min(come * GROWTH);
-            self.rest.reserve_exact(left.len() + room);
+            let extra = length.unwrap_or(0).saturating_sub(received).min(received * GROWTH);
+            self.rest.reserve_exact(left.len() + extra);
             self.rest.extend_from_slice(left);
         }
         Ok(())
     }
 
     /// Decrypts a frame, and returns it without its header and digest.
-    fn open(&mut self, sealer: &Sealer, sealed: &[u8]) -> Result<&[u8], Cause> {
+    fn open(&mut self, sealer: &Sealer, sealed: &[u8]) -> Result<&[u8], DropCause> {
         self.frame.clear();
         self.frame.extend_from_slice(sealed);
         sealer.open_frame(&mut self.opener, &mut self.frame)?;
         let body = self.frame.get(HEADER_BYTES..).unwrap_or_default();
         self.digest = None;
-        if !self.opener.is_noise()
+        if !self.opener.is_encrypted()
             || !peek_header(&self.frame).is_ok_and(|header| header.flags & HAS_DIGEST != 0)
         {
             return Ok(body);
         }
-        let (body, digest) = body.split_last_chunk().ok_or(Cause::Size)?;
+        let (body, digest) = body.split_last_chunk().ok_or(DropCause::Size)?;
         self.digest = Some(*digest);
         Ok(body)
     }
 
     /// Length of the frame or chunk that starts here, including a frame's length prefix. `None` if the prefix
     /// is incomplete.
-    fn length(&self, sealer: &Sealer, bytes: &[u8]) -> Result<Option<usize>, Cause> {
+    fn length(&self, sealer: &Sealer, bytes: &[u8]) -> Result<Option<usize>, DropCause> {
         if let Some(announced) = self.chunk {
             return Ok(Some(announced.bytes));
         }
         let Some(length) = bytes.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
         let length = u32::from_le_bytes(*length) as usize;
         if length > self.frame_bytes_max + sealer.frame_overhead() {
-            return Err(Cause::Size);
+            return Err(DropCause::Size);
         }
         Ok(Some(LENGTH_BYTES + length))
     }

@@ -18,10 +18,10 @@ use tokio::time::timeout;
 use super::Messages;
 use super::frames::{Frames, HAS_DIGEST, Piece as Received};
 use crate::metrics::Count;
-use crate::net::faults::Way;
+use crate::net::faults::Direction;
 use crate::net::socket::{self, tune_stream};
 use crate::seal::{FrameSealer, Purpose, StreamKeys};
-use crate::stream::Open;
+use crate::stream::OpenStream;
 use crate::stream::handshake::{self, Opened};
 use crate::sync::lock::lock;
 
@@ -59,7 +59,7 @@ struct Writer {
     sealer: FrameSealer,
     ready: VecDeque<Piece>,
     /// Bytes of the first piece that have been written.
-    gone: usize,
+    written_bytes: usize,
     /// Whether the last write would have blocked.
     is_full: bool,
 }
@@ -102,7 +102,7 @@ impl Writer {
         }
         let header = messages.header(out.me);
         let has_chunks = frames.iter().any(|frame| frame.chunk.is_some());
-        let needs_digests = has_chunks && self.sealer.is_noise() && messages.seal.needs_digests();
+        let needs_digests = has_chunks && self.sealer.is_encrypted() && messages.seal.needs_digests();
         for frame in frames {
             let fits = |last: &Piece| last.chunk.is_none() && last.frames.len() < PIECE_BYTES;
             if !self.ready.back().is_some_and(fits) {
@@ -137,7 +137,7 @@ impl Writer {
                 return Ok(());
             }
             let mut slices = [IoSlice::new(&[]); 2 * READY_MAX];
-            let (mut used, mut skip) = (0, self.gone);
+            let (mut used, mut skip) = (0, self.written_bytes);
             for part in self.ready.iter().flat_map(Piece::parts) {
                 let rest = part.get(skip..).unwrap_or_default();
                 skip = skip.saturating_sub(part.len());
@@ -160,9 +160,9 @@ impl Writer {
 
     fn advance(&mut self, messages: &Messages, written: usize) {
         messages.shared.counters.frame_bytes_sent.add(written);
-        self.gone += written;
-        while let Some(first) = self.ready.front().filter(|first| first.len() <= self.gone) {
-            self.gone -= first.len();
+        self.written_bytes += written;
+        while let Some(first) = self.ready.front().filter(|first| first.len() <= self.written_bytes) {
+            self.written_bytes -= first.len();
             messages.shared.counters.frames_sent.add(first.count);
             self.ready.pop_front();
         }
@@ -202,7 +202,7 @@ impl Outgoing {
         let mut bytes = vec![0; 4_096];
         let mut rotations = messages.shared.sealer.rotations();
         loop {
-            messages.shared.faults.hold_frame(Way::Out).await;
+            messages.shared.faults.delay_frame(Direction::Out).await;
             if self.keys.is_removed() {
                 return Ok(());
             }
@@ -254,7 +254,7 @@ impl Outgoing {
 /// Opens a stream to a member and serves it until it closes.
 pub(super) async fn open(messages: Arc<Messages>, peer: Peer, stream: u64) {
     let opened = async {
-        messages.shared.faults.hold_frame(Way::Out).await;
+        messages.shared.faults.delay_frame(Direction::Out).await;
         if messages.shared.faults.is_cut(peer.address) {
             return None;
         }
@@ -265,9 +265,9 @@ pub(super) async fn open(messages: Arc<Messages>, peer: Peer, stream: u64) {
         let _ = messages.with_messenger(|messenger, now| messenger.handle_closed(now, peer.id, stream));
         return;
     };
-    let _open = Open::new(&messages.shared);
+    let _open = OpenStream::new(&messages.shared);
     let me = MemberId(sealer.id);
-    let writer = Writer { sealer, ready: VecDeque::new(), gone: 0, is_full: false };
+    let writer = Writer { sealer, ready: VecDeque::new(), written_bytes: 0, is_full: false };
     let (kick, closing) = (Notify::new(), AtomicBool::new(false));
     let out = Arc::new(Outgoing {
         to: peer.id,
@@ -289,7 +289,7 @@ pub(super) async fn open(messages: Arc<Messages>, peer: Peer, stream: u64) {
     if matches!(opened, Ok(Ok(()))) {
         tokio::select! {
             _ = out.serve(&messages, frames) => {}
-            () = messages.shared.faults.cut_off(peer.address) => {}
+            () = messages.shared.faults.partitioned(peer.address) => {}
         }
     }
     {
@@ -320,7 +320,7 @@ async fn connect(messages: &Messages, to: &Peer) -> Option<Connected> {
     let me = lock(&messages.messenger).id();
     let Opened { mut sealer, inbound, mut unsent } =
         handshake::open(shared, &mut socket, Purpose::Messages, me, to.id).await.ok()?;
-    if !sealer.is_noise() {
+    if !sealer.is_encrypted() {
         shared.sealer.append_frame(&mut sealer, &[&messages.header(me), &hello()], &mut unsent).ok()?;
         socket.write_all(&unsent).await.ok()?;
     }

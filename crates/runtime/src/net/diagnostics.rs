@@ -9,15 +9,15 @@ use std::time::{Duration, Instant};
 use crate::seal::Mismatch;
 use crate::sync::lock::lock;
 
-/// Minimum undecryptable packets to report. The count resets after [`STRANGERS_TTL`] without one.
-const STRANGERS_MIN: u64 = 3;
-const STRANGERS_TTL: Duration = Duration::from_secs(60);
+/// Minimum undecryptable packets to report. The count resets after [`MISMATCH_TTL`] without one.
+const MISMATCHES_MIN: u64 = 3;
+const MISMATCH_TTL: Duration = Duration::from_secs(60);
 /// Maximum example addresses per cause.
 const EXAMPLES_MAX: usize = 4;
 /// Maximum addresses with recorded failures or inquiries. The least recently updated one is evicted.
 const PEERS_MAX: usize = 64;
 /// How long streams to an address must fail before that is reported.
-const NO_STREAM_TIMEOUT: Duration = Duration::from_secs(4);
+const FAILING_TIMEOUT: Duration = Duration::from_secs(4);
 /// An address's record expires after this long without an update.
 const PEERS_TTL: Duration = Duration::from_secs(120);
 /// Number of recent samples in which overload is detected.
@@ -29,7 +29,7 @@ pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Statistics of the undecryptable packets with one cause.
 #[derive(Clone, Debug)]
-pub(crate) struct Strangers {
+pub(crate) struct MismatchStats {
     pub(crate) count: u64,
     pub(crate) examples: Vec<SocketAddr>,
     last_at: Instant,
@@ -37,17 +37,17 @@ pub(crate) struct Strangers {
 
 /// What a TCP inquiry found at an address.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Answerer {
+pub(crate) enum Diagnosis {
     /// No member is reachable, for the given reason.
     Unreachable(String),
     /// The peer read the handshake and closed without a response, like a member with other keys.
-    Silent,
+    Rejected,
     /// The peer closes every connection, like a proxy without a backend.
     EmptyProxy,
     /// The peer accepted the connection but never responded. It is a paused process or another program.
-    Still,
+    Unresponsive,
     /// A member with a different label or key configuration.
-    Other(Mismatch),
+    Mismatch(Mismatch),
     /// A member of this cluster.
     Member,
 }
@@ -59,12 +59,12 @@ struct Peer {
     failing_since: Option<Instant>,
     failures: u64,
     /// The latest diagnosis, and when it was first made.
-    answerer: Option<(Instant, Answerer)>,
+    diagnosis: Option<(Instant, Diagnosis)>,
 }
 
 /// A peer to which no stream can be opened.
 #[derive(Clone, Debug)]
-pub(crate) struct NoStream {
+pub(crate) struct FailingPeer {
     pub(crate) address: SocketAddr,
     pub(crate) failures: u64,
     /// Time since the first failure.
@@ -83,14 +83,14 @@ struct Load {
 
 #[derive(Default)]
 struct Inner {
-    strangers: BTreeMap<Mismatch, Strangers>,
+    mismatches: BTreeMap<Mismatch, MismatchStats>,
     peers: BTreeMap<SocketAddr, Peer>,
     load: Load,
 }
 
 /// The recent socket problems of one member.
 #[derive(Default)]
-pub(crate) struct Evidence(Mutex<Inner>);
+pub(crate) struct SocketDiagnostics(Mutex<Inner>);
 
 impl Inner {
     fn peer(&mut self, address: SocketAddr, now: Instant) -> &mut Peer {
@@ -103,38 +103,38 @@ impl Inner {
             updated_at: now,
             failing_since: None,
             failures: 0,
-            answerer: None,
+            diagnosis: None,
         });
         peer.updated_at = now;
         peer
     }
 }
 
-impl Evidence {
+impl SocketDiagnostics {
     /// Records a datagram or stream that could not be decrypted.
-    pub(crate) fn stranger(&self, now: Instant, from: SocketAddr, why: Mismatch) {
+    pub(crate) fn record_mismatch(&self, now: Instant, from: SocketAddr, why: Mismatch) {
         let mut inner = lock(&self.0);
-        let fresh = || Strangers { count: 0, examples: Vec::new(), last_at: now };
-        let strangers = inner.strangers.entry(why).or_insert_with(fresh);
-        if strangers.last_at + STRANGERS_TTL < now {
-            *strangers = fresh();
+        let fresh = || MismatchStats { count: 0, examples: Vec::new(), last_at: now };
+        let mismatches = inner.mismatches.entry(why).or_insert_with(fresh);
+        if mismatches.last_at + MISMATCH_TTL < now {
+            *mismatches = fresh();
         }
-        strangers.last_at = now;
-        strangers.count += 1;
-        if strangers.examples.len() < EXAMPLES_MAX && !strangers.examples.contains(&from) {
-            strangers.examples.push(from);
+        mismatches.last_at = now;
+        mismatches.count += 1;
+        if mismatches.examples.len() < EXAMPLES_MAX && !mismatches.examples.contains(&from) {
+            mismatches.examples.push(from);
         }
     }
 
     /// Returns the causes of undecryptable packets that are frequent and recent enough to report.
-    pub(crate) fn strangers(&self, now: Instant) -> Vec<(Mismatch, Strangers)> {
+    pub(crate) fn mismatches(&self, now: Instant) -> Vec<(Mismatch, MismatchStats)> {
         let inner = lock(&self.0);
-        let lasts = |s: &Strangers| s.count >= STRANGERS_MIN && s.last_at + STRANGERS_TTL >= now;
-        inner.strangers.iter().filter(|(_, s)| lasts(s)).map(|(why, s)| (*why, s.clone())).collect()
+        let lasts = |s: &MismatchStats| s.count >= MISMATCHES_MIN && s.last_at + MISMATCH_TTL >= now;
+        inner.mismatches.iter().filter(|(_, s)| lasts(s)).map(|(why, s)| (*why, s.clone())).collect()
     }
 
     /// Records the outcome of a connection attempt.
-    pub(crate) fn stream(&self, now: Instant, to: SocketAddr, connected: bool) {
+    pub(crate) fn record_connect(&self, now: Instant, to: SocketAddr, connected: bool) {
         let mut inner = lock(&self.0);
         if connected && !inner.peers.contains_key(&to) {
             return;
@@ -165,41 +165,41 @@ impl Evidence {
         }
     }
 
-    /// Returns the addresses whose streams have failed repeatedly for at least [`NO_STREAM_TIMEOUT`].
-    pub(crate) fn no_streams(&self, now: Instant) -> Vec<NoStream> {
+    /// Returns the addresses whose streams have failed repeatedly for at least [`FAILING_TIMEOUT`].
+    pub(crate) fn failing_peers(&self, now: Instant) -> Vec<FailingPeer> {
         let inner = lock(&self.0);
         let failing = inner.peers.iter().filter_map(|(address, peer)| {
             let lasting = now.saturating_duration_since(peer.failing_since?);
             let is_reported =
-                peer.failures > 1 && lasting >= NO_STREAM_TIMEOUT && peer.updated_at + PEERS_TTL >= now;
-            is_reported.then_some(NoStream { address: *address, failures: peer.failures, lasting })
+                peer.failures > 1 && lasting >= FAILING_TIMEOUT && peer.updated_at + PEERS_TTL >= now;
+            is_reported.then_some(FailingPeer { address: *address, failures: peer.failures, lasting })
         });
         failing.collect()
     }
 
     /// Records the result of an inquiry.
-    pub(crate) fn record_answerer(&self, now: Instant, address: SocketAddr, answerer: Answerer) {
-        let connected = !matches!(answerer, Answerer::Unreachable(_) | Answerer::EmptyProxy);
+    pub(crate) fn record_diagnosis(&self, now: Instant, address: SocketAddr, diagnosis: Diagnosis) {
+        let connected = !matches!(diagnosis, Diagnosis::Unreachable(_) | Diagnosis::EmptyProxy);
         {
             let mut inner = lock(&self.0);
             let peer = inner.peer(address, now);
             let since =
-                peer.answerer.take().filter(|(_, before)| *before == answerer).map(|(since, _)| since);
-            peer.answerer = Some((since.unwrap_or(now), answerer));
+                peer.diagnosis.take().filter(|(_, before)| *before == diagnosis).map(|(since, _)| since);
+            peer.diagnosis = Some((since.unwrap_or(now), diagnosis));
         }
-        self.stream(now, address, connected);
+        self.record_connect(now, address, connected);
     }
 
     /// Returns the latest diagnosis of `address` and how long it has held, unless it has expired.
-    pub(crate) fn answerer(&self, now: Instant, address: SocketAddr) -> Option<(Duration, Answerer)> {
+    pub(crate) fn diagnosis(&self, now: Instant, address: SocketAddr) -> Option<(Duration, Diagnosis)> {
         let inner = lock(&self.0);
         let peer = inner.peers.get(&address).filter(|peer| peer.updated_at + PEERS_TTL >= now)?;
-        peer.answerer.clone().map(|(since, answerer)| (now.saturating_duration_since(since), answerer))
+        peer.diagnosis.clone().map(|(since, diagnosis)| (now.saturating_duration_since(since), diagnosis))
     }
 
     /// Whether the latest inquiry found a proxy without a member at this address.
     pub(crate) fn is_empty_proxy(&self, now: Instant, address: SocketAddr) -> bool {
-        matches!(self.answerer(now, address), Some((_, Answerer::EmptyProxy)))
+        matches!(self.diagnosis(now, address), Some((_, Diagnosis::EmptyProxy)))
     }
 
     /// Samples the total of packets dropped for overload. Must be called every [`SAMPLE_INTERVAL`].
@@ -227,59 +227,59 @@ mod tests {
 
     #[test]
     fn packets_that_do_not_open_are_a_spell_that_ends_and_hold_no_memory() {
-        let (evidence, start) = (Evidence::default(), Instant::now());
-        evidence.stranger(start, address(1), Mismatch::Key);
-        evidence.stranger(start, address(1), Mismatch::Key);
-        assert!(evidence.strangers(start).is_empty(), "two may be chance");
+        let (diagnostics, start) = (SocketDiagnostics::default(), Instant::now());
+        diagnostics.record_mismatch(start, address(1), Mismatch::Key);
+        diagnostics.record_mismatch(start, address(1), Mismatch::Key);
+        assert!(diagnostics.mismatches(start).is_empty(), "two may be chance");
         for port in 0..10_000 {
-            evidence.stranger(start, address(port), Mismatch::Key);
+            diagnostics.record_mismatch(start, address(port), Mismatch::Key);
         }
-        let told = evidence.strangers(start);
+        let reported = diagnostics.mismatches(start);
         assert!(
-            matches!(&told[..], [(Mismatch::Key, s)] if s.count == 10_002 && s.examples.len() == EXAMPLES_MAX)
+            matches!(&reported[..], [(Mismatch::Key, s)] if s.count == 10_002 && s.examples.len() == EXAMPLES_MAX)
         );
-        let later = start + STRANGERS_TTL + Duration::from_millis(1);
-        assert!(evidence.strangers(later).is_empty());
-        evidence.stranger(later, address(7), Mismatch::Key);
-        assert!(evidence.strangers(later).is_empty(), "a new spell begins anew");
+        let later = start + MISMATCH_TTL + Duration::from_millis(1);
+        assert!(diagnostics.mismatches(later).is_empty());
+        diagnostics.record_mismatch(later, address(7), Mismatch::Key);
+        assert!(diagnostics.mismatches(later).is_empty(), "a new spell begins anew");
     }
 
     #[test]
     fn streams_that_fail_are_told_until_one_connects() {
-        let (evidence, start) = (Evidence::default(), Instant::now());
-        evidence.stream(start, address(1), false);
-        assert!(evidence.no_streams(start + NO_STREAM_TIMEOUT).is_empty(), "one may be chance");
-        evidence.stream(start + NO_STREAM_TIMEOUT, address(1), false);
-        let told = evidence.no_streams(start + NO_STREAM_TIMEOUT);
-        assert!(matches!(&told[..], [n] if n.address == address(1) && n.failures == 2));
-        evidence.stream(start + NO_STREAM_TIMEOUT, address(1), true);
-        assert!(evidence.no_streams(start + NO_STREAM_TIMEOUT).is_empty());
-        evidence.stream(start, address(2), false);
-        evidence.stream(start, address(2), false);
-        assert_eq!(evidence.failing(), [address(2)]);
-        evidence.forget_failures(&[address(2)]);
-        evidence.stream(start + NO_STREAM_TIMEOUT, address(2), false);
-        assert!(evidence.no_streams(start + NO_STREAM_TIMEOUT).is_empty(), "nobody was there before");
+        let (diagnostics, start) = (SocketDiagnostics::default(), Instant::now());
+        diagnostics.record_connect(start, address(1), false);
+        assert!(diagnostics.failing_peers(start + FAILING_TIMEOUT).is_empty(), "one may be chance");
+        diagnostics.record_connect(start + FAILING_TIMEOUT, address(1), false);
+        let reported = diagnostics.failing_peers(start + FAILING_TIMEOUT);
+        assert!(matches!(&reported[..], [n] if n.address == address(1) && n.failures == 2));
+        diagnostics.record_connect(start + FAILING_TIMEOUT, address(1), true);
+        assert!(diagnostics.failing_peers(start + FAILING_TIMEOUT).is_empty());
+        diagnostics.record_connect(start, address(2), false);
+        diagnostics.record_connect(start, address(2), false);
+        assert_eq!(diagnostics.failing(), [address(2)]);
+        diagnostics.forget_failures(&[address(2)]);
+        diagnostics.record_connect(start + FAILING_TIMEOUT, address(2), false);
+        assert!(diagnostics.failing_peers(start + FAILING_TIMEOUT).is_empty(), "nobody was there before");
         for port in 0..1_000 {
-            evidence.stream(start, address(port), false);
+            diagnostics.record_connect(start, address(port), false);
         }
-        assert_eq!(lock(&evidence.0).peers.len(), PEERS_MAX);
+        assert_eq!(lock(&diagnostics.0).peers.len(), PEERS_MAX);
     }
 
     #[test]
     fn overload_is_told_when_it_lasts_and_ends_a_minute_after_it() {
-        let evidence = Evidence::default();
+        let diagnostics = SocketDiagnostics::default();
         for dropped in [0, 0, 50, 50] {
-            evidence.sample(dropped);
+            diagnostics.sample(dropped);
         }
-        assert_eq!(evidence.overload(), None, "a burst is none");
+        assert_eq!(diagnostics.overload(), None, "a burst is none");
         for dropped in [60, 70, 80] {
-            evidence.sample(dropped);
+            diagnostics.sample(dropped);
         }
-        assert_eq!(evidence.overload(), Some(80));
+        assert_eq!(diagnostics.overload(), Some(80));
         for _ in 0..SAMPLES {
-            evidence.sample(80);
+            diagnostics.sample(80);
         }
-        assert_eq!(evidence.overload(), None);
+        assert_eq!(diagnostics.overload(), None);
     }
 }

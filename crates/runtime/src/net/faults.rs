@@ -21,7 +21,7 @@ const RESEND_MAX: Duration = Duration::from_secs(6);
 
 /// The direction of a packet, relative to this member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Way {
+pub enum Direction {
     /// Sent by this member.
     Out,
     /// Received by this member.
@@ -30,7 +30,7 @@ pub enum Way {
 
 /// The effect of the injected faults on one datagram.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Fate {
+pub(crate) enum FaultAction {
     /// The datagram is unaffected.
     Pass,
     /// The datagram is dropped.
@@ -49,7 +49,7 @@ struct State {
     /// Delays: outgoing, then incoming.
     delay: [Duration; 2],
     /// State of the random number generator.
-    dice: u64,
+    random: u64,
 }
 
 /// The injected faults of one member, for both UDP and TCP. A partition closes streams and rejects new ones.
@@ -57,7 +57,7 @@ struct State {
 /// datagram.
 pub struct Faults {
     /// Whether any fault is active.
-    on: AtomicBool,
+    active: AtomicBool,
     state: Mutex<State>,
     changed: watch::Sender<u64>,
 }
@@ -65,8 +65,8 @@ pub struct Faults {
 impl Default for Faults {
     fn default() -> Faults {
         Faults {
-            on: AtomicBool::new(false),
-            state: Mutex::new(State { dice: 0x9e37_79b9_7f4a_7c15, ..State::default() }),
+            active: AtomicBool::new(false),
+            state: Mutex::new(State { random: 0x9e37_79b9_7f4a_7c15, ..State::default() }),
             changed: watch::Sender::new(0),
         }
     }
@@ -84,72 +84,72 @@ impl Faults {
     }
 
     /// Sets the loss probabilities of outgoing and incoming datagrams, in `0..=1`. NaN counts as 0.
-    pub fn loss(&self, out: f64, into: f64) {
+    pub fn loss(&self, outgoing: f64, incoming: f64) {
         let clean = |p: f64| if p.is_nan() { 0.0 } else { p.clamp(0.0, 1.0) };
-        self.change(|state| state.loss = [clean(out), clean(into)]);
+        self.change(|state| state.loss = [clean(outgoing), clean(incoming)]);
     }
 
     /// Delays outgoing and incoming datagrams and frames, by at most [`DELAY_MAX`].
-    pub fn delay(&self, out: Duration, into: Duration) {
-        self.change(|state| state.delay = [out.min(DELAY_MAX), into.min(DELAY_MAX)]);
+    pub fn delay(&self, outgoing: Duration, incoming: Duration) {
+        self.change(|state| state.delay = [outgoing.min(DELAY_MAX), incoming.min(DELAY_MAX)]);
     }
 
     /// Removes all faults.
     pub fn heal(&self) {
-        self.change(|state| *state = State { dice: state.dice, ..State::default() });
+        self.change(|state| *state = State { random: state.random, ..State::default() });
     }
 
     /// Whether this member is partitioned from `address`.
     pub fn is_cut(&self, address: SocketAddr) -> bool {
-        self.are_on() && {
+        self.is_active() && {
             let state = self.lock();
             state.isolated || state.cut.contains(&address)
         }
     }
 
-    pub(crate) fn are_on(&self) -> bool {
-        self.on.load(Ordering::Relaxed)
+    pub(crate) fn is_active(&self) -> bool {
+        self.active.load(Ordering::Relaxed)
     }
 
     /// Decides whether to pass, drop or delay a datagram.
-    pub(crate) fn datagram(&self, way: Way, peer: SocketAddr) -> Fate {
-        if !self.are_on() {
-            return Fate::Pass;
+    pub(crate) fn datagram(&self, direction: Direction, peer: SocketAddr) -> FaultAction {
+        if !self.is_active() {
+            return FaultAction::Pass;
         }
         let mut state = self.lock();
         if state.isolated || state.cut.contains(&peer) {
-            return Fate::Drop;
+            return FaultAction::Drop;
         }
-        let loss = state.loss(way);
-        if loss > 0.0 && state.roll() < loss {
-            return Fate::Drop;
+        let loss = state.loss(direction);
+        if loss > 0.0 && state.next_f64() < loss {
+            return FaultAction::Drop;
         }
-        match state.delay(way) {
-            Duration::ZERO => Fate::Pass,
-            delay => Fate::Delay(delay),
+        match state.delay(direction) {
+            Duration::ZERO => FaultAction::Pass,
+            delay => FaultAction::Delay(delay),
         }
     }
 
     /// Sleeps for the injected delay of one frame.
-    pub(crate) async fn hold_frame(&self, way: Way) {
-        let held = self.frame_delay(way);
+    pub(crate) async fn delay_frame(&self, direction: Direction) {
+        let held = self.frame_delay(direction);
         if !held.is_zero() {
             tokio::time::sleep(held).await;
         }
     }
 
     /// The injected delay of one frame, including simulated retransmissions.
-    fn frame_delay(&self, way: Way) -> Duration {
-        if !self.are_on() {
+    fn frame_delay(&self, direction: Direction) -> Duration {
+        if !self.is_active() {
             return Duration::ZERO;
         }
         let mut state = self.lock();
-        let (loss, mut held, mut wait) = (state.loss(way), Duration::ZERO, RESEND.first());
-        while held < RESEND_MAX && loss > 0.0 && state.roll() < loss {
+        let (loss, mut held, mut wait) = (state.loss(direction), Duration::ZERO, RESEND.first());
+        while held < RESEND_MAX && loss > 0.0 && state.next_f64() < loss {
             held += wait;
             wait = RESEND.next(wait);
         }
-        state.delay(way) + held.min(RESEND_MAX)
+        state.delay(direction) + held.min(RESEND_MAX)
     }
 
     /// Subscribes to changes of the faults.
@@ -158,7 +158,7 @@ impl Faults {
     }
 
     /// Waits until this member is partitioned from `peer`.
-    pub(crate) async fn cut_off(&self, peer: SocketAddr) {
+    pub(crate) async fn partitioned(&self, peer: SocketAddr) {
         let mut changes = self.watch();
         while !self.is_cut(peer) {
             if changes.changed().await.is_err() {
@@ -170,11 +170,11 @@ impl Faults {
     fn change(&self, f: impl FnOnce(&mut State)) {
         let mut state = self.lock();
         f(&mut state);
-        let on = state.isolated
+        let active = state.isolated
             || !state.cut.is_empty()
             || state.loss.iter().any(|p| *p > 0.0)
             || state.delay.iter().any(|d| !d.is_zero());
-        self.on.store(on, Ordering::Relaxed);
+        self.active.store(active, Ordering::Relaxed);
         drop(state);
         self.changed.send_modify(|n| *n = n.wrapping_add(1));
     }
@@ -185,20 +185,20 @@ impl Faults {
 }
 
 impl State {
-    fn loss(&self, way: Way) -> f64 {
-        let [out, into] = self.loss;
-        if way == Way::Out { out } else { into }
+    fn loss(&self, direction: Direction) -> f64 {
+        let [outgoing, incoming] = self.loss;
+        if direction == Direction::Out { outgoing } else { incoming }
     }
 
-    fn delay(&self, way: Way) -> Duration {
-        let [out, into] = self.delay;
-        if way == Way::Out { out } else { into }
+    fn delay(&self, direction: Direction) -> Duration {
+        let [outgoing, incoming] = self.delay;
+        if direction == Direction::Out { outgoing } else { incoming }
     }
 
     /// Uniform in `0..1` (Steele, Lea, Flood 2014, SplitMix64).
-    fn roll(&mut self) -> f64 {
-        self.dice = self.dice.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.dice;
+    fn next_f64(&mut self) -> f64 {
+        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut z = self.random;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         ((z ^ (z >> 31)) >> 11) as f64 / (1u64 << 53) as f64
@@ -216,26 +216,28 @@ mod tests {
     #[test]
     fn cut_drops_one_address_and_heal_ends_it() {
         let faults = Faults::default();
-        assert!(!faults.are_on());
+        assert!(!faults.is_active());
         faults.cut([address(1)]);
-        assert_eq!(faults.datagram(Way::Out, address(1)), Fate::Drop);
-        assert_eq!(faults.datagram(Way::In, address(1)), Fate::Drop);
-        assert_eq!(faults.datagram(Way::Out, address(2)), Fate::Pass);
+        assert_eq!(faults.datagram(Direction::Out, address(1)), FaultAction::Drop);
+        assert_eq!(faults.datagram(Direction::In, address(1)), FaultAction::Drop);
+        assert_eq!(faults.datagram(Direction::Out, address(2)), FaultAction::Pass);
         faults.isolate();
         assert!(faults.is_cut(address(2)));
         faults.heal();
-        assert!(!faults.are_on());
-        assert_eq!(faults.datagram(Way::Out, address(1)), Fate::Pass);
+        assert!(!faults.is_active());
+        assert_eq!(faults.datagram(Direction::Out, address(1)), FaultAction::Pass);
     }
 
     #[test]
     fn loss_has_its_rate_on_its_way_only_and_repeats_with_the_seed() {
         let run = |seed| {
             let faults = Faults::default();
-            faults.lock().dice = seed;
+            faults.lock().random = seed;
             faults.loss(0.2, 0.0);
-            assert_eq!(faults.datagram(Way::In, address(1)), Fate::Pass);
-            (0..10_000).map(|_| faults.datagram(Way::Out, address(1)) == Fate::Drop).collect::<Vec<_>>()
+            assert_eq!(faults.datagram(Direction::In, address(1)), FaultAction::Pass);
+            (0..10_000)
+                .map(|_| faults.datagram(Direction::Out, address(1)) == FaultAction::Drop)
+                .collect::<Vec<_>>()
         };
         let lost = run(7).iter().filter(|lost| **lost).count();
         assert!((1_880..=2_120).contains(&lost), "{lost} of 10,000 at 20 %: over 3 sigma off");
@@ -247,10 +249,10 @@ mod tests {
     fn a_frame_pays_for_loss_with_time_and_never_more_than_the_most() {
         let faults = Faults::default();
         faults.delay(Duration::from_millis(30), Duration::ZERO);
-        assert_eq!(faults.frame_delay(Way::Out), Duration::from_millis(30));
-        assert_eq!(faults.frame_delay(Way::In), Duration::ZERO);
+        assert_eq!(faults.frame_delay(Direction::Out), Duration::from_millis(30));
+        assert_eq!(faults.frame_delay(Direction::In), Duration::ZERO);
         faults.loss(1.0, f64::NAN);
-        assert_eq!(faults.frame_delay(Way::Out), Duration::from_millis(30) + RESEND_MAX);
-        assert_eq!(faults.frame_delay(Way::In), Duration::ZERO);
+        assert_eq!(faults.frame_delay(Direction::Out), Duration::from_millis(30) + RESEND_MAX);
+        assert_eq!(faults.frame_delay(Direction::In), Duration::ZERO);
     }
 }

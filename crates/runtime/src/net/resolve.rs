@@ -112,13 +112,13 @@ fn query_resolver(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
             };
             found.map(|one| Ok(with_port(one?.sockaddr))).collect()
         }
-        Err(error) if is_answer(&error) => Ok(Vec::new()),
+        Err(error) if is_negative_response(&error) => Ok(Vec::new()),
         Err(error) => Err(error.into()),
     }
 }
 
 /// Whether `error` is a negative DNS response, as opposed to a failed lookup.
-fn is_answer(error: &LookupError) -> bool {
+fn is_negative_response(error: &LookupError) -> bool {
     matches!(error.kind(), LookupErrorKind::NoName | LookupErrorKind::NoData)
 }
 
@@ -270,9 +270,13 @@ mod tests {
     #[cfg(target_os = "linux")]
     #[test]
     fn a_name_without_address_differs_from_a_name_service_that_fails() {
-        let is_answer = |code| is_answer(&LookupError::new(code));
-        assert!(is_answer(libc::EAI_NONAME) && is_answer(libc::EAI_NODATA));
-        assert!(!is_answer(libc::EAI_AGAIN) && !is_answer(libc::EAI_FAIL) && !is_answer(libc::EAI_SYSTEM));
+        let is_negative_response = |code| is_negative_response(&LookupError::new(code));
+        assert!(is_negative_response(libc::EAI_NONAME) && is_negative_response(libc::EAI_NODATA));
+        assert!(
+            !is_negative_response(libc::EAI_AGAIN)
+                && !is_negative_response(libc::EAI_FAIL)
+                && !is_negative_response(libc::EAI_SYSTEM)
+        );
         assert_eq!(reachable(Vec::new(), local()), Ok(Vec::new()));
     }
 

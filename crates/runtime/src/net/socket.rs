@@ -12,7 +12,7 @@ use crate::error::Error;
 #[cfg(windows)]
 use crate::net::winsock;
 #[cfg(unix)]
-use crate::os::poll::Watched;
+use crate::os::poll::ReadInterest;
 
 /// Requested buffer size for each direction of the UDP socket. The default buffer of Linux holds 256 small
 /// datagrams, which is too few when a partition of 100 members heals.
@@ -29,7 +29,7 @@ const LISTENER_TIMEOUT: Duration = Duration::from_millis(100);
 const PACKET_BYTES: u32 = 1_280;
 
 /// Time that a connection has to complete its handshake.
-pub(crate) const PROOF_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of an incoming datagram.
 pub(crate) const DATAGRAM_MAX: usize = 65_536;
 
@@ -48,7 +48,7 @@ pub(crate) struct Sockets {
 /// [`Error::Bind`], or [`Error::System`] if the system cannot create more sockets.
 pub(crate) fn bind(address: SocketAddr) -> Result<Sockets, Error> {
     bind_free(address, bind_once).map_err(|source| {
-        if lacks_sockets(&source) {
+        if is_out_of_sockets(&source) {
             Error::System(source)
         } else {
             Error::Bind { address: address.to_string(), source }
@@ -76,7 +76,7 @@ fn is_port_taken(kind: ErrorKind) -> bool {
 }
 
 /// Whether the process or system has run out of descriptors or buffers.
-fn lacks_sockets(error: &io::Error) -> bool {
+fn is_out_of_sockets(error: &io::Error) -> bool {
     let code = error.raw_os_error();
     #[cfg(unix)]
     {
@@ -154,7 +154,7 @@ fn prepare(socket: &Socket, address: SocketAddr) -> io::Result<()> {
 pub(crate) struct Udp {
     /// `None` while the socket is not registered with tokio.
     #[cfg(unix)]
-    watched: Option<Watched<std::net::UdpSocket>>,
+    watched: Option<ReadInterest<std::net::UdpSocket>>,
     #[cfg(not(unix))]
     watched: tokio::net::UdpSocket,
     /// The same socket, for calls that bypass tokio's readiness tracking.
@@ -168,7 +168,7 @@ impl Udp {
     pub(crate) fn new(socket: std::net::UdpSocket) -> io::Result<Udp> {
         let is_v6 = socket.local_addr()?.is_ipv6();
         #[cfg(unix)]
-        return Ok(Udp { watched: Some(Watched::new(socket.try_clone()?)?), direct: socket, is_v6 });
+        return Ok(Udp { watched: Some(ReadInterest::new(socket.try_clone()?)?), direct: socket, is_v6 });
         #[cfg(not(unix))]
         Ok(Udp { watched: tokio::net::UdpSocket::from_std(socket)?, is_v6 })
     }
@@ -192,7 +192,7 @@ impl Udp {
     pub(crate) fn watch(&mut self) -> io::Result<()> {
         #[cfg(unix)]
         if self.watched.is_none() {
-            self.watched = Some(Watched::new(self.direct.try_clone()?)?);
+            self.watched = Some(ReadInterest::new(self.direct.try_clone()?)?);
         }
         Ok(())
     }
@@ -224,7 +224,7 @@ impl Udp {
     }
 
     pub(crate) fn send(&self, datagram: &[u8], to: SocketAddr) -> io::Result<usize> {
-        self.directly(|socket| socket.send_to(datagram, self.fitted(to)))
+        self.directly(|socket| socket.send_to(datagram, self.to_socket_family(to)))
     }
 
     /// Datagrams that the kernel dropped because the receive buffer was full. `None` if the system does not
@@ -237,7 +237,7 @@ impl Udp {
     }
 
     /// Converts `to` to this socket's address family. An IPv6 socket needs IPv4 addresses in mapped form.
-    fn fitted(&self, to: SocketAddr) -> SocketAddr {
+    fn to_socket_family(&self, to: SocketAddr) -> SocketAddr {
         match to.ip() {
             IpAddr::V4(ip) if self.is_v6 => SocketAddr::new(ip.to_ipv6_mapped().into(), to.port()),
             _ => to,

@@ -21,12 +21,12 @@ pub(crate) struct SocketErrors {
 
 impl SocketErrors {
     /// Resets the error count after a successful read.
-    pub(crate) fn works(&mut self) {
+    pub(crate) fn record_success(&mut self) {
         *self = SocketErrors::default();
     }
 
     /// Records an error. Returns true if the socket must be declared broken.
-    pub(crate) fn fails(&mut self, now: Instant, error: ErrorKind) -> bool {
+    pub(crate) fn record_error(&mut self, now: Instant, error: ErrorKind) -> bool {
         // Windows can report this for each datagram sent to a closed port. The socket itself still works.
         if error == ErrorKind::ConnectionReset {
             return false;
@@ -53,31 +53,33 @@ mod tests {
     use super::*;
 
     /// Records errors until a pause starts. Returns its length, and whether the socket is declared broken.
-    fn one_try(pause: &mut SocketErrors, now: Instant) -> (Duration, bool) {
-        let mut is_given_up = false;
+    fn fail_until_paused(pause: &mut SocketErrors, now: Instant) -> (Duration, bool) {
+        let mut is_broken = false;
         while pause.until(now).is_none() {
-            is_given_up = pause.fails(now, ErrorKind::Other);
+            is_broken = pause.record_error(now, ErrorKind::Other);
         }
-        (pause.until(now).unwrap() - now, is_given_up)
+        (pause.until(now).unwrap() - now, is_broken)
     }
 
     #[test]
     fn pauses_grow_to_a_second_and_end() {
         let (mut pause, mut now, mut pauses) = (SocketErrors::default(), Instant::now(), Vec::new());
         for _ in 0..TRIES_MAX - 1 {
-            let (length, is_given_up) = one_try(&mut pause, now);
-            assert!(!is_given_up);
+            let (length, is_broken) = fail_until_paused(&mut pause, now);
+            assert!(!is_broken);
             now += length;
             pauses.push(length.as_millis());
         }
         assert_eq!(pauses, [10, 20, 40, 80, 160, 320, 640, 1_000, 1_000, 1_000]);
-        assert!(one_try(&mut pause, now).1);
+        assert!(fail_until_paused(&mut pause, now).1);
     }
 
     #[test]
     fn datagrams_to_a_closed_port_never_stop_the_socket() {
         let (mut pause, now) = (SocketErrors::default(), Instant::now());
-        assert!(!(0..10 * ERRORS_MAX * TRIES_MAX).any(|_| pause.fails(now, ErrorKind::ConnectionReset)));
+        assert!(
+            !(0..10 * ERRORS_MAX * TRIES_MAX).any(|_| pause.record_error(now, ErrorKind::ConnectionReset))
+        );
         assert_eq!(pause.until(now), None);
     }
 
@@ -85,11 +87,11 @@ mod tests {
     fn one_datagram_makes_up_for_all_errors() {
         let (mut pause, now) = (SocketErrors::default(), Instant::now());
         for _ in 0..3 * TRIES_MAX {
-            assert_eq!(one_try(&mut pause, now), (BACKOFF.first(), false));
-            pause.works();
+            assert_eq!(fail_until_paused(&mut pause, now), (BACKOFF.first(), false));
+            pause.record_success();
         }
         for _ in 0..ERRORS_MAX - 1 {
-            assert!(!pause.fails(now, ErrorKind::Other));
+            assert!(!pause.record_error(now, ErrorKind::Other));
         }
         assert_eq!(pause.until(now), None, "answers of ICMP cost no pause");
     }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
-use crate::net::socket::PROOF_TIMEOUT;
+use crate::net::socket::HANDSHAKE_TIMEOUT;
 use crate::sync::lock::lock;
 
 /// Maximum unauthenticated connections, in total and per address. A member authenticates with its first
@@ -46,11 +46,11 @@ struct Table {
 
 /// The unauthenticated connections of one member.
 #[derive(Clone, Default)]
-pub(crate) struct Unproven(Arc<Mutex<Table>>);
+pub(crate) struct Unauthenticated(Arc<Mutex<Table>>);
 
 /// The slot of one connection. Drop it when the connection has authenticated or is closed.
 pub(crate) struct Slot {
-    table: Unproven,
+    table: Unauthenticated,
     number: u64,
 }
 
@@ -92,7 +92,7 @@ impl Table {
     }
 }
 
-impl Unproven {
+impl Unauthenticated {
     pub(crate) fn len(&self) -> usize {
         lock(&self.0).oldest_first.len()
     }
@@ -133,7 +133,7 @@ impl Drop for Slot {
         let mut table = lock(&self.table.0);
         let at = table.oldest_first.binary_search_by_key(&self.number, |c| c.number);
         if let Some(connection) = at.ok().and_then(|at| table.oldest_first.remove(at))
-            && connection.since.elapsed() >= PROOF_TIMEOUT
+            && connection.since.elapsed() >= HANDSHAKE_TIMEOUT
         {
             table.record_closed(Instant::now(), connection.source);
         }
@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn an_address_at_its_limit_loses_its_own_oldest_connection() {
-        let (table, now) = (Unproven::default(), Instant::now());
+        let (table, now) = (Unauthenticated::default(), Instant::now());
         let mut all = vec![table.add(now, ip(1))];
         all.extend((0..PER_ADDRESS_MAX + 2).map(|_| table.add(now, ip(2))));
         assert_eq!(evicted(&mut all), [1, 2]);
@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn a_full_table_evicts_from_the_address_with_the_most_connections() {
-        let (table, now) = (Unproven::default(), Instant::now());
+        let (table, now) = (Unauthenticated::default(), Instant::now());
         let mut all = vec![table.add(now, ip(1))];
         all.extend((0..TOTAL_MAX).map(|n| table.add(now, ip(2 + (n % 3) as u8))));
         assert_eq!(evicted(&mut all), [1]);
@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     fn an_ipv6_prefix_counts_as_one_address() {
-        let (table, now) = (Unproven::default(), Instant::now());
+        let (table, now) = (Unauthenticated::default(), Instant::now());
         let host = |n: usize| IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, 0, n as u16]);
         let mut all: Vec<_> = (0..=PER_ADDRESS_MAX).map(|n| table.add(now, host(n))).collect();
         assert_eq!(evicted(&mut all), [0]);
@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn many_idle_or_evicted_connections_are_reported_for_a_minute() {
-        let (table, now) = (Unproven::default(), Instant::now());
+        let (table, now) = (Unauthenticated::default(), Instant::now());
         let mut all: Vec<_> = (0..64).map(|_| table.add(now, ip(1))).collect();
         assert_eq!(table.problem(now), None, "a burst of members is no problem");
         assert_eq!(table.problem(now + IDLE_TIMEOUT), Some((64, ip(1))));

@@ -17,10 +17,10 @@ use crate::sync::lock::lock;
 const CHECK_BYTES: u64 = 512 << 10;
 /// Approximate overhead of an entry, besides its key and value.
 const ENTRY_BYTES: u64 = 200;
-/// The headroom is the limit divided by this, clamped to [`SPARE_MIN`] and [`SPARE_MAX`].
-const SPARE_SHARE: u64 = 10;
-const SPARE_MIN: u64 = 16 << 20;
-const SPARE_MAX: u64 = 512 << 20;
+/// The headroom is the limit divided by this, clamped to [`HEADROOM_MIN`] and [`HEADROOM_MAX`].
+const HEADROOM_DIVISOR: u64 = 10;
+const HEADROOM_MIN: u64 = 16 << 20;
+const HEADROOM_MAX: u64 = 512 << 20;
 /// How long health checks cache a reading: with a memory limit, and without one.
 const READ_INTERVAL: Duration = Duration::from_secs(2);
 const LIMIT_READ_INTERVAL: Duration = Duration::from_secs(10);
@@ -45,25 +45,25 @@ impl Memory {
         self.limit.saturating_sub(self.used)
     }
 
-    fn spare(&self) -> u64 {
-        (self.limit / SPARE_SHARE).clamp(SPARE_MIN, SPARE_MAX).min(self.limit / 4)
+    fn headroom(&self) -> u64 {
+        (self.limit / HEADROOM_DIVISOR).clamp(HEADROOM_MIN, HEADROOM_MAX).min(self.limit / 4)
     }
 
     /// Whether less than the headroom remains, which is reported as a health problem.
     pub fn is_low(&self) -> bool {
-        self.left() < self.spare()
+        self.left() < self.headroom()
     }
 
     /// Whether less than half of the headroom remains, so that new keys are rejected.
     pub fn is_out(&self) -> bool {
-        self.left() < self.spare() / 2
+        self.left() < self.headroom() / 2
     }
 }
 
 /// The file names of one cgroup version.
-struct Version {
+struct CgroupVersion {
     /// The controller's directory below `/sys/fs/cgroup`.
-    folder: &'static str,
+    directory: &'static str,
     limit: &'static str,
     usage: &'static str,
     /// Fields of `memory.stat` that count what the kernel can reclaim: file contents and, in version 2,
@@ -71,14 +71,14 @@ struct Version {
     cache: &'static [&'static str],
 }
 
-const V1: Version = Version {
-    folder: "memory",
+const V1: CgroupVersion = CgroupVersion {
+    directory: "memory",
     limit: "memory.limit_in_bytes",
     usage: "memory.usage_in_bytes",
     cache: &["total_inactive_file", "total_active_file"],
 };
-const V2: Version = Version {
-    folder: "",
+const V2: CgroupVersion = CgroupVersion {
+    directory: "",
     limit: "memory.max",
     usage: "memory.current",
     cache: &["inactive_file", "active_file", "slab_reclaimable"],
@@ -88,7 +88,7 @@ fn number(path: &Path) -> Option<u64> {
     fs::read_to_string(path).ok()?.trim().parse().ok()
 }
 
-impl Version {
+impl CgroupVersion {
     /// Reads the cgroup in the directory `group`. Returns `None` if it has no limit.
     fn memory_of(&self, group: &Path) -> Option<Memory> {
         let limit = number(&group.join(self.limit)).filter(|limit| *limit < NO_LIMIT)?;
@@ -114,24 +114,24 @@ fn tightest(root: &Path, groups: &str) -> Option<Memory> {
             _ if controllers.split(',').any(|name| name == "memory") => V1,
             _ => return None,
         };
-        let top = root.join(version.folder);
+        let top = root.join(version.directory);
         // In a container, the path may refer to the host's hierarchy. Only the root exists then, and it is
         // the container's cgroup.
         let group: PathBuf = top.join(path.trim_start_matches('/'));
-        let above = group.ancestors().take_while(|folder| folder.starts_with(&top));
-        above.filter_map(|folder| version.memory_of(folder)).min_by_key(Memory::left)
+        let above = group.ancestors().take_while(|directory| directory.starts_with(&top));
+        above.filter_map(|directory| version.memory_of(directory)).min_by_key(Memory::left)
     });
     found.min_by_key(Memory::left)
 }
 
 /// The latest reading and its time.
-static READ: Mutex<Option<(Instant, Option<Memory>)>> = Mutex::new(None);
+static LAST_READING: Mutex<Option<(Instant, Option<Memory>)>> = Mutex::new(None);
 
 /// Reads the container's memory. Returns `None` if it has no limit. The limit can change at run time.
 fn read() -> Option<Memory> {
     let read = || tightest(Path::new("/sys/fs/cgroup"), &fs::read_to_string("/proc/self/cgroup").ok()?);
     let memory = if cfg!(target_os = "linux") { read() } else { None };
-    *lock(&READ) = Some((Instant::now(), memory));
+    *lock(&LAST_READING) = Some((Instant::now(), memory));
     memory
 }
 
@@ -139,7 +139,7 @@ fn read() -> Option<Memory> {
 static STORE_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 /// How long a reading stays cached. `is_idle` means that the store's size has not changed since the reading.
-fn relied_on_for(memory: Option<Memory>, is_idle: bool) -> Duration {
+fn cache_ttl(memory: Option<Memory>, is_idle: bool) -> Duration {
     let time = if memory.is_some() { READ_INTERVAL } else { LIMIT_READ_INTERVAL };
     if is_idle && memory.is_none_or(|memory| memory.used <= memory.left()) {
         time * IDLE_FACTOR
@@ -151,9 +151,9 @@ fn relied_on_for(memory: Option<Memory>, is_idle: bool) -> Duration {
 /// Returns a recent reading, from a cache that all members of the process share. `store_bytes` is the size of
 /// the caller's store.
 pub(crate) fn recent(store_bytes: usize) -> Option<Memory> {
-    let before = *lock(&READ);
+    let before = *lock(&LAST_READING);
     let is_idle = STORE_BYTES.load(Ordering::Relaxed) == store_bytes;
-    let fresh = before.filter(|(at, memory)| at.elapsed() < relied_on_for(*memory, is_idle));
+    let fresh = before.filter(|(at, memory)| at.elapsed() < cache_ttl(*memory, is_idle));
     if fresh.is_none() {
         STORE_BYTES.store(store_bytes, Ordering::Relaxed);
     }
@@ -165,7 +165,7 @@ static WRITTEN: AtomicU64 = AtomicU64::new(0);
 
 /// Accounts for stored entries, and checks the memory after every [`CHECK_BYTES`]. After a failed check, the
 /// next call checks again.
-fn count(entries: usize, bytes: usize) -> Result<(), Memory> {
+fn account(entries: usize, bytes: usize) -> Result<(), Memory> {
     let bytes = bytes as u64 + entries as u64 * ENTRY_BYTES;
     let written = WRITTEN.fetch_add(bytes, Ordering::Relaxed) + bytes;
     if written < CHECK_BYTES {
@@ -183,8 +183,8 @@ fn count(entries: usize, bytes: usize) -> Result<(), Memory> {
 ///
 /// # Errors
 /// The current reading, if memory is exhausted.
-pub fn has_room(bytes: usize) -> Result<(), Memory> {
-    count(1, bytes).or_else(|memory| if trim() { count(0, 0) } else { Err(memory) })
+pub fn check_capacity(bytes: usize) -> Result<(), Memory> {
+    account(1, bytes).or_else(|memory| if trim() { account(0, 0) } else { Err(memory) })
 }
 
 /// Accounts for entries replicated from peers, and makes the engine reject further ones if memory is
@@ -192,13 +192,13 @@ pub fn has_room(bytes: usize) -> Result<(), Memory> {
 pub(crate) fn check_intake(gossip: &mut Gossip) {
     let intake = gossip.take_intake();
     if intake.entries > 0 {
-        gossip.set_memory_exhausted(count(intake.entries, intake.bytes).is_err());
+        gossip.set_memory_exhausted(account(intake.entries, intake.bytes).is_err());
     }
 }
 
 /// Whether the container is too short of memory to store further entries.
 pub(crate) fn is_exhausted() -> bool {
-    count(0, 0).is_err()
+    account(0, 0).is_err()
 }
 
 #[cfg(test)]
@@ -208,8 +208,7 @@ mod tests {
     #[test]
     fn the_memory_is_read_less_often_only_if_the_store_is_idle_and_half_of_it_is_free() {
         let used = |used| Some(Memory { limit: 100, used });
-        let seconds =
-            |is_idle| [None, used(50), used(51)].map(|memory| relied_on_for(memory, is_idle).as_secs());
+        let seconds = |is_idle| [None, used(50), used(51)].map(|memory| cache_ttl(memory, is_idle).as_secs());
         assert_eq!((seconds(false), seconds(true)), ([10, 2, 2], [60, 12, 2]));
     }
 
@@ -261,12 +260,12 @@ mod tests {
 
     #[test]
     fn entries_of_few_bytes_count_with_what_they_need() {
-        *lock(&READ) = None;
+        *lock(&LAST_READING) = None;
         for _ in 0..=CHECK_BYTES / ENTRY_BYTES {
             // The result is irrelevant: the test machine itself may be low on memory.
-            let _ = has_room(3);
+            let _ = check_capacity(3);
         }
-        assert!(lock(&READ).is_some(), "the memory was not looked at");
+        assert!(lock(&LAST_READING).is_some(), "the memory was not looked at");
     }
 
     #[test]

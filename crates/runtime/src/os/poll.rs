@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 #[cfg(unix)]
-pub(crate) use unix::Watched;
+pub(crate) use unix::ReadInterest;
 
 /// Deadlines are rounded up to a multiple of this, so that tasks due at almost the same time share one
 /// wake-up.
@@ -24,20 +24,20 @@ mod unix {
     use tokio::io::unix::AsyncFd;
 
     /// Types that own one open descriptor until they are dropped.
-    pub(crate) trait Owns: AsRawFd {}
-    impl Owns for UdpSocket {}
+    pub(crate) trait OwnsFd: AsRawFd {}
+    impl OwnsFd for UdpSocket {}
     #[cfg(target_os = "linux")]
-    impl Owns for std::os::fd::OwnedFd {}
+    impl OwnsFd for std::os::fd::OwnedFd {}
 
     /// A descriptor that is polled for readability only.
-    pub(crate) struct Watched<T: Owns>(AsyncFd<T>);
+    pub(crate) struct ReadInterest<T: OwnsFd>(AsyncFd<T>);
 
-    impl<T: Owns> Watched<T> {
+    impl<T: OwnsFd> ReadInterest<T> {
         /// Must be called within the runtime.
-        pub(crate) fn new(inner: T) -> io::Result<Watched<T>> {
+        pub(crate) fn new(inner: T) -> io::Result<ReadInterest<T>> {
             // SAFETY: `inner` owns its descriptor, and cannot be replaced because only shared references are
             // exposed.
-            Ok(Watched(unsafe { AsyncFd::register_with_interest(inner, Interest::READABLE) }?))
+            Ok(ReadInterest(unsafe { AsyncFd::register_with_interest(inner, Interest::READABLE) }?))
         }
 
         #[cfg(target_os = "linux")]
@@ -67,20 +67,20 @@ mod unix {
 
 /// Wakes the driver at its deadline.
 #[derive(Default)]
-pub(crate) struct Alarm {
+pub(crate) struct DeadlineTimer {
     #[cfg(target_os = "linux")]
     timer: kernel::Timer,
 }
 
-impl Alarm {
+impl DeadlineTimer {
     /// Resolves at `at` or up to a millisecond later. Never resolves if `at` is `None`.
-    pub(crate) async fn ring(&mut self, at: Option<Instant>, origin: Instant) {
+    pub(crate) async fn sleep_until(&mut self, at: Option<Instant>, origin: Instant) {
         let Some(at) = at else { return std::future::pending().await };
         let since_origin = at.saturating_duration_since(origin);
         let past_step = Duration::from_nanos(u64::from(since_origin.subsec_nanos()) % STEP.as_nanos() as u64);
         let at = if past_step.is_zero() { at } else { at + (STEP - past_step) };
         #[cfg(target_os = "linux")]
-        if self.timer.ring(at).await.is_ok() {
+        if self.timer.sleep_until(at).await.is_ok() {
             return;
         }
         tokio::time::sleep_until(at.into()).await;
@@ -99,25 +99,25 @@ mod kernel {
         timerfd_settime,
     };
 
-    use super::Watched;
+    use super::ReadInterest;
 
     /// A `timerfd`, created on first use.
     #[derive(Default)]
     pub(super) struct Timer {
-        descriptor: Option<Watched<OwnedFd>>,
+        descriptor: Option<ReadInterest<OwnedFd>>,
         set_to: Option<Instant>,
     }
 
     impl Timer {
         /// Resolves at `at`. May resolve early if the timer previously had an earlier deadline.
-        pub(super) async fn ring(&mut self, at: Instant) -> io::Result<()> {
+        pub(super) async fn sleep_until(&mut self, at: Instant) -> io::Result<()> {
             let left = at.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 return Ok(());
             }
             let descriptor = match &mut self.descriptor {
                 Some(descriptor) => descriptor,
-                none => none.insert(Watched::new(timerfd_create(
+                none => none.insert(ReadInterest::new(timerfd_create(
                     TimerfdClockId::Monotonic,
                     TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC,
                 )?)?),
@@ -139,20 +139,24 @@ mod tests {
 
     #[tokio::test]
     async fn rings_at_its_time_and_not_before_however_often_it_is_set() {
-        let (origin, mut alarm) = (Instant::now(), Alarm::default());
+        let (origin, mut deadline_timer) = (Instant::now(), DeadlineTimer::default());
         for ms in [500, 300, 20] {
             let early = tokio::time::timeout(
                 Duration::from_millis(1),
-                alarm.ring(Some(origin + Duration::from_millis(ms)), origin),
+                deadline_timer.sleep_until(Some(origin + Duration::from_millis(ms)), origin),
             );
             assert!(early.await.is_err() || origin.elapsed() >= Duration::from_millis(ms));
         }
         for ms in [25, 25, 40, 90] {
             let at = origin + Duration::from_millis(ms);
             while Instant::now() < at {
-                alarm.ring(Some(at), origin).await;
+                deadline_timer.sleep_until(Some(at), origin).await;
             }
         }
-        assert!(tokio::time::timeout(Duration::from_millis(5), alarm.ring(None, origin)).await.is_err());
+        assert!(
+            tokio::time::timeout(Duration::from_millis(5), deadline_timer.sleep_until(None, origin))
+                .await
+                .is_err()
+        );
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// Total time that the machine has been suspended since boot.
 #[cfg(any(target_os = "linux", target_vendor = "apple"))]
-pub(crate) fn slept() -> Duration {
+pub(crate) fn suspended_time() -> Duration {
     use nix::libc;
     use nix::time::ClockId;
 
@@ -24,6 +24,6 @@ pub(crate) fn slept() -> Duration {
 
 /// On Windows `Instant` includes sleep.
 #[cfg(not(any(target_os = "linux", target_vendor = "apple")))]
-pub(crate) fn slept() -> Duration {
+pub(crate) fn suspended_time() -> Duration {
     Duration::ZERO
 }

@@ -35,11 +35,11 @@ pub(crate) struct ChunkSealer {
 struct ChunkKeys {
     keys: Vec<[u8; 32]>,
     /// Removed keys with their removal times. Peers may still relay chunks that these keys encrypted.
-    dropped: Vec<(Instant, [u8; 32])>,
+    removed_keys: Vec<(Instant, [u8; 32])>,
     /// This member's ID, and the cipher for its chunks.
     own: Option<(u64, Cipher)>,
     /// Cached ciphers by sender ID. Only ciphers of the primary key are cached.
-    others: HashMap<u64, Cipher>,
+    peer_ciphers: HashMap<u64, Cipher>,
     /// When this member last changed its primary key, or received a chunk encrypted under another key.
     mixed_at: Option<Instant>,
 }
@@ -55,9 +55,9 @@ impl ChunkSealer {
     pub(crate) fn new(label: &str, keys: &[[u8; 32]], retention: Duration) -> ChunkSealer {
         let ring = ChunkKeys {
             keys: keys.to_vec(),
-            dropped: Vec::new(),
+            removed_keys: Vec::new(),
             own: None,
-            others: HashMap::new(),
+            peer_ciphers: HashMap::new(),
             mixed_at: None,
         };
         ChunkSealer {
@@ -73,16 +73,16 @@ impl ChunkSealer {
         let mut ring = lock(ring);
         let removed: Vec<[u8; 32]> = ring.keys.iter().filter(|key| !keys.contains(key)).copied().collect();
         let now = Instant::now();
-        ring.dropped.retain(|(at, key)| now.duration_since(*at) < self.retention && !keys.contains(key));
-        ring.dropped.extend(removed.into_iter().map(|key| (now, key)));
-        let excess = ring.dropped.len().saturating_sub(KEYS_MAX);
-        ring.dropped.drain(..excess);
+        ring.removed_keys.retain(|(at, key)| now.duration_since(*at) < self.retention && !keys.contains(key));
+        ring.removed_keys.extend(removed.into_iter().map(|key| (now, key)));
+        let excess = ring.removed_keys.len().saturating_sub(KEYS_MAX);
+        ring.removed_keys.drain(..excess);
         if ring.keys.first() != keys.first() {
             ring.mixed_at = Some(now);
         }
         ring.keys = keys.to_vec();
         ring.own = None;
-        ring.others.clear();
+        ring.peer_ciphers.clear();
     }
 
     /// Whether this member may still send chunks under a key that the receiver has removed. The window is
@@ -94,8 +94,8 @@ impl ChunkSealer {
 
     /// Returns a view that decrypts the chunk `unverified` with current keys only. Other chunks were verified
     /// on arrival.
-    pub(crate) fn distrusting(&self, unverified: Option<ChunkName>) -> impl Seal {
-        Distrusting { sealer: self, unverified }
+    pub(crate) fn strict_for(&self, unverified: Option<ChunkName>) -> impl Seal {
+        StrictSealer { sealer: self, unverified }
     }
 
     fn aad(&self, name: &ChunkName) -> [u8; 32 + NAME_BYTES] {
@@ -138,24 +138,24 @@ impl Seal for ChunkSealer {
         text.extend_from_slice(&tag.unwrap_or_default());
     }
 
-    fn open<'a>(&self, name: &ChunkName, sealed: &'a [u8], space: &'a mut Vec<u8>) -> Option<&'a [u8]> {
-        self.open_within(self.retention, name, sealed, space)
+    fn open<'a>(&self, name: &ChunkName, sealed: &'a [u8], buffer: &'a mut Vec<u8>) -> Option<&'a [u8]> {
+        self.open_within(self.retention, name, sealed, buffer)
     }
 }
 
-struct Distrusting<'a> {
+struct StrictSealer<'a> {
     sealer: &'a ChunkSealer,
     unverified: Option<ChunkName>,
 }
 
-impl Seal for Distrusting<'_> {
+impl Seal for StrictSealer<'_> {
     fn seal(&self, name: &ChunkName, text: &mut Vec<u8>) {
         self.sealer.seal(name, text);
     }
 
-    fn open<'a>(&self, name: &ChunkName, sealed: &'a [u8], space: &'a mut Vec<u8>) -> Option<&'a [u8]> {
+    fn open<'a>(&self, name: &ChunkName, sealed: &'a [u8], buffer: &'a mut Vec<u8>) -> Option<&'a [u8]> {
         let grace = if self.unverified == Some(*name) { Duration::ZERO } else { self.sealer.retention };
-        self.sealer.open_within(grace, name, sealed, space)
+        self.sealer.open_within(grace, name, sealed, buffer)
     }
 }
 
@@ -166,7 +166,7 @@ impl ChunkSealer {
         grace: Duration,
         name: &ChunkName,
         sealed: &'a [u8],
-        space: &'a mut Vec<u8>,
+        buffer: &'a mut Vec<u8>,
     ) -> Option<&'a [u8]> {
         let Some(ring) = &self.ring else {
             let (text, sum) = sealed.split_last_chunk::<CHECKSUM_BYTES>()?;
@@ -174,33 +174,34 @@ impl ChunkSealer {
         };
         let (text, tag) = sealed.split_last_chunk::<TAG_BYTES>()?;
         let aad = self.aad(name);
-        let known = lock(ring).others.get(&name.sender.0).cloned();
+        let known = lock(ring).peer_ciphers.get(&name.sender.0).cloned();
         let mut open = |cipher: &Cipher| {
-            space.clear();
-            space.extend_from_slice(text);
-            cipher.decrypt(name.first, &aad, space, tag)
+            buffer.clear();
+            buffer.extend_from_slice(text);
+            cipher.decrypt(name.first, &aad, buffer, tag)
         };
         if known.is_some_and(|cipher| open(&cipher)) {
-            return Some(space);
+            return Some(buffer);
         }
         let keys: Vec<[u8; 32]> = {
             let ring = lock(ring);
-            let dropped = ring.dropped.iter().filter(|(at, _)| at.elapsed() < grace).map(|(_, key)| key);
-            ring.keys.iter().chain(dropped).copied().collect()
+            let removed_keys =
+                ring.removed_keys.iter().filter(|(at, _)| at.elapsed() < grace).map(|(_, key)| key);
+            ring.keys.iter().chain(removed_keys).copied().collect()
         };
         let (key, found) =
             keys.iter().map(|key| (key, cipher(key, name.sender.0))).find(|(_, cipher)| open(cipher))?;
         let mut ring = lock(ring);
         if ring.keys.first() == Some(key) {
-            if ring.others.len() >= CIPHERS_MAX {
-                ring.others.clear();
+            if ring.peer_ciphers.len() >= CIPHERS_MAX {
+                ring.peer_ciphers.clear();
             }
-            ring.others.insert(name.sender.0, found);
+            ring.peer_ciphers.insert(name.sender.0, found);
         } else {
             ring.mixed_at = Some(Instant::now());
         }
         drop(ring);
-        Some(space)
+        Some(buffer)
     }
 }
 

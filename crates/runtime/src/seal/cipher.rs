@@ -26,16 +26,16 @@ impl Cipher {
 
     /// Encrypts `text` in place and returns the tag, which also covers `aad`. A counter must never be reused
     /// with the same key. Returns `None` if `text` exceeds 256 GiB.
-    pub(super) fn encrypt(&self, counter: u64, about: &[u8], text: &mut [u8]) -> Option<[u8; TAG_BYTES]> {
-        let tag = self.key()?.seal_in_place_separate_tag(self.nonce(counter), Aad::from(about), text).ok()?;
+    pub(super) fn encrypt(&self, counter: u64, aad: &[u8], text: &mut [u8]) -> Option<[u8; TAG_BYTES]> {
+        let tag = self.key()?.seal_in_place_separate_tag(self.nonce(counter), Aad::from(aad), text).ok()?;
         tag.as_ref().try_into().ok()
     }
 
     /// Decrypts `text` in place. If authentication fails, returns false and destroys `text`.
-    pub(super) fn decrypt(&self, counter: u64, about: &[u8], text: &mut [u8], tag: &[u8; TAG_BYTES]) -> bool {
-        let (about, tag) = (Aad::from(about), (*tag).into());
+    pub(super) fn decrypt(&self, counter: u64, aad: &[u8], text: &mut [u8], tag: &[u8; TAG_BYTES]) -> bool {
+        let (aad, tag) = (Aad::from(aad), (*tag).into());
         self.key().is_some_and(|key| {
-            key.open_in_place_separate_tag(self.nonce(counter), about, tag, text, 0..).is_ok()
+            key.open_in_place_separate_tag(self.nonce(counter), aad, tag, text, 0..).is_ok()
         })
     }
 
@@ -43,12 +43,12 @@ impl Cipher {
     pub(super) fn try_decrypt(
         &self,
         counter: u64,
-        about: &[u8],
+        aad: &[u8],
         text: &mut [u8],
         tag: &[u8; TAG_BYTES],
     ) -> bool {
         let before = text.to_vec();
-        let is_authentic = self.decrypt(counter, about, text, tag);
+        let is_authentic = self.decrypt(counter, aad, text, tag);
         if !is_authentic {
             text.copy_from_slice(&before);
         }
@@ -90,10 +90,9 @@ mod tests {
         let mut sealed = text;
         let tag = cipher.encrypt(7, b"about", &mut sealed).unwrap();
         let before = sealed;
-        for (cipher, counter, about) in
-            [(&other, 7, b"about"), (&cipher, 8, b"about"), (&cipher, 7, b"ABOUT")]
+        for (cipher, counter, aad) in [(&other, 7, b"about"), (&cipher, 8, b"about"), (&cipher, 7, b"ABOUT")]
         {
-            assert!(!cipher.try_decrypt(counter, about, &mut sealed, &tag));
+            assert!(!cipher.try_decrypt(counter, aad, &mut sealed, &tag));
             assert_eq!(sealed, before, "a refused text stays as it was");
         }
         assert!(cipher.try_decrypt(7, b"about", &mut sealed, &tag));

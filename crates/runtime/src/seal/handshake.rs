@@ -13,7 +13,7 @@ use super::key::Key;
 use super::noise::{self, Initiator, Responder, Transport};
 use super::preamble::{Handshake, Preamble, Purpose};
 use super::stream::{FrameOpener, FrameSealer, Session};
-use super::{Cause, Sealer, Unsealable};
+use super::{DropCause, Sealer, Unsealable};
 use crate::sync::lock::lock;
 
 /// Bytes of an offer after its preamble.
@@ -34,12 +34,12 @@ pub(crate) struct Offer {
 impl Offer {
     /// Completes the handshake. Fails unless the reply matches this offer and comes from the intended
     /// receiver.
-    pub(crate) fn finish(self, reply: &[u8; REPLY_BYTES]) -> Result<Session, Cause> {
-        let [REPLY, message @ ..] = reply else { return Err(Cause::Unauthentic) };
-        let (transport, payload) = self.initiator.finish(message).ok_or(Cause::Unauthentic)?;
-        let acceptor = u64::from_le_bytes(payload.try_into().map_err(|_| Cause::Size)?);
+    pub(crate) fn finish(self, reply: &[u8; REPLY_BYTES]) -> Result<Session, DropCause> {
+        let [REPLY, message @ ..] = reply else { return Err(DropCause::Unauthentic) };
+        let (transport, payload) = self.initiator.finish(message).ok_or(DropCause::Unauthentic)?;
+        let acceptor = u64::from_le_bytes(payload.try_into().map_err(|_| DropCause::Size)?);
         if acceptor == 0 || ![0, acceptor].contains(&self.receiver) {
-            return Err(Cause::Unauthentic);
+            return Err(DropCause::Unauthentic);
         }
         Ok(session(self.key, transport, self.sender, acceptor))
     }
@@ -70,38 +70,38 @@ impl Sealer {
     /// Accepts an offer under any current key, and returns the reply to write. `me` is this member's ID.
     ///
     /// # Errors
-    /// [`Cause::Replay`] if the offer is a duplicate, or is authentic but addressed to another process.
+    /// [`DropCause::Replay`] if the offer is a duplicate, or is authentic but addressed to another process.
     pub(crate) fn reply(
         &self,
         preamble: &Preamble,
         offer: &[u8; OFFER_BYTES],
         me: u64,
-    ) -> Result<(Session, Vec<u8>), Cause> {
+    ) -> Result<(Session, Vec<u8>), DropCause> {
         let (Some(ring), Handshake::Noise { receiver, counter }, 1..) =
             (&self.ring, preamble.handshake, preamble.id)
         else {
-            return Err(Cause::Unauthentic);
+            return Err(DropCause::Unauthentic);
         };
         let (keys, prologue) = (lock(ring).keys.clone(), self.prologue(preamble));
         let (responder, key) = keys
             .into_iter()
             .find_map(|key| Some((Responder::start(&prologue, &psk(&key), offer)?, key)))
-            .ok_or_else(|| self.refuse_label(preamble.label))?;
+            .ok_or_else(|| self.rejection_cause(preamble.label))?;
         // An offer contains no randomness from the acceptor. The receiver ID and the counter prevent its
         // replay.
         if receiver != me && (receiver != 0 || preamble.purpose == Purpose::Messages) {
-            return Err(Cause::Replay);
+            return Err(DropCause::Replay);
         }
         {
             let mut ring = lock(ring);
             let window = &mut ring.openers.get_or_insert(preamble.id).window;
             if window.has(counter) {
-                return Err(Cause::Replay);
+                return Err(DropCause::Replay);
             }
             window.mark(counter);
         }
         let mut bytes = vec![REPLY];
-        let transport = responder.finish(&me.to_le_bytes(), &mut bytes).ok_or(Cause::Unauthentic)?;
+        let transport = responder.finish(&me.to_le_bytes(), &mut bytes).ok_or(DropCause::Unauthentic)?;
         Ok((session(key, transport, me, preamble.id), bytes))
     }
 

@@ -53,7 +53,7 @@ const AAD_BYTES: usize = 32 + HEADER_BYTES;
 
 /// Why an incoming packet was dropped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Cause {
+pub(crate) enum DropCause {
     /// Too short for header and seal.
     Size,
     /// Another cluster's label.
@@ -100,11 +100,11 @@ struct KeyRing {
     /// Sender ID of the last outgoing datagram. Peers learn IDs only from datagrams, so they bind their
     /// datagrams to this ID.
     own_id: u64,
-    peers: Peers,
+    peers: SenderCache,
     /// Counter of the last Noise handshake that this member started.
     offers: u64,
     /// Replay windows for the Noise handshakes of peers.
-    openers: Peers,
+    openers: SenderCache,
 }
 
 impl Sealer {
@@ -125,9 +125,9 @@ impl Sealer {
                 counter,
                 own: None,
                 own_id: 0,
-                peers: Peers::new(peers_max),
+                peers: SenderCache::new(peers_max),
                 offers: counter,
-                openers: Peers::new(peers_max),
+                openers: SenderCache::new(peers_max),
             }))
         };
         let label_hash = wire::label_hash(label);
@@ -205,7 +205,7 @@ impl Sealer {
     }
 
     /// Verifies and decrypts a datagram in place, and returns the plaintext.
-    pub(crate) fn open<'a>(&self, datagram: &'a mut [u8]) -> Result<&'a [u8], Cause> {
+    pub(crate) fn open<'a>(&self, datagram: &'a mut [u8]) -> Result<&'a [u8], DropCause> {
         self.open_with_key(datagram).map(|(plain, _)| plain)
     }
 
@@ -214,60 +214,65 @@ impl Sealer {
     pub(crate) fn open_with_key<'a>(
         &self,
         datagram: &'a mut [u8],
-    ) -> Result<(&'a [u8], Option<Arc<Key>>), Cause> {
+    ) -> Result<(&'a [u8], Option<Arc<Key>>), DropCause> {
         let length = datagram.len();
         if length < HEADER_BYTES + self.overhead() {
-            return Err(Cause::Size);
+            return Err(DropCause::Size);
         }
         let Some(ring) = &self.ring else {
-            let (plain, sum) = datagram.split_at_checked(length - CHECKSUM_BYTES).ok_or(Cause::Size)?;
-            return if sum == self.checksum(plain) { Ok((plain, None)) } else { Err(self.refuse(plain)) };
+            let (plain, sum) = datagram.split_at_checked(length - CHECKSUM_BYTES).ok_or(DropCause::Size)?;
+            return if sum == self.checksum(plain) {
+                Ok((plain, None))
+            } else {
+                Err(self.rejection_cause_of(plain))
+            };
         };
-        let (front, rest) = datagram.split_at_mut_checked(HEADER_BYTES + COUNTER_BYTES).ok_or(Cause::Size)?;
-        let (header, counter_bytes) = front.split_at_mut_checked(HEADER_BYTES).ok_or(Cause::Size)?;
-        let (text, tag) = rest.split_at_mut_checked(rest.len() - TAG_BYTES).ok_or(Cause::Size)?;
-        let counter = u64::from_le_bytes((&*counter_bytes).try_into().map_err(|_| Cause::Size)?);
-        let tag = (&*tag).try_into().map_err(|_| Cause::Size)?;
+        let (front, rest) =
+            datagram.split_at_mut_checked(HEADER_BYTES + COUNTER_BYTES).ok_or(DropCause::Size)?;
+        let (header, counter_bytes) = front.split_at_mut_checked(HEADER_BYTES).ok_or(DropCause::Size)?;
+        let (text, tag) = rest.split_at_mut_checked(rest.len() - TAG_BYTES).ok_or(DropCause::Size)?;
+        let counter = u64::from_le_bytes((&*counter_bytes).try_into().map_err(|_| DropCause::Size)?);
+        let tag = (&*tag).try_into().map_err(|_| DropCause::Size)?;
         let id = sender(header);
         let key = {
             let mut ring = lock(ring);
             let (aad, aad_bytes) = self.aad(header, ring.own_id);
-            let aad = aad.get(..aad_bytes).ok_or(Cause::Size)?;
+            let aad = aad.get(..aad_bytes).ok_or(DropCause::Size)?;
             if id == 0 { None } else { ring.open(id, counter, aad, text, tag)? }
         };
         if key.is_none() {
             // Datagrams bound to the previous process still arrive after a restart. They do not indicate a
             // wrong key.
-            return Err(match self.refuse(header) {
-                Cause::Unauthentic if is_bound(header) => Cause::Replay,
+            return Err(match self.rejection_cause_of(header) {
+                DropCause::Unauthentic if is_bound(header) => DropCause::Replay,
                 cause => cause,
             });
         }
         // Overwrite the counter with the header, so that header and body are contiguous.
         datagram.copy_within(..HEADER_BYTES, COUNTER_BYTES);
-        Ok((datagram.get(COUNTER_BYTES..length - TAG_BYTES).ok_or(Cause::Size)?, key))
+        Ok((datagram.get(COUNTER_BYTES..length - TAG_BYTES).ok_or(DropCause::Size)?, key))
     }
 
     /// Infers how the sender's configuration differs, after [`Sealer::open`] rejected `datagram` with
     /// `cause`. Returns `None` if it is not a hearsay datagram, or if `cause` implies no difference.
-    pub(crate) fn mismatch(&self, datagram: &[u8], cause: Cause) -> Option<Mismatch> {
+    pub(crate) fn mismatch(&self, datagram: &[u8], cause: DropCause) -> Option<Mismatch> {
         let (plain, sum) = datagram.split_at_checked(datagram.len().checked_sub(CHECKSUM_BYTES)?)?;
         wire::peek_header(plain).ok()?;
         match cause {
-            Cause::Label => Some(Mismatch::Label),
-            Cause::Unauthentic if self.ring.is_none() => Some(Mismatch::Sealed),
-            Cause::Unauthentic if sum == self.checksum(plain) => Some(Mismatch::Unsealed),
-            Cause::Unauthentic => Some(Mismatch::Key),
-            Cause::Size | Cause::Replay => None,
+            DropCause::Label => Some(Mismatch::Label),
+            DropCause::Unauthentic if self.ring.is_none() => Some(Mismatch::Sealed),
+            DropCause::Unauthentic if sum == self.checksum(plain) => Some(Mismatch::Unsealed),
+            DropCause::Unauthentic => Some(Mismatch::Key),
+            DropCause::Size | DropCause::Replay => None,
         }
     }
 
-    fn refuse(&self, header: &[u8]) -> Cause {
-        self.refuse_label(label_hash(header))
+    fn rejection_cause_of(&self, header: &[u8]) -> DropCause {
+        self.rejection_cause(label_hash(header))
     }
 
-    fn refuse_label(&self, label_hash: u16) -> Cause {
-        if self.label_hash == label_hash { Cause::Unauthentic } else { Cause::Label }
+    fn rejection_cause(&self, label_hash: u16) -> DropCause {
+        if self.label_hash == label_hash { DropCause::Unauthentic } else { DropCause::Label }
     }
 
     fn checksum(&self, plain: &[u8]) -> [u8; CHECKSUM_BYTES] {
@@ -303,10 +308,10 @@ impl KeyRing {
         aad: &[u8],
         text: &mut [u8],
         tag: &[u8; TAG_BYTES],
-    ) -> Result<Option<Arc<Key>>, Cause> {
+    ) -> Result<Option<Arc<Key>>, DropCause> {
         if let Some(peer) = self.peers.get(id) {
             if peer.window.has(counter) {
-                return Err(Cause::Replay);
+                return Err(DropCause::Replay);
             }
             if let Some((key, cipher)) = &peer.cipher
                 && cipher.try_decrypt(counter, aad, text, tag)
@@ -330,25 +335,25 @@ impl KeyRing {
 
 /// Cached cipher and replay window of an authenticated sender.
 #[derive(Default)]
-struct Peer {
+struct SenderState {
     cipher: Option<(Arc<Key>, Cipher)>,
     window: Window,
 }
 
 /// An approximate LRU cache of senders, in two generations. A lookup moves a sender to `young`. When `young`
 /// is full, it replaces `old`, whose senders are evicted.
-struct Peers {
+struct SenderCache {
     half_max: usize,
-    young: HashMap<u64, Box<Peer>>,
-    old: HashMap<u64, Box<Peer>>,
+    young: HashMap<u64, Box<SenderState>>,
+    old: HashMap<u64, Box<SenderState>>,
 }
 
-impl Peers {
-    fn new(peers_max: usize) -> Peers {
-        Peers { half_max: peers_max.div_ceil(2).max(1), young: HashMap::new(), old: HashMap::new() }
+impl SenderCache {
+    fn new(peers_max: usize) -> SenderCache {
+        SenderCache { half_max: peers_max.div_ceil(2).max(1), young: HashMap::new(), old: HashMap::new() }
     }
 
-    fn get(&mut self, id: u64) -> Option<&mut Peer> {
+    fn get(&mut self, id: u64) -> Option<&mut SenderState> {
         if !self.young.contains_key(&id) {
             let peer = self.old.remove(&id)?;
             self.admit(id, peer);
@@ -356,14 +361,14 @@ impl Peers {
         self.young.get_mut(&id).map(|peer| &mut **peer)
     }
 
-    fn get_or_insert(&mut self, id: u64) -> &mut Peer {
+    fn get_or_insert(&mut self, id: u64) -> &mut SenderState {
         if self.get(id).is_none() {
             self.admit(id, Box::default());
         }
         self.young.entry(id).or_default()
     }
 
-    fn admit(&mut self, id: u64, peer: Box<Peer>) {
+    fn admit(&mut self, id: u64, peer: Box<SenderState>) {
         if self.young.len() >= self.half_max {
             self.old = std::mem::take(&mut self.young);
         }

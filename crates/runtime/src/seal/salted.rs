@@ -5,7 +5,7 @@
 
 use super::preamble::{Handshake, PREAMBLE_BYTES, Preamble, Purpose};
 use super::stream::{FrameOpener, FrameSealer};
-use super::{Cause, Mismatch, Sealer, Unsealable};
+use super::{DropCause, Mismatch, Sealer, Unsealable};
 
 impl Sealer {
     /// Starts the sending direction of a stream, and returns the preamble to write. Fails if this member has
@@ -26,15 +26,19 @@ impl Sealer {
 
     /// Verifies the first frame after the peer's preamble, and returns the opener for later frames. Fails if
     /// either side has keys.
-    pub(crate) fn open_salted(&self, preamble: &Preamble, frame: &mut Vec<u8>) -> Result<FrameOpener, Cause> {
+    pub(crate) fn open_salted(
+        &self,
+        preamble: &Preamble,
+        frame: &mut Vec<u8>,
+    ) -> Result<FrameOpener, DropCause> {
         if self.has_keys() || preamble.is_sealed() {
-            return Err(Cause::Unauthentic);
+            return Err(DropCause::Unauthentic);
         }
         let mut opener = FrameOpener::new(preamble.id, None);
         match self.open_frame(&mut opener, frame) {
             Ok(()) => Ok(opener),
-            Err(Cause::Size) => Err(Cause::Size),
-            Err(_) => Err(self.refuse_label(preamble.label)),
+            Err(DropCause::Size) => Err(DropCause::Size),
+            Err(_) => Err(self.rejection_cause(preamble.label)),
         }
     }
 
@@ -51,7 +55,7 @@ impl Sealer {
     /// The preamble that shows a mismatched opener how this member is configured, so that the opener can
     /// report the difference. Returns `None` if this member has keys, because it then reveals nothing to
     /// unauthenticated senders.
-    pub(crate) fn greeting(&self, port: u16) -> Option<[u8; PREAMBLE_BYTES]> {
+    pub(crate) fn mismatch_preamble(&self, port: u16) -> Option<[u8; PREAMBLE_BYTES]> {
         self.begin_salted(Purpose::Gossip, (0, port), [0; 16]).ok().map(|(_, preamble)| preamble)
     }
 }

@@ -8,7 +8,7 @@ use hearsay_proto::wire::HEADER_BYTES;
 
 use super::cipher::{Cipher, TAG_BYTES};
 use super::key::Key;
-use super::{CHECKSUM_BYTES, Cause, Sealer, Unsealable, sender};
+use super::{CHECKSUM_BYTES, DropCause, Sealer, Unsealable, sender};
 
 /// The cluster key that authenticated one direction of a stream, and that direction's cipher. `None` in a
 /// cluster without keys.
@@ -66,7 +66,7 @@ impl FrameSealer {
     }
 
     /// Whether frames are encrypted, as opposed to checksummed.
-    pub(crate) fn is_noise(&self) -> bool {
+    pub(crate) fn is_encrypted(&self) -> bool {
         self.keyed.is_some()
     }
 }
@@ -77,7 +77,7 @@ impl FrameOpener {
     }
 
     /// Whether frames are encrypted, as opposed to checksummed.
-    pub(crate) fn is_noise(&self) -> bool {
+    pub(crate) fn is_encrypted(&self) -> bool {
         self.keyed.is_some()
     }
 
@@ -135,23 +135,23 @@ impl Sealer {
 
     /// Verifies and decrypts a frame in place. `frame` excludes the length prefix. Fails if the stream's key
     /// was removed.
-    pub(crate) fn open_frame(&self, by: &mut FrameOpener, frame: &mut Vec<u8>) -> Result<(), Cause> {
-        let text_bytes = frame.len().checked_sub(self.frame_overhead()).ok_or(Cause::Size)?;
+    pub(crate) fn open_frame(&self, by: &mut FrameOpener, frame: &mut Vec<u8>) -> Result<(), DropCause> {
+        let text_bytes = frame.len().checked_sub(self.frame_overhead()).ok_or(DropCause::Size)?;
         if text_bytes < HEADER_BYTES {
-            return Err(Cause::Size);
+            return Err(DropCause::Size);
         }
-        let (text, tag) = frame.split_at_mut_checked(text_bytes).ok_or(Cause::Size)?;
+        let (text, tag) = frame.split_at_mut_checked(text_bytes).ok_or(DropCause::Size)?;
         let is_authentic = match &by.keyed {
             None => *tag == self.checksum(text),
             Some((key, cipher)) => {
-                let tag = (&*tag).try_into().map_err(|_| Cause::Size)?;
+                let tag = (&*tag).try_into().map_err(|_| DropCause::Size)?;
                 !key.is_removed() && cipher.decrypt(by.counter, &[], text, tag)
             }
         };
         if !is_authentic || sender(text) != by.id {
-            return Err(Cause::Unauthentic);
+            return Err(DropCause::Unauthentic);
         }
-        by.counter = by.counter.checked_add(1).ok_or(Cause::Unauthentic)?;
+        by.counter = by.counter.checked_add(1).ok_or(DropCause::Unauthentic)?;
         frame.truncate(text_bytes);
         Ok(())
     }

@@ -22,7 +22,7 @@ fn sealed(by: &Sealer, plain: &[u8]) -> Vec<u8> {
     out
 }
 
-fn opened(by: &Sealer, sealed: &[u8]) -> Result<Vec<u8>, Cause> {
+fn opened(by: &Sealer, sealed: &[u8]) -> Result<Vec<u8>, DropCause> {
     by.open(&mut sealed.to_vec()).map(<[u8]>::to_vec)
 }
 
@@ -53,9 +53,9 @@ fn every_flipped_bit_is_found() {
             let mut bad = wire.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
             let cause = match bit {
-                16..32 => Cause::Label,
-                _ if is_bound(&bad) && !keys.is_empty() => Cause::Replay,
-                _ => Cause::Unauthentic,
+                16..32 => DropCause::Label,
+                _ if is_bound(&bad) && !keys.is_empty() => DropCause::Replay,
+                _ => DropCause::Unauthentic,
             };
             assert_eq!(opened(&b, &bad), Err(cause), "bit {bit}");
         }
@@ -69,11 +69,12 @@ fn every_truncation_and_extension_is_found() {
         let (a, b) = (sealer("x", keys), sealer("x", keys));
         let wire = sealed(&a, &plain(9, b"a longer body"));
         for length in 0..wire.len() {
-            let cause = if length < HEADER_BYTES + a.overhead() { Cause::Size } else { Cause::Unauthentic };
+            let cause =
+                if length < HEADER_BYTES + a.overhead() { DropCause::Size } else { DropCause::Unauthentic };
             assert_eq!(opened(&b, &wire[..length]), Err(cause), "{length} bytes");
         }
         let longer = [&wire[..], &[0]].concat();
-        assert_eq!(opened(&b, &longer), Err(Cause::Unauthentic));
+        assert_eq!(opened(&b, &longer), Err(DropCause::Unauthentic));
     }
 }
 
@@ -81,12 +82,12 @@ fn every_truncation_and_extension_is_found() {
 fn another_key_another_label_and_no_key_stay_out() {
     let message = plain(9, &[5; 64]);
     let wire = sealed(&sealer("x", &[KEY]), &message);
-    assert_eq!(opened(&sealer("x", &[OTHER]), &wire), Err(Cause::Unauthentic));
-    assert_eq!(opened(&sealer("y", &[KEY]), &wire), Err(Cause::Label));
-    assert_eq!(opened(&sealer("x", &[]), &wire), Err(Cause::Unauthentic));
+    assert_eq!(opened(&sealer("x", &[OTHER]), &wire), Err(DropCause::Unauthentic));
+    assert_eq!(opened(&sealer("y", &[KEY]), &wire), Err(DropCause::Label));
+    assert_eq!(opened(&sealer("x", &[]), &wire), Err(DropCause::Unauthentic));
     let open_wire = sealed(&sealer("x", &[]), &message);
-    assert_eq!(opened(&sealer("x", &[KEY]), &open_wire), Err(Cause::Unauthentic));
-    assert_eq!(opened(&sealer("y", &[]), &open_wire), Err(Cause::Label));
+    assert_eq!(opened(&sealer("x", &[KEY]), &open_wire), Err(DropCause::Unauthentic));
+    assert_eq!(opened(&sealer("y", &[]), &open_wire), Err(DropCause::Label));
 }
 
 #[test]
@@ -94,7 +95,7 @@ fn the_whole_label_counts_where_its_hash_in_the_header_is_the_same() {
     for keys in [&[][..], &[KEY]] {
         let mut wire = sealed(&sealer("y", keys), &plain(9, b"body"));
         wire[2..4].copy_from_slice(&wire::label_hash("x").to_le_bytes());
-        assert_eq!(opened(&sealer("x", keys), &wire), Err(Cause::Unauthentic));
+        assert_eq!(opened(&sealer("x", keys), &wire), Err(DropCause::Unauthentic));
     }
 }
 
@@ -104,14 +105,14 @@ fn a_replay_is_dropped_and_disorder_within_the_window_is_not() {
     let wires: Vec<_> = (0..1_100u32).map(|i| sealed(&a, &plain(9, &i.to_le_bytes()))).collect();
     assert!(opened(&b, &wires[1_099]).is_ok());
     assert!(opened(&b, &wires[76]).is_ok(), "1,023 behind the largest");
-    assert_eq!(opened(&b, &wires[75]), Err(Cause::Replay), "1,024 behind it");
+    assert_eq!(opened(&b, &wires[75]), Err(DropCause::Replay), "1,024 behind it");
     for i in [1_099, 76] {
-        assert_eq!(opened(&b, &wires[i]), Err(Cause::Replay));
+        assert_eq!(opened(&b, &wires[i]), Err(DropCause::Replay));
     }
     assert!(opened(&b, &wires[500]).is_ok());
     let mut forged = wires[600].clone();
     *forged.last_mut().unwrap() ^= 1;
-    assert_eq!(opened(&b, &forged), Err(Cause::Unauthentic));
+    assert_eq!(opened(&b, &forged), Err(DropCause::Unauthentic));
     assert!(opened(&b, &wires[600]).is_ok(), "a forgery does not use up the counter");
 }
 
@@ -126,8 +127,8 @@ fn a_bound_datagram_opens_only_at_its_receiver() {
     message[1] = HEADER_BOUND;
     let wire = sealed(&a, &[&message[..], &2u64.to_le_bytes()].concat());
     assert_eq!(wire.len(), message.len() + SEALED_BYTES, "the id is not sent");
-    assert_eq!(opened(&c, &wire), Err(Cause::Replay));
-    assert_eq!(opened(&c, &[&[1, 0], &wire[2..]].concat()), Err(Cause::Unauthentic), "without the flag");
+    assert_eq!(opened(&c, &wire), Err(DropCause::Replay));
+    assert_eq!(opened(&c, &[&[1, 0], &wire[2..]].concat()), Err(DropCause::Unauthentic), "without the flag");
     b.set_keys(&[OTHER, KEY]).unwrap();
     assert_eq!(opened(&b, &wire), Ok(message));
 }
@@ -140,7 +141,7 @@ fn windows_are_per_sender_and_survive_new_keys() {
     let mut other = Sealer::new("x", &[KEY], 5, 100).unwrap();
     assert!(opened(&b, &sealed(&other, &plain(2, b""))).is_ok(), "same counter, other sender");
     b.set_keys(&[OTHER, KEY]).unwrap();
-    assert_eq!(opened(&b, &first), Err(Cause::Replay));
+    assert_eq!(opened(&b, &first), Err(DropCause::Replay));
     other = Sealer::new("x", &[KEY], 6, 100).unwrap();
     assert!(opened(&b, &sealed(&other, &plain(1, b""))).is_ok());
 }
@@ -156,8 +157,8 @@ fn no_counter_is_used_twice_whatever_the_key_and_id() {
             assert!(seen.insert(u64::from_le_bytes(wire[12..20].try_into().unwrap())));
         }
     }
-    let worn_out = Sealer::new("x", &[KEY], u64::MAX, 100).unwrap();
-    assert_eq!(worn_out.seal(&plain(1, b""), &mut Vec::new()), Err(Unsealable));
+    let exhausted = Sealer::new("x", &[KEY], u64::MAX, 100).unwrap();
+    assert_eq!(exhausted.seal(&plain(1, b""), &mut Vec::new()), Err(Unsealable));
 }
 
 #[test]
@@ -166,7 +167,7 @@ fn a_sender_without_id_can_not_seal_nor_be_heard() {
     assert_eq!(a.seal(&plain(0, b""), &mut Vec::new()), Err(Unsealable));
     let mut wire = sealed(&a, &plain(1, b""));
     wire[4] = 0;
-    assert_eq!(opened(&a, &wire), Err(Cause::Unauthentic));
+    assert_eq!(opened(&a, &wire), Err(DropCause::Unauthentic));
     assert_eq!(a.seal(b"short", &mut Vec::new()), Err(Unsealable));
 }
 
@@ -209,12 +210,12 @@ fn the_table_of_senders_is_bounded_and_keeps_those_heard() {
         let peers = &lock(b.ring.as_ref().unwrap()).peers;
         assert!(peers.young.len() + peers.old.len() <= 10);
     }
-    assert_eq!(opened(&b, &first), Err(Cause::Replay), "its window was kept");
+    assert_eq!(opened(&b, &first), Err(DropCause::Replay), "its window was kept");
     let outsider = sealer("x", &[OTHER]);
     for id in 5_000..6_000 {
         assert!(opened(&b, &sealed(&outsider, &plain(id, b""))).is_err());
     }
-    assert_eq!(opened(&b, &first), Err(Cause::Replay), "outsiders push nobody out");
+    assert_eq!(opened(&b, &first), Err(DropCause::Replay), "outsiders push nobody out");
 }
 
 /// Seals a frame and strips its length prefix.
@@ -226,9 +227,9 @@ fn frame(by: &Sealer, with: &mut FrameSealer, plain: &[u8]) -> Vec<u8> {
     bytes[4..].to_vec()
 }
 
-fn reply(by: &Sealer, offer: &[u8], me: u64) -> Result<(Session, Vec<u8>), Cause> {
+fn reply(by: &Sealer, offer: &[u8], me: u64) -> Result<(Session, Vec<u8>), DropCause> {
     let (preamble, rest) = offer.split_first_chunk().unwrap();
-    by.reply(&Preamble::decode(preamble).ok_or(Cause::Unauthentic)?, rest.try_into().unwrap(), me)
+    by.reply(&Preamble::decode(preamble).ok_or(DropCause::Unauthentic)?, rest.try_into().unwrap(), me)
 }
 
 /// Runs a handshake between opener 1 and acceptor 2, and returns their sessions.
@@ -261,19 +262,22 @@ fn frames_repeated_left_out_reflected_or_damaged_are_refused() {
     let (a, b) = (sealer("x", &[KEY]), sealer("x", &[KEY]));
     let (mut one, Session { opener: mut into, .. }) = sessions(&a, &b);
     let wires: Vec<_> = (0..3u8).map(|i| frame(&a, &mut one.sealer, &plain(1, &[i]))).collect();
-    assert_eq!(a.open_frame(&mut one.opener, &mut wires[0].clone()), Err(Cause::Unauthentic));
-    assert_eq!(b.open_frame(&mut sessions(&a, &b).1.opener, &mut wires[0].clone()), Err(Cause::Unauthentic));
-    assert_eq!(b.open_frame(&mut into, &mut wires[1].clone()), Err(Cause::Unauthentic));
+    assert_eq!(a.open_frame(&mut one.opener, &mut wires[0].clone()), Err(DropCause::Unauthentic));
+    assert_eq!(
+        b.open_frame(&mut sessions(&a, &b).1.opener, &mut wires[0].clone()),
+        Err(DropCause::Unauthentic)
+    );
+    assert_eq!(b.open_frame(&mut into, &mut wires[1].clone()), Err(DropCause::Unauthentic));
     b.open_frame(&mut into, &mut wires[0].clone()).unwrap();
     for bad in [&wires[0], &wires[2]] {
-        assert_eq!(b.open_frame(&mut into, &mut bad.clone()), Err(Cause::Unauthentic));
+        assert_eq!(b.open_frame(&mut into, &mut bad.clone()), Err(DropCause::Unauthentic));
     }
     for byte in 0..wires[1].len() {
         let mut bad = wires[1].clone();
         bad[byte] ^= 0x80;
-        assert_eq!(b.open_frame(&mut into, &mut bad), Err(Cause::Unauthentic));
+        assert_eq!(b.open_frame(&mut into, &mut bad), Err(DropCause::Unauthentic));
     }
-    assert_eq!(b.open_frame(&mut into, &mut wires[1][..27].to_vec()), Err(Cause::Size));
+    assert_eq!(b.open_frame(&mut into, &mut wires[1][..27].to_vec()), Err(DropCause::Size));
     b.open_frame(&mut into, &mut wires[1].clone()).unwrap();
 }
 
@@ -281,11 +285,11 @@ fn frames_repeated_left_out_reflected_or_damaged_are_refused() {
 fn an_offer_is_accepted_once_and_only_by_its_receiver() {
     let (a, b) = (sealer("x", &[KEY]), sealer("x", &[KEY]));
     let (_, offer) = a.offer(Purpose::Messages, (1, 7), 2).unwrap();
-    assert_eq!(reply(&sealer("x", &[KEY]), &offer, 3).err(), Some(Cause::Replay), "another process");
+    assert_eq!(reply(&sealer("x", &[KEY]), &offer, 3).err(), Some(DropCause::Replay), "another process");
     assert!(reply(&b, &offer, 2).is_ok());
-    assert_eq!(reply(&b, &offer, 2).err(), Some(Cause::Replay));
+    assert_eq!(reply(&b, &offer, 2).err(), Some(DropCause::Replay));
     b.set_keys(&[OTHER, KEY]).unwrap();
-    assert_eq!(reply(&b, &offer, 2).err(), Some(Cause::Replay), "after a rotation");
+    assert_eq!(reply(&b, &offer, 2).err(), Some(DropCause::Replay), "after a rotation");
     for (purpose, is_accepted) in [(Purpose::Gossip, true), (Purpose::Messages, false)] {
         let (_, to_anyone) = a.offer(purpose, (1, 7), 0).unwrap();
         assert_eq!(reply(&b, &to_anyone, 2).is_ok(), is_accepted);
@@ -302,7 +306,7 @@ fn session_keys_depend_on_the_randomness_of_the_acceptor() {
     // An attacker who obtains the key later can reuse the acceptor's ID with an empty replay window.
     let again = sealer("x", &[KEY]);
     let (mut session, _) = reply(&again, &bytes, 2).unwrap();
-    assert_eq!(again.open_frame(&mut session.opener, &mut wire), Err(Cause::Unauthentic));
+    assert_eq!(again.open_frame(&mut session.opener, &mut wire), Err(DropCause::Unauthentic));
     let (other_offer, _) = a.offer(Purpose::Gossip, (1, 7), 2).unwrap();
     assert!(other_offer.finish(answer[..].try_into().unwrap()).is_err(), "a recorded reply");
 }
@@ -345,7 +349,7 @@ fn a_stream_stops_with_the_removal_of_its_key_and_stays_closed() {
     for ring in [&[OTHER][..], &[KEY, OTHER]] {
         b.set_keys(ring).unwrap();
         assert!(keys.is_removed());
-        assert_eq!(b.open_frame(&mut two.opener, &mut wire.clone()), Err(Cause::Unauthentic));
+        assert_eq!(b.open_frame(&mut two.opener, &mut wire.clone()), Err(DropCause::Unauthentic));
         assert!(b.seal_frame(&mut two.sealer, &plain(2, b"")).is_err());
     }
 }
@@ -358,8 +362,8 @@ fn only_members_without_keys_use_the_salted_handshake() {
     let (preamble, wire) = (Preamble::decode(&bytes).unwrap(), frame(&keyless, &mut out, &plain(1, b"hi")));
     let rejection = |by: &Sealer| by.open_salted(&preamble, &mut wire.clone()).err();
     assert_eq!(rejection(&keyless), None);
-    assert_eq!(rejection(&keyed), Some(Cause::Unauthentic));
-    assert_eq!(rejection(&sealer("y", &[])), Some(Cause::Label));
+    assert_eq!(rejection(&keyed), Some(DropCause::Unauthentic));
+    assert_eq!(rejection(&sealer("y", &[])), Some(DropCause::Label));
     bytes[1] = 1;
     assert_eq!(Preamble::decode(&bytes), None, "a salted preamble that claims to have keys");
 }

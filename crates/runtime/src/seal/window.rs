@@ -61,15 +61,15 @@ mod tests {
     fn agrees_with_a_set_over_random_walks() {
         for start in [0u64, 63, 64, 1_000_000, 1 << 60] {
             let (mut window, mut seen, mut largest) = (Window::default(), BTreeSet::new(), start);
-            let mut dice = start.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
+            let mut random = start.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
             for step in 0..50_000u64 {
-                dice ^= dice << 13;
-                dice ^= dice >> 7;
-                dice ^= dice << 17;
-                let counter = match dice % 10 {
-                    0 => largest + dice / 16 % 3_000,
+                random ^= random << 13;
+                random ^= random >> 7;
+                random ^= random << 17;
+                let counter = match random % 10 {
+                    0 => largest + random / 16 % 3_000,
                     1..=4 => largest + 1,
-                    _ => largest.saturating_sub(dice / 16 % 1_200),
+                    _ => largest.saturating_sub(random / 16 % 1_200),
                 };
                 let too_old = step > 0 && counter < largest && largest - counter >= WINDOW;
                 assert_eq!(window.has(counter), too_old || seen.contains(&counter), "{counter} at {largest}");

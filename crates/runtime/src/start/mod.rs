@@ -96,15 +96,15 @@ async fn begin(
         _ => None,
     };
     let port = resolve_option(&at, "bind").await?;
-    let bound = port_sharing::bind_beside(port, &config.label, &sealer).await;
-    let (sockets, neighbour) = bound.map_err(|error| match error {
+    let bound = port_sharing::bind_or_share(port, &config.label, &sealer).await;
+    let (sockets, port_owner) = bound.map_err(|error| match error {
         Error::Bind { source, .. } => Error::Bind { address: at.clone(), source },
         other => other,
     })?;
     let local = sockets.local;
 
     let first_timeout = (config.join_timeout / 2).clamp(Duration::from_millis(100), Duration::from_secs(2));
-    let mut seed_lookup = SeedLookup { neighbour, resolved: None, first_timeout, seeds_follow };
+    let mut seed_lookup = SeedLookup { port_owner, resolved: None, first_timeout, seeds_follow };
     let mut found = None;
     if fixed.is_none() {
         if local.ip().is_unspecified() && !seeds_follow {
@@ -114,7 +114,7 @@ async fn begin(
         found = address::choose(&advertise, &text, local, resolved)?;
     }
     // If another member owns the configured port, the advertised port would reach that member.
-    let is_own = |port: u16| port != 0 && neighbour.is_none();
+    let is_own = |port: u16| port != 0 && port_owner.is_none();
     let fixed_port = |address: SocketAddr| if is_own(address.port()) { address.port() } else { local.port() };
     let address = fixed.map(|address| SocketAddr::new(address.ip(), fixed_port(address)));
     let address = address.or(found.as_ref().map(|found| found.proposed)).unwrap_or(local);
@@ -125,18 +125,18 @@ async fn begin(
     let frame_bytes_max = config.frame_bytes_max();
     let message_config = config.clone();
     let has_lines = config.detector.lines;
-    let (mut folder_id, mut generation_stored) = (None, None);
+    let (mut directory_id, mut generation_stored) = (None, None);
     let mut store = match storage {
         None => test_parts.store,
-        Some(folder) => {
+        Some(directory) => {
             let (label, lifetime) = (config.label.clone(), config.tombstone_lifetime);
             let opened = blocking(move || {
-                let mut store = storage::open(&folder, &label, neighbour.is_some(), lifetime)?;
+                let mut store = storage::open(&directory, &label, port_owner.is_some(), lifetime)?;
                 let own = store.own()?;
-                Ok((store, own, storage::identity(&folder)))
+                Ok((store, own, storage::identity(&directory)))
             });
             let (store, own, identity) = opened.await?;
-            folder_id = identity;
+            directory_id = identity;
             generation_stored = own.map(|own| own.generation);
             Some(store)
         }
@@ -152,7 +152,7 @@ async fn begin(
         gossip.handle_local(now_since(origin), found);
     }
     if let Some(opened) = store {
-        let (restored, opened) = blocking(move || restore(gossip, opened, folder_id, origin)).await?;
+        let (restored, opened) = blocking(move || restore(gossip, opened, directory_id, origin)).await?;
         (gossip, store) = (restored, Some(opened));
     }
     // Until the seeds are looked up, this member cannot know that it is alone.
@@ -169,7 +169,7 @@ async fn begin(
     let udp = test_parts.udp.unwrap_or(udp);
     let has_storage = store.is_some();
     let process_of = Arc::clone(&process);
-    let seeds = SeedNames { asked: seeds.len(), names: seeds };
+    let seeds = SeedNames { requested: seeds.len(), names: seeds };
     let parts = Parts { gossip: *gossip, origin, seeds, sealer, local, process: process_of, has_storage };
     let shared = Arc::new(Shared::new(parts));
     let messages = Arc::new(Messages::new(Arc::clone(&shared), &message_config, &keys, seed)?);
@@ -193,7 +193,7 @@ async fn begin(
     if let Some(found) = found {
         driver.spawn(address::watch(Arc::clone(&shared), advertise, found));
     }
-    if neighbour.is_some() {
+    if port_owner.is_some() {
         driver.spawn(port_sharing::take_over_port(driver.acceptor(), port, has_lines));
     }
     process.spawn(supervise(shared, listener, Box::new(driver))).ok_or(Error::Stopped)?;
@@ -211,11 +211,11 @@ async fn blocking<T: Send + 'static>(
 fn restore(
     mut gossip: Box<Gossip>,
     mut store: DiskStore,
-    folder_id: Option<u64>,
+    directory_id: Option<u64>,
     origin: Instant,
 ) -> Result<(Box<Gossip>, DiskStore), Error> {
     gossip.enable_persistence(now_since(origin));
-    if let Some(id) = folder_id {
+    if let Some(id) = directory_id {
         gossip.use_folder(id);
     }
     restore_rows(&mut gossip, &mut store, origin)?;

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::error::Error;
 use crate::messages::Messages;
 use crate::metrics::Count;
-use crate::net::faults::{Fate, Way};
+use crate::net::faults::{Direction, FaultAction};
 use crate::net::socket::{DATAGRAM_MAX, Sockets, bind, canonical_address, reachable};
 use crate::seal::Sealer;
 use crate::shared::Shared;
@@ -41,9 +41,9 @@ enum Owner {
     /// A member of the same cluster.
     Member,
     /// The port refuses datagrams.
-    Nobody,
+    Closed,
     /// A process that does not respond as a member of this cluster.
-    Stranger,
+    Foreign,
 }
 
 /// Binds `at`. If an authenticated member of this cluster owns that port, binds a free port on the same IP
@@ -51,7 +51,7 @@ enum Owner {
 ///
 /// # Errors
 /// [`Error::Bind`].
-pub(crate) async fn bind_beside(
+pub(crate) async fn bind_or_share(
     at: SocketAddr,
     label: &str,
     sealer: &Sealer,
@@ -69,11 +69,11 @@ pub(crate) async fn bind_beside(
         let owner = reachable(at);
         match send_hello(owner, label, sealer).await {
             Owner::Member => return Ok((bind(SocketAddr::new(at.ip(), 0))?, Some(owner))),
-            Owner::Nobody if tries > 0 => {
+            Owner::Closed if tries > 0 => {
                 tries -= 1;
                 sleep(TRY_INTERVAL).await;
             }
-            Owner::Nobody | Owner::Stranger => return Err(error),
+            Owner::Closed | Owner::Foreign => return Err(error),
         }
     }
 }
@@ -92,27 +92,27 @@ fn may_have_owner(kind: ErrorKind) -> bool {
 async fn send_hello(owner: SocketAddr, label: &str, sealer: &Sealer) -> Owner {
     let free = SocketAddr::new(owner.ip(), 0);
     let (Ok(to), Ok(from)) = (UdpSocket::bind(free).await, UdpSocket::bind(free).await) else {
-        return Owner::Stranger;
+        return Owner::Foreign;
     };
-    let (Ok(()), Ok(own)) = (to.connect(owner).await, from.local_addr()) else { return Owner::Stranger };
-    let Some(hello) = hello(own, label) else { return Owner::Stranger };
+    let (Ok(()), Ok(own)) = (to.connect(owner).await, from.local_addr()) else { return Owner::Foreign };
+    let Some(hello) = hello(own, label) else { return Owner::Foreign };
     let (mut sealed, mut answer) = (Vec::new(), vec![0; DATAGRAM_MAX]);
     let end = Instant::now() + ANSWER_TIMEOUT;
     while Instant::now() < end {
         if sealer.seal(&hello, &mut sealed).is_err() {
-            return Owner::Stranger;
+            return Owner::Foreign;
         }
         if to.send(&sealed).await.is_err_and(|error| means_no_listener(error.kind())) {
-            return Owner::Nobody;
+            return Owner::Closed;
         }
         let next = sleep_until(end.min(Instant::now() + HELLO_INTERVAL));
         tokio::pin!(next);
         loop {
             tokio::select! {
                 () = &mut next => break,
-                heard = liveness::answer(&to) => {
-                    if heard.is_err_and(|error| means_no_listener(error.kind())) {
-                        return Owner::Nobody;
+                received = liveness::recv_or_error(&to) => {
+                    if received.is_err_and(|error| means_no_listener(error.kind())) {
+                        return Owner::Closed;
                     }
                 }
                 answered = from.recv(&mut answer) => {
@@ -124,7 +124,7 @@ async fn send_hello(owner: SocketAddr, label: &str, sealer: &Sealer) -> Owner {
             }
         }
     }
-    Owner::Stranger
+    Owner::Foreign
 }
 
 fn means_no_listener(kind: ErrorKind) -> bool {
@@ -165,8 +165,8 @@ fn is_challenge(datagram: &mut [u8], sealer: &Sealer) -> bool {
 pub(crate) async fn take_over_port(acceptor: Acceptor, port: SocketAddr, has_lines: bool) {
     let sockets = 'free: loop {
         let shared = &acceptor.streams.shared;
-        let has_ended = has_lines && liveness::until_ended(shared, reachable(port)).await.is_some();
-        let pauses = if has_ended {
+        let has_exited = has_lines && liveness::until_closed(shared, reachable(port)).await.is_some();
+        let pauses = if has_exited {
             &liveness::PORT_CHECK_DELAYS[..]
         } else {
             &[TAKE_OVER_INTERVAL.as_millis() as u64]
@@ -199,7 +199,7 @@ async fn receive(shared: &Shared, messages: &Messages, udp: &UdpSocket, port: u1
         let from = canonical_address(from);
         shared.counters.datagrams_received.one();
         shared.counters.datagram_bytes_received.add(bytes);
-        if shared.faults.datagram(Way::In, from) == Fate::Drop {
+        if shared.faults.datagram(Direction::In, from) == FaultAction::Drop {
             shared.counters.dropped_fault.one();
             continue;
         }

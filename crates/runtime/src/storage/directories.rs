@@ -9,7 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use super::files::{Files, Folder, IN_USE};
+use super::files::{Directory, Files, IN_USE};
 use super::{DiskStore, FILE, Failure};
 use crate::error::Error;
 
@@ -21,41 +21,41 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The numbered directories of a storage path. Number 1 is the path itself.
-pub(super) trait Folders {
+pub(super) trait Directories {
     fn path(&self, number: u32) -> PathBuf;
     /// Creates the directory if necessary, and locks it. Fails with [`IN_USE`] if another member holds the
     /// lock.
     fn lock(&self, number: u32) -> Result<Box<dyn Files>, Failure>;
     /// Numbers of the directories that contain a store, in ascending order.
-    fn filled(&self) -> io::Result<Vec<u32>>;
+    fn with_stores(&self) -> io::Result<Vec<u32>>;
 }
 
 /// The directories on the real file system.
-struct PathFolders<'a>(&'a Path);
+struct PathDirectories<'a>(&'a Path);
 
-impl Folders for PathFolders<'_> {
+impl Directories for PathDirectories<'_> {
     fn path(&self, number: u32) -> PathBuf {
         if number == 1 { self.0.to_path_buf() } else { self.0.join(number.to_string()) }
     }
 
     fn lock(&self, number: u32) -> Result<Box<dyn Files>, Failure> {
-        Ok(Box::new(Folder::lock(&self.path(number))?))
+        Ok(Box::new(Directory::lock(&self.path(number))?))
     }
 
-    fn filled(&self) -> io::Result<Vec<u32>> {
-        let mut filled = Vec::new();
+    fn with_stores(&self) -> io::Result<Vec<u32>> {
+        let mut with_stores = Vec::new();
         for found in fs::read_dir(self.0)? {
             let name = found?.file_name();
             let number = name.to_str().and_then(|name| name.parse::<u32>().ok()).unwrap_or(0);
             if (2..=SHARED_MAX).contains(&number) && self.path(number).join(FILE).exists() {
-                filled.push(number);
+                with_stores.push(number);
             }
         }
-        filled.sort_unstable();
+        with_stores.sort_unstable();
         if self.0.join(FILE).exists() {
-            filled.insert(0, 1);
+            with_stores.insert(0, 1);
         }
-        Ok(filled)
+        Ok(with_stores)
     }
 }
 
@@ -73,21 +73,22 @@ pub(crate) fn open(
     is_shared: bool,
     tombstone_lifetime: Duration,
 ) -> Result<DiskStore, Error> {
-    open_in(&PathFolders(path), label, is_shared, tombstone_lifetime)
+    open_in(&PathDirectories(path), label, is_shared, tombstone_lifetime)
 }
 
 pub(super) fn open_in(
-    folders: &dyn Folders,
+    directories: &dyn Directories,
     label: &str,
     is_shared: bool,
     tombstone_lifetime: Duration,
 ) -> Result<DiskStore, Error> {
-    let (own, files) = lock_own(folders, is_shared)?;
-    let mut store = DiskStore::open(folders.path(own).join(FILE), label, files)?;
-    let filled = folders.filled().map_err(|error| Failure::from(error).at(&folders.path(1)))?;
-    for number in filled.into_iter().filter(|number| *number != own) {
-        let path = folders.path(number);
-        let files = match folders.lock(number) {
+    let (own, files) = lock_own(directories, is_shared)?;
+    let mut store = DiskStore::open(directories.path(own).join(FILE), label, files)?;
+    let with_stores =
+        directories.with_stores().map_err(|error| Failure::from(error).at(&directories.path(1)))?;
+    for number in with_stores.into_iter().filter(|number| *number != own) {
+        let path = directories.path(number);
+        let files = match directories.lock(number) {
             Ok(files) => files,
             // A running member uses this directory, and replicates its state through the cluster.
             Err(failure) if failure.0 == IN_USE => continue,
@@ -105,16 +106,16 @@ pub(super) fn open_in(
 }
 
 /// Locks the first free directory.
-fn lock_own(folders: &dyn Folders, is_shared: bool) -> Result<(u32, Box<dyn Files>), Error> {
+fn lock_own(directories: &dyn Directories, is_shared: bool) -> Result<(u32, Box<dyn Files>), Error> {
     let end = Instant::now() + LOCK_TIMEOUT;
     let mut number = 1;
     loop {
-        match folders.lock(number) {
+        match directories.lock(number) {
             Ok(files) => return Ok((number, files)),
-            Err(failure) if failure.0 != IN_USE => return Err(failure.at(&folders.path(number))),
+            Err(failure) if failure.0 != IN_USE => return Err(failure.at(&directories.path(number))),
             Err(_) if is_shared && number < SHARED_MAX => number += 1,
             Err(_) if !is_shared && Instant::now() < end => std::thread::sleep(LOCK_RETRY_INTERVAL),
-            Err(failure) => return Err(failure.at(&folders.path(number))),
+            Err(failure) => return Err(failure.at(&directories.path(number))),
         }
     }
 }

@@ -20,15 +20,15 @@ impl Change {
 
 #[derive(Clone, Debug, Default)]
 struct Inode {
-    seen: Vec<u8>,
+    contents: Vec<u8>,
     synced: Vec<u8>,
-    waiting: Vec<Change>,
+    unsynced: Vec<Change>,
 }
 
 impl Inode {
     fn change(&mut self, change: Change) {
-        change.apply(&mut self.seen);
-        self.waiting.push(change);
+        change.apply(&mut self.contents);
+        self.unsynced.push(change);
     }
 }
 
@@ -40,14 +40,14 @@ struct State {
     is_full: bool,
     /// Limit on the total size of all files, or `None` for no limit.
     capacity: Option<usize>,
-    /// Operations that succeed before one fails. With `is_cut`, all later ones fail too.
+    /// Operations that succeed before one fails. With `is_permanent`, all later ones fail too.
     left: Option<u64>,
-    is_cut: bool,
+    is_permanent: bool,
 }
 
 impl State {
     fn free(&self) -> Option<usize> {
-        let used: usize = self.names.values().map(|&inode| self.inodes[inode].seen.len()).sum();
+        let used: usize = self.names.values().map(|&inode| self.inodes[inode].contents.len()).sum();
         self.capacity.map(|capacity| capacity.saturating_sub(used))
     }
 
@@ -60,7 +60,7 @@ impl State {
             }
             None => false,
         };
-        if fails && !self.is_cut {
+        if fails && !self.is_permanent {
             self.left = None;
         }
         if fails || self.is_full { Err(ErrorKind::StorageFull.into()) } else { Ok(()) }
@@ -70,7 +70,7 @@ impl State {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Disk(Arc<Mutex<State>>);
 
-struct Open {
+struct MemoryFile {
     disk: Disk,
     inode: usize,
 }
@@ -90,49 +90,50 @@ impl Disk {
         self.state().capacity = Some(capacity);
     }
 
-    /// Fails the operation that follows `changes` successful ones. With `is_cut`, all later ones fail too.
-    pub(super) fn fail_after(&self, changes: u64, is_cut: bool) {
+    /// Fails the operation that follows `changes` successful ones. With `is_permanent`, all later ones fail
+    /// too.
+    pub(super) fn fail_after(&self, changes: u64, is_permanent: bool) {
         let mut state = self.state();
-        (state.left, state.is_cut) = (Some(changes), is_cut);
+        (state.left, state.is_permanent) = (Some(changes), is_permanent);
     }
 
     /// Simulates a process kill. Injected failures stop, and unsynced writes survive.
     pub(super) fn kill(&self) {
         let mut state = self.state();
-        (state.left, state.is_cut) = (None, false);
+        (state.left, state.is_permanent) = (None, false);
     }
 
     /// Simulates a power failure, which loses random parts of the unsynced data. `random(n)` must return a
     /// number in `0..n`.
-    pub(super) fn lose_power(&self, mut dice: impl FnMut(usize) -> usize) {
+    pub(super) fn lose_power(&self, mut random: impl FnMut(usize) -> usize) {
         let mut state = self.state();
-        (state.left, state.is_cut, state.is_full) = (None, false, false);
+        (state.left, state.is_permanent, state.is_full) = (None, false, false);
         let names = state.names.clone();
         state.synced_names.push(names);
-        let kept = dice(state.synced_names.len());
+        let kept = random(state.synced_names.len());
         state.names = state.synced_names.swap_remove(kept);
         state.synced_names = vec![state.names.clone()];
         for inode in &mut state.inodes {
             let mut bytes = std::mem::take(&mut inode.synced);
-            for change in inode.waiting.drain(..) {
-                match (dice(3), change) {
+            for change in inode.unsynced.drain(..) {
+                match (random(3), change) {
                     (0, _) => {}
                     (1, Change(at, part)) => {
-                        let (from, to) = (dice(part.len() + 1), dice(part.len() + 1));
+                        let (from, to) = (random(part.len() + 1), random(part.len() + 1));
                         let (from, to) = (from.min(to), from.max(to));
                         Change(at + from, part[from..to].to_vec()).apply(&mut bytes);
                     }
                     (_, change) => change.apply(&mut bytes),
                 }
             }
-            (inode.seen, inode.synced) = (bytes.clone(), bytes);
+            (inode.contents, inode.synced) = (bytes.clone(), bytes);
         }
     }
 
     /// Length of a file, if it exists.
     pub(super) fn len(&self, name: &str) -> Option<usize> {
         let state = self.state();
-        state.names.get(name).map(|&inode| state.inodes[inode].seen.len())
+        state.names.get(name).map(|&inode| state.inodes[inode].contents.len())
     }
 
     /// Appends to a file, creating it if necessary.
@@ -143,7 +144,7 @@ impl Disk {
         }
         let mut state = self.state();
         let inode = state.names[name];
-        Change(len, bytes.to_vec()).apply(&mut state.inodes[inode].seen);
+        Change(len, bytes.to_vec()).apply(&mut state.inodes[inode].contents);
         Change(len, bytes.to_vec()).apply(&mut state.inodes[inode].synced);
     }
 
@@ -152,12 +153,12 @@ impl Disk {
         let mut state = self.state();
         let inode = state.names[name];
         let inode = &mut state.inodes[inode];
-        inode.seen.truncate(len);
+        inode.contents.truncate(len);
         inode.synced.truncate(len);
     }
 }
 
-impl Open {
+impl MemoryFile {
     fn act<T>(&self, act: impl FnOnce(&mut Inode) -> T) -> T {
         act(&mut self.disk.state().inodes[self.inode])
     }
@@ -165,17 +166,17 @@ impl Open {
     /// Returns the outcome of the next operation, and whether a failure is permanent.
     fn try_change(&self) -> (io::Result<()>, bool) {
         let mut state = self.disk.state();
-        (state.try_change(), state.is_cut)
+        (state.try_change(), state.is_permanent)
     }
 }
 
-impl OpenFile for Open {
+impl OpenFile for MemoryFile {
     fn len(&self) -> io::Result<u64> {
-        Ok(self.act(|inode| inode.seen.len() as u64))
+        Ok(self.act(|inode| inode.contents.len() as u64))
     }
     fn read(&mut self, at: u64, out: &mut [u8]) -> io::Result<usize> {
         self.act(|inode| {
-            let rest = inode.seen.get(at as usize..).unwrap_or_default();
+            let rest = inode.contents.get(at as usize..).unwrap_or_default();
             let bytes = rest.len().min(out.len());
             out[..bytes].copy_from_slice(&rest[..bytes]);
             Ok(bytes)
@@ -185,21 +186,21 @@ impl OpenFile for Open {
         let (tried, _) = self.try_change();
         // A failed write still stores half of its bytes.
         let part = if tried.is_ok() { bytes } else { &bytes[..bytes.len() / 2] };
-        let (len, free) = (self.act(|inode| inode.seen.len()), self.disk.state().free());
+        let (len, free) = (self.act(|inode| inode.contents.len()), self.disk.state().free());
         let room = free.map_or(usize::MAX, |free| (len + free).saturating_sub(at as usize));
         self.act(|inode| inode.change(Change(at as usize, part[..part.len().min(room)].to_vec())));
         if part.len() > room { Err(ErrorKind::StorageFull.into()) } else { tried }
     }
     fn sync(&mut self) -> io::Result<()> {
-        let (tried, is_cut) = self.try_change();
-        self.act(|inode| match (&tried, is_cut) {
+        let (tried, is_permanent) = self.try_change();
+        self.act(|inode| match (&tried, is_permanent) {
             (Ok(()), _) => {
-                let waiting = std::mem::take(&mut inode.waiting);
-                waiting.iter().for_each(|change| change.apply(&mut inode.synced));
+                let unsynced = std::mem::take(&mut inode.unsynced);
+                unsynced.iter().for_each(|change| change.apply(&mut inode.synced));
             }
             (Err(_), true) => {}
             // Like Linux, treat the lost writes as clean after a failed sync.
-            (Err(_), false) => inode.waiting.clear(),
+            (Err(_), false) => inode.unsynced.clear(),
         });
         tried
     }
@@ -208,7 +209,7 @@ impl OpenFile for Open {
 impl Files for Disk {
     fn open(&self, name: &str) -> io::Result<Option<Box<dyn OpenFile>>> {
         let inode = self.state().names.get(name).copied();
-        Ok(inode.map(|inode| Box::new(Open { disk: self.clone(), inode }) as Box<dyn OpenFile>))
+        Ok(inode.map(|inode| Box::new(MemoryFile { disk: self.clone(), inode }) as Box<dyn OpenFile>))
     }
     fn create(&self, name: &str) -> io::Result<Box<dyn OpenFile>> {
         let mut state = self.state();
@@ -218,7 +219,7 @@ impl Files for Disk {
         state.change_names(|names| {
             names.insert(name.to_owned(), inode);
         });
-        Ok(Box::new(Open { disk: self.clone(), inode }))
+        Ok(Box::new(MemoryFile { disk: self.clone(), inode }))
     }
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut state = self.state();

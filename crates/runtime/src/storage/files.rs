@@ -155,25 +155,25 @@ fn file_id(file: &File) -> io::Result<[u32; 3]> {
 pub(super) const IN_USE: &str = "is in use by another member or process";
 
 /// A directory that stays locked until this is dropped or the process exits.
-pub(super) struct Folder {
+pub(super) struct Directory {
     path: PathBuf,
     lock: File,
 }
 
-impl Folder {
+impl Directory {
     /// Creates the directory if necessary, and locks it.
-    pub(super) fn lock(path: &Path) -> Result<Folder, Failure> {
+    pub(super) fn lock(path: &Path) -> Result<Directory, Failure> {
         create_private_directory(path).map_err(|error| Failure(format!("cannot be created: {error}")))?;
         // Make newly created directories durable. Errors are ignored, because an unreadable ancestor cannot
         // be synced.
         if cfg!(unix) {
-            for folder in fs::canonicalize(path)?.ancestors().skip(1) {
-                drop(File::open(folder).and_then(|folder| folder.sync_all()));
+            for directory in fs::canonicalize(path)?.ancestors().skip(1) {
+                drop(File::open(directory).and_then(|directory| directory.sync_all()));
             }
         }
         let lock = private_file().create(true).truncate(false).write(true).open(path.join(LOCK))?;
         match lock.try_lock() {
-            Ok(()) => Ok(Folder { path: path.to_path_buf(), lock }),
+            Ok(()) => Ok(Directory { path: path.to_path_buf(), lock }),
             Err(TryLockError::WouldBlock) => Err(Failure::new(IN_USE)),
             Err(TryLockError::Error(error)) => Err(Failure(format!("cannot be locked: {error}"))),
         }
@@ -184,7 +184,7 @@ impl Folder {
     }
 }
 
-impl Files for Folder {
+impl Files for Directory {
     fn open(&self, name: &str) -> io::Result<Option<Box<dyn OpenFile>>> {
         match self.open_with(name, &mut OpenOptions::new()) {
             Ok(file) => Ok(Some(Box::new(file))),
@@ -220,8 +220,8 @@ impl Files for Folder {
         if !cfg!(unix) {
             return Ok(());
         }
-        let folder = File::open(&self.path)?;
-        match full_or_plain(folder.sync_all(), || plain_sync(&folder)) {
+        let directory = File::open(&self.path)?;
+        match full_or_plain(directory.sync_all(), || plain_sync(&directory)) {
             // Some file systems cannot sync directories.
             Err(error) if error.kind() == ErrorKind::InvalidInput => Ok(()),
             done => done,
@@ -236,14 +236,14 @@ mod tests {
     #[test]
     fn a_file_does_not_count_as_present_once_the_lock_file_was_replaced() {
         let path = std::env::temp_dir().join(format!("hearsay-replaced-lock-{}", std::process::id()));
-        let Ok(folder) = Folder::lock(&path) else { panic!("cannot lock {}", path.display()) };
-        drop(folder.create(FILE).unwrap());
-        assert!(folder.has(FILE).unwrap());
+        let Ok(directory) = Directory::lock(&path) else { panic!("cannot lock {}", path.display()) };
+        drop(directory.create(FILE).unwrap());
+        assert!(directory.has(FILE).unwrap());
         fs::rename(path.join(LOCK), path.join("moved")).unwrap();
-        assert!(!folder.has(FILE).unwrap());
+        assert!(!directory.has(FILE).unwrap());
         fs::write(path.join(LOCK), "").unwrap();
-        assert!(!folder.has(FILE).unwrap());
-        drop(folder);
+        assert!(!directory.has(FILE).unwrap());
+        drop(directory);
         fs::remove_dir_all(path).unwrap();
     }
 

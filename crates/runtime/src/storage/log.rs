@@ -61,7 +61,7 @@ impl Read for ReadFrom<'_> {
 }
 
 /// A callback for each batch, which receives the body's file offset and the body.
-pub(super) type Each<'a> = &'a mut dyn FnMut(u64, &[u8]) -> Result<(), Failure>;
+pub(super) type BatchVisitor<'a> = &'a mut dyn FnMut(u64, &[u8]) -> Result<(), Failure>;
 
 /// An open log file.
 pub(super) struct Log {
@@ -94,7 +94,11 @@ impl Log {
     }
 
     /// Opens and scans a log. On success, all of it is durable. An invalid log is left unchanged.
-    pub(super) fn open(mut bytes: Box<dyn OpenFile>, label: &str, each: Each<'_>) -> Result<Log, Failure> {
+    pub(super) fn open(
+        mut bytes: Box<dyn OpenFile>,
+        label: &str,
+        each: BatchVisitor<'_>,
+    ) -> Result<Log, Failure> {
         let mut start = Vec::new();
         ReadFrom { bytes: &mut *bytes, at: 0 }.take(FIRST_BATCH_AT).read_to_end(&mut start)?;
         if start.len() < FIRST_BATCH_AT as usize || start[..8] != *MAGIC {
@@ -137,7 +141,7 @@ impl Log {
     }
 
     /// Reads all batches again.
-    pub(super) fn read(&mut self, each: Each<'_>) -> Result<(), Failure> {
+    pub(super) fn read(&mut self, each: BatchVisitor<'_>) -> Result<(), Failure> {
         let (end, _) = scan(&mut *self.bytes, self.head_check, self.end, each)?;
         if end < self.end { Err(damaged_batch(end)) } else { Ok(()) }
     }
@@ -208,7 +212,12 @@ fn damaged_batch(at: u64) -> Failure {
 }
 
 /// Reads batches until one is invalid. Returns its offset, and the check of the last valid batch.
-fn scan(bytes: &mut dyn OpenFile, head_check: u64, len: u64, each: Each<'_>) -> Result<(u64, u64), Failure> {
+fn scan(
+    bytes: &mut dyn OpenFile,
+    head_check: u64,
+    len: u64,
+    each: BatchVisitor<'_>,
+) -> Result<(u64, u64), Failure> {
     let mut reader = BufReader::with_capacity(BUFFER_BYTES, ReadFrom { bytes, at: FIRST_BATCH_AT });
     let (mut at, mut last_check, mut body) = (FIRST_BATCH_AT, head_check, Vec::new());
     while let Some(rest) = len.checked_sub(at + FRAME_BYTES as u64) {

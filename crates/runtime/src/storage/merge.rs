@@ -21,7 +21,7 @@ const BATCH_BYTES: usize = 8 << 20;
 
 /// A summary of one store, with only the version of each entry.
 #[derive(Default)]
-struct Held {
+struct StoreSummary {
     own: Option<Own>,
     /// For each member, the last second at which this store had all of that member's data.
     synced: BTreeMap<MemberId, Second>,
@@ -29,7 +29,7 @@ struct Held {
     entries: HashMap<u64, Version>,
 }
 
-impl Held {
+impl StoreSummary {
     fn index_row(&mut self, row: &Write) {
         match row {
             Write::Own(own) => {
@@ -49,7 +49,7 @@ impl Held {
     }
 
     /// The last second at which both stores were in sync with a common member.
-    fn synced_with(&self, other: &Held) -> Option<Second> {
+    fn synced_with(&self, other: &StoreSummary) -> Option<Second> {
         self.synced.iter().filter_map(|(id, t)| Some(*other.synced.get(id)?.min(t))).max()
     }
 }
@@ -70,9 +70,9 @@ impl DiskStore {
         other: &mut DiskStore,
         tombstone_lifetime: Duration,
     ) -> Result<(), Error> {
-        let (mut mine, mut theirs) = (Held::default(), Held::default());
+        let (mut mine, mut theirs) = (StoreSummary::default(), StoreSummary::default());
         let at = self.path.to_path_buf();
-        other.single()?.iter().for_each(|row| theirs.index_row(row));
+        other.singleton_rows()?.iter().for_each(|row| theirs.index_row(row));
         // A store without an own row has never been used.
         let Some(their_own) = theirs.own.clone() else { return Ok(()) };
         self.read(|rows| rows.iter().for_each(|row| mine.index_row(row)))?;
@@ -92,11 +92,11 @@ impl DiskStore {
                 if i_am_stale {
                     key_hashes.insert(*key_hash);
                 }
-                let is_news = match mine.entries.get(key_hash) {
+                let is_newer = match mine.entries.get(key_hash) {
                     Some(version) => entry.version > *version,
                     None => !(they_are_stale && was_known(&entry.version)),
                 };
-                if is_news && failure.is_none() {
+                if is_newer && failure.is_none() {
                     rows::put(row, &mut body);
                 }
                 if body.len() >= BATCH_BYTES {
@@ -119,7 +119,7 @@ impl DiskStore {
 }
 
 /// Appends the merged own row, sync history and saved peers to `body`.
-fn put_members(mut mine: Held, theirs: &Held, their_own: &Own, body: &mut Vec<u8>) {
+fn put_members(mut mine: StoreSummary, theirs: &StoreSummary, their_own: &Own, body: &mut Vec<u8>) {
     theirs.synced.iter().for_each(|(id, second)| mine.raise(*id, *second));
     let my_own = mine.own.as_ref().unwrap_or(their_own);
     let newer = if their_own.seen > my_own.seen { their_own } else { my_own };

@@ -30,7 +30,7 @@ use hearsay_proto::persistence::rows::{Own, Write};
 use crate::error::Error;
 use files::Files;
 use log::Log;
-use reserve::Room;
+use reserve::Reserve;
 use rows::{Index, Row};
 
 pub(crate) use directories::open;
@@ -88,12 +88,12 @@ pub(crate) struct DiskStore {
     index: Option<Index>,
     /// File size that triggers the next compaction.
     rewrite_at: u64,
-    room: Room,
+    reserve: Reserve,
     /// Whether this member is a lock voter, so that the file must reserve space for further votes.
     has_voted: bool,
     /// Whether the directory must be synced before the next write, because the file's entry may not be
     /// durable.
-    is_name_due: bool,
+    needs_directory_sync: bool,
 }
 
 impl DiskStore {
@@ -104,7 +104,7 @@ impl DiskStore {
     /// cluster. The file is unchanged then.
     fn open(path: PathBuf, label: &str, files: Box<dyn Files>) -> Result<DiskStore, Error> {
         let label = label.to_owned();
-        let room = Room::default();
+        let reserve = Reserve::default();
         let mut store = DiskStore {
             path,
             label,
@@ -112,11 +112,11 @@ impl DiskStore {
             log: None,
             index: None,
             rewrite_at: 0,
-            room,
+            reserve,
             has_voted: false,
-            is_name_due: false,
+            needs_directory_sync: false,
         };
-        let opened = store.open_file().and_then(|log| log.map_or_else(|| store.make(), Ok));
+        let opened = store.open_file().and_then(|log| log.map_or_else(|| store.create_file(), Ok));
         store.log = Some(opened.map_err(|failure| failure.at(&store.path))?);
         Ok(store)
     }
@@ -129,26 +129,26 @@ impl DiskStore {
         self.index = Some(index);
         // A crash may have interrupted a compaction.
         drop(self.files.remove(NEXT));
-        self.begin(&log);
+        self.adopt_log(&log);
         Ok(Some(log))
     }
 
     /// Creates a new file without rows.
-    fn make(&mut self) -> Result<Log, Failure> {
+    fn create_file(&mut self) -> Result<Log, Failure> {
         let mut log = Log::create(self.files.create(NEXT)?, &self.label)?;
         log.settle()?;
         self.files.rename(NEXT, FILE)?;
-        self.begin(&log);
+        self.adopt_log(&log);
         Ok(log)
     }
 
     /// Resets the bookkeeping for a newly opened or compacted log.
-    fn begin(&mut self, log: &Log) {
+    fn adopt_log(&mut self, log: &Log) {
         self.rewrite_at = log.end * 2 + SLACK_BYTES;
-        self.room = Room::default();
+        self.reserve = Reserve::default();
         // An existing file needs the sync too: the process that renamed it may have been killed before
         // syncing.
-        self.is_name_due = true;
+        self.needs_directory_sync = true;
     }
 
     /// Returns the log, reopening it if necessary.
@@ -176,16 +176,16 @@ impl DiskStore {
     /// # Errors
     /// [`Error::Storage`].
     pub(crate) fn own(&mut self) -> Result<Option<Own>, Error> {
-        Ok(self.single()?.into_iter().find_map(|row| match row {
+        Ok(self.singleton_rows()?.into_iter().find_map(|row| match row {
             Write::Own(own) => Some(own),
             _ => None,
         }))
     }
 
     /// Returns the own row and the history row, of which a store has at most one each.
-    fn single(&mut self) -> Result<Vec<Write>, Error> {
+    fn singleton_rows(&mut self) -> Result<Vec<Write>, Error> {
         let index = self.take_index().map_err(|failure| failure.at(&self.path))?;
-        let rows = index.single();
+        let rows = index.singleton_rows();
         self.index = Some(index);
         Ok(rows)
     }
@@ -200,7 +200,7 @@ impl DiskStore {
 
     fn read_chunks(&mut self, mut chunk: impl FnMut(&[Write])) -> Result<(), Failure> {
         let index = self.take_index()?;
-        chunk(&index.single());
+        chunk(&index.singleton_rows());
         let (mut rows, mut valid_bytes) = (Vec::with_capacity(ROWS_PER_READ), 0);
         let mut has_voted = false;
         self.read_valid(&index, &mut |row| {
@@ -259,16 +259,16 @@ impl DiskStore {
             // Retry the compaction later, when there may be enough space.
             self.rewrite_at = end + end / 4;
         }
-        self.sync_name()?;
+        self.sync_directory()?;
         self.index = None;
         self.log()?.append_with_spare(body, spare)?;
         Ok(())
     }
 
-    fn sync_name(&mut self) -> Result<(), Failure> {
-        if self.is_name_due {
+    fn sync_directory(&mut self) -> Result<(), Failure> {
+        if self.needs_directory_sync {
             self.files.sync()?;
-            self.is_name_due = false;
+            self.needs_directory_sync = false;
         }
         Ok(())
     }
@@ -318,7 +318,7 @@ impl DiskStore {
         // Some systems cannot replace an open file.
         self.log = None;
         self.files.rename(NEXT, FILE)?;
-        self.begin(&next);
+        self.adopt_log(&next);
         self.log = Some(next);
         Ok(())
     }

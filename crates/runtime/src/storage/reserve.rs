@@ -41,7 +41,7 @@ pub(super) type Waiting<'a> = &'a dyn Fn(usize) -> Option<Vec<Write>>;
 
 /// An estimate of the space that a compaction needs.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Room {
+pub(super) struct Reserve {
     /// Size that a compacted file would have had when the log's length was `measured_at`.
     needed: u64,
     measured_at: u64,
@@ -49,7 +49,7 @@ pub(super) struct Room {
     is_short: bool,
 }
 
-impl Room {
+impl Reserve {
     /// An upper bound on the size of a compacted file, given the log's length `end`.
     fn needed_max(self, end: u64) -> u64 {
         self.needed + end.saturating_sub(self.measured_at)
@@ -82,9 +82,9 @@ impl DiskStore {
         let body = rows::body(writes);
         self.has_voted |= writes.iter().any(Write::is_cast_vote);
         let spare = if self.has_voted { VOTES_BYTES } else { 0 };
-        let written = self.make_room(body.len() as u64).and_then(|()| self.add_with_spare(&body, spare));
-        if written.is_err() && self.room.is_short && self.rewrite_with_changes(writes, waiting)? {
-            return self.sync_name();
+        let written = self.ensure_space(body.len() as u64).and_then(|()| self.add_with_spare(&body, spare));
+        if written.is_err() && self.reserve.is_short && self.rewrite_with_changes(writes, waiting)? {
+            return self.sync_directory();
         }
         written
     }
@@ -93,50 +93,50 @@ impl DiskStore {
     pub(super) fn write_votes(&mut self, votes: &[Write]) -> Result<(), Failure> {
         self.has_voted |= votes.iter().any(Write::is_cast_vote);
         // Outdated votes must not use up the reserve, or deleting keys could no longer recover the disk.
-        let (end, needed) = (self.log()?.end, self.room.needed);
+        let (end, needed) = (self.log()?.end, self.reserve.needed);
         let is_due =
-            |free| self.room.allows_rewrite(free) && free < needed + REWRITE_EXTRA_BYTES + VOTES_BYTES;
-        if self.room.measured_at > 0
+            |free| self.reserve.allows_rewrite(free) && free < needed + REWRITE_EXTRA_BYTES + VOTES_BYTES;
+        if self.reserve.measured_at > 0
             && end >= needed + VOTES_BYTES
             && self.files.free_bytes().is_some_and(is_due)
             && self.try_rewrite()?
         {
             let end = self.log()?.end;
-            (self.room.needed, self.room.measured_at) = (end, end);
+            (self.reserve.needed, self.reserve.measured_at) = (end, end);
         }
         self.write(votes)
     }
 
-    fn make_room(&mut self, batch: u64) -> Result<(), Failure> {
-        self.room.is_short = false;
+    fn ensure_space(&mut self, batch: u64) -> Result<(), Failure> {
+        self.reserve.is_short = false;
         let Some(mut free) = self.files.free_bytes() else { return Ok(()) };
         self.check_present()?;
         let mut end = self.log()?.end;
-        if self.room.keeps_reserve(end, free, batch) {
+        if self.reserve.keeps_reserve(end, free, batch) {
             return Ok(());
         }
-        let grown = end.saturating_sub(self.room.measured_at);
-        let is_recent = grown < end / MEASURE_SHARE && self.room.keeps_last_reserve(free, batch);
+        let grown = end.saturating_sub(self.reserve.measured_at);
+        let is_recent = grown < end / MEASURE_SHARE && self.reserve.keeps_last_reserve(free, batch);
         if grown > 0 && !is_recent {
-            self.room.needed = self.measure(&HashSet::new())?;
-            self.room.measured_at = end;
+            self.reserve.needed = self.measure(&HashSet::new())?;
+            self.reserve.measured_at = end;
         }
-        let gain = end.saturating_sub(self.room.needed);
-        if !self.room.keeps_reserve(end, free, batch)
-            && self.room.allows_rewrite(free)
-            && gain >= self.room.needed / GAIN_SHARE
+        let gain = end.saturating_sub(self.reserve.needed);
+        if !self.reserve.keeps_reserve(end, free, batch)
+            && self.reserve.allows_rewrite(free)
+            && gain >= self.reserve.needed / GAIN_SHARE
         {
             let is_rewritten = self.try_rewrite()?;
             (end, free) = (self.log()?.end, self.files.free_bytes().unwrap_or(free));
             if is_rewritten {
-                (self.room.needed, self.room.measured_at) = (end, end);
+                (self.reserve.needed, self.reserve.measured_at) = (end, end);
             }
         }
-        self.room.is_short = !self.room.keeps_reserve(end, free, batch);
-        if !self.room.is_short || self.room.keeps_last_reserve(free, batch) {
+        self.reserve.is_short = !self.reserve.keeps_reserve(end, free, batch);
+        if !self.reserve.is_short || self.reserve.keeps_last_reserve(free, batch) {
             return Ok(());
         }
-        let [state, free] = [self.room.needed_max(end) + batch, free].map(|bytes| bytes as f64 / 1e6);
+        let [state, free] = [self.reserve.needed_max(end) + batch, free].map(|bytes| bytes as f64 / 1e6);
         Err(Failure(format!(
             "is on a full disk: {free:.1} MB are free, and compaction needs room for a copy of the state ({state:.1} MB). \
              Delete keys or add disk space"
@@ -162,8 +162,10 @@ impl DiskStore {
         let body = body_without_removals(batch.iter().filter(is_current));
         replaced.extend(batch.iter().filter_map(key_hash_of));
         let needed = self.measure(&replaced)? + body.len() as u64 + added;
-        let room = free + self.log()?.end;
-        if free < needed + REWRITE_EXTRA_BYTES || room < 2 * needed + needed / APPEND_SHARE + MARGIN_BYTES {
+        let available = free + self.log()?.end;
+        if free < needed + REWRITE_EXTRA_BYTES
+            || available < 2 * needed + needed / APPEND_SHARE + MARGIN_BYTES
+        {
             return Ok(false);
         }
         self.try_rewrite_with(&replaced, &|next: &mut Log| {

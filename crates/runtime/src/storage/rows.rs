@@ -102,14 +102,14 @@ pub(super) struct Index {
     own: Option<(u64, Write)>,
     history: Option<(u64, Write)>,
     members: HashMap<Box<[u8]>, u64>,
-    entries: HashMap<u64, u64, BuildHasherDefault<AsIs>>,
+    entries: HashMap<u64, u64, BuildHasherDefault<IdentityHasher>>,
 }
 
 /// An identity hasher, for keys that are already hashes.
 #[derive(Default)]
-struct AsIs(u64);
+struct IdentityHasher(u64);
 
-impl Hasher for AsIs {
+impl Hasher for IdentityHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -135,7 +135,7 @@ impl Index {
     }
 
     /// Returns the own row and then the history row, if present.
-    pub(super) fn single(&self) -> Vec<Write> {
+    pub(super) fn singleton_rows(&self) -> Vec<Write> {
         [&self.own, &self.history].into_iter().flatten().map(|(_, row)| row.clone()).collect()
     }
 

@@ -29,14 +29,14 @@ const SAVE_REST_MAX: Duration = Duration::from_secs(30);
 /// Maximum time that a stopping member waits for the thread, in case a write hangs.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(33);
 
-enum Order {
+enum Command {
     Write(Batch),
     Close(oneshot::Sender<()>),
 }
 
 /// Sends batches to the writer thread, which exits when this is dropped.
 pub(crate) struct Writer {
-    orders: Sender<Order>,
+    commands: Sender<Command>,
 }
 
 impl Writer {
@@ -49,24 +49,24 @@ impl Writer {
         shared: Arc<Shared>,
         listener: Arc<dyn Listener>,
     ) -> Result<Writer, Error> {
-        let (orders, received) = channel();
-        let writing = WriterThread { store, shared, listener, orders: received };
+        let (commands, received) = channel();
+        let writing = WriterThread { store, shared, listener, commands: received };
         let thread = std::thread::Builder::new().name("hearsay-disk".to_owned());
         thread.spawn(move || writing.run()).map_err(Error::System)?;
-        Ok(Writer { orders })
+        Ok(Writer { commands })
     }
 
     /// Queues a batch.
     pub(crate) fn write(&self, batch: Batch) {
         // Sending fails only if the thread has exited.
-        let _ = self.orders.send(Order::Write(batch));
+        let _ = self.commands.send(Command::Write(batch));
     }
 
     /// Saves the remaining changes for up to [`SAVE_REST_MAX`], unless the disk fails, and closes the file.
     /// Always returns within [`CLOSE_TIMEOUT`].
     pub(crate) async fn close(self) {
         let (closed, done) = oneshot::channel();
-        if self.orders.send(Order::Close(closed)).is_ok() {
+        if self.commands.send(Command::Close(closed)).is_ok() {
             let _ = tokio::time::timeout(CLOSE_TIMEOUT, done).await;
         }
     }
@@ -76,14 +76,14 @@ struct WriterThread {
     store: DiskStore,
     shared: Arc<Shared>,
     listener: Arc<dyn Listener>,
-    orders: Receiver<Order>,
+    commands: Receiver<Command>,
 }
 
 impl WriterThread {
     fn run(mut self) {
         let closing = loop {
-            match self.orders.recv() {
-                Ok(Order::Write(mut batch)) => {
+            match self.commands.recv() {
+                Ok(Command::Write(mut batch)) => {
                     if let Err(closing) = self.save(&mut batch) {
                         // The disk may have recovered since the last attempt.
                         if closing.is_some() && self.write(&batch).is_ok() {
@@ -93,7 +93,7 @@ impl WriterThread {
                         break closing;
                     }
                 }
-                Ok(Order::Close(closed)) => {
+                Ok(Command::Close(closed)) => {
                     self.save_rest();
                     break Some(closed);
                 }
@@ -112,15 +112,15 @@ impl WriterThread {
         let mut written = self.write(batch);
         let failed = written.is_err();
         while let Err(failure) = written {
-            self.fails(failure);
+            self.report_failure(failure);
             let retry_at = Instant::now() + RETRY_DELAY.max(tried_at.elapsed() * RETRY_FACTOR);
             self.take_votes(batch);
             self.save_votes(batch);
             while Instant::now() < retry_at {
-                match self.orders.recv_timeout(VOTES_INTERVAL) {
-                    Ok(Order::Close(closed)) => return Err(Some(closed)),
+                match self.commands.recv_timeout(VOTES_INTERVAL) {
+                    Ok(Command::Close(closed)) => return Err(Some(closed)),
                     // The engine sends no further batch until this one is saved.
-                    Ok(Order::Write(_)) | Err(RecvTimeoutError::Timeout) => {}
+                    Ok(Command::Write(_)) | Err(RecvTimeoutError::Timeout) => {}
                     Err(RecvTimeoutError::Disconnected) => return Err(None),
                 }
                 if self.take_votes(batch) {
@@ -142,7 +142,7 @@ impl WriterThread {
     /// Moves the latest votes into a failed batch, replacing their older rows. Returns whether there were
     /// any.
     fn take_votes(&self, batch: &mut Batch) -> bool {
-        let votes = self.shared.at_end(|gossip, _| gossip.take_votes()).unwrap_or_default();
+        let votes = self.shared.with_while_stopping(|gossip, _| gossip.take_votes()).unwrap_or_default();
         let has_votes = !votes.is_empty();
         for vote in votes {
             batch.writes.retain(|row| row.vote_name().is_none_or(|name| Some(name) != vote.vote_name()));
@@ -160,20 +160,20 @@ impl WriterThread {
         // votes.
         if !votes.is_empty() && self.store.write_votes(&votes).is_ok() {
             batch.writes.retain(|row| !is_vote(row));
-            self.shared.at_end(|gossip, _| gossip.handle_votes_persisted());
+            self.shared.with_while_stopping(|gossip, _| gossip.handle_votes_persisted());
             self.shared.wake.set();
         }
     }
 
     /// Makes one attempt to write a batch. On a full disk, the queued changes may free enough space.
     fn write(&mut self, batch: &Batch) -> Result<(), Failure> {
-        let waiting = |from| self.shared.at_end(|gossip, _| gossip.peek_unsaved(from));
+        let waiting = |from| self.shared.with_while_stopping(|gossip, _| gossip.peek_unsaved(from));
         self.store.write_within_reserve(&batch.writes, &waiting)
     }
 
     /// Notifies the engine and pending flushes that a batch is durable.
     fn saved(&self, batch: &Batch) {
-        let through = self.shared.at_end(|gossip, _| {
+        let through = self.shared.with_while_stopping(|gossip, _| {
             gossip.handle_persisted(batch.seq);
             gossip.persisted()
         });
@@ -183,7 +183,7 @@ impl WriterThread {
         });
     }
 
-    fn fails(&self, failure: Failure) {
+    fn report_failure(&self, failure: Failure) {
         let text: Arc<str> = Arc::from(failure.at(&self.store.path).to_string());
         self.shared.counters.storage_failures.one();
         // Notify the listener first, so that the member is already unhealthy when a flush rejects.
@@ -196,11 +196,13 @@ impl WriterThread {
     fn save_rest(&mut self) {
         let end = Instant::now() + SAVE_REST_MAX;
         while self.shared.failure().is_none() && Instant::now() < end {
-            let Some(batch) = self.shared.at_end(|gossip, now| gossip.persist_rest(now)).flatten() else {
+            let Some(batch) =
+                self.shared.with_while_stopping(|gossip, now| gossip.persist_rest(now)).flatten()
+            else {
                 return;
             };
             if let Err(failure) = self.write(&batch) {
-                return self.fails(failure);
+                return self.report_failure(failure);
             }
             self.saved(&batch);
         }

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::handshake::{self, Failure, Opened};
 use super::{Streams, Writer};
-use crate::net::diagnostics::Answerer;
+use crate::net::diagnostics::Diagnosis;
 use crate::net::socket::connect;
 use crate::seal::{PREAMBLE_BYTES, Purpose};
 
@@ -25,41 +25,41 @@ const LATE_TIMEOUT: Duration = Duration::from_secs(11);
 const UNSOLICITED_TIMEOUT: Duration = Duration::from_millis(100);
 /// The second connection of [`explain_close`] is held for twice the duration of the first, plus this margin.
 const HOLD_MARGIN: Duration = Duration::from_millis(500);
-/// Maximum time to hold that connection. A member closes it after [`crate::net::socket::PROOF_TIMEOUT`].
+/// Maximum time to hold that connection. A member closes it after [`crate::net::socket::HANDSHAKE_TIMEOUT`].
 const HOLD_MAX: Duration = Duration::from_secs(4);
 const OTHER_PROGRAM: &str = "another program or an incompatible version answers there";
 
 impl Streams {
     /// Connects to `to` and classifies what listens there.
-    pub(crate) async fn inquire(&self, to: SocketAddr) -> Answerer {
+    pub(crate) async fn inquire(&self, to: SocketAddr) -> Diagnosis {
         if self.shared.faults.is_cut(to) {
-            return Answerer::Unreachable("partitioned by an injected test fault".to_owned());
+            return Diagnosis::Unreachable("partitioned by an injected test fault".to_owned());
         }
         let socket = match connect_to(to).await {
             Ok(socket) => socket,
             Err(unreachable) => return unreachable,
         };
         let connected_at = Instant::now();
-        if let Some(other) = unlike_a_member(&socket, UNSOLICITED_TIMEOUT).await {
+        if let Some(other) = detect_non_member(&socket, UNSOLICITED_TIMEOUT).await {
             return other;
         }
         // The first inquiry has a short timeout, so that a paused seed is detected before this member becomes
         // ready alone.
-        let before = self.shared.evidence.answerer(connected_at, to);
-        let was_late = matches!(before, Some((_, Answerer::Still | Answerer::EmptyProxy)));
-        match timeout(if was_late { LATE_TIMEOUT } else { TIMEOUT }, self.answer_of(socket)).await {
-            Ok(Ok(())) => Answerer::Member,
+        let before = self.shared.diagnostics.diagnosis(connected_at, to);
+        let was_late = matches!(before, Some((_, Diagnosis::Unresponsive | Diagnosis::EmptyProxy)));
+        match timeout(if was_late { LATE_TIMEOUT } else { TIMEOUT }, self.send_inquiry(socket)).await {
+            Ok(Ok(())) => Diagnosis::Member,
             Ok(Err(Failure::Refused)) => explain_close(to, connected_at.elapsed()).await,
-            Ok(Err(Failure::Mismatch(mismatch))) => Answerer::Other(mismatch),
-            Ok(Err(Failure::Foreign)) => Answerer::Unreachable(OTHER_PROGRAM.to_owned()),
+            Ok(Err(Failure::Mismatch(mismatch))) => Diagnosis::Mismatch(mismatch),
+            Ok(Err(Failure::Foreign)) => Diagnosis::Unreachable(OTHER_PROGRAM.to_owned()),
             // The kernel accepts connections for a paused process. A member with other keys would close
             // immediately.
-            Err(_) => Answerer::Still,
+            Err(_) => Diagnosis::Unresponsive,
         }
     }
 
     /// Sends INQUIRY and waits for NOTED.
-    async fn answer_of(&self, mut socket: TcpStream) -> Result<(), Failure> {
+    async fn send_inquiry(&self, mut socket: TcpStream) -> Result<(), Failure> {
         let known = self.shared.with(|gossip, _| (gossip.id(), gossip.inquiry()));
         let (me, plain) = known.map_err(|_| Failure::Refused)?;
         // Any member that currently has the address may respond.
@@ -75,7 +75,7 @@ impl Streams {
     }
 }
 
-async fn connect_to(to: SocketAddr) -> Result<TcpStream, Answerer> {
+async fn connect_to(to: SocketAddr) -> Result<TcpStream, Diagnosis> {
     let why = match timeout(TIMEOUT, connect(to)).await {
         Ok(Ok(socket)) => return Ok(socket),
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
@@ -84,25 +84,25 @@ async fn connect_to(to: SocketAddr) -> Result<TcpStream, Answerer> {
         Ok(Err(error)) => error.to_string(),
         Err(_) => "the TCP connection also timed out".to_owned(),
     };
-    Err(Answerer::Unreachable(why))
+    Err(Diagnosis::Unreachable(why))
 }
 
 /// Classifies a peer that writes or closes within `within`, before the handshake is complete. A member does
 /// neither, and yields `None`.
-async fn unlike_a_member(socket: &TcpStream, within: Duration) -> Option<Answerer> {
+async fn detect_non_member(socket: &TcpStream, within: Duration) -> Option<Diagnosis> {
     match timeout(within, socket.peek(&mut [0])).await.ok()? {
-        Ok(1..) => Some(Answerer::Unreachable(OTHER_PROGRAM.to_owned())),
-        _ => Some(Answerer::EmptyProxy),
+        Ok(1..) => Some(Diagnosis::Unreachable(OTHER_PROGRAM.to_owned())),
+        _ => Some(Diagnosis::EmptyProxy),
     }
 }
 
 /// Classifies a peer that closed an inquiry after `lasted`, without responding (`H3`). It is either a member
 /// with other keys or a proxy without a backend. Only a member keeps a second connection open during an
 /// incomplete handshake.
-async fn explain_close(to: SocketAddr, lasted: Duration) -> Answerer {
+async fn explain_close(to: SocketAddr, lasted: Duration) -> Diagnosis {
     // A member rejects a handshake immediately.
     if lasted > UNSOLICITED_TIMEOUT + TIMEOUT {
-        return Answerer::EmptyProxy;
+        return Diagnosis::EmptyProxy;
     }
     let mut socket = match connect_to(to).await {
         Ok(socket) => socket,
@@ -110,7 +110,7 @@ async fn explain_close(to: SocketAddr, lasted: Duration) -> Answerer {
     };
     // Only a preamble starts with this byte, so a member waits for the missing last byte.
     if socket.write_all(&[1; PREAMBLE_BYTES - 1]).await.is_err() {
-        return Answerer::EmptyProxy;
+        return Diagnosis::EmptyProxy;
     }
-    unlike_a_member(&socket, HOLD_MAX.min(2 * lasted + HOLD_MARGIN)).await.unwrap_or(Answerer::Silent)
+    detect_non_member(&socket, HOLD_MAX.min(2 * lasted + HOLD_MARGIN)).await.unwrap_or(Diagnosis::Rejected)
 }

@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::read::read_sealed;
 use crate::seal::{
-    Cause, FrameOpener, FrameSealer, Mismatch, OFFER_BYTES, PREAMBLE_BYTES, Preamble, Purpose, REPLY,
+    DropCause, FrameOpener, FrameSealer, Mismatch, OFFER_BYTES, PREAMBLE_BYTES, Preamble, Purpose, REPLY,
     REPLY_BYTES, Session,
 };
 use crate::shared::Shared;
@@ -70,9 +70,9 @@ pub(crate) async fn open(
     socket.write_all(&bytes).await.map_err(|_| Failure::Refused)?;
     let mut reply = [0; REPLY_BYTES];
     let (start, rest) = reply.split_first_chunk_mut::<PREAMBLE_BYTES>().ok_or(Failure::Refused)?;
-    read_answer(socket, start).await?;
+    read_response(socket, start).await?;
     if start[0] != REPLY {
-        return Err(check_answer(shared, start).err().unwrap_or(Failure::Refused));
+        return Err(check_response(shared, start).err().unwrap_or(Failure::Refused));
     }
     socket.read_exact(rest).await.map_err(|_| Failure::Refused)?;
     let Session { sealer, opener } = offer.finish(&reply).map_err(|cause| refused(shared, cause))?;
@@ -95,8 +95,8 @@ impl Inbound {
             }
             Inbound::AfterPreamble => {
                 let mut bytes = [0; PREAMBLE_BYTES];
-                read_answer(socket, &mut bytes).await?;
-                let preamble = check_answer(shared, &bytes)?;
+                read_response(socket, &mut bytes).await?;
+                let preamble = check_response(shared, &bytes)?;
                 let mut frame = read_sealed(shared, socket, frame_bytes_max).await.ok_or(Failure::Refused)?;
                 let opener = shared.sealer.open_salted(&preamble, &mut frame);
                 Ok((opener.map_err(|cause| refused(shared, cause))?, frame))
@@ -107,7 +107,7 @@ impl Inbound {
 
 /// Reads the start of the acceptor's response. The first byte is checked early, because another program may
 /// never send a whole preamble.
-async fn read_answer(
+async fn read_response(
     socket: &mut (impl AsyncRead + Unpin),
     bytes: &mut [u8; PREAMBLE_BYTES],
 ) -> Result<(), Failure> {
@@ -120,12 +120,12 @@ async fn read_answer(
 }
 
 /// Decodes the acceptor's preamble, and checks that its configuration matches.
-fn check_answer(shared: &Shared, bytes: &[u8; PREAMBLE_BYTES]) -> Result<Preamble, Failure> {
+fn check_response(shared: &Shared, bytes: &[u8; PREAMBLE_BYTES]) -> Result<Preamble, Failure> {
     let preamble = Preamble::decode(bytes).ok_or(Failure::Foreign)?;
     shared.sealer.mismatch_of(&preamble).map_or(Ok(preamble), |mismatch| Err(Failure::Mismatch(mismatch)))
 }
 
-fn refused(shared: &Shared, cause: Cause) -> Failure {
+fn refused(shared: &Shared, cause: DropCause) -> Failure {
     shared.counters.dropped(cause);
     Failure::Refused
 }
@@ -141,7 +141,7 @@ pub(crate) async fn accept(
     let count = |cause| shared.counters.dropped(cause);
     let mut bytes = [0; PREAMBLE_BYTES];
     socket.read_exact(&mut bytes).await.ok()?;
-    let preamble = Preamble::decode(&bytes).ok_or(Cause::Unauthentic).map_err(count).ok()?;
+    let preamble = Preamble::decode(&bytes).ok_or(DropCause::Unauthentic).map_err(count).ok()?;
     let from = SocketAddr::new(from.ip(), preamble.port);
     if shared.faults.is_cut(from) {
         return None;
@@ -151,12 +151,12 @@ pub(crate) async fn accept(
         socket.read_exact(&mut offer).await.ok()?;
     }
     if let Some(mismatch) = shared.sealer.mismatch_of(&preamble) {
-        shared.evidence.stranger(Instant::now(), from, mismatch);
-        if let Some(greeting) = shared.sealer.greeting(shared.local.port()) {
-            socket.write_all(&greeting).await.ok()?;
+        shared.diagnostics.record_mismatch(Instant::now(), from, mismatch);
+        if let Some(mismatch_preamble) = shared.sealer.mismatch_preamble(shared.local.port()) {
+            socket.write_all(&mismatch_preamble).await.ok()?;
         }
         if preamble.is_sealed() != shared.sealer.has_keys() {
-            count(Cause::Unauthentic);
+            count(DropCause::Unauthentic);
             return None;
         }
     }

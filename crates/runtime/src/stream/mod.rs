@@ -24,8 +24,8 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::time::timeout;
 
 use crate::metrics::Count;
-use crate::net::faults::Way;
-use crate::net::socket::{PROOF_TIMEOUT, connect, tune_stream};
+use crate::net::faults::Direction;
+use crate::net::socket::{HANDSHAKE_TIMEOUT, connect, tune_stream};
 use crate::seal::{FrameOpener, FrameSealer, Purpose, Session, StreamKeys};
 use crate::shared::Shared;
 use crate::sync::lock::lock;
@@ -71,20 +71,20 @@ struct Writer {
 }
 
 /// When a frame was last read or written on a stream.
-type LastUse = Mutex<tokio::time::Instant>;
+type LastActivity = Mutex<tokio::time::Instant>;
 
 /// Counts a stream in the `streams_open` gauge until it is dropped.
-pub(crate) struct Open<'a>(&'a Shared);
+pub(crate) struct OpenStream<'a>(&'a Shared);
 
-impl<'a> Open<'a> {
-    pub(crate) fn new(shared: &'a Shared) -> Open<'a> {
+impl<'a> OpenStream<'a> {
+    pub(crate) fn new(shared: &'a Shared) -> OpenStream<'a> {
         shared.counters.streams_open.one();
         shared.counters.streams_total.one();
-        Open(shared)
+        OpenStream(shared)
     }
 }
 
-impl Drop for Open<'_> {
+impl Drop for OpenStream<'_> {
     fn drop(&mut self) {
         self.0.counters.streams_open.fetch_sub(1, Ordering::Relaxed);
     }
@@ -92,22 +92,22 @@ impl Drop for Open<'_> {
 
 impl Streams {
     /// Connects, then serves the stream until it closes.
-    pub(crate) async fn open(self, stream: StreamId, to: SocketAddr, orders: mpsc::Receiver<Vec<u8>>) {
+    pub(crate) async fn open(self, stream: StreamId, to: SocketAddr, outgoing: mpsc::Receiver<Vec<u8>>) {
         let faults = &self.shared.faults;
-        faults.hold_frame(Way::Out).await;
+        faults.delay_frame(Direction::Out).await;
         let connected = if faults.is_cut(to) {
             None
         } else {
             timeout(CONNECT_TIMEOUT, connect(to)).await.ok().and_then(Result::ok)
         };
-        self.shared.evidence.stream(Instant::now(), to, connected.is_some());
+        self.shared.diagnostics.record_connect(Instant::now(), to, connected.is_some());
         match connected {
             None => self.shared.counters.streams_failed.one(),
             Some(socket) => {
-                let _open = Open::new(&self.shared);
+                let _open = OpenStream::new(&self.shared);
                 tune_stream(&socket);
                 if self.emit(StreamEvent::Opened(stream)).await {
-                    self.serve_opened(stream, to, socket, orders).await;
+                    self.serve_opened(stream, to, socket, outgoing).await;
                 }
             }
         }
@@ -119,7 +119,7 @@ impl Streams {
         stream: StreamId,
         to: SocketAddr,
         mut socket: TcpStream,
-        orders: mpsc::Receiver<Vec<u8>>,
+        outgoing: mpsc::Receiver<Vec<u8>>,
     ) {
         let ends = self.shared.with(|gossip, _| (gossip.id(), gossip.stream_receiver_at(to).id));
         let Ok((me, receiver)) = ends else { return };
@@ -130,7 +130,7 @@ impl Streams {
         let keys = StreamKeys::new(&sealer, None);
         let (read, half) = socket.into_split();
         tokio::select! {
-            () = self.serve(stream, to, (read, inbound), Writer { half, sealer, unsent }, orders) => {}
+            () = self.serve(stream, to, (read, inbound), Writer { half, sealer, unsent }, outgoing) => {}
             () = self.shared.sealer.until(|| keys.is_outdated()) => {}
         }
     }
@@ -145,11 +145,12 @@ impl Streams {
         from: SocketAddr,
         pending: impl Send,
     ) {
-        let refuse = || self.shared.counters.streams_refused.one();
+        let reject = || self.shared.counters.streams_refused.one();
         let accepting = Box::pin(handshake::accept(&self.shared, &mut socket, from, self.frame_bytes_max));
-        let Ok(Some(Accepted { from, session, mut unsent, first })) = timeout(PROOF_TIMEOUT, accepting).await
+        let Ok(Some(Accepted { from, session, mut unsent, first })) =
+            timeout(HANDSHAKE_TIMEOUT, accepting).await
         else {
-            return refuse();
+            return reject();
         };
         drop(pending);
         let Session { sealer, mut opener } = session;
@@ -162,16 +163,16 @@ impl Streams {
             half.write_all(&std::mem::take(&mut unsent)).await.ok()?;
             self.read_frame(&mut read, &mut opener).await
         };
-        let Ok(Some(frame)) = timeout(STALL_TIMEOUT, first).await else { return refuse() };
+        let Ok(Some(frame)) = timeout(STALL_TIMEOUT, first).await else { return reject() };
         self.count_received(&frame);
-        let _open = Open::new(&self.shared);
-        let (frames, orders) = mpsc::channel(FRAMES_MAX);
+        let _open = OpenStream::new(&self.shared);
+        let (frames, outgoing) = mpsc::channel(FRAMES_MAX);
         if self.emit(StreamEvent::Accepted { stream, from, frames }).await
             && self.deliver(stream, frame).await
         {
             let (reader, writer) = ((read, Inbound::Ready(opener)), Writer { half, sealer, unsent });
             tokio::select! {
-                () = self.serve(stream, from, reader, writer, orders) => {}
+                () = self.serve(stream, from, reader, writer, outgoing) => {}
                 () = self.shared.sealer.until(|| keys.is_removed()) => {}
             }
         }
@@ -185,14 +186,14 @@ impl Streams {
         peer: SocketAddr,
         (mut read, inbound): (OwnedReadHalf, Inbound),
         mut writer: Writer,
-        orders: mpsc::Receiver<Vec<u8>>,
+        outgoing: mpsc::Receiver<Vec<u8>>,
     ) {
-        let used = LastUse::new(tokio::time::Instant::now());
+        let last_use = LastActivity::new(tokio::time::Instant::now());
         let closed_by_us = tokio::select! {
-            () = self.read_all(stream, &mut read, inbound, &used) => false,
-            done = self.write_all(stream, &mut writer, orders, &used) => done,
-            () = self.shared.faults.cut_off(peer) => false,
-            () = idled(&used) => false,
+            () = self.read_all(stream, &mut read, inbound, &last_use) => false,
+            done = self.write_all(stream, &mut writer, outgoing, &last_use) => done,
+            () = self.shared.faults.partitioned(peer) => false,
+            () = idle_timeout(&last_use) => false,
         };
         if closed_by_us && writer.half.shutdown().await.is_ok() {
             // Drain the socket first. Closing with unread data would reset the connection, which could
@@ -203,12 +204,18 @@ impl Streams {
         }
     }
 
-    async fn read_all(&self, stream: StreamId, read: &mut OwnedReadHalf, inbound: Inbound, used: &LastUse) {
+    async fn read_all(
+        &self,
+        stream: StreamId,
+        read: &mut OwnedReadHalf,
+        inbound: Inbound,
+        last_use: &LastActivity,
+    ) {
         let first = Box::pin(inbound.read_first(&self.shared, read, self.frame_bytes_max));
         let Ok((mut opener, mut frame)) = first.await else { return };
         loop {
             self.count_received(&frame);
-            *lock(used) = tokio::time::Instant::now();
+            *lock(last_use) = tokio::time::Instant::now();
             if !self.deliver(stream, frame).await {
                 return;
             }
@@ -218,7 +225,7 @@ impl Streams {
     }
 
     async fn deliver(&self, stream: StreamId, frame: Vec<u8>) -> bool {
-        self.shared.faults.hold_frame(Way::In).await;
+        self.shared.faults.delay_frame(Direction::In).await;
         self.emit(StreamEvent::Frame(stream, frame)).await
     }
 
@@ -241,16 +248,16 @@ impl Streams {
         &self,
         stream: StreamId,
         writer: &mut Writer,
-        mut orders: mpsc::Receiver<Vec<u8>>,
-        used: &LastUse,
+        mut outgoing: mpsc::Receiver<Vec<u8>>,
+        last_use: &LastActivity,
     ) -> bool {
-        while let Some(plain) = orders.recv().await {
-            self.shared.faults.hold_frame(Way::Out).await;
+        while let Some(plain) = outgoing.recv().await {
+            self.shared.faults.delay_frame(Direction::Out).await;
             // Boxed to keep idle streams small: a task reserves memory for every future that it may await.
             if Box::pin(self.write_frame(writer, &plain)).await.is_err() {
                 return false;
             }
-            *lock(used) = tokio::time::Instant::now();
+            *lock(last_use) = tokio::time::Instant::now();
             if !self.emit(StreamEvent::Writable(stream)).await {
                 return false;
             }
@@ -281,9 +288,9 @@ impl Streams {
 }
 
 /// Resolves when the stream has been idle for [`IDLE_TIMEOUT`].
-async fn idled(used: &LastUse) {
+async fn idle_timeout(last_use: &LastActivity) {
     loop {
-        let end = *lock(used) + IDLE_TIMEOUT;
+        let end = *lock(last_use) + IDLE_TIMEOUT;
         if end <= tokio::time::Instant::now() {
             return;
         }

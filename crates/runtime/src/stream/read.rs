@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
 
-use crate::seal::Cause;
+use crate::seal::DropCause;
 use crate::shared::Shared;
 
 /// Maximum time without progress while reading or writing a frame.
@@ -23,7 +23,7 @@ pub(super) async fn read_sealed(
 ) -> Option<Vec<u8>> {
     let length = usize::try_from(socket.read_u32_le().await.ok()?).ok()?;
     if length > frame_bytes_max + shared.sealer.frame_overhead() {
-        shared.counters.dropped(Cause::Size);
+        shared.counters.dropped(DropCause::Size);
         return None;
     }
     let mut frame = Vec::with_capacity(length.min(PIECE_BYTES));

@@ -19,27 +19,27 @@ const KEY: [u8; 32] = [7; 32];
 const FRAME_MAX: usize = 1 << 20;
 
 /// A member without a driver. The test consumes its stream events.
-struct End {
+struct Endpoint {
     streams: Streams,
     events: mpsc::Receiver<Box<StreamEvent>>,
     accepting: JoinHandle<()>,
     stop: watch::Sender<bool>,
 }
 
-fn end(keys: &[[u8; 32]]) -> End {
+fn endpoint(keys: &[[u8; 32]]) -> Endpoint {
     let sockets = bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
     let shared = crate::shared::without_driver(&sockets, keys);
-    let (tell, events) = mpsc::channel(EVENTS_MAX);
+    let (events_tx, events) = mpsc::channel(EVENTS_MAX);
     let messages = Messages::new(Arc::clone(&shared), &Config::lan(), keys, [2; 32]).unwrap();
-    let streams = Streams { shared, events: tell, frame_bytes_max: FRAME_MAX };
+    let streams = Streams { shared, events: events_tx, frame_bytes_max: FRAME_MAX };
     let acceptor = Acceptor { streams: streams.clone(), messages: Arc::new(messages) };
     let (stop, stopped) = watch::channel(false);
     let tcp = TcpListener::from_std(sockets.tcp).unwrap();
     let accepting = tokio::spawn(acceptor.run(tcp, stopped, 1));
-    End { streams, events, accepting, stop }
+    Endpoint { streams, events, accepting, stop }
 }
 
-impl End {
+impl Endpoint {
     fn address(&self) -> SocketAddr {
         self.streams.shared.local
     }
@@ -66,8 +66,8 @@ impl End {
     }
 
     fn open(&self, id: u64, to: SocketAddr) -> mpsc::Sender<Vec<u8>> {
-        let (frames, orders) = mpsc::channel(FRAMES_MAX);
-        tokio::spawn(self.streams.clone().open(StreamId(id), to, orders));
+        let (frames, outgoing) = mpsc::channel(FRAMES_MAX);
+        tokio::spawn(self.streams.clone().open(StreamId(id), to, outgoing));
         frames
     }
 
@@ -112,7 +112,7 @@ impl End {
 #[tokio::test]
 async fn frames_of_all_sizes_go_both_ways_and_a_close_follows_what_was_sent() {
     for keys in [&[][..], &[KEY]] {
-        let (mut a, mut b) = (end(keys), end(keys));
+        let (mut a, mut b) = (endpoint(keys), endpoint(keys));
         let frames = a.open(2, b.address());
         a.opened().await;
         frames.send(a.plain(0)).await.unwrap();
@@ -141,7 +141,7 @@ async fn frames_of_all_sizes_go_both_ways_and_a_close_follows_what_was_sent() {
 
 #[tokio::test]
 async fn a_frame_over_the_limit_breaks_the_stream() {
-    let (mut a, mut b) = (end(&[KEY]), end(&[KEY]));
+    let (mut a, mut b) = (endpoint(&[KEY]), endpoint(&[KEY]));
     let frames = a.open(2, b.address());
     a.opened().await;
     frames.send(a.plain(FRAME_MAX)).await.unwrap();
@@ -156,7 +156,7 @@ async fn a_frame_over_the_limit_breaks_the_stream() {
 
 #[tokio::test]
 async fn outsiders_get_no_answer_and_are_counted() {
-    let (mut a, b) = (end(&[[9; 32]]), end(&[KEY]));
+    let (mut a, b) = (endpoint(&[[9; 32]]), endpoint(&[KEY]));
     let _frames = a.open(2, b.address());
     a.opened().await;
     a.closed().await;
@@ -173,17 +173,17 @@ async fn outsiders_get_no_answer_and_are_counted() {
 
 #[tokio::test]
 async fn a_silent_connection_is_dropped_and_costs_nothing_lasting() {
-    let b = end(&[]);
+    let b = endpoint(&[]);
     let mut raw = TcpStream::connect(b.address()).await.unwrap();
     let mut answer = [0; 1];
-    let end = timeout(PROOF_TIMEOUT * 3, raw.read(&mut answer)).await.unwrap();
-    assert!(matches!(end, Ok(0) | Err(_)));
+    let endpoint = timeout(HANDSHAKE_TIMEOUT * 3, raw.read(&mut answer)).await.unwrap();
+    assert!(matches!(endpoint, Ok(0) | Err(_)));
     assert_eq!(b.host().streams_refused, 1);
 }
 
 #[tokio::test]
 async fn a_cut_breaks_streams_refuses_new_ones_and_heals() {
-    let (mut a, mut b) = (end(&[KEY]), end(&[KEY]));
+    let (mut a, mut b) = (endpoint(&[KEY]), endpoint(&[KEY]));
     let frames = a.open(2, b.address());
     a.opened().await;
     frames.send(a.plain(1)).await.unwrap();
@@ -214,7 +214,7 @@ async fn a_cut_breaks_streams_refuses_new_ones_and_heals() {
 
 #[tokio::test]
 async fn nobody_there_is_a_close() {
-    let (mut a, b) = (end(&[]), end(&[]));
+    let (mut a, b) = (endpoint(&[]), endpoint(&[]));
     let gone = b.address();
     b.stop.send_replace(true);
     b.accepting.await.unwrap();
@@ -225,7 +225,7 @@ async fn nobody_there_is_a_close() {
 
 #[tokio::test]
 async fn a_stop_closes_what_was_accepted() {
-    let (mut a, mut b) = (end(&[]), end(&[]));
+    let (mut a, mut b) = (endpoint(&[]), endpoint(&[]));
     let frames = a.open(2, b.address());
     a.opened().await;
     frames.send(a.plain(1)).await.unwrap();
@@ -241,7 +241,7 @@ async fn a_stop_closes_what_was_accepted() {
 async fn a_rotation_closes_own_streams_at_the_second_round_and_accepted_ones_at_the_third() {
     const NEW: [u8; 32] = [8; 32];
     for is_opener in [true, false] {
-        let (mut a, mut b) = (end(&[KEY, NEW]), end(&[KEY, NEW]));
+        let (mut a, mut b) = (endpoint(&[KEY, NEW]), endpoint(&[KEY, NEW]));
         let frames = a.open(2, b.address());
         a.opened().await;
         frames.send(a.plain(1)).await.unwrap();
@@ -252,8 +252,8 @@ async fn a_rotation_closes_own_streams_at_the_second_round_and_accepted_ones_at_
         frames.send(a.plain(2)).await.unwrap();
         a.writable().await;
         assert_eq!(b.frame().await, a.plain(2));
-        let (end, keys) = if is_opener { (&a, &[NEW, KEY][..]) } else { (&b, &[NEW][..]) };
-        end.streams.shared.sealer.set_keys(keys).unwrap();
+        let (endpoint, keys) = if is_opener { (&a, &[NEW, KEY][..]) } else { (&b, &[NEW][..]) };
+        endpoint.streams.shared.sealer.set_keys(keys).unwrap();
         a.closed().await;
         b.closed().await;
     }
@@ -262,7 +262,7 @@ async fn a_rotation_closes_own_streams_at_the_second_round_and_accepted_ones_at_
 #[tokio::test]
 async fn idle_connections_are_evicted_and_a_member_at_the_same_address_gets_in() {
     common::raise_descriptor_limit();
-    let (mut a, mut b) = (end(&[KEY]), end(&[KEY]));
+    let (mut a, mut b) = (endpoint(&[KEY]), endpoint(&[KEY]));
     let mut idle = Vec::new();
     for _ in 0..PER_ADDRESS_MAX + 40 {
         idle.push(TcpStream::connect(b.address()).await.unwrap());
@@ -273,14 +273,14 @@ async fn idle_connections_are_evicted_and_a_member_at_the_same_address_gets_in()
     b.accepted().await;
     assert!(b.host().streams_refused > 40);
     assert!(matches!(idle[0].read(&mut [0]).await, Ok(0) | Err(_)));
-    let (health, _) = crate::health::judge(&b.streams.shared).unwrap();
+    let (health, _) = crate::health::check(&b.streams.shared).unwrap();
     assert!(health.findings.iter().any(|found| found.code == "idle-connections" && !found.own));
 }
 
 #[tokio::test]
 async fn a_member_with_keys_rejects_the_salted_handshake() {
     for claims_keys in [0, 1] {
-        let (a, mut b) = (end(&[]), end(&[KEY]));
+        let (a, mut b) = (endpoint(&[]), endpoint(&[KEY]));
         let (id, sealer) = (a.id(), &a.streams.shared.sealer);
         let (mut by, mut preamble) = sealer.begin_salted(Purpose::Gossip, (id.0, 1), [1; 16]).unwrap();
         preamble[1] = claims_keys;
@@ -288,7 +288,7 @@ async fn a_member_with_keys_rejects_the_salted_handshake() {
         let mut socket = TcpStream::connect(b.address()).await.unwrap();
         socket.write_all(&[&preamble[..], &frame].concat()).await.unwrap();
         let mut response = Vec::new();
-        let _ = timeout(4 * PROOF_TIMEOUT, socket.read_to_end(&mut response)).await.unwrap();
+        let _ = timeout(4 * HANDSHAKE_TIMEOUT, socket.read_to_end(&mut response)).await.unwrap();
         assert_eq!((response, b.host().dropped_unauthentic), (vec![], 1));
         assert!(b.events.try_recv().is_err());
     }
@@ -298,7 +298,7 @@ async fn a_member_with_keys_rejects_the_salted_handshake() {
 async fn a_member_with_keys_offers_only_noise_even_after_a_failure() {
     const NOISE_OFFER: u8 = 2;
     for revision in [None, Some(HAS_NOISE), Some(0)] {
-        let (mut a, listener) = (end(&[KEY]), TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let (mut a, listener) = (endpoint(&[KEY]), TcpListener::bind("127.0.0.1:0").await.unwrap());
         let at = listener.local_addr().unwrap();
         revision.into_iter().for_each(|revision| a.add_peer(at, revision));
         for stream in [2, 4] {

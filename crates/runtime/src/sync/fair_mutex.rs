@@ -52,7 +52,7 @@ impl<T> FairMutex<T> {
     }
 
     /// Sleeps briefly if another thread is starving. The caller must not hold the mutex.
-    pub(crate) fn give_way(&self) {
+    pub(crate) fn yield_if_starved(&self) {
         if self.is_starving() {
             std::thread::sleep(PAUSE);
             self.paused_until.store(self.nanos(), Ordering::Relaxed);

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use crate::messages::{self, Messages};
 use crate::metrics::Count;
-use crate::net::socket::{PROOF_TIMEOUT, canonical_address, tune_stream};
+use crate::net::socket::{HANDSHAKE_TIMEOUT, canonical_address, tune_stream};
 use crate::net::unauthenticated::Slot;
 use crate::seal::Purpose;
 use crate::stream::Streams;
@@ -36,8 +36,8 @@ impl Acceptor {
     pub(crate) async fn run(self, listener: TcpListener, mut stop: watch::Receiver<bool>, first: u64) {
         let counters = &self.streams.shared.counters;
         let mut tasks = JoinSet::new();
-        let unproven = &self.streams.shared.unproven;
-        let lines = Arc::new(Semaphore::new(liveness::ACCEPTED_MAX));
+        let unauthenticated = &self.streams.shared.unauthenticated;
+        let liveness_slots = Arc::new(Semaphore::new(liveness::ACCEPTED_MAX));
         let mut next = first;
         loop {
             let accepted = tokio::select! {
@@ -52,7 +52,7 @@ impl Acceptor {
                 continue;
             };
             let from = canonical_address(from);
-            if unproven.is_full_for(from.ip()) {
+            if unauthenticated.is_full_for(from.ip()) {
                 // When many members connect together, let earlier connections read their queued handshakes
                 // before evicting one.
                 tokio::task::yield_now().await;
@@ -60,18 +60,19 @@ impl Acceptor {
             // Reap finished tasks, so that they do not count towards the limit.
             while tasks.try_join_next().is_some() {}
             // Liveness connections are idle, so they do not count towards the limit.
-            let idle = liveness::ACCEPTED_MAX - lines.available_permits();
-            if tasks.len() >= ACCEPTED_MAX + idle + unproven.len() {
+            let idle = liveness::ACCEPTED_MAX - liveness_slots.available_permits();
+            if tasks.len() >= ACCEPTED_MAX + idle + unauthenticated.len() {
                 counters.streams_refused.one();
                 continue;
             }
-            let (pending, evicted) = unproven.add(Instant::now(), from.ip());
-            let (acceptor, lines, stream) = (self.clone(), Arc::clone(&lines), StreamId(next));
+            let (pending, evicted) = unauthenticated.add(Instant::now(), from.ip());
+            let (acceptor, liveness_slots, stream) =
+                (self.clone(), Arc::clone(&liveness_slots), StreamId(next));
             next = next.wrapping_add(2);
             tasks.spawn(async move {
                 let shared = Arc::clone(&acceptor.streams.shared);
                 tokio::select! {
-                    () = acceptor.admit(stream, socket, from, pending, lines) => {}
+                    () = acceptor.admit(stream, socket, from, pending, liveness_slots) => {}
                     Ok(()) = evicted => shared.counters.streams_refused.one(),
                 }
             });
@@ -84,19 +85,19 @@ impl Acceptor {
         socket: TcpStream,
         from: SocketAddr,
         pending: Slot,
-        lines: Arc<Semaphore>,
+        liveness_slots: Arc<Semaphore>,
     ) {
-        let first = messages::first_byte(&socket, PROOF_TIMEOUT).await;
+        let first = messages::first_byte(&socket, HANDSHAKE_TIMEOUT).await;
         // A liveness connection must stay silent, so it gets no TCP keepalive.
-        if !matches!(first, Some(liveness::MAGIC | liveness::WHO)) {
+        if !matches!(first, Some(liveness::MAGIC | liveness::IDENTIFY)) {
             tune_stream(&socket);
         }
         match first {
             Some(first) if Purpose::of(first) == Some(Purpose::Messages) => {
                 messages::accept(self.messages, socket, from, pending).await;
             }
-            Some(liveness::MAGIC | liveness::WHO) => {
-                liveness::accept(self.streams.shared, socket, pending, lines).await;
+            Some(liveness::MAGIC | liveness::IDENTIFY) => {
+                liveness::accept(self.streams.shared, socket, pending, liveness_slots).await;
             }
             Some(_) => self.streams.accept(stream, socket, from, pending).await,
             // The first byte timed out. Waiting for a handshake too would occupy the slot for twice as long.

@@ -22,18 +22,18 @@ use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
-use crate::net::socket::{PROOF_TIMEOUT, connect, connect_once, is_within_machine};
+use crate::net::socket::{HANDSHAKE_TIMEOUT, connect, connect_once, is_within_machine};
 use crate::seal::Key;
 use crate::shared::{Phase, Shared};
 
 /// First byte of a liveness connection.
 pub(crate) const MAGIC: u8 = 0xb6;
 /// First byte of a connection that only requests the listener's identity.
-pub(crate) const WHO: u8 = 0xb7;
+pub(crate) const IDENTIFY: u8 = 0xb7;
 /// Sent before an intentional close, so that the peer does not take it for a crash.
 const BYE: u8 = 0;
 /// Maximum length of a sealed identity message.
-const NAME_BYTES_MAX: usize = 256;
+const IDENTITY_BYTES_MAX: usize = 256;
 /// Maximum incoming liveness connections. Further ones are closed gracefully.
 pub(crate) const ACCEPTED_MAX: usize = 128;
 /// Delay before connecting to new partners, so that a burst of joins is handled in one pass.
@@ -51,55 +51,55 @@ pub(crate) const PORT_CHECK_DELAYS: [u64; 8] = [0, 2, 10, 30, 100, 200, 400, 800
 const PORT_TIMEOUT: Duration = Duration::from_millis(250);
 /// Timeouts in ms for the ICMP error of successive UDP probes. The port may still be open for the first
 /// probes.
-const REFUSALS: [u64; 4] = [4, 16, 50, 80];
+const UDP_PROBE_TIMEOUTS: [u64; 4] = [4, 16, 50, 80];
 /// Whether the OS resets a killed process's connections, as Windows does. Firewalls send resets too, so they
 /// count only between local processes.
-const RESETS: bool = cfg!(windows);
+const RESETS_ON_KILL: bool = cfg!(windows);
 
 /// The peer's identity, and the cluster key that authenticated it.
-type Named = (LineEnd, Option<Arc<Key>>);
+type PeerIdentity = (LineEnd, Option<Arc<Key>>);
 
 /// This member's outgoing liveness connections.
 #[derive(Default)]
-pub(crate) struct Lines {
+pub(crate) struct LivenessConnections {
     by_partner: HashMap<MemberId, AbortHandle>,
     /// Deadline for a refresh ahead of the regular one, which runs every second.
     pub(crate) due: Option<Instant>,
 }
 
-impl Lines {
+impl LivenessConnections {
     /// Schedules a refresh within [`OPEN_DELAY`].
-    pub(crate) fn hasten(&mut self) {
+    pub(crate) fn schedule_refresh(&mut self) {
         self.due.get_or_insert_with(|| Instant::now() + OPEN_DELAY);
     }
 
     /// Opens a connection to each partner that the engine chose, and closes all others.
-    pub(crate) fn follow(&mut self, shared: &Arc<Shared>, tasks: &mut JoinSet<()>) {
+    pub(crate) fn refresh(&mut self, shared: &Arc<Shared>, tasks: &mut JoinSet<()>) {
         self.due = None;
         let Ok(partners) = shared.with(|gossip, _| gossip.line_partners()) else { return };
-        self.by_partner.retain(|id, line| {
+        self.by_partner.retain(|id, liveness| {
             let stays = partners.contains(id);
             if !stays {
-                line.abort();
+                liveness.abort();
             }
-            stays && !line.is_finished()
+            stays && !liveness.is_finished()
         });
         for id in partners {
-            self.by_partner.entry(id).or_insert_with(|| tasks.spawn(hold(Arc::clone(shared), id)));
+            self.by_partner.entry(id).or_insert_with(|| tasks.spawn(maintain(Arc::clone(shared), id)));
         }
     }
 }
 
 /// Maintains a connection to the partner `id` until this member leaves.
-async fn hold(shared: Arc<Shared>, id: MemberId) {
+async fn maintain(shared: Arc<Shared>, id: MemberId) {
     tokio::select! {
-        () = hold_always(&shared, id) => {}
+        () = reconnect_forever(&shared, id) => {}
         () = shared.reached(Phase::Left) => {}
     }
 }
 
-async fn hold_always(shared: &Shared, id: MemberId) {
-    let mut line: Option<Line<'_>> = None;
+async fn reconnect_forever(shared: &Shared, id: MemberId) {
+    let mut liveness: Option<LivenessConnection<'_>> = None;
     let mut pause = RECONNECT.first();
     loop {
         if let Some(to) = address_of(shared, id)
@@ -107,17 +107,17 @@ async fn hold_always(shared: &Shared, id: MemberId) {
             && end.id == id
         {
             // The assignment closes the previous connection only after the new one is open.
-            line = Some(Line::new(end, connection).under(key));
+            liveness = Some(LivenessConnection::new(end, connection).with_key(key));
         }
-        if let Some(held) = &mut line {
-            match held.end_within(RENEW_INTERVAL).await {
+        if let Some(held) = &mut liveness {
+            match held.closed_within(RENEW_INTERVAL).await {
                 None => {
                     pause = RECONNECT.first();
                     continue;
                 }
-                Some(how) => {
-                    line = None;
-                    Box::pin(judge(shared, id, how)).await;
+                Some(reason) => {
+                    liveness = None;
+                    Box::pin(handle_close(shared, id, reason)).await;
                 }
             }
         }
@@ -127,9 +127,9 @@ async fn hold_always(shared: &Shared, id: MemberId) {
 }
 
 /// Opens a liveness connection to `to`. Returns `None` unless a member of this cluster responds.
-async fn open(shared: &Shared, to: SocketAddr) -> Option<(Named, Connection<'_>)> {
-    let opened = timeout(PROOF_TIMEOUT, async {
-        let mut connection = Connection { shared, socket: connect(to).await.ok()? };
+async fn open(shared: &Shared, to: SocketAddr) -> Option<(PeerIdentity, ByeOnDrop<'_>)> {
+    let opened = timeout(HANDSHAKE_TIMEOUT, async {
+        let mut connection = ByeOnDrop { shared, socket: connect(to).await.ok()? };
         let end = identify(shared, &mut connection.socket, MAGIC).await?;
         Some((end, connection))
     });
@@ -138,9 +138,9 @@ async fn open(shared: &Shared, to: SocketAddr) -> Option<(Named, Connection<'_>)
 
 /// Connects to the member at `port`, and waits until the connection closes. Returns `None` if no member
 /// responds.
-pub(crate) async fn until_ended(shared: &Shared, port: SocketAddr) -> Option<()> {
+pub(crate) async fn until_closed(shared: &Shared, port: SocketAddr) -> Option<()> {
     let ((end, key), connection) = open(shared, port).await?;
-    Line::new(end, connection).under(key).end_within(ACCEPTED_TTL).await;
+    LivenessConnection::new(end, connection).with_key(key).closed_within(ACCEPTED_TTL).await;
     Some(())
 }
 
@@ -158,32 +158,32 @@ pub(crate) async fn accept(
     pending: impl Send,
     free: Arc<Semaphore>,
 ) {
-    let named = timeout(PROOF_TIMEOUT, async {
+    let identified = timeout(HANDSHAKE_TIMEOUT, async {
         let first = socket.read_u8().await.ok()?;
-        let end = read_name(&shared, &mut socket).await?;
+        let end = read_identity(&shared, &mut socket).await?;
         // The opener may have timed out and closed the connection. That must not be taken for a crash.
         if !is_silent(&socket) {
             return None;
         }
-        name_self(&shared, &mut socket, &[]).await?;
+        send_identity(&shared, &mut socket, &[]).await?;
         (first == MAGIC).then_some(end)
     });
-    let named = Box::pin(named).await;
+    let identified = Box::pin(identified).await;
     drop(pending);
-    let Ok(Some((end, key))) = named else { return };
-    let connection = Connection { shared: &shared, socket };
+    let Ok(Some((end, key))) = identified else { return };
+    let connection = ByeOnDrop { shared: &shared, socket };
     let accepted = free.try_acquire();
     if accepted.is_err() || address_of(&shared, end.id).is_none() {
         return;
     }
-    let mut line = Line::new(end, connection).under(key);
-    let how = tokio::select! {
-        how = line.end_within(ACCEPTED_TTL) => how,
+    let mut liveness = LivenessConnection::new(end, connection).with_key(key);
+    let reason = tokio::select! {
+        reason = liveness.closed_within(ACCEPTED_TTL) => reason,
         () = shared.reached(Phase::Left) => None,
     };
-    drop(line);
-    if let Some(how) = how {
-        Box::pin(judge(&shared, end.id, how)).await;
+    drop(liveness);
+    if let Some(reason) = reason {
+        Box::pin(handle_close(&shared, end.id, reason)).await;
     }
 }
 
@@ -195,24 +195,24 @@ fn is_silent(socket: &TcpStream) -> bool {
 }
 
 /// Exchanges identities on a new connection, and returns the peer's.
-async fn identify(shared: &Shared, socket: &mut TcpStream, first: u8) -> Option<Named> {
-    name_self(shared, socket, &[first]).await?;
-    read_name(shared, socket).await
+async fn identify(shared: &Shared, socket: &mut TcpStream, first: u8) -> Option<PeerIdentity> {
+    send_identity(shared, socket, &[first]).await?;
+    read_identity(shared, socket).await
 }
 
 /// Sends `prefix` and this member's identity in one packet.
-async fn name_self(shared: &Shared, socket: &mut TcpStream, after: &[u8]) -> Option<()> {
-    let resets = RESETS && is_within_machine(socket);
+async fn send_identity(shared: &Shared, socket: &mut TcpStream, prefix: &[u8]) -> Option<()> {
+    let resets = RESETS_ON_KILL && is_within_machine(socket);
     let plain = shared.with(|gossip, _| gossip.line_name(resets)).ok()?;
     let mut sealed = Vec::new();
     shared.sealer.seal(&plain, &mut sealed).ok()?;
     let length = u16::try_from(sealed.len()).ok()?.to_le_bytes();
-    socket.write_all(&[after, &length, &sealed].concat()).await.ok()
+    socket.write_all(&[prefix, &length, &sealed].concat()).await.ok()
 }
 
-async fn read_name(shared: &Shared, socket: &mut TcpStream) -> Option<Named> {
+async fn read_identity(shared: &Shared, socket: &mut TcpStream) -> Option<PeerIdentity> {
     let length = usize::from(socket.read_u16_le().await.ok()?);
-    if length > NAME_BYTES_MAX {
+    if length > IDENTITY_BYTES_MAX {
         return None;
     }
     let mut sealed = vec![0; length];
@@ -223,12 +223,12 @@ async fn read_name(shared: &Shared, socket: &mut TcpStream) -> Option<Named> {
 
 /// Sends BYE when it is dropped. This also covers a failed handshake, because the peer may already consider
 /// the connection established.
-struct Connection<'a> {
+struct ByeOnDrop<'a> {
     shared: &'a Shared,
     socket: TcpStream,
 }
 
-impl Drop for Connection<'_> {
+impl Drop for ByeOnDrop<'_> {
     fn drop(&mut self) {
         // A member that stops without leaving sends no BYE, so that peers treat it as crashed.
         let has_left = *self.shared.phase.borrow() == Phase::Left;
@@ -239,58 +239,58 @@ impl Drop for Connection<'_> {
 }
 
 /// An established liveness connection. Dropping it notifies the engine, even if its task was aborted.
-struct Line<'a> {
+struct LivenessConnection<'a> {
     shared: &'a Shared,
     end: LineEnd,
     key: Option<Arc<Key>>,
-    connection: Connection<'a>,
+    connection: ByeOnDrop<'a>,
 }
 
 /// How the peer closed a liveness connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum How {
+enum CloseReason {
     /// The peer sent BYE, so it has not crashed.
-    InOrder,
+    Graceful,
     /// The peer's kernel closed the connection, so the process may have exited.
     Closed,
     /// The connection was reset or failed. Firewalls and operators can cause this too.
     Broken,
 }
 
-impl<'a> Line<'a> {
-    fn new(mut end: LineEnd, connection: Connection<'a>) -> Line<'a> {
+impl<'a> LivenessConnection<'a> {
+    fn new(mut end: LineEnd, connection: ByeOnDrop<'a>) -> LivenessConnection<'a> {
         let shared = connection.shared;
         end.resets &= is_within_machine(&connection.socket);
         if shared.with(|gossip, now| gossip.handle_line(now, end.id, true)).is_ok() {
             shared.wake.set();
         }
-        Line { shared, end, key: None, connection }
+        LivenessConnection { shared, end, key: None, connection }
     }
 
     /// Ties the connection to `key`, so that it closes gracefully when the key is removed.
-    fn under(mut self, key: Option<Arc<Key>>) -> Line<'a> {
+    fn with_key(mut self, key: Option<Arc<Key>>) -> LivenessConnection<'a> {
         self.key = key;
         self
     }
 
     /// Waits for the connection to close. Returns `None` if it is still open after `time`.
-    async fn end_within(&mut self, time: Duration) -> Option<How> {
+    async fn closed_within(&mut self, time: Duration) -> Option<CloseReason> {
         let is_removed = || self.key.as_ref().is_some_and(|key| key.is_removed());
         let ended = tokio::select! {
             biased;
-            () = self.shared.sealer.until(is_removed) => return Some(How::InOrder),
+            () = self.shared.sealer.until(is_removed) => return Some(CloseReason::Graceful),
             ended = timeout(time, self.connection.socket.read_u8()) => ended.ok()?,
         };
         Some(match ended.map_err(|error| error.kind()) {
-            Ok(_) => How::InOrder,
-            Err(ErrorKind::UnexpectedEof) => How::Closed,
-            Err(ErrorKind::ConnectionReset) if self.end.resets => How::Closed,
-            Err(_) => How::Broken,
+            Ok(_) => CloseReason::Graceful,
+            Err(ErrorKind::UnexpectedEof) => CloseReason::Closed,
+            Err(ErrorKind::ConnectionReset) if self.end.resets => CloseReason::Closed,
+            Err(_) => CloseReason::Broken,
         })
     }
 }
 
-impl Drop for Line<'_> {
+impl Drop for LivenessConnection<'_> {
     fn drop(&mut self) {
         if self.shared.with(|gossip, now| gossip.handle_line(now, self.end.id, false)).is_ok() {
             self.shared.wake.set();
@@ -300,50 +300,50 @@ impl Drop for Line<'_> {
 
 /// The result of checking a member's ports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Seen {
+enum PortStatus {
     /// Both ports refuse traffic, or another member of the cluster has taken them.
-    Gone,
+    Exited,
     /// The member identified itself.
-    There,
-    Unclear,
+    Running,
+    Unknown,
 }
 
 /// Checks whether a member has exited after its connection closed. If that is unclear, the failure detector
 /// probes the member meanwhile.
-async fn judge(shared: &Shared, id: MemberId, how: How) {
-    if how == How::InOrder {
+async fn handle_close(shared: &Shared, id: MemberId, reason: CloseReason) {
+    if reason == CloseReason::Graceful {
         return;
     }
-    let tell = |is_gone: bool| {
+    let report = |has_exited: bool| {
         let _ = shared.with(|gossip, now| {
-            if is_gone { gossip.handle_process_ended(now, id) } else { gossip.handle_line_broken(now, id) }
+            if has_exited { gossip.handle_process_ended(now, id) } else { gossip.handle_line_broken(now, id) }
         });
         shared.wake.set();
     };
-    let first = if how == How::Closed {
+    let first = if reason == CloseReason::Closed {
         check_ports(shared, id, &PORT_CHECK_DELAYS[..1]).await
     } else {
-        Seen::Unclear
+        PortStatus::Unknown
     };
-    tell(first == Seen::Gone);
-    if how == How::Closed
-        && first == Seen::Unclear
-        && check_ports(shared, id, &PORT_CHECK_DELAYS[1..]).await == Seen::Gone
+    report(first == PortStatus::Exited);
+    if reason == CloseReason::Closed
+        && first == PortStatus::Unknown
+        && check_ports(shared, id, &PORT_CHECK_DELAYS[1..]).await == PortStatus::Exited
     {
-        tell(true);
+        report(true);
     }
 }
 
 /// Checks a member's ports after a peer has reported its exit.
 pub(crate) async fn confirm_exit(shared: Arc<Shared>, id: MemberId) {
-    if check_ports(&shared, id, &PORT_CHECK_DELAYS).await == Seen::Gone {
+    if check_ports(&shared, id, &PORT_CHECK_DELAYS).await == PortStatus::Exited {
         let _ = shared.with(|gossip, now| gossip.handle_process_ended(now, id));
         shared.wake.set();
     }
 }
 
 /// Checks a member's ports after each of `pauses`, until a result is conclusive.
-async fn check_ports(shared: &Shared, id: MemberId, pauses: &[u64]) -> Seen {
+async fn check_ports(shared: &Shared, id: MemberId, pauses: &[u64]) -> PortStatus {
     for pause in pauses {
         // Even a zero sleep would wait for tokio's next millisecond tick.
         if *pause > 0 {
@@ -351,31 +351,31 @@ async fn check_ports(shared: &Shared, id: MemberId, pauses: &[u64]) -> Seen {
         }
         let Some(at) = address_of(shared, id) else { break };
         match check_ports_once(shared, id, at).await {
-            Seen::Unclear => {}
-            seen => return seen,
+            PortStatus::Unknown => {}
+            port_status => return port_status,
         }
     }
-    Seen::Unclear
+    PortStatus::Unknown
 }
 
 /// Checks whether any member runs at a seed's address. Locks wait until that is ruled out.
-pub(crate) async fn check_seed(shared: Arc<Shared>, look: SeedCheck) {
-    if shared.faults.is_cut(look.at) {
+pub(crate) async fn check_seed(shared: Arc<Shared>, check: SeedCheck) {
+    if shared.faults.is_cut(check.at) {
         return;
     }
-    match timeout(PORT_TIMEOUT, connect_once(look.at)).await {
+    match timeout(PORT_TIMEOUT, connect_once(check.at)).await {
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
-            if matches!(is_datagram_refused(look.at).await, Ok(true)) {
-                let _ = shared.with(|gossip, now| gossip.handle_nobody_at(now, look));
+            if matches!(is_datagram_refused(check.at).await, Ok(true)) {
+                let _ = shared.with(|gossip, now| gossip.handle_nobody_at(now, check));
                 shared.wake.set();
             }
         }
         // A member waits for the first byte, whereas a proxy without a backend closes the connection.
         Ok(Ok(socket)) => {
-            let is_empty_proxy = shared.evidence.is_empty_proxy(Instant::now(), look.at)
+            let is_empty_proxy = shared.diagnostics.is_empty_proxy(Instant::now(), check.at)
                 || matches!(timeout(PORT_TIMEOUT, socket.peek(&mut [0])).await, Ok(Ok(0) | Err(_)));
             if is_empty_proxy {
-                let _ = shared.with(|gossip, _| gossip.handle_empty_proxy(look));
+                let _ = shared.with(|gossip, _| gossip.handle_empty_proxy(check));
                 shared.wake.set();
             }
         }
@@ -383,17 +383,21 @@ pub(crate) async fn check_seed(shared: Arc<Shared>, look: SeedCheck) {
     }
 }
 
-async fn check_ports_once(shared: &Shared, id: MemberId, at: SocketAddr) -> Seen {
+async fn check_ports_once(shared: &Shared, id: MemberId, at: SocketAddr) -> PortStatus {
     match timeout(PORT_TIMEOUT, connect_once(at)).await {
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
-            if matches!(is_datagram_refused(at).await, Ok(true)) { Seen::Gone } else { Seen::Unclear }
+            if matches!(is_datagram_refused(at).await, Ok(true)) {
+                PortStatus::Exited
+            } else {
+                PortStatus::Unknown
+            }
         }
-        Ok(Ok(mut socket)) => match timeout(PORT_TIMEOUT, identify(shared, &mut socket, WHO)).await {
-            Ok(Some((end, _))) if end.id == id => Seen::There,
-            Ok(Some(_)) => Seen::Gone,
-            _ => Seen::Unclear,
+        Ok(Ok(mut socket)) => match timeout(PORT_TIMEOUT, identify(shared, &mut socket, IDENTIFY)).await {
+            Ok(Some((end, _))) if end.id == id => PortStatus::Running,
+            Ok(Some(_)) => PortStatus::Exited,
+            _ => PortStatus::Unknown,
         },
-        _ => Seen::Unclear,
+        _ => PortStatus::Unknown,
     }
 }
 
@@ -403,14 +407,16 @@ async fn is_datagram_refused(at: SocketAddr) -> io::Result<bool> {
     let socket = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
     socket.connect(at).await?;
     let is_refusal = |kind| matches!(kind, ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset);
-    for time in REFUSALS {
+    for time in UDP_PROBE_TIMEOUTS {
         // The probe is empty, so a running member just drops it.
         if let Err(error) = socket.send(&[]).await {
             return Ok(is_refusal(error.kind()));
         }
-        let answered = timeout(Duration::from_millis(time), answer(&socket)).await;
+        let answered = timeout(Duration::from_millis(time), recv_or_error(&socket)).await;
         // Wine records the refusal without making the socket ready.
-        if let Some(error) = answered.map_or_else(|_| socket.take_error(), |answer| Ok(answer.err()))? {
+        if let Some(error) =
+            answered.map_or_else(|_| socket.take_error(), |recv_or_error| Ok(recv_or_error.err()))?
+        {
             return Ok(is_refusal(error.kind()));
         }
     }
@@ -418,7 +424,7 @@ async fn is_datagram_refused(at: SocketAddr) -> io::Result<bool> {
 }
 
 /// Waits until a connected socket receives a datagram or an ICMP error.
-pub(crate) async fn answer(socket: &UdpSocket) -> io::Result<usize> {
+pub(crate) async fn recv_or_error(socket: &UdpSocket) -> io::Result<usize> {
     // On Linux a refusal does not make the socket readable.
     let ready = || async { socket.ready(Interest::READABLE | Interest::ERROR).await.map(drop) };
     once_ready(ready, || socket.take_error()?.map_or_else(|| socket.try_recv(&mut [0]), Err)).await
@@ -457,11 +463,11 @@ mod tests {
         vec![[3; 32]]
     }
 
-    fn line_over(shared: &Shared, end: LineEnd, socket: TcpStream) -> Line<'_> {
-        Line::new(end, Connection { shared, socket })
+    fn liveness_over(shared: &Shared, end: LineEnd, socket: TcpStream) -> LivenessConnection<'_> {
+        LivenessConnection::new(end, ByeOnDrop { shared, socket })
     }
 
-    async fn seen(id: MemberId, at: SocketAddr) -> Seen {
+    async fn port_status(id: MemberId, at: SocketAddr) -> PortStatus {
         check_ports_once(&without_driver(&sockets(), &keys()), id, at).await
     }
 
@@ -475,7 +481,7 @@ mod tests {
         closed.connect(closed.local_addr().unwrap()).unwrap();
         socket.connect(closed.local_addr().unwrap()).await.unwrap();
         socket.send(&[]).await.unwrap();
-        let answered = timeout(Duration::from_secs(10), answer(&socket)).await;
+        let answered = timeout(Duration::from_secs(10), recv_or_error(&socket)).await;
         assert!(matches!(answered, Ok(Err(_))), "{answered:?}");
     }
 
@@ -490,23 +496,27 @@ mod tests {
     async fn only_two_closed_ports_are_gone() {
         let Sockets { udp, tcp, local, .. } = sockets();
         drop(tcp);
-        assert_eq!(seen(OTHER, local).await, Seen::Unclear, "datagrams still arrive");
+        assert_eq!(port_status(OTHER, local).await, PortStatus::Unknown, "datagrams still arrive");
         drop(udp);
-        assert_eq!(seen(OTHER, local).await, Seen::Gone);
+        assert_eq!(port_status(OTHER, local).await, PortStatus::Exited);
     }
 
     #[tokio::test]
     async fn a_port_that_says_no_name_tells_nothing() {
         let Sockets { tcp, local, udp, .. } = sockets();
         drop(udp);
-        assert_eq!(seen(OTHER, local).await, Seen::Unclear, "the kernel accepts, and nobody answers");
-        let stranger = TcpListener::from_std(tcp).unwrap();
+        assert_eq!(
+            port_status(OTHER, local).await,
+            PortStatus::Unknown,
+            "the kernel accepts, and nobody answers"
+        );
+        let outsider = TcpListener::from_std(tcp).unwrap();
         let closing = tokio::spawn(async move {
-            while let Ok(accepted) = stranger.accept().await {
+            while let Ok(accepted) = outsider.accept().await {
                 drop(accepted)
             }
         });
-        assert_eq!(seen(OTHER, local).await, Seen::Unclear);
+        assert_eq!(port_status(OTHER, local).await, PortStatus::Unknown);
         closing.abort();
     }
 
@@ -526,11 +536,15 @@ mod tests {
         let id = shared.with(|gossip, _| gossip.me().unwrap().id()).unwrap();
         let at = theirs.local;
         let answering = tokio::spawn(async move { listening(&shared, theirs.tcp).await });
-        let asker = without_driver(&sockets(), &keys());
-        assert_eq!(check_ports_once(&asker, id, at).await, Seen::There);
-        assert_eq!(check_ports_once(&asker, OTHER, at).await, Seen::Gone, "another member has the port");
-        let stranger = without_driver(&sockets(), &[[4; 32]]);
-        assert_eq!(check_ports_once(&stranger, OTHER, at).await, Seen::Unclear, "of another cluster");
+        let checker = without_driver(&sockets(), &keys());
+        assert_eq!(check_ports_once(&checker, id, at).await, PortStatus::Running);
+        assert_eq!(
+            check_ports_once(&checker, OTHER, at).await,
+            PortStatus::Exited,
+            "another member has the port"
+        );
+        let outsider = without_driver(&sockets(), &[[4; 32]]);
+        assert_eq!(check_ports_once(&outsider, OTHER, at).await, PortStatus::Unknown, "of another cluster");
         answering.abort();
     }
 
@@ -543,10 +557,10 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.2:0").await.unwrap();
         let socket = connect(listener.local_addr().unwrap()).await.unwrap();
         let accepted = listener.accept().await.unwrap().0;
-        let mut line = line_over(&shared, LineEnd { id: OTHER, resets: true }, socket);
+        let mut liveness = liveness_over(&shared, LineEnd { id: OTHER, resets: true }, socket);
         SockRef::from(&accepted).set_linger(Some(Duration::ZERO)).unwrap();
         drop(accepted);
-        assert_eq!(line.end_within(Duration::from_secs(60)).await, Some(How::Broken));
+        assert_eq!(liveness.closed_within(Duration::from_secs(60)).await, Some(CloseReason::Broken));
     }
 
     #[tokio::test]
@@ -558,17 +572,17 @@ mod tests {
         let ((end, key), _) = open(&shared, at).await.unwrap();
         // The acceptor closes connections from unknown members, so use another socket that stays open.
         let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut line =
-            line_over(&shared, end, connect(silent.local_addr().unwrap()).await.unwrap()).under(key);
+        let mut liveness =
+            liveness_over(&shared, end, connect(silent.local_addr().unwrap()).await.unwrap()).with_key(key);
         shared.sealer.set_keys(&[[4; 32], keys()[0]]).unwrap();
-        assert_eq!(line.end_within(Duration::from_millis(1)).await, None);
+        assert_eq!(liveness.closed_within(Duration::from_millis(1)).await, None);
         shared.sealer.set_keys(&[[4; 32]]).unwrap();
-        assert_eq!(line.end_within(Duration::from_secs(10)).await, Some(How::InOrder));
+        assert_eq!(liveness.closed_within(Duration::from_secs(10)).await, Some(CloseReason::Graceful));
         answering.abort();
     }
 
     /// Reads the opener's identity, and returns all bytes that follow it.
-    async fn after_name(socket: &mut TcpStream) -> Vec<u8> {
+    async fn bytes_after_identity(socket: &mut TcpStream) -> Vec<u8> {
         assert_eq!(socket.read_u8().await.unwrap(), MAGIC);
         let mut name = vec![0; usize::from(socket.read_u16_le().await.unwrap())];
         socket.read_exact(&mut name).await.unwrap();
@@ -581,16 +595,16 @@ mod tests {
     async fn an_opener_that_is_cancelled_in_its_handshake_says_bye() {
         let shared = without_driver(&sockets(), &keys());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let named = async {
+        let identified = async {
             let socket = listener.accept().await.unwrap().0;
             socket.peek(&mut [0]).await.unwrap();
             socket
         };
         let mut socket = tokio::select! {
             _ = open(&shared, listener.local_addr().unwrap()) => panic!("nothing has answered"),
-            socket = named => socket,
+            socket = identified => socket,
         };
-        assert_eq!(after_name(&mut socket).await, [BYE]);
+        assert_eq!(bytes_after_identity(&mut socket).await, [BYE]);
     }
 
     #[tokio::test]
@@ -601,8 +615,8 @@ mod tests {
             let acceptor = without_driver(&sockets(), &[key]);
             let answering = async {
                 let mut socket = listener.accept().await.unwrap().0;
-                name_self(&acceptor, &mut socket, &[]).await.unwrap();
-                after_name(&mut socket).await
+                send_identity(&acceptor, &mut socket, &[]).await.unwrap();
+                bytes_after_identity(&mut socket).await
             };
             let opening = async { open(&shared, listener.local_addr().unwrap()).await.is_some() };
             assert_eq!(tokio::join!(opening, answering), (is_opened, vec![BYE]));
@@ -615,7 +629,7 @@ mod tests {
         let [opener, acceptor] = [(); 2].map(|()| without_driver(&sockets(), &keys()));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut socket = connect(listener.local_addr().unwrap()).await.unwrap();
-        name_self(&opener, &mut socket, &[MAGIC]).await.unwrap();
+        send_identity(&opener, &mut socket, &[MAGIC]).await.unwrap();
         socket.shutdown().await.unwrap();
         let accepted = listener.accept().await.unwrap().0;
         while !accepted.ready(Interest::READABLE).await.unwrap().is_read_closed() {
@@ -630,19 +644,28 @@ mod tests {
         let shared = without_driver(&sockets(), &keys());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let at = listener.local_addr().unwrap();
-        for (resets, how) in [(false, How::Broken), (true, How::Closed)] {
+        for (resets, reason) in [(false, CloseReason::Broken), (true, CloseReason::Closed)] {
             let (socket, accepted) = (connect(at).await.unwrap(), listener.accept().await.unwrap().0);
-            let mut line = line_over(&shared, LineEnd { id: OTHER, resets }, socket);
-            assert_eq!(line.end_within(Duration::from_millis(1)).await, None);
+            let mut liveness = liveness_over(&shared, LineEnd { id: OTHER, resets }, socket);
+            assert_eq!(liveness.closed_within(Duration::from_millis(1)).await, None);
             SockRef::from(&accepted).set_linger(Some(Duration::ZERO)).unwrap();
             drop(accepted);
-            assert_eq!(line.end_within(PORT_TIMEOUT).await, Some(how), "reset");
+            assert_eq!(liveness.closed_within(PORT_TIMEOUT).await, Some(reason), "reset");
         }
         let (socket, accepted) = (connect(at).await.unwrap(), listener.accept().await.unwrap().0);
         let end = LineEnd { id: OTHER, resets: false };
-        let (mut line, other) = (line_over(&shared, end, socket), line_over(&shared, end, accepted));
+        let (mut liveness, other) =
+            (liveness_over(&shared, end, socket), liveness_over(&shared, end, accepted));
         drop(other);
-        assert_eq!(line.end_within(PORT_TIMEOUT).await, Some(How::InOrder), "it lives on and says so");
-        assert_eq!(line.end_within(PORT_TIMEOUT).await, Some(How::Closed), "its kernel says nothing");
+        assert_eq!(
+            liveness.closed_within(PORT_TIMEOUT).await,
+            Some(CloseReason::Graceful),
+            "it lives on and says so"
+        );
+        assert_eq!(
+            liveness.closed_within(PORT_TIMEOUT).await,
+            Some(CloseReason::Closed),
+            "its kernel says nothing"
+        );
     }
 }

@@ -17,13 +17,13 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Initial interval between lookups while this member has no peers. It grows by half each time.
 const ALONE_RESOLVE_DELAY: Duration = Duration::from_secs(5);
 /// Maximum interval while this member has no peers.
-const ALONE_MAX: Duration = Duration::from_secs(10);
+const ALONE_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// Interval while this member has no peers and a name has no address. DNS may list this member as soon as its
 /// readiness probe passes.
 const UNLISTED_RESOLVE_INTERVAL: Duration = Duration::from_secs(2);
 /// Minimum interval while this member has peers. Lookups continue in order to find seeds that have moved
 /// (`J4`).
-const AMONG_OTHERS_MIN: Duration = Duration::from_secs(10);
+const RESOLVE_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// The interval grows by this much per live member, which limits the whole cluster to four lookups a second.
 const PER_MEMBER_DELAY: Duration = Duration::from_millis(250);
 /// Delay of the lookup after a member dies or leaves. Up to a quarter of the usual interval is added as
@@ -32,14 +32,14 @@ const DEPARTURE_RESOLVE_DELAY: Duration = Duration::from_secs(1);
 
 /// How long to join only through the owner of a shared port, before using the seeds. A single member then
 /// decides which of several identically configured processes gets a name.
-const NEIGHBOUR_JOIN_TIMEOUT: Duration = Duration::from_secs(10);
+const OWNER_JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Polling interval while joining through the port's owner.
-const NEIGHBOUR_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+const OWNER_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Initial state of the seed lookup task.
 pub(crate) struct SeedLookup {
     /// The address of the local member that owns the configured port, if there is one.
-    pub(crate) neighbour: Option<SocketAddr>,
+    pub(crate) port_owner: Option<SocketAddr>,
     /// The seeds, if choosing the advertised address has already resolved them.
     pub(crate) resolved: Option<Vec<Seed>>,
     /// Timeout of the first lookup.
@@ -50,31 +50,31 @@ pub(crate) struct SeedLookup {
 
 /// Runs until it is aborted or the member stops. Subscribes before the first poll, so that no change of the
 /// seeds is missed.
-pub(crate) fn run(shared: Arc<Shared>, background: SeedLookup) -> impl Future<Output = ()> + Send {
+pub(crate) fn run(shared: Arc<Shared>, lookup: SeedLookup) -> impl Future<Output = ()> + Send {
     let seeds = shared.seeds.subscribe();
-    follow(shared, background, seeds)
+    follow(shared, lookup, seeds)
 }
 
-async fn follow(shared: Arc<Shared>, background: SeedLookup, mut seeds: watch::Receiver<SeedNames>) {
-    let SeedLookup { neighbour, mut resolved, first_timeout, seeds_follow } = background;
-    if let Some(address) = neighbour {
-        join_by(&shared, address).await;
+async fn follow(shared: Arc<Shared>, lookup: SeedLookup, mut seeds: watch::Receiver<SeedNames>) {
+    let SeedLookup { port_owner, mut resolved, first_timeout, seeds_follow } = lookup;
+    if let Some(address) = port_owner {
+        join_through(&shared, address).await;
     }
     let mut look_up = async |names: &[String], timeout| {
         let mut found = match resolved.take() {
             Some(found) => found,
             None => resolve_seeds(names, timeout, shared.local).await,
         };
-        found.extend(neighbour.map(seed_of));
+        found.extend(port_owner.map(seed_of));
         shared.resolved.send_replace(found.clone());
         found
     };
-    if neighbour.is_some() && !seeds_follow {
+    if port_owner.is_some() && !seeds_follow {
         // Users expect one `JoinEnded` event, which the join through the port's owner has produced. Do not
         // start a second join.
         let SeedNames { names, .. } = seeds.borrow_and_update().clone();
         let found = look_up(&names, first_timeout).await;
-        emit(&shared, |gossip, now| gossip.refresh_seeds(now, found));
+        update_engine(&shared, |gossip, now| gossip.refresh_seeds(now, found));
     } else if !seeds_follow {
         seeds.mark_changed();
     }
@@ -87,10 +87,10 @@ async fn follow(shared: Arc<Shared>, background: SeedLookup, mut seeds: watch::R
             if is_urgent {
                 // Seeds that restart at new addresses wait only about a second to be contacted before they
                 // bootstrap (`L17`).
-                let members = u32::try_from(living(&shared)).unwrap_or(u32::MAX);
-                let is_keeper =
+                let members = u32::try_from(live_members(&shared)).unwrap_or(u32::MAX);
+                let is_coordinator =
                     |gossip: &mut Gossip, _| gossip.locks_term().is_some_and(|t| t.keeper == gossip.id());
-                let share = if shared.with(is_keeper).unwrap_or(false) { 0.0 } else { chance() };
+                let share = if shared.with(is_coordinator).unwrap_or(false) { 0.0 } else { jitter() };
                 sleep(PER_MEMBER_DELAY.max((PER_MEMBER_DELAY * members).mul_f64(share))).await;
             } else {
                 wait_until(&shared, seeds_at).await;
@@ -101,54 +101,54 @@ async fn follow(shared: Arc<Shared>, background: SeedLookup, mut seeds: watch::R
                 if changed.is_err() {
                     return;
                 }
-                let SeedNames { names, asked } = seeds.borrow_and_update().clone();
+                let SeedNames { names, requested } = seeds.borrow_and_update().clone();
                 let found = look_up(&names, first_timeout).await;
                 // Retry a failed name immediately with the longer timeout. DNS may be slow, or the record may
                 // have just appeared.
                 let is_missing = found.iter().any(|seed| seed.addresses.is_err()) || is_unlisted(&found);
-                emit(&shared, |gossip, now| gossip.join_with_requested(now, found, asked));
+                update_engine(&shared, |gossip, now| gossip.join_with_requested(now, found, requested));
                 pause = ALONE_RESOLVE_DELAY;
                 seeds_at = if is_missing { Instant::now() } else { Instant::now() + pause };
             }
             () = shared.departed.notified() => {
-                let most = resolve_pause(living(&shared)) / 4;
-                seeds_at = seeds_at.min(Instant::now() + DEPARTURE_RESOLVE_DELAY + most.mul_f64(chance()));
+                let max_pause = resolve_interval(live_members(&shared)) / 4;
+                seeds_at = seeds_at.min(Instant::now() + DEPARTURE_RESOLVE_DELAY + max_pause.mul_f64(jitter()));
             }
             () = due => {
                 let SeedNames { names, .. } = seeds.borrow().clone();
-                let mut most = ALONE_MAX;
-                if !names.is_empty() || neighbour.is_some() {
+                let mut max_pause = ALONE_INTERVAL_MAX;
+                if !names.is_empty() || port_owner.is_some() {
                     let found = look_up(&names, RESOLVE_TIMEOUT).await;
                     if is_unlisted(&found) {
-                        most = UNLISTED_RESOLVE_INTERVAL;
+                        max_pause = UNLISTED_RESOLVE_INTERVAL;
                     }
-                    emit(&shared, |gossip, now| gossip.refresh_seeds(now, found));
+                    update_engine(&shared, |gossip, now| gossip.refresh_seeds(now, found));
                 }
-                let living = living(&shared);
-                pause = if living > 1 { ALONE_RESOLVE_DELAY } else { (pause + pause / 2).min(most) };
-                let next = if living > 1 { resolve_pause(living).mul_f64(0.9 + chance() / 5.0) } else { pause };
+                let live_members = live_members(&shared);
+                pause = if live_members > 1 { ALONE_RESOLVE_DELAY } else { (pause + pause / 2).min(max_pause) };
+                let next = if live_members > 1 { resolve_interval(live_members).mul_f64(0.9 + jitter() / 5.0) } else { pause };
                 seeds_at = Instant::now() + next;
             }
         }
     }
 }
 
-/// Waits until `at`, or up to two seconds longer. Uses [`Shared::second`], because a tokio timer would wake
-/// the thread up to three times.
+/// Waits until `at`, or up to two seconds longer. Uses [`Shared::each_second`], because a tokio timer would
+/// wake the thread up to three times.
 async fn wait_until(shared: &Shared, at: Instant) {
     while Instant::now() < at {
-        shared.second.notified().await;
+        shared.each_second.notified().await;
     }
 }
 
 /// Joins through the port's owner. Resolves when a peer is known, the join has failed, or
-/// [`NEIGHBOUR_JOIN_TIMEOUT`] has passed.
-async fn join_by(shared: &Shared, neighbour: SocketAddr) {
-    emit(shared, |gossip, now| gossip.join(now, vec![seed_of(neighbour)]));
-    let end = Instant::now() + NEIGHBOUR_JOIN_TIMEOUT;
+/// [`OWNER_JOIN_TIMEOUT`] has passed.
+async fn join_through(shared: &Shared, port_owner: SocketAddr) {
+    update_engine(shared, |gossip, now| gossip.join(now, vec![seed_of(port_owner)]));
+    let end = Instant::now() + OWNER_JOIN_TIMEOUT;
     let is_joining = || shared.with(|gossip, _| gossip.is_joining()).unwrap_or(false);
-    while Instant::now() < end && !shared.is_stopping() && living(shared) < 2 && is_joining() {
-        sleep(NEIGHBOUR_CHECK_INTERVAL).await;
+    while Instant::now() < end && !shared.is_stopping() && live_members(shared) < 2 && is_joining() {
+        sleep(OWNER_POLL_INTERVAL).await;
     }
 }
 
@@ -161,23 +161,23 @@ fn seed_of(address: SocketAddr) -> Seed {
     Seed { name: address.to_string(), addresses: Ok(vec![address]) }
 }
 
-fn emit(shared: &Shared, act: impl FnOnce(&mut Gossip, Now)) {
+fn update_engine(shared: &Shared, act: impl FnOnce(&mut Gossip, Now)) {
     if shared.with(act).is_ok() {
         shared.wake.set();
     }
 }
 
-fn living(shared: &Shared) -> usize {
+fn live_members(shared: &Shared) -> usize {
     shared.with(|gossip, _| gossip.living()).unwrap_or(1)
 }
 
 /// Interval between one member's lookups, given the number of live members.
-fn resolve_pause(living: usize) -> Duration {
-    AMONG_OTHERS_MIN.max(PER_MEMBER_DELAY * u32::try_from(living).unwrap_or(u32::MAX))
+fn resolve_interval(live_members: usize) -> Duration {
+    RESOLVE_INTERVAL_MIN.max(PER_MEMBER_DELAY * u32::try_from(live_members).unwrap_or(u32::MAX))
 }
 
 /// A random number in `0..1`, so that members that started together spread their lookups.
-fn chance() -> f64 {
+fn jitter() -> f64 {
     let mut bytes = [0; 4];
     // If the system RNG fails, the result is 0.
     let _ = getrandom::fill(&mut bytes);
@@ -195,10 +195,10 @@ mod tests {
         let sockets = crate::net::socket::bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
         let shared = crate::shared::without_driver(&sockets, &[]);
         let first_timeout = Duration::from_secs(1);
-        let background = SeedLookup { neighbour: None, resolved: None, first_timeout, seeds_follow: true };
-        let task = run(Arc::clone(&shared), background);
+        let lookup = SeedLookup { port_owner: None, resolved: None, first_timeout, seeds_follow: true };
+        let task = run(Arc::clone(&shared), lookup);
         let seed = sockets.local.to_string();
-        shared.seeds.send_replace(SeedNames { names: vec![seed.clone()], asked: 1 });
+        shared.seeds.send_replace(SeedNames { names: vec![seed.clone()], requested: 1 });
         let task = tokio::spawn(task);
         let mut resolved = shared.resolved.subscribe();
         let found =

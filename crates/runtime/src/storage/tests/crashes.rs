@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use hearsay_proto::member::MemberId;
 use hearsay_proto::time::Second;
 
-use super::{FIRST_BATCH_AT, entry, member, on, own, rows};
+use super::{FIRST_BATCH_AT, entry, member, own, rows, store_on};
 use crate::storage::disk::Disk;
 use crate::storage::*;
 
@@ -15,9 +15,9 @@ pub(super) fn kill(mut store: DiskStore) {
 }
 
 /// A deterministic random number generator (xorshift64).
-pub(super) struct Dice(pub(super) u64);
+pub(super) struct TestRng(pub(super) u64);
 
-impl Dice {
+impl TestRng {
     pub(super) fn below(&mut self, end: usize) -> usize {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -27,16 +27,16 @@ impl Dice {
 }
 
 /// A batch that writes or removes a few random entries. Some of them are long.
-fn batch(dice: &mut Dice, turn: u64) -> Vec<Write> {
-    let first = dice.below(8) as u64;
-    let rows = (0..1 + dice.below(3) as u64).map(|i| {
-        let (place, bytes) = (first + i, [3, 30, 60_000][dice.below(3)]);
-        if dice.below(4) == 0 {
-            Write::NoEntry { key_hash: place }
+fn batch(random: &mut TestRng, turn: u64) -> Vec<Write> {
+    let first = random.below(8) as u64;
+    let rows = (0..1 + random.below(3) as u64).map(|i| {
+        let (key_hash, bytes) = (first + i, [3, 30, 60_000][random.below(3)]);
+        if random.below(4) == 0 {
+            Write::NoEntry { key_hash }
         } else {
             let mut value = vec![i as u8; bytes];
             value.extend_from_slice(&turn.to_le_bytes());
-            entry(place, &value, None)
+            entry(key_hash, &value, None)
         }
     });
     let mut rows: Vec<Write> = rows.collect();
@@ -44,42 +44,42 @@ fn batch(dice: &mut Dice, turn: u64) -> Vec<Write> {
     rows
 }
 
-type Held = BTreeMap<Option<u64>, Write>;
+type Contents = BTreeMap<Option<u64>, Write>;
 
-fn apply(held: &mut Held, rows: &[Write]) {
+fn apply(contents: &mut Contents, rows: &[Write]) {
     for row in rows {
         match row {
-            Write::Entry { key_hash, .. } => drop(held.insert(Some(*key_hash), row.clone())),
-            Write::NoEntry { key_hash } => drop(held.remove(&Some(*key_hash))),
-            row => drop(held.insert(None, row.clone())),
+            Write::Entry { key_hash, .. } => drop(contents.insert(Some(*key_hash), row.clone())),
+            Write::NoEntry { key_hash } => drop(contents.remove(&Some(*key_hash))),
+            row => drop(contents.insert(None, row.clone())),
         }
     }
 }
 
-fn held(store: &mut DiskStore) -> Held {
-    let (mut held, found) = (Held::new(), rows(store));
-    apply(&mut held, &found);
-    assert_eq!(held.len(), found.len(), "a row came twice");
-    held
+fn contents(store: &mut DiskStore) -> Contents {
+    let (mut contents, found) = (Contents::new(), rows(store));
+    apply(&mut contents, &found);
+    assert_eq!(contents.len(), found.len(), "a row came twice");
+    contents
 }
 
 #[test]
 fn slow_a_kill_or_loss_of_power_at_any_moment_takes_nothing_that_was_written_and_leaves_no_half() {
     let (mut cuts, mut unwritten, mut rewritten) = (0, 0, 0);
     for seed in 1..=60 {
-        let (disk, mut dice) = (Disk::default(), Dice(seed));
-        let mut expected = Held::new();
+        let (disk, mut random) = (Disk::default(), TestRng(seed));
+        let mut expected = Contents::new();
         let mut turn = 0;
         for _ in 0..8 {
             // The disk may fail so early that the store cannot even be created.
-            disk.fail_after(dice.below(400) as u64, true);
+            disk.fail_after(random.below(400) as u64, true);
             let opened = DiskStore::open(PathBuf::from("disk"), "test", Box::new(disk.clone()));
             let mut tried = None;
             if let Ok(mut store) = opened {
-                assert!(held(&mut store) == expected, "seed {seed}, turn {turn}");
+                assert!(contents(&mut store) == expected, "seed {seed}, turn {turn}");
                 loop {
                     turn += 1;
-                    let (rows, bytes) = (batch(&mut dice, turn), disk.len(FILE));
+                    let (rows, bytes) = (batch(&mut random, turn), disk.len(FILE));
                     if store.write(&rows).is_err() {
                         tried = Some(rows);
                         break;
@@ -89,13 +89,13 @@ fn slow_a_kill_or_loss_of_power_at_any_moment_takes_nothing_that_was_written_and
                 }
             }
             cuts += 1;
-            if dice.below(3) == 0 {
+            if random.below(3) == 0 {
                 disk.kill();
             } else {
-                disk.lose_power(|end| dice.below(end));
+                disk.lose_power(|end| random.below(end));
             }
-            let mut store = on(&disk);
-            let found = held(&mut store);
+            let mut store = store_on(&disk);
+            let found = contents(&mut store);
             if found != expected {
                 // A batch whose write failed may still be on the disk, but only as a whole.
                 apply(&mut expected, &tried.unwrap_or_default());
@@ -112,27 +112,27 @@ fn slow_a_kill_or_loss_of_power_at_any_moment_takes_nothing_that_was_written_and
 fn slow_errors_of_the_disk_now_and_then_cost_nothing() {
     let mut failed = 0;
     for seed in 1..=40 {
-        let (disk, mut dice) = (Disk::default(), Dice(seed));
-        let (mut store, mut expected) = (on(&disk), Held::new());
+        let (disk, mut random) = (Disk::default(), TestRng(seed));
+        let (mut store, mut expected) = (store_on(&disk), Contents::new());
         for turn in 0..150 {
-            let rows = batch(&mut dice, turn);
-            disk.fail_after(dice.below(40) as u64, false);
+            let rows = batch(&mut random, turn);
+            disk.fail_after(random.below(40) as u64, false);
             while store.write(&rows).is_err() {
                 failed += 1;
                 // An operator may restart a member that reports a failing disk.
-                if dice.below(3) == 0 {
+                if random.below(3) == 0 {
                     drop(store);
-                    store = on(&disk);
+                    store = store_on(&disk);
                 }
             }
             assert_eq!(disk.len(NEXT), None);
             apply(&mut expected, &rows);
             // Every successful write is durable, even if an earlier error left garbage in the file.
-            if dice.below(20) == 0 {
+            if random.below(20) == 0 {
                 drop(store);
-                disk.lose_power(|end| dice.below(end));
-                store = on(&disk);
-                assert!(held(&mut store) == expected, "seed {seed}, turn {turn}");
+                disk.lose_power(|end| random.below(end));
+                store = store_on(&disk);
+                assert!(contents(&mut store) == expected, "seed {seed}, turn {turn}");
             }
         }
     }
@@ -142,8 +142,8 @@ fn slow_errors_of_the_disk_now_and_then_cost_nothing() {
 #[test]
 fn a_file_does_not_grow_for_ever_and_needs_no_room_for_a_second_one() {
     let disk = Disk::default();
-    let mut store = on(&disk);
-    store.write(&(0..100).map(|place| entry(place, &[1; 1_000], None)).collect::<Vec<_>>()).unwrap();
+    let mut store = store_on(&disk);
+    store.write(&(0..100).map(|key_hash| entry(key_hash, &[1; 1_000], None)).collect::<Vec<_>>()).unwrap();
     let mut longest = 0;
     for turn in 0..1_000_u32 {
         store.write(&[entry(7, &turn.to_le_bytes().repeat(2_500), None)]).unwrap();
@@ -158,7 +158,7 @@ fn a_file_does_not_grow_for_ever_and_needs_no_room_for_a_second_one() {
 #[test]
 fn damage_before_the_last_batch_is_found_also_after_a_kill() {
     let disk = Disk::default();
-    let mut store = on(&disk);
+    let mut store = store_on(&disk);
     for turn in 0..3 {
         store.write(&[own(turn)]).unwrap();
     }
@@ -166,7 +166,7 @@ fn damage_before_the_last_batch_is_found_also_after_a_kill() {
     let whole = disk.len(FILE).unwrap();
     let batch = (whole - FIRST_BATCH_AT) / 3;
     disk.cut(FILE, whole - 1);
-    let mut store = on(&disk);
+    let mut store = store_on(&disk);
     assert_eq!(rows(&mut store), [own(1)], "the last one was cut short");
     kill(store);
     disk.cut(FILE, whole - batch - 1);
@@ -183,79 +183,79 @@ fn damage_before_the_last_batch_is_found_also_after_a_kill() {
 #[test]
 fn what_a_killed_process_left_unsynced_is_synced_before_a_mark_covers_it() {
     let disk = Disk::default();
-    let mut store = on(&disk);
+    let mut store = store_on(&disk);
     store.write(&[own(0)]).unwrap();
     // The mark and the batch are written, but the process is killed before the sync.
     disk.fail_after(2, true);
     store.write(&[own(1)]).unwrap_err();
     kill(store);
     disk.kill();
-    let mut store = on(&disk);
+    let mut store = store_on(&disk);
     assert_eq!(rows(&mut store), [own(1)]);
     disk.fail_after(2, true);
     store.write(&[own(2)]).unwrap_err();
     drop(store);
     // The first number selects the directory's state. Each later 2 keeps an unsynced write, and each 0 drops
     // it.
-    let mut fates = [0, 2, 0, 2, 2].into_iter();
-    disk.lose_power(|_| fates.next().unwrap_or_default());
-    assert_eq!(rows(&mut on(&disk)), [own(1)]);
+    let mut choices = [0, 2, 0, 2, 2].into_iter();
+    disk.lose_power(|_| choices.next().unwrap_or_default());
+    assert_eq!(rows(&mut store_on(&disk)), [own(1)]);
 }
 
 #[test]
 fn a_batch_whose_sync_failed_is_not_trusted_after_a_restart() {
     let disk = Disk::default();
-    let mut store = on(&disk);
+    let mut store = store_on(&disk);
     store.write(&[own(0)]).unwrap();
     // The mark and the batch are written, but the sync fails. Afterwards the system counts them as synced.
     disk.fail_after(2, false);
     store.write(&[own(1)]).unwrap_err();
     drop(store);
-    let mut store = on(&disk);
+    let mut store = store_on(&disk);
     assert_eq!(rows(&mut store), [own(1)]);
     store.write(&[own(2)]).unwrap();
     drop(store);
     disk.lose_power(|_| 0);
-    assert_eq!(rows(&mut on(&disk)), [own(2)]);
+    assert_eq!(rows(&mut store_on(&disk)), [own(2)]);
 }
 
 #[test]
 fn a_kill_before_a_name_is_synced_costs_nothing_later() {
     let disk = Disk::default();
-    kill(on(&disk));
+    kill(store_on(&disk));
     disk.kill();
-    on(&disk).write(&[own(1)]).unwrap();
+    store_on(&disk).write(&[own(1)]).unwrap();
     disk.lose_power(|_| 0);
-    assert_eq!(rows(&mut on(&disk)), [own(1)]);
+    assert_eq!(rows(&mut store_on(&disk)), [own(1)]);
     for moment in 0..20 {
         let disk = Disk::default();
-        let mut store = on(&disk);
+        let mut store = store_on(&disk);
         (0..2).for_each(|turn| store.write(&[entry(1, &[turn; 600_000], None)]).unwrap());
         disk.fail_after(moment, true);
         drop(store.write(&[own(1)]));
         kill(store);
         disk.kill();
-        let mut store = on(&disk);
+        let mut store = store_on(&disk);
         store.write(&[own(2)]).unwrap();
         kill(store);
         disk.lose_power(|_| 0);
-        assert!(rows(&mut on(&disk)).contains(&own(2)), "moment {moment}");
+        assert!(rows(&mut store_on(&disk)).contains(&own(2)), "moment {moment}");
     }
 }
 
 /// Rows of all kinds, large enough that a compaction needs several batches.
-fn some_of_all() -> Vec<Write> {
+fn rows_of_all_kinds() -> Vec<Write> {
     let heard = Write::History(vec![(MemberId(1), Second(2))]);
     let mut rows = vec![own(1), heard, member("b", "10.0.0.1:7")];
-    rows.extend((0..12).map(|place| entry(place, &[place as u8 + 1; 100_000], None)));
+    rows.extend((0..12).map(|key_hash| entry(key_hash, &[key_hash as u8 + 1; 100_000], None)));
     rows
 }
 
 #[test]
 fn slow_a_rewriting_that_fails_at_any_moment_costs_no_row() {
     for moment in 0..25 {
-        let (disk, kept) = (Disk::default(), some_of_all());
-        let mut store = on(&disk);
+        let (disk, kept) = (Disk::default(), rows_of_all_kinds());
+        let mut store = store_on(&disk);
         store.write(&kept).unwrap();
         store.rewrite_at = 0;
         disk.fail_after(moment, false);
@@ -275,8 +275,8 @@ fn slow_a_rewriting_that_fails_at_any_moment_costs_no_row() {
 fn without_room_the_next_try_comes_a_quarter_later() {
     for moment in 0..8 {
         let disk = Disk::default();
-        let mut store = on(&disk);
-        store.write(&some_of_all()).unwrap();
+        let mut store = store_on(&disk);
+        store.write(&rows_of_all_kinds()).unwrap();
         let end = store.log().unwrap().end;
         store.rewrite_at = 0;
         disk.fail_after(moment, false);
@@ -288,14 +288,15 @@ fn without_room_the_next_try_comes_a_quarter_later() {
 /// Injects a kill or I/O error, reopens the store, and then injects a power failure.
 #[test]
 fn a_start_after_a_kill_trusts_nothing_that_is_not_on_the_disk() {
-    let mut dice = Dice(0x9e37_79b9_7f4a_7c15);
+    let mut random = TestRng(0x9e37_79b9_7f4a_7c15);
     for round in 0..4_000 {
-        let (first, second, is_cut) = (dice.below(4) as u64, dice.below(9) as u64, dice.below(2) == 0);
+        let (first, second, is_permanent) =
+            (random.below(4) as u64, random.below(9) as u64, random.below(2) == 0);
         let disk = Disk::default();
-        let mut store = on(&disk);
+        let mut store = store_on(&disk);
         store.write(&[own(0)]).unwrap();
         store.write(&[own(1)]).unwrap();
-        disk.fail_after(first, is_cut);
+        disk.fail_after(first, is_permanent);
         let mut saved = if store.write(&[own(2)]).is_ok() { 2 } else { 1 };
         kill(store);
         disk.kill();
@@ -308,10 +309,10 @@ fn a_start_after_a_kill_trusts_nothing_that_is_not_on_the_disk() {
             }
             kill(store);
         }
-        disk.lose_power(|end| dice.below(end));
+        disk.lose_power(|end| random.below(end));
         let found = DiskStore::open(PathBuf::from("disk"), "test", Box::new(disk.clone()));
         let found = found.map(|mut store| store.own().unwrap());
-        let held = matches!(&found, Ok(Some(own)) if own.generation.0 >= saved);
-        assert!(held, "round {round}: {first}, {second}, {is_cut}: {found:?}, not {saved}");
+        let contents = matches!(&found, Ok(Some(own)) if own.generation.0 >= saved);
+        assert!(contents, "round {round}: {first}, {second}, {is_permanent}: {found:?}, not {saved}");
     }
 }

@@ -8,8 +8,8 @@ use hearsay_proto::member::{Generation, Incarnation, Liveness, MemberId};
 use hearsay_proto::persistence::rows::Acquaintance;
 use hearsay_proto::time::Now;
 
-use super::crashes::{Dice, kill};
-use super::{StorageReports, entry, on, rows};
+use super::crashes::{TestRng, kill};
+use super::{StorageReports, entry, rows, store_on};
 use crate::Handle;
 use crate::options::Options;
 use crate::storage::disk::Disk;
@@ -17,7 +17,7 @@ use crate::storage::*;
 
 const DISK_BYTES: usize = 2_000_000;
 const VALUE_BYTES: usize = 10_000;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn small_disk() -> Disk {
     let disk = Disk::default();
@@ -27,7 +27,7 @@ fn small_disk() -> Disk {
 
 async fn start(disk: &Disk) -> Handle {
     let reports = Arc::new(StorageReports::default());
-    crate::start::start_on(Options::new("a"), reports, Some(on(disk))).await.unwrap()
+    crate::start::start_on(Options::new("a"), reports, Some(store_on(disk))).await.unwrap()
 }
 
 fn set(handle: &Handle, key: usize, byte: u8) {
@@ -48,7 +48,7 @@ fn state(handle: &Handle) -> Vec<(Arc<[u8]>, u8)> {
 async fn fill(handle: &Handle, first: usize) -> (usize, String) {
     for key in first..DISK_BYTES / VALUE_BYTES {
         set(handle, key, 1);
-        if let Err(error) = handle.flush(PATIENCE).await {
+        if let Err(error) = handle.flush(TIMEOUT).await {
             return (key + 1, error.to_string());
         }
     }
@@ -56,8 +56,8 @@ async fn fill(handle: &Handle, first: usize) -> (usize, String) {
 }
 
 async fn flush_again(handle: &Handle) {
-    let end = Instant::now() + PATIENCE;
-    while let Err(error) = handle.flush(PATIENCE).await {
+    let end = Instant::now() + TIMEOUT;
+    while let Err(error) = handle.flush(TIMEOUT).await {
         assert!(Instant::now() < end, "{error}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -123,7 +123,7 @@ async fn a_state_of_a_third_of_the_disk_can_be_overwritten_in_one_batch() {
             })
         };
         handle.write(set_all).unwrap().unwrap();
-        assert!(handle.flush(PATIENCE).await.unwrap());
+        assert!(handle.flush(TIMEOUT).await.unwrap());
     }
     assert_survives_restart(handle, &disk).await;
 }
@@ -134,7 +134,7 @@ async fn slow_a_constant_state_of_two_fifths_of_the_disk_can_be_overwritten_inde
     let handle = start(&disk).await;
     for write in 0..600 {
         set(&handle, write % 80, write as u8);
-        assert!(handle.flush(PATIENCE).await.unwrap(), "write {write}");
+        assert!(handle.flush(TIMEOUT).await.unwrap(), "write {write}");
     }
     assert_survives_restart(handle, &disk).await;
 }
@@ -156,7 +156,7 @@ async fn slow_a_directory_without_room_for_a_rewrite_takes_writes_and_recovers_w
 }
 
 async fn until(handle: &Handle, what: &str, holds: impl Fn(&Gossip, Now) -> bool) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while !handle.read(&holds).unwrap() {
         assert!(Instant::now() < end, "timed out waiting for {what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -165,7 +165,7 @@ async fn until(handle: &Handle, what: &str, holds: impl Fn(&Gossip, Now) -> bool
 
 async fn lock_and_release(handle: &Handle) {
     let key = hearsay_locks::types::key_of(b"job");
-    let request = handle.update(|gossip, now| gossip.lock(now, key, PATIENCE)).unwrap().unwrap();
+    let request = handle.update(|gossip, now| gossip.lock(now, key, TIMEOUT)).unwrap().unwrap();
     until(handle, "a lock", |gossip, now| gossip.holds_lock(now, request)).await;
     handle.update(|gossip, now| gossip.unlock(now, request)).unwrap();
 }
@@ -189,7 +189,7 @@ async fn slow_a_member_with_a_full_disk_votes_and_its_newest_vote_outlasts_the_r
         until(&handle, "a change of voters", has_voters).await;
         lock_and_release(&others[0]).await;
     }
-    assert!(handle.flush(PATIENCE).await.is_err(), "a saved vote is no saved batch");
+    assert!(handle.flush(TIMEOUT).await.is_err(), "a saved vote is no saved batch");
     (10..keys).for_each(|key| delete(&handle, key));
     flush_again(&handle).await;
     let term = handle.read(|gossip, _| gossip.locks_term().unwrap().clone()).unwrap();
@@ -201,7 +201,7 @@ async fn slow_a_member_with_a_full_disk_votes_and_its_newest_vote_outlasts_the_r
         matches!(row, Write::Member(vote) if row.is_cast_vote()
             && (vote.incarnation.0, vote.generation.0) == (term.group, term.number))
     };
-    assert!(rows(&mut on(&disk)).iter().any(is_newest));
+    assert!(rows(&mut store_on(&disk)).iter().any(is_newest));
 }
 
 /// Builds the rows of a vote in term `number`.
@@ -232,7 +232,7 @@ fn slow_votes_never_use_up_the_room_for_a_rewrite() {
 #[test]
 fn a_voter_saves_votes_after_other_programs_have_filled_its_disk() {
     let disk = small_disk();
-    let mut store = on(&disk);
+    let mut store = store_on(&disk);
     let none = |_| Some(Vec::new());
     store.write_within_reserve(&vote(0), &none).unwrap();
     disk.resize(disk.len(FILE).unwrap());
@@ -242,7 +242,7 @@ fn a_voter_saves_votes_after_other_programs_have_filled_its_disk() {
     (1..=30).for_each(|number| store.write_votes(&vote(number)).unwrap());
     kill(store);
     disk.lose_power(|_| 0);
-    assert!(rows(&mut on(&disk)) == [values(0..saved), vote(30)].concat());
+    assert!(rows(&mut store_on(&disk)) == [values(0..saved), vote(30)].concat());
 }
 
 fn values(key_hashes: std::ops::Range<u64>) -> Vec<Write> {
@@ -252,7 +252,7 @@ fn values(key_hashes: std::ops::Range<u64>) -> Vec<Write> {
 /// Returns a store, and a batch that it has no space to append.
 fn nearly_full() -> (Disk, DiskStore, Vec<Write>) {
     let disk = small_disk();
-    let mut store = on(&disk);
+    let mut store = store_on(&disk);
     store.write(&values(0..90)).unwrap();
     (disk, store, values(90..100))
 }
@@ -276,12 +276,12 @@ fn slow_a_power_failure_on_a_full_disk_keeps_a_batch_and_all_changes_behind_it_o
     let after = [values(21..99), values(100..102), tombstones].concat();
     let mut completed = 0;
     for moment in 0..40 {
-        let ((disk, mut store, batch), mut dice) = (nearly_full(), Dice(moment + 1));
+        let ((disk, mut store, batch), mut random) = (nearly_full(), TestRng(moment + 1));
         disk.fail_after(moment / 2, true);
         let is_done = store.write_within_reserve(&batch, &page).is_ok();
         kill(store);
-        disk.lose_power(|end| dice.below(end));
-        let found = rows(&mut on(&disk));
+        disk.lose_power(|end| random.below(end));
+        let found = rows(&mut store_on(&disk));
         assert!(found == after || (!is_done && found == values(0..90)), "moment {moment}");
         completed += usize::from(is_done);
     }

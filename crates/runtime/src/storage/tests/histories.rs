@@ -18,9 +18,9 @@ use hearsay_proto::entry::{Entry, Version};
 use hearsay_proto::member::{Generation, Incarnation, MemberId};
 use hearsay_proto::time::{Second, Stamp, Wall};
 
-use super::crashes::{Dice, kill};
+use super::crashes::{TestRng, kill};
 use super::rows;
-use crate::storage::directories::{Folders, open_in};
+use crate::storage::directories::{Directories, open_in};
 use crate::storage::disk::Disk;
 use crate::storage::files::{Files, IN_USE, OpenFile};
 use crate::storage::*;
@@ -30,12 +30,12 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 /// An in-memory directory and its lock.
 #[derive(Clone, Default)]
-struct Place {
+struct MemoryDirectory {
     disk: Disk,
     is_locked: Arc<AtomicBool>,
 }
 
-struct Locked(Place);
+struct Locked(MemoryDirectory);
 
 impl Drop for Locked {
     fn drop(&mut self) {
@@ -69,58 +69,62 @@ impl Files for Locked {
 
 /// The numbered directories of an in-memory storage path.
 #[derive(Default)]
-struct LiveAddresses(Mutex<BTreeMap<u32, Place>>);
+struct MemoryDirectories(Mutex<BTreeMap<u32, MemoryDirectory>>);
 
-impl LiveAddresses {
+impl MemoryDirectories {
     fn disks(&self) -> Vec<Disk> {
-        self.0.lock().unwrap().values().map(|place| place.disk.clone()).collect()
+        self.0.lock().unwrap().values().map(|key_hash| key_hash.disk.clone()).collect()
     }
     fn disk(&self, number: u32) -> Disk {
         self.0.lock().unwrap().entry(number).or_default().disk.clone()
     }
 }
 
-impl Folders for LiveAddresses {
+impl Directories for MemoryDirectories {
     fn path(&self, number: u32) -> PathBuf {
         PathBuf::from(number.to_string())
     }
     fn lock(&self, number: u32) -> Result<Box<dyn Files>, Failure> {
-        let place = self.0.lock().unwrap().entry(number).or_default().clone();
-        if place.is_locked.swap(true, Ordering::Relaxed) {
+        let key_hash = self.0.lock().unwrap().entry(number).or_default().clone();
+        if key_hash.is_locked.swap(true, Ordering::Relaxed) {
             return Err(Failure::new(IN_USE));
         }
-        Ok(Box::new(Locked(place)))
+        Ok(Box::new(Locked(key_hash)))
     }
-    fn filled(&self) -> io::Result<Vec<u32>> {
-        let places = self.0.lock().unwrap();
-        Ok(places.iter().filter(|(_, place)| place.disk.len(FILE).is_some()).map(|(&n, _)| n).collect())
+    fn with_stores(&self) -> io::Result<Vec<u32>> {
+        let directories = self.0.lock().unwrap();
+        Ok(directories
+            .iter()
+            .filter(|(_, key_hash)| key_hash.disk.len(FILE).is_some())
+            .map(|(&n, _)| n)
+            .collect())
     }
 }
 
 type State = BTreeMap<u64, Arc<Entry>>;
 
 /// A simulated process and its in-memory state.
-struct Run {
+struct Instance {
     id: u64,
     store: DiskStore,
     state: State,
     unsaved: BTreeSet<u64>,
 }
 
-impl Run {
-    fn take(&mut self, place: u64, entry: &Arc<Entry>) {
-        if self.state.get(&place).is_none_or(|held| held.version < entry.version) {
-            self.state.insert(place, Arc::clone(entry));
-            self.unsaved.insert(place);
+impl Instance {
+    fn take(&mut self, key_hash: u64, entry: &Arc<Entry>) {
+        if self.state.get(&key_hash).is_none_or(|held| held.version < entry.version) {
+            self.state.insert(key_hash, Arc::clone(entry));
+            self.unsaved.insert(key_hash);
         }
     }
 
     fn flush(&mut self, at: u64) -> Result<(), Failure> {
         let mut writes = vec![own(self.id, at)];
-        let entry = |place: &u64| self.state.get(place).map(Arc::clone);
-        writes.extend(self.unsaved.iter().map(|place| match entry(place) {
-            Some(entry) => Write::Entry { key_hash: *place, entry },
-            None => Write::NoEntry { key_hash: *place },
+        let entry = |key_hash: &u64| self.state.get(key_hash).map(Arc::clone);
+        writes.extend(self.unsaved.iter().map(|key_hash| match entry(key_hash) {
+            Some(entry) => Write::Entry { key_hash: *key_hash, entry },
+            None => Write::NoEntry { key_hash: *key_hash },
         }));
         self.store.write(&writes)?;
         self.unsaved.clear();
@@ -139,9 +143,9 @@ fn own(id: u64, at: u64) -> Write {
     })
 }
 
-fn entry(place: u64, at: u64, writer: u64, bytes: usize) -> Arc<Entry> {
+fn entry(key_hash: u64, at: u64, writer: u64, bytes: usize) -> Arc<Entry> {
     Arc::new(Entry {
-        key: Arc::from(format!("key{place}").as_bytes()),
+        key: Arc::from(format!("key{key_hash}").as_bytes()),
         value: vec![7; bytes].into(),
         version: Version { stamp: Stamp::at(Wall(at)), writer: MemberId(writer) },
         tombstone: bytes == 0,
@@ -151,7 +155,7 @@ fn entry(place: u64, at: u64, writer: u64, bytes: usize) -> Arc<Entry> {
 
 fn state_of(store: &mut DiskStore) -> State {
     let held = rows(store).into_iter().filter_map(|row| match row {
-        Write::Entry { key_hash: place, entry } => Some((place, entry)),
+        Write::Entry { key_hash, entry } => Some((key_hash, entry)),
         _ => None,
     });
     held.collect()
@@ -159,7 +163,7 @@ fn state_of(store: &mut DiskStore) -> State {
 
 /// Counts the scenarios that occurred, so that the test can assert their coverage.
 #[derive(Default, Debug)]
-struct Count {
+struct Coverage {
     overlaps: u32,
     refused: u32,
     cuts: u32,
@@ -167,31 +171,31 @@ struct Count {
 }
 
 struct World {
-    places: LiveAddresses,
-    runs: Vec<Run>,
+    directories: MemoryDirectories,
+    instances: Vec<Instance>,
     flushed: BTreeMap<u64, Version>,
     at: u64,
     ids: u64,
-    dice: Dice,
-    count: Count,
+    random: TestRng,
+    coverage: Coverage,
 }
 
 impl World {
-    fn play(seed: u64, count: Count) -> Count {
-        let dice = Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
+    fn play(seed: u64, coverage: Coverage) -> Coverage {
+        let random = TestRng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
         let mut world = World {
-            places: LiveAddresses::default(),
-            runs: Vec::new(),
+            directories: MemoryDirectories::default(),
+            instances: Vec::new(),
             flushed: BTreeMap::new(),
             at: 100 * 24 * HOUR,
             ids: 0,
-            dice,
-            count,
+            random,
+            coverage,
         };
         for _ in 0..60 {
-            world.at += 1 + world.dice.below(60_000) as u64;
-            match world.dice.below(12) {
-                0..=2 if world.runs.len() < 4 => world.start(seed),
+            world.at += 1 + world.random.below(60_000) as u64;
+            match world.random.below(12) {
+                0..=2 if world.instances.len() < 4 => world.start(seed),
                 3..=5 => world.write(),
                 6..=8 => world.flush(),
                 9 => world.end(false),
@@ -199,99 +203,99 @@ impl World {
                 _ => world.lose_power(),
             }
         }
-        while !world.runs.is_empty() {
+        while !world.instances.is_empty() {
             world.end(false);
         }
         world.start(seed);
-        world.count
+        world.coverage
     }
 
     fn start(&mut self, seed: u64) {
-        let fails = self.dice.below(3) == 0;
+        let fails = self.random.below(3) == 0;
         if fails {
             // The process is killed, or the disk is full, at some write during the start.
-            let (changes, is_cut) = (self.dice.below(30) as u64, self.dice.below(2) == 0);
-            self.places.disks().iter().for_each(|disk| disk.fail_after(changes, is_cut));
+            let (changes, is_permanent) = (self.random.below(30) as u64, self.random.below(2) == 0);
+            self.directories.disks().iter().for_each(|disk| disk.fail_after(changes, is_permanent));
         }
         self.ids += 1;
-        let opened = open_in(&self.places, "test", !self.runs.is_empty(), DAY);
+        let opened = open_in(&self.directories, "test", !self.instances.is_empty(), DAY);
         if fails {
-            self.places.disks().iter().for_each(Disk::kill);
+            self.directories.disks().iter().for_each(Disk::kill);
         }
         let Ok(mut store) = opened else {
             assert!(fails, "seed {seed}: {}", opened.err().unwrap());
-            self.count.refused += 1;
+            self.coverage.refused += 1;
             return;
         };
         let state = state_of(&mut store);
-        let mut run = Run { id: self.ids, store, state, unsaved: BTreeSet::new() };
-        if let Some(other) = self.runs.first() {
-            self.count.overlaps += 1;
-            other.state.clone().iter().for_each(|(place, entry)| run.take(*place, entry));
+        let mut instance = Instance { id: self.ids, store, state, unsaved: BTreeSet::new() };
+        if let Some(other) = self.instances.first() {
+            self.coverage.overlaps += 1;
+            other.state.clone().iter().for_each(|(key_hash, entry)| instance.take(*key_hash, entry));
         }
-        for (place, version) in &self.flushed {
-            let held = run.state.get(place).map(|entry| entry.version);
-            assert!(held >= Some(*version), "seed {seed}: {place} is {held:?}, not {version:?}");
-            self.count.checked += 1;
+        for (key_hash, version) in &self.flushed {
+            let held = instance.state.get(key_hash).map(|entry| entry.version);
+            assert!(held >= Some(*version), "seed {seed}: {key_hash} is {held:?}, not {version:?}");
+            self.coverage.checked += 1;
         }
-        for other in &mut self.runs {
-            run.state.iter().for_each(|(place, entry)| other.take(*place, entry));
+        for other in &mut self.instances {
+            instance.state.iter().for_each(|(key_hash, entry)| other.take(*key_hash, entry));
         }
         // Like a real member, save the own row before peers learn of this instance.
-        if run.flush(self.at).is_ok() {
-            self.runs.push(run);
+        if instance.flush(self.at).is_ok() {
+            self.instances.push(instance);
         }
     }
 
     fn write(&mut self) {
-        if self.runs.is_empty() {
+        if self.instances.is_empty() {
             return;
         }
-        let (writer, place) = (self.dice.below(self.runs.len()), self.dice.below(20) as u64);
-        let bytes = [0, 10, 10, 100_000][self.dice.below(4)];
-        let entry = entry(place, self.at, self.runs[writer].id, bytes);
-        self.runs.iter_mut().for_each(|run| run.take(place, &entry));
+        let (writer, key_hash) = (self.random.below(self.instances.len()), self.random.below(20) as u64);
+        let bytes = [0, 10, 10, 100_000][self.random.below(4)];
+        let entry = entry(key_hash, self.at, self.instances[writer].id, bytes);
+        self.instances.iter_mut().for_each(|instance| instance.take(key_hash, &entry));
     }
 
     fn flush(&mut self) {
-        if self.runs.is_empty() {
+        if self.instances.is_empty() {
             return;
         }
-        let at = self.dice.below(self.runs.len());
-        let run = &mut self.runs[at];
-        if run.flush(self.at).is_ok() {
-            self.flushed.extend(run.state.iter().map(|(place, entry)| (*place, entry.version)));
+        let at = self.random.below(self.instances.len());
+        let instance = &mut self.instances[at];
+        if instance.flush(self.at).is_ok() {
+            self.flushed.extend(instance.state.iter().map(|(key_hash, entry)| (*key_hash, entry.version)));
         }
     }
 
     /// Stops a random process, either gracefully or by killing it during a flush.
     fn end(&mut self, is_killed: bool) {
-        if self.runs.is_empty() {
+        if self.instances.is_empty() {
             return;
         }
-        let at = self.dice.below(self.runs.len());
-        let mut run = self.runs.swap_remove(at);
+        let at = self.random.below(self.instances.len());
+        let mut instance = self.instances.swap_remove(at);
         if !is_killed {
-            return run.flush(self.at).unwrap();
+            return instance.flush(self.at).unwrap();
         }
-        self.count.cuts += 1;
-        let changes = self.dice.below(5) as u64;
-        self.places.disks().iter().for_each(|disk| disk.fail_after(changes, true));
-        drop(run.flush(self.at));
-        kill(run.store);
-        self.places.disks().iter().for_each(Disk::kill);
-        if self.dice.below(2) == 0 {
+        self.coverage.cuts += 1;
+        let changes = self.random.below(5) as u64;
+        self.directories.disks().iter().for_each(|disk| disk.fail_after(changes, true));
+        drop(instance.flush(self.at));
+        kill(instance.store);
+        self.directories.disks().iter().for_each(Disk::kill);
+        if self.random.below(2) == 0 {
             // A crash of the file system may leave garbage after the last batch.
-            let garbage = vec![self.dice.below(256) as u8; self.dice.below(5_000)];
-            let disks = self.places.disks();
+            let garbage = vec![self.random.below(256) as u8; self.random.below(5_000)];
+            let disks = self.directories.disks();
             disks.iter().filter(|disk| disk.len(FILE).is_some()).for_each(|disk| disk.append(FILE, &garbage));
         }
     }
 
     fn lose_power(&mut self) {
-        self.runs.drain(..).for_each(|run| kill(run.store));
-        for disk in self.places.disks() {
-            disk.lose_power(|end| self.dice.below(end));
+        self.instances.drain(..).for_each(|instance| kill(instance.store));
+        for disk in self.directories.disks() {
+            disk.lose_power(|end| self.random.below(end));
         }
     }
 }
@@ -301,30 +305,31 @@ fn slow_what_any_run_has_flushed_is_there_at_the_next_start() {
     let chosen = std::env::var("HEARSAY_STORAGE_SEEDS").unwrap_or_else(|_| "0..150".to_owned());
     let (first, end) = chosen.split_once("..").unwrap();
     let seeds = first.parse::<u64>().unwrap()..end.parse().unwrap();
-    let count = seeds.fold(Count::default(), |count, seed| World::play(seed, count));
+    let coverage = seeds.fold(Coverage::default(), |coverage, seed| World::play(seed, coverage));
     assert!(
-        count.overlaps > 50 && count.refused > 20 && count.cuts > 50 && count.checked > 1_000,
-        "{count:?}"
+        coverage.overlaps > 50 && coverage.refused > 20 && coverage.cuts > 50 && coverage.checked > 1_000,
+        "{coverage:?}"
     );
 }
 
 /// Writes the store that a process would leave behind if it exited at time `at`.
 fn leave(
-    places: &LiveAddresses,
+    directories: &MemoryDirectories,
     number: u32,
     id: u64,
     at: u64,
     synced: &[(u64, u64)],
     entries: &[Arc<Entry>],
 ) {
-    let disk = places.disk(number);
+    let disk = directories.disk(number);
     let mut store = DiskStore::open(PathBuf::from("disk"), "test", Box::new(disk)).unwrap();
     let second = |at: u64| Second((at / 1_000) as u32);
     let synced = synced.iter().map(|(id, at)| (MemberId(*id), second(*at))).collect();
     let mut writes = vec![own(id, at), Write::History(synced)];
     writes.extend(entries.iter().map(|entry| {
-        let place = entry.key[3..].iter().fold(0, |place, digit| place * 10 + u64::from(digit - b'0'));
-        Write::Entry { key_hash: place, entry: Arc::clone(entry) }
+        let key_hash =
+            entry.key[3..].iter().fold(0, |key_hash, digit| key_hash * 10 + u64::from(digit - b'0'));
+        Write::Entry { key_hash, entry: Arc::clone(entry) }
     }));
     store.write(&writes).unwrap();
 }
@@ -336,28 +341,28 @@ fn a_folder_left_for_long_brings_no_deleted_value_back_and_keeps_what_only_it_ha
     let (deleted, unknown) = (entry(1, old - HOUR, 1, 10), entry(2, old + 1_000, 1, 10));
     let shared = entry(3, old - HOUR, 1, 10);
     for left in [1, 2] {
-        let places = LiveAddresses::default();
+        let directories = MemoryDirectories::default();
         // Both processes were in sync until `old`. The one in directory `left` then wrote once more and
         // exited.
         let all = [Arc::clone(&deleted), Arc::clone(&unknown), Arc::clone(&shared)];
-        leave(&places, left, 1, old + 2_000, &[], &all);
-        leave(&places, 3 - left, 2, long_after, &[(1, old)], &[Arc::clone(&shared)]);
-        let mut store = open_in(&places, "test", false, DAY).unwrap();
+        leave(&directories, left, 1, old + 2_000, &[], &all);
+        leave(&directories, 3 - left, 2, long_after, &[(1, old)], &[Arc::clone(&shared)]);
+        let mut store = open_in(&directories, "test", false, DAY).unwrap();
         assert_eq!(state_of(&mut store).into_keys().collect::<Vec<_>>(), [2, 3], "folder {left} was left");
         assert_eq!(store.own().unwrap().unwrap().generation, Generation(2));
-        assert_eq!(places.filled().unwrap(), [1]);
+        assert_eq!(directories.with_stores().unwrap(), [1]);
     }
 }
 
 #[test]
 fn a_subfolder_of_another_cluster_is_left_alone_and_a_damaged_one_is_refused() {
-    let places = LiveAddresses::default();
-    let other = DiskStore::open(PathBuf::from("2"), "other", Box::new(places.disk(2))).unwrap();
+    let directories = MemoryDirectories::default();
+    let other = DiskStore::open(PathBuf::from("2"), "other", Box::new(directories.disk(2))).unwrap();
     drop(other);
-    drop(open_in(&places, "test", false, DAY).unwrap());
-    assert_eq!(places.filled().unwrap(), [1, 2]);
-    places.disk(3).append(FILE, b"no store");
-    let refused = open_in(&places, "test", false, DAY).err().unwrap().to_string();
-    let file = places.path(3).join(FILE).display().to_string();
+    drop(open_in(&directories, "test", false, DAY).unwrap());
+    assert_eq!(directories.with_stores().unwrap(), [1, 2]);
+    directories.disk(3).append(FILE, b"no store");
+    let refused = open_in(&directories, "test", false, DAY).err().unwrap().to_string();
+    let file = directories.path(3).join(FILE).display().to_string();
     assert!(refused.contains("damaged") && refused.contains(&file), "{refused}");
 }

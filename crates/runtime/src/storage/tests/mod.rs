@@ -21,25 +21,25 @@ use crate::listener::Listener;
 use crate::options::Options;
 
 /// Offset of the first batch in a file.
-pub(super) const FIRST_BATCH_AT: usize = log::FIRST_BATCH_AT as usize;
+const FIRST_BATCH_AT: usize = log::FIRST_BATCH_AT as usize;
 /// A flush timeout that is long enough for any disk.
-const SOON: Duration = Duration::from_secs(30);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A temporary directory that is removed on drop.
-struct Folder(PathBuf);
+struct TempDir(PathBuf);
 
-impl Folder {
-    fn new(name: &str) -> Folder {
+impl TempDir {
+    fn new(name: &str) -> TempDir {
         let path = std::env::temp_dir().join(format!("hearsay-{}-{name}", std::process::id()));
         drop(fs::remove_dir_all(&path));
-        Folder(path)
+        TempDir(path)
     }
     fn file(&self) -> PathBuf {
         self.0.join(FILE)
     }
 }
 
-impl Drop for Folder {
+impl Drop for TempDir {
     fn drop(&mut self) {
         drop(fs::remove_dir_all(&self.0));
     }
@@ -50,7 +50,7 @@ fn open(path: &Path, label: &str) -> Result<DiskStore, Error> {
     super::open(path, label, false, Duration::from_secs(86_400))
 }
 
-pub(super) fn own(generation: u64) -> Write {
+fn own(generation: u64) -> Write {
     Write::Own(Own {
         name: "a".into(),
         generation: Generation(generation),
@@ -61,7 +61,7 @@ pub(super) fn own(generation: u64) -> Write {
     })
 }
 
-pub(super) fn member(name: &str, address: &str) -> Write {
+fn member(name: &str, address: &str) -> Write {
     Write::Member(Acquaintance {
         name: name.into(),
         generation: Generation(1),
@@ -72,33 +72,33 @@ pub(super) fn member(name: &str, address: &str) -> Write {
     })
 }
 
-pub(super) fn entry(place: u64, value: &[u8], ttl_ms: Option<u64>) -> Write {
+fn entry(key_hash: u64, value: &[u8], ttl_ms: Option<u64>) -> Write {
     let entry = Entry {
-        key: Arc::from(format!("key{place}").as_bytes()),
+        key: Arc::from(format!("key{key_hash}").as_bytes()),
         value: Arc::from(value),
-        version: Version { stamp: Stamp(place << 16), writer: MemberId(1) },
+        version: Version { stamp: Stamp(key_hash << 16), writer: MemberId(1) },
         tombstone: value.is_empty(),
         ttl_ms,
     };
-    Write::Entry { key_hash: place, entry: Arc::new(entry) }
+    Write::Entry { key_hash, entry: Arc::new(entry) }
 }
 
-pub(super) fn rows(store: &mut DiskStore) -> Vec<Write> {
+fn rows(store: &mut DiskStore) -> Vec<Write> {
     let mut rows = Vec::new();
     store.read(|chunk| rows.extend_from_slice(chunk)).unwrap();
     rows
 }
 
-fn refusal(folder: &Folder, label: &str) -> String {
-    let error = open(&folder.0, label).err().unwrap();
+fn open_error(directory: &TempDir, label: &str) -> String {
+    let error = open(&directory.0, label).err().unwrap();
     assert_eq!(error.code(), "ERR_HEARSAY_STORAGE");
     error.to_string()
 }
 
 #[test]
 fn rows_come_back_as_they_were() {
-    let folder = Folder::new("rows");
-    let mut store = open(&folder.0, "test").unwrap();
+    let directory = TempDir::new("rows");
+    let mut store = open(&directory.0, "test").unwrap();
     assert_eq!((store.own().unwrap(), rows(&mut store)), (None, vec![]));
     let kept = [
         own(4),
@@ -118,14 +118,14 @@ fn rows_come_back_as_they_were() {
     assert_eq!(store.own().unwrap().map(Write::Own), Some(own(5)));
     store.write(&[own(4)]).unwrap();
     drop(store);
-    assert_eq!(rows(&mut open(&folder.0, "test").unwrap()), kept);
+    assert_eq!(rows(&mut open(&directory.0, "test").unwrap()), kept);
 }
 
 #[test]
 fn many_rows_come_in_chunks() {
-    let folder = Folder::new("chunks");
-    let mut store = open(&folder.0, "test").unwrap();
-    let all: Vec<Write> = (0..2_500).map(|place| entry(place, b"v", None)).collect();
+    let directory = TempDir::new("chunks");
+    let mut store = open(&directory.0, "test").unwrap();
+    let all: Vec<Write> = (0..2_500).map(|key_hash| entry(key_hash, b"v", None)).collect();
     store.write(&all).unwrap();
     let mut chunks = Vec::new();
     store.read(|chunk| chunks.push(chunk.len())).unwrap();
@@ -137,24 +137,24 @@ fn many_rows_come_in_chunks() {
 
 #[test]
 fn a_file_in_use_is_refused_until_it_is_closed() {
-    let folder = Folder::new("lock");
-    let store = open(&folder.0, "test").unwrap();
-    assert!(refusal(&folder, "test").contains("in use by another member or process"));
+    let directory = TempDir::new("lock");
+    let store = open(&directory.0, "test").unwrap();
+    assert!(open_error(&directory, "test").contains("in use by another member or process"));
     drop(store);
-    open(&folder.0, "test").unwrap();
+    open(&directory.0, "test").unwrap();
 }
 
 #[test]
 fn a_file_or_folder_that_was_removed_takes_no_more_writes() {
     for whole in [false, true] {
-        let folder = Folder::new("removed");
-        let mut store = open(&folder.0, "test").unwrap();
+        let directory = TempDir::new("removed");
+        let mut store = open(&directory.0, "test").unwrap();
         store.write(&[own(1)]).unwrap();
-        if whole { fs::remove_dir_all(&folder.0) } else { fs::remove_file(folder.file()) }.unwrap();
+        if whole { fs::remove_dir_all(&directory.0) } else { fs::remove_file(directory.file()) }.unwrap();
         assert_eq!(store.write(&[own(2)]), Err(Failure::new("is gone")));
         if whole {
             // Another process recreates the directory at the same path.
-            let mut next = open(&folder.0, "test").unwrap();
+            let mut next = open(&directory.0, "test").unwrap();
             next.write(&[own(3)]).unwrap();
             assert_eq!(store.write(&[own(2)]), Err(Failure::new("is gone")));
             assert_eq!(rows(&mut next), [own(3)]);
@@ -164,43 +164,43 @@ fn a_file_or_folder_that_was_removed_takes_no_more_writes() {
 
 #[test]
 fn what_is_no_store_of_this_version_and_cluster_is_refused_and_left_alone() {
-    let folder = Folder::new("foreign");
-    let mut store = open(&folder.0, "test").unwrap();
+    let directory = TempDir::new("foreign");
+    let mut store = open(&directory.0, "test").unwrap();
     store.write(&[own(4), entry(1, b"v", None)]).unwrap();
     drop(store);
-    assert!(refusal(&folder, "other").contains("belongs to cluster 'test', not 'other'"));
-    let bytes = fs::read(folder.file()).unwrap();
+    assert!(open_error(&directory, "other").contains("belongs to cluster 'test', not 'other'"));
+    let bytes = fs::read(directory.file()).unwrap();
 
     let mut newer = bytes.clone();
     newer[8] = 2;
-    fs::write(folder.file(), newer).unwrap();
-    let text = refusal(&folder, "test");
+    fs::write(directory.file(), newer).unwrap();
+    let text = open_error(&directory, "test");
     assert!(text.contains("written by another version (format 2, this one has 1)"), "{text}");
 
     for garbage in
         [&b"no store at all"[..], &[0; 100_000], &bytes[..bytes.len() / 2], &bytes[..FIRST_BATCH_AT]]
     {
-        fs::write(folder.file(), garbage).unwrap();
-        let text = refusal(&folder, "test");
+        fs::write(directory.file(), garbage).unwrap();
+        let text = open_error(&directory, "test");
         assert!(text.contains("damaged") && text.contains(FILE), "{text}");
-        assert_eq!(fs::read(folder.file()).unwrap(), garbage, "{text}");
+        assert_eq!(fs::read(directory.file()).unwrap(), garbage, "{text}");
     }
 }
 
 #[test]
 fn damage_anywhere_is_found_or_harmless() {
-    let folder = Folder::new("damage");
-    let mut store = open(&folder.0, "test").unwrap();
-    let kept: Vec<Write> = (0..500).map(|place| entry(place, &[place as u8; 100], None)).collect();
+    let directory = TempDir::new("damage");
+    let mut store = open(&directory.0, "test").unwrap();
+    let kept: Vec<Write> = (0..500).map(|key_hash| entry(key_hash, &[key_hash as u8; 100], None)).collect();
     store.write(&kept).unwrap();
     drop(store);
-    let whole = fs::read(folder.file()).unwrap();
+    let whole = fs::read(directory.file()).unwrap();
     let mut found = 0;
     for at in (0..whole.len()).step_by(whole.len() / 40) {
         let mut bytes = whole.clone();
         bytes[at..(at + 64).min(whole.len())].iter_mut().for_each(|b| *b ^= 0x5a);
-        fs::write(folder.file(), bytes).unwrap();
-        match open(&folder.0, "test") {
+        fs::write(directory.file(), bytes).unwrap();
+        match open(&directory.0, "test") {
             Err(error) => {
                 assert_eq!(error.code(), "ERR_HEARSAY_STORAGE");
                 found += 1;
@@ -220,37 +220,37 @@ fn damage_anywhere_is_found_or_harmless() {
 
 #[test]
 fn a_batch_holds_only_where_it_was_written() {
-    let folder = Folder::new("moved");
-    let mut store = open(&folder.0, "test").unwrap();
+    let directory = TempDir::new("moved");
+    let mut store = open(&directory.0, "test").unwrap();
     for turn in 0..3 {
         store.write(&[own(turn)]).unwrap();
     }
     drop(store);
-    let mut bytes = fs::read(folder.file()).unwrap();
+    let mut bytes = fs::read(directory.file()).unwrap();
     let batch = (bytes.len() - FIRST_BATCH_AT) / 3;
     bytes[FIRST_BATCH_AT..].rotate_left(batch);
-    fs::write(folder.file(), bytes).unwrap();
-    assert!(refusal(&folder, "test").contains(&format!("the batch at byte {FIRST_BATCH_AT}")));
+    fs::write(directory.file(), bytes).unwrap();
+    assert!(open_error(&directory, "test").contains(&format!("the batch at byte {FIRST_BATCH_AT}")));
 }
 
 #[test]
 fn a_folder_that_cannot_be_made_is_refused() {
-    let folder = Folder::new("blocked");
-    fs::write(&folder.0, b"a file").unwrap();
-    let error = open(&folder.0.join("below"), "test").err().unwrap();
+    let directory = TempDir::new("blocked");
+    fs::write(&directory.0, b"a file").unwrap();
+    let error = open(&directory.0.join("below"), "test").err().unwrap();
     assert!(matches!(&error, Error::Storage { .. }), "{error}");
     assert!(error.to_string().starts_with("storage: "), "{error}");
-    fs::remove_file(&folder.0).unwrap();
+    fs::remove_file(&directory.0).unwrap();
 }
 
-pub(super) fn on(disk: &Disk) -> DiskStore {
+fn store_on(disk: &Disk) -> DiskStore {
     DiskStore::open(PathBuf::from("disk"), "test", Box::new(disk.clone())).unwrap()
 }
 
 #[test]
 fn a_full_disk_loses_nothing_and_works_again_when_there_is_room() {
     let disk = Disk::default();
-    let mut store = on(&disk);
+    let mut store = store_on(&disk);
     store.write(&[entry(1, b"old", None)]).unwrap();
     disk.fill(true);
     let failure = store.write(&[entry(1, b"new", None), entry(2, b"new", None)]).unwrap_err();
@@ -264,7 +264,7 @@ fn a_full_disk_loses_nothing_and_works_again_when_there_is_room() {
 
 /// Records the storage failures and log records that a member reports.
 #[derive(Default)]
-pub(super) struct StorageReports(Mutex<Vec<Option<String>>>, Mutex<Vec<LogRecord>>);
+struct StorageReports(Mutex<Vec<Option<String>>>, Mutex<Vec<LogRecord>>);
 
 impl Listener for StorageReports {
     fn event(&self, event: Event) {
@@ -284,17 +284,17 @@ fn write(handle: &crate::Handle, key: &[u8], value: &[u8]) {
 #[tokio::test]
 async fn a_member_whose_disk_fails_lives_on_and_saves_again_when_it_can() {
     let disk = Disk::default();
-    let store = on(&disk);
+    let store = store_on(&disk);
     let reports = Arc::new(StorageReports::default());
     let handle = crate::start::start_on(Options::new("a"), reports.clone(), Some(store)).await.unwrap();
     write(&handle, b"k", b"1");
-    assert!(handle.flush(SOON).await.unwrap());
+    assert!(handle.flush(FLUSH_TIMEOUT).await.unwrap());
     disk.fill(true);
     write(&handle, b"k", b"2");
-    let error = handle.flush(SOON).await.unwrap_err();
+    let error = handle.flush(FLUSH_TIMEOUT).await.unwrap_err();
     assert_eq!(error.code(), "ERR_HEARSAY_STORAGE", "{error}");
     write(&handle, b"l", b"1");
-    assert_eq!(handle.flush(SOON).await.unwrap_err().code(), "ERR_HEARSAY_STORAGE");
+    assert_eq!(handle.flush(FLUSH_TIMEOUT).await.unwrap_err().code(), "ERR_HEARSAY_STORAGE");
     assert_eq!(
         &*handle.read(|gossip, now| gossip.get(now, b"k")).unwrap().unwrap().value,
         b"2",
@@ -308,7 +308,7 @@ async fn a_member_whose_disk_fails_lives_on_and_saves_again_when_it_can() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     write(&handle, b"m", b"1");
-    assert!(handle.flush(SOON).await.unwrap());
+    assert!(handle.flush(FLUSH_TIMEOUT).await.unwrap());
     handle.stop().await;
     assert!(reports.1.lock().unwrap().is_empty(), "all is saved");
     let reports = reports.0.lock().unwrap();
@@ -318,7 +318,7 @@ async fn a_member_whose_disk_fails_lives_on_and_saves_again_when_it_can() {
 #[tokio::test]
 async fn a_member_that_stops_with_unsaved_writes_says_so() {
     let disk = Disk::default();
-    let store = on(&disk);
+    let store = store_on(&disk);
     let reports = Arc::new(StorageReports::default());
     let handle = crate::start::start_on(Options::new("a"), reports.clone(), Some(store)).await.unwrap();
     disk.fill(true);
@@ -332,39 +332,39 @@ async fn a_member_that_stops_with_unsaved_writes_says_so() {
 #[tokio::test]
 async fn what_ended_while_a_member_was_away_keeps_no_flush_waiting() {
     let disk = Disk::default();
-    let mut store = on(&disk);
+    let mut store = store_on(&disk);
     store.write(&[entry(1, b"over long ago", Some(10))]).unwrap();
-    let told = Arc::new(StorageReports::default());
-    let handle = crate::start::start_on(Options::new("a"), told, Some(store)).await.unwrap();
+    let reports = Arc::new(StorageReports::default());
+    let handle = crate::start::start_on(Options::new("a"), reports, Some(store)).await.unwrap();
     assert!(handle.flush(Duration::ZERO).await.unwrap(), "all is on the disk already");
     handle.stop().await;
 }
 
 #[test]
 fn damage_found_by_a_rewriting_is_told() {
-    let folder = Folder::new("rot");
-    let mut store = open(&folder.0, "test").unwrap();
+    let directory = TempDir::new("rot");
+    let mut store = open(&directory.0, "test").unwrap();
     let write = |store: &mut DiskStore, turn: u64| store.write(&[entry(turn % 20, &[7; 100_000], None)]);
     (0..20).for_each(|turn| write(&mut store, turn).unwrap());
-    let mut bytes = fs::read(folder.file()).unwrap();
+    let mut bytes = fs::read(directory.file()).unwrap();
     bytes[50_000] ^= 1;
-    fs::write(folder.file(), bytes).unwrap();
+    fs::write(directory.file(), bytes).unwrap();
     let failure = (0..200).find_map(|turn| write(&mut store, turn).err()).unwrap();
     assert!(failure.0.contains("damaged"), "{failure:?}");
 }
 
 #[test]
 fn what_a_crash_left_of_a_rewriting_does_no_harm() {
-    let folder = Folder::new("next");
-    fs::create_dir_all(&folder.0).unwrap();
-    fs::write(folder.0.join(NEXT), vec![7; 100_000]).unwrap();
-    let mut store = open(&folder.0, "test").unwrap();
+    let directory = TempDir::new("next");
+    fs::create_dir_all(&directory.0).unwrap();
+    fs::write(directory.0.join(NEXT), vec![7; 100_000]).unwrap();
+    let mut store = open(&directory.0, "test").unwrap();
     store.write(&[own(1)]).unwrap();
-    assert_eq!(fs::metadata(folder.file()).unwrap().len() as usize, FIRST_BATCH_AT + 12 + 7 + 40 + 1);
+    assert_eq!(fs::metadata(directory.file()).unwrap().len() as usize, FIRST_BATCH_AT + 12 + 7 + 40 + 1);
     drop(store);
-    fs::write(folder.0.join(NEXT), vec![7; 100_000]).unwrap();
-    assert_eq!(rows(&mut open(&folder.0, "test").unwrap()), [own(1)]);
-    assert!(!folder.0.join(NEXT).exists());
+    fs::write(directory.0.join(NEXT), vec![7; 100_000]).unwrap();
+    assert_eq!(rows(&mut open(&directory.0, "test").unwrap()), [own(1)]);
+    assert!(!directory.0.join(NEXT).exists());
 }
 
 #[test]
@@ -373,35 +373,35 @@ fn a_row_that_is_none_is_damage() {
         let lengths = [&(key.len() as u16).to_le_bytes()[..], &(value.len() as u32).to_le_bytes()].concat();
         [&[tag][..], &lengths, key, value].concat()
     };
-    let place = 7_u64.to_le_bytes();
+    let key_hash = 7_u64.to_le_bytes();
     let entry = |flags: u8, rest: &[u8]| [&[0; 16][..], &[flags], rest].concat();
     let known = |liveness: u8, family: u8, rest: &[u8]| [&[0; 24][..], &[liveness, family], rest].concat();
     let good = [
-        row(4, &place, &entry(0, b"\x01\0kv")),
-        row(4, &place, &entry(1, b"\x01\0k")),
+        row(4, &key_hash, &entry(0, b"\x01\0kv")),
+        row(4, &key_hash, &entry(1, b"\x01\0k")),
         row(3, b"b", &known(Liveness::Dead as u8, 4, &[0; 6])),
-        row(6, &place, &[]),
+        row(6, &key_hash, &[]),
     ];
     let bad = [
-        ("a tag", row(7, &place, &[])),
-        ("a key's length", row(4, &place[..7], &entry(0, b"\x01\0kv"))),
+        ("a tag", row(7, &key_hash, &[])),
+        ("a key's length", row(4, &key_hash[..7], &entry(0, b"\x01\0kv"))),
         ("an own row with a key", row(1, b"x", &[0; 41])),
         ("an own row without a name", row(1, &[], &[0; 40])),
-        ("flags", row(4, &place, &entry(4, b"\x01\0kv"))),
-        ("a tombstone with a value", row(4, &place, &entry(1, b"\x01\0kv"))),
-        ("an entry without a key", row(4, &place, &entry(0, b"\0\0v"))),
-        ("an entry cut short", row(4, &place, &[0; 16])),
+        ("flags", row(4, &key_hash, &entry(4, b"\x01\0kv"))),
+        ("a tombstone with a value", row(4, &key_hash, &entry(1, b"\x01\0kv"))),
+        ("an entry without a key", row(4, &key_hash, &entry(0, b"\0\0v"))),
+        ("an entry cut short", row(4, &key_hash, &[0; 16])),
         ("a liveness", row(3, b"b", &known(9, 4, &[0; 6]))),
         ("a family", row(3, b"b", &known(Liveness::Dead as u8, 5, &[0; 6]))),
         ("more than a member", row(3, b"b", &known(Liveness::Dead as u8, 4, &[0; 7]))),
         ("a member without a name", row(3, b"", &known(Liveness::Dead as u8, 4, &[0; 6]))),
         ("half a second", row(2, &[], &[0; 11])),
-        ("a removal cut short", row(6, &place[..7], &[])),
-        ("more than its body", row(4, &place, &[0; 30])[..20].to_vec()),
+        ("a removal cut short", row(6, &key_hash[..7], &[])),
+        ("more than its body", row(4, &key_hash, &[0; 30])[..20].to_vec()),
     ];
     let read = |body: &[u8]| {
         let disk = Disk::default();
-        let mut store = on(&disk);
+        let mut store = store_on(&disk);
         store.log().unwrap().append(body).unwrap();
         drop(store);
         let opened = DiskStore::open(PathBuf::from("disk"), "test", Box::new(disk));
