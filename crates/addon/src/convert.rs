@@ -278,7 +278,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn millis_takes_what_javascript_may_give() {
+    fn millis_accepts_fractions_and_maps_invalid_numbers_to_zero() {
         assert_eq!(millis(1.5), Duration::from_micros(1500));
         assert_eq!(millis(-1.0), Duration::ZERO);
         assert_eq!(millis(f64::NAN), Duration::ZERO);

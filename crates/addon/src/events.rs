@@ -496,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn one_wake_until_all_is_drained() {
+    fn javascript_is_woken_once_until_the_queue_is_drained() {
         let queue = EventQueue::default();
         assert_eq!(queue.event(Event::LeaveEnded), Wake::Now);
         assert_eq!(queue.event(Event::Rejoined { dropped: 3 }), Wake::No);
@@ -509,7 +509,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_ring_counts_what_it_drops_but_never_control_events() {
+    fn a_full_queue_drops_and_counts_events_but_keeps_control_events() {
         let queue = EventQueue::default();
         for _ in 0..EVENTS_MAX + 10 {
             let _ = queue.event(Event::Rejoined { dropped: 1 });
@@ -572,7 +572,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_that_find_no_room_are_counted_and_answers_say_so() {
+    fn a_full_queue_counts_dropped_messages_and_marks_answers_as_lost() {
         let queue = EventQueue::default();
         let payload = || hearsay_proto::output::Payload::new(Arc::from(&b"payload"[..]), 3);
         for _ in 0..EVENTS_MAX + 5 {
@@ -595,7 +595,7 @@ mod tests {
     }
 
     #[test]
-    fn mail_waits_for_a_slow_reader_and_takes_no_room_from_other_events() {
+    fn reliable_messages_have_their_own_queue_limit() {
         let queue = EventQueue::default();
         let reliable = |bytes: usize| Event::DirectReceived {
             from: Arc::from("m1"),
@@ -615,7 +615,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_longer_than_the_buffer_says_what_it_needs() {
+    fn drain_reports_the_size_of_an_event_that_does_not_fit() {
         let queue = EventQueue::default();
         queue.watch("");
         let _ = queue.event(change("k", &vec![7; 1 << 20]));
@@ -626,7 +626,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_ring_takes_nothing() {
+    fn a_closed_queue_discards_events() {
         let queue = EventQueue::default();
         let _ = queue.event(Event::LeaveEnded);
         queue.close();

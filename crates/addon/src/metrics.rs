@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_dropped_anywhere_meets_under_one_name() {
+    fn drop_counters_of_the_engine_and_the_sockets_are_summed() {
         let mut m = Metrics::default();
         m.protocol.traffic.dropped_label = 2;
         m.host.dropped_label = 3;

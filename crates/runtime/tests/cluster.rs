@@ -112,7 +112,7 @@ async fn stop(members: Vec<Member>) {
 }
 
 #[tokio::test]
-async fn five_members_join_and_a_key_reaches_all_sealed_and_unsealed() {
+async fn writes_and_deletes_replicate_with_and_without_encryption() {
     for keys in [&[][..], &[KEY]] {
         let members = cluster(5, keys).await;
         for m in &members {
@@ -139,7 +139,7 @@ async fn five_members_join_and_a_key_reaches_all_sealed_and_unsealed() {
 }
 
 #[tokio::test]
-async fn a_crash_is_found_and_a_leave_is_told_from_it() {
+async fn peers_distinguish_a_crash_from_a_leave() {
     let mut members = cluster(5, &[KEY]).await;
     let crashed = members.pop().unwrap();
     crashed.handle.stop().await;
@@ -163,7 +163,7 @@ async fn a_crash_is_found_and_a_leave_is_told_from_it() {
 }
 
 #[tokio::test]
-async fn a_cut_splits_and_a_heal_brings_members_and_keys_back() {
+async fn membership_and_state_converge_after_a_partition_heals() {
     let members = cluster(4, &[KEY]).await;
     let (left, right) = members.split_at(2);
     let addresses = |side: &[Member]| side.iter().map(|m| m.handle.local_addr()).collect::<Vec<_>>();
@@ -211,7 +211,7 @@ async fn a_large_value_travels_over_a_stream() {
 }
 
 #[tokio::test]
-async fn a_wrong_key_or_label_stays_out_and_is_counted() {
+async fn a_member_with_a_wrong_key_or_label_cannot_join_and_is_counted() {
     let members = cluster(2, &[KEY]).await;
     let mut label = options(3, &[KEY], &[&members[0]]);
     label.config.label = "other".to_owned();
@@ -258,7 +258,7 @@ async fn keys_rotate_on_a_running_cluster_and_no_write_is_lost() {
 }
 
 #[tokio::test]
-async fn seeds_that_do_not_resolve_are_told_and_new_ones_are_joined_by() {
+async fn an_unresolvable_seed_is_reported_and_set_seeds_joins_another() {
     let first = member(options(0, &[], &[])).await;
     let mut lost = options(1, &[], &[]);
     lost.seeds = vec!["no-such-name.invalid:7".to_owned()];
@@ -276,7 +276,7 @@ async fn seeds_that_do_not_resolve_are_told_and_new_ones_are_joined_by() {
 }
 
 #[tokio::test]
-async fn the_second_member_of_a_name_is_told_and_stops() {
+async fn a_duplicate_name_emits_a_conflict_and_stops_the_second_member() {
     let members = cluster(2, &[]).await;
     let double = member(options(1, &[], &[&members[0]])).await;
     until("the conflict is known", || double.recorder.has(|e| matches!(e, Event::NameConflict { .. }))).await;
@@ -286,7 +286,7 @@ async fn the_second_member_of_a_name_is_told_and_stops() {
 }
 
 #[tokio::test]
-async fn loss_and_delay_slow_a_write_and_do_not_stop_it() {
+async fn writes_replicate_despite_packet_loss_and_delay() {
     let members = cluster(4, &[KEY]).await;
     for m in &members {
         m.handle.faults().loss(0.2, 0.0);
@@ -307,7 +307,7 @@ async fn loss_and_delay_slow_a_write_and_do_not_stop_it() {
 }
 
 #[tokio::test]
-async fn writers_on_many_threads_and_the_driver_share_one_member() {
+async fn concurrent_writes_from_several_threads_replicate() {
     let members = cluster(3, &[KEY]).await;
     let writers: Vec<_> = (0..4)
         .map(|thread| {
@@ -340,7 +340,7 @@ async fn writers_on_many_threads_and_the_driver_share_one_member() {
 }
 
 #[tokio::test]
-async fn members_read_at_intervals_while_busy_and_at_once_when_it_is_quiet_again() {
+async fn writes_replicate_while_members_poll_and_after_they_stop_polling() {
     let members = cluster(3, &[KEY]).await;
     let rates =
         || members.iter().map(|m| m.handle.read(|gossip, now| gossip.records_per_second(now)).unwrap());

@@ -27,7 +27,7 @@ fn sockets() -> usize {
 
 #[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 #[tokio::test]
-async fn one_thread_while_anybody_lives_and_none_after() {
+async fn members_share_one_thread_that_exits_with_the_last_member() {
     for _ in 0..3 {
         let before = sockets();
         assert_eq!(threads(), 0);

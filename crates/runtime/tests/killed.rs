@@ -69,7 +69,7 @@ async fn a_member_that_is_killed() {
 }
 
 #[tokio::test]
-async fn the_kernel_of_a_killed_process_tells_of_its_end() {
+async fn a_killed_process_is_detected_through_its_closed_connections() {
     let one = member("one", Vec::new()).await;
     let seed = one.local_addr().to_string();
     let two = member("two", vec![seed.clone()]).await;

@@ -52,7 +52,7 @@ async fn eventually(mut ready: impl FnMut() -> bool) -> bool {
 }
 
 #[tokio::test]
-async fn two_members_start_and_stop_and_their_ports_are_free() {
+async fn stop_and_leave_are_idempotent_and_free_the_ports() {
     let (a, outcome_a) = member(Options::new("a")).await;
     let (b, outcome_b) = member(Options::new("b")).await;
     assert_ne!(a.local_addr(), b.local_addr());
@@ -72,7 +72,7 @@ async fn two_members_start_and_stop_and_their_ports_are_free() {
 }
 
 #[tokio::test]
-async fn after_a_stop_every_command_is_refused() {
+async fn every_command_fails_after_a_stop() {
     let (a, _) = member(Options::new("a")).await;
     a.stop().await;
     let codes = [
@@ -104,7 +104,7 @@ async fn a_dropped_handle_stops_its_member() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_is_refused_with_a_code_and_a_path() {
+async fn start_rejects_invalid_options_with_a_code_and_the_option_name() {
     let (a, _) = member(Options::new("a")).await;
     type Change<'a> = &'a dyn Fn(&mut Options);
     let with = |f: Change<'_>| {
@@ -156,7 +156,7 @@ async fn a_member_on_loopback_shares_the_port_of_a_member_on_all_interfaces() {
 }
 
 #[tokio::test]
-async fn a_panic_in_the_state_machine_ends_the_member_and_nothing_else() {
+async fn a_panic_in_the_engine_stops_only_that_member() {
     let (a, outcome) = member(Options::new("a")).await;
     let (b, _) = member(Options::new("b")).await;
     let error = a.update(|_, _| panic!("invariant broken")).unwrap_err();
@@ -168,7 +168,7 @@ async fn a_panic_in_the_state_machine_ends_the_member_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn noise_from_outside_is_counted_and_harms_nobody() {
+async fn garbage_datagrams_are_counted_and_get_no_response() {
     let mut options = Options::new("a");
     options.keys = vec![[3; 32]];
     let (a, _) = member(options).await;
@@ -190,7 +190,7 @@ async fn noise_from_outside_is_counted_and_harms_nobody() {
 }
 
 #[tokio::test]
-async fn the_advertised_address_is_the_option_the_bound_one_or_that_of_an_interface() {
+async fn the_advertised_address_comes_from_the_option_the_socket_or_an_interface() {
     let (a, _) = member(Options::new("a")).await;
     let of = |handle: &Handle| handle.read(|gossip, _| gossip.me()).unwrap().map(|me| me.address());
     let mut options = Options::new("b");

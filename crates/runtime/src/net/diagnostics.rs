@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn packets_that_do_not_open_are_a_spell_that_ends_and_hold_no_memory() {
+    fn mismatches_are_reported_above_a_threshold_stay_bounded_and_expire() {
         let (diagnostics, start) = (SocketDiagnostics::default(), Instant::now());
         diagnostics.record_mismatch(start, address(1), Mismatch::Key);
         diagnostics.record_mismatch(start, address(1), Mismatch::Key);
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn streams_that_fail_are_told_until_one_connects() {
+    fn failing_peers_are_reported_until_a_stream_connects() {
         let (diagnostics, start) = (SocketDiagnostics::default(), Instant::now());
         diagnostics.record_connect(start, address(1), false);
         assert!(diagnostics.failing_peers(start + FAILING_TIMEOUT).is_empty(), "one may be chance");
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn overload_is_told_when_it_lasts_and_ends_a_minute_after_it() {
+    fn sustained_overload_is_reported_and_clears_within_a_minute() {
         let diagnostics = SocketDiagnostics::default();
         for dropped in [0, 0, 50, 50] {
             diagnostics.sample(dropped);

@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn cut_drops_one_address_and_heal_ends_it() {
+    fn cut_drops_the_datagrams_of_one_address_until_heal() {
         let faults = Faults::default();
         assert!(!faults.is_active());
         faults.cut([address(1)]);
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn loss_has_its_rate_on_its_way_only_and_repeats_with_the_seed() {
+    fn loss_applies_its_rate_to_one_direction_and_is_deterministic() {
         let run = |seed| {
             let faults = Faults::default();
             faults.lock().random = seed;
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_pays_for_loss_with_time_and_never_more_than_the_most() {
+    fn loss_delays_frames_up_to_the_retransmission_limit() {
         let faults = Faults::default();
         faults.delay(Duration::from_millis(30), Duration::ZERO);
         assert_eq!(faults.frame_delay(Direction::Out), Duration::from_millis(30));

@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn parses_names_and_addresses_and_names_what_is_wrong() {
+    fn parse_accepts_names_and_addresses_and_quotes_invalid_input() {
         for good in ["a:1", "hearsay.default.svc:7946", "10.0.0.5:65535", "[::1]:7946", "a_b-c.d:0"] {
             assert_eq!(Target::parse(good).unwrap().to_string(), good);
         }
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn resolves_in_order_and_says_why_not() {
+    async fn resolve_seeds_keeps_the_order_and_explains_failures() {
         let seeds = ["localhost:7", "127.0.0.2:8", "nonsense", "[::1]:7"];
         let seeds: Vec<String> = seeds.iter().map(|s| (*s).to_owned()).collect();
         let found = resolve_seeds(&seeds, SOON, local()).await;
@@ -269,7 +269,7 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn a_name_without_address_differs_from_a_name_service_that_fails() {
+    fn a_negative_dns_response_is_not_a_lookup_failure() {
         let is_negative_response = |code| is_negative_response(&LookupError::new(code));
         assert!(is_negative_response(libc::EAI_NONAME) && is_negative_response(libc::EAI_NODATA));
         assert!(
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_of_the_member_itself_becomes_loopback() {
+    async fn resolve_seeds_maps_own_addresses_to_loopback() {
         let seeds = ["127.0.1.1:9", "127.0.0.1:9", "127.0.0.1:10"].map(str::to_owned);
         let found = resolve_seeds(&seeds, SOON, "0.0.0.0:9".parse().unwrap()).await;
         let found: Vec<String> = found.iter().map(|s| s.addresses.as_ref().unwrap()[0].to_string()).collect();
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn lookups_that_hang_hold_up_other_names_and_nothing_else() {
+    async fn hanging_lookups_block_only_other_lookups() {
         let all = LOOKUPS.acquire_many(LOOKUPS_MAX as u32).await.unwrap();
         let name = Target::parse("localhost:1").unwrap();
         let error = name.resolve(Duration::from_millis(20)).await.unwrap_err();

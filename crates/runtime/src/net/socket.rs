@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn binds_both_on_one_port_and_refuses_one_in_use() {
+    fn bind_uses_one_port_for_udp_and_tcp_and_fails_if_it_is_in_use() {
         let first = bind(loopback(0)).unwrap();
         assert_eq!(first.tcp.local_addr().unwrap(), first.local);
         assert!(first.receive_buffer_bytes > 0 && first.send_buffer_bytes > 0);
@@ -369,14 +369,14 @@ mod tests {
     }
 
     #[test]
-    fn a_port_taken_for_tcp_only_is_refused_too() {
+    fn bind_fails_if_only_the_tcp_port_is_in_use() {
         let tcp = std::net::TcpListener::bind(loopback(0)).unwrap();
         let error = bind(tcp.local_addr().unwrap()).err().unwrap();
         assert_eq!(error.code(), "ERR_HEARSAY_BIND");
     }
 
     #[test]
-    fn a_listener_on_all_interfaces_keeps_its_port_on_loopback() {
+    fn binding_loopback_fails_if_a_wildcard_listener_has_the_port() {
         let tcp = std::net::TcpListener::bind("0.0.0.0:0").unwrap();
         let address = loopback(tcp.local_addr().unwrap().port());
         assert!(has_listener(address).unwrap());
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listener_on_loopback_keeps_its_port_from_the_wildcard_address() {
+    fn binding_the_wildcard_fails_if_a_loopback_listener_has_the_port() {
         let tcp = std::net::TcpListener::bind(loopback(0)).unwrap();
         let address = SocketAddr::from(([0, 0, 0, 0], tcp.local_addr().unwrap().port()));
         assert!(has_listener(address).unwrap());
@@ -401,7 +401,7 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn the_kernel_tells_its_drops() {
+    fn receive_buffer_overflows_are_counted() {
         let sockets = bind(loopback(0)).unwrap();
         assert_eq!(drops::of(&sockets.udp), Some(0));
         SockRef::from(&sockets.udp).set_recv_buffer_size(4_096).unwrap();

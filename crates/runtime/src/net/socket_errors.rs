@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_grow_to_a_second_and_end() {
+    fn pauses_double_up_to_a_second_until_the_socket_is_declared_broken() {
         let (mut pause, mut now, mut pauses) = (SocketErrors::default(), Instant::now(), Vec::new());
         for _ in 0..TRIES_MAX - 1 {
             let (length, is_broken) = fail_until_paused(&mut pause, now);
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn one_datagram_makes_up_for_all_errors() {
+    fn a_successful_read_resets_the_backoff() {
         let (mut pause, now) = (SocketErrors::default(), Instant::now());
         for _ in 0..3 * TRIES_MAX {
             assert_eq!(fail_until_paused(&mut pause, now), (BACKOFF.first(), false));

@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_steady_workload_discards_nothing_and_a_shrinking_heap_all_but_the_spare_blocks() {
+    fn pages_are_discarded_only_beyond_the_spare_limit() {
         let (allocator, block) = (Discarding::new(), 16 << 10);
         for _ in 0..1_000 {
             allocator.record_allocation(block);

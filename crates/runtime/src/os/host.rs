@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_boot_id_names_no_host() {
+    fn an_empty_boot_id_has_no_hash() {
         assert_eq!(hash_of("\n"), None);
         assert_eq!(hash_of("7e0c\n"), hash_of("7e0c"));
         assert_ne!(hash_of("7e0c"), hash_of("7e0d"));

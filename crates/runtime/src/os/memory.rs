@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_memory_is_read_less_often_only_if_the_store_is_idle_and_half_of_it_is_free() {
+    fn readings_are_cached_longer_while_the_store_is_idle_and_half_the_memory_is_free() {
         let used = |used| Some(Memory { limit: 100, used });
         let seconds = |is_idle| [None, used(50), used(51)].map(|memory| cache_ttl(memory, is_idle).as_secs());
         assert_eq!((seconds(false), seconds(true)), ([10, 2, 2], [60, 12, 2]));
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tightest_group_counts_in_both_versions_and_files_in_the_cache_do_not() {
+    fn tightest_reads_cgroup_v1_and_v2_and_excludes_the_page_cache() {
         let root = std::env::temp_dir().join(format!("hearsay-memory-{}", std::process::id()));
         let stat =
             "anon 5\ninactive_file 100\nactive_file 50\ntotal_inactive_file 100\ntotal_active_file 50\n";
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_of_few_bytes_count_with_what_they_need() {
+    fn small_entries_trigger_a_check_through_their_overhead() {
         *lock(&LAST_READING) = None;
         for _ in 0..=CHECK_BYTES / ENTRY_BYTES {
             // The result is irrelevant: the test machine itself may be low on memory.
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_told_before_keys_are_refused() {
+    fn memory_is_reported_as_low_before_it_is_exhausted() {
         let at = |limit: u64, used: u64| {
             let memory = Memory { limit: limit << 20, used: used << 20 };
             (memory.is_low(), memory.is_out())

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn rings_at_its_time_and_not_before_however_often_it_is_set() {
+    async fn the_timer_fires_at_its_deadline_after_being_reset() {
         let (origin, mut deadline_timer) = (Instant::now(), DeadlineTimer::default());
         for ms in [500, 300, 20] {
             let early = tokio::time::timeout(

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_defragmentation_begins_each_time_that_the_store_has_halved() {
+    fn a_defragmentation_starts_whenever_the_store_halves() {
         let mut schedule = TrimSchedule::default();
         let begun = [0, 400, 300, 201, 200, 200, 101, 100].map(|mib: usize| {
             schedule.plan_defragmentation(HeapUse { bytes: mib << 20, peak_bytes: mib << 20 });

@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn only_whole_chunks_of_this_cluster_open() {
+    fn open_rejects_corrupt_truncated_and_foreign_chunks() {
         for keys in [&[][..], &[A][..]] {
             let (one, two) = (ChunkSealer::new("x", keys, HOUR), ChunkSealer::new("x", keys, HOUR));
             let bytes = sealed(&one, 5);
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_said_before_a_key_went_still_opens_while_it_is_kept() {
+    fn a_removed_key_opens_chunks_during_the_retention() {
         let (old, new) = (ChunkSealer::new("x", &[A], HOUR), ChunkSealer::new("x", &[A, B], HOUR));
         let before = sealed(&old, 1);
         new.set_keys(&[B]);
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_key_opens_no_chunk_after_the_retention_even_if_it_opened_one_before() {
+    fn a_removed_key_is_not_cached_beyond_the_retention() {
         let (old, mut new) = (ChunkSealer::new("x", &[A], HOUR), ChunkSealer::new("x", &[A], HOUR));
         assert!(opens(&new, &name(1), &sealed(&old, 1)));
         new.set_keys(&[B]);
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn digests_are_needed_once_a_member_holds_chunks_of_another_key_than_its_primary_one() {
+    fn needs_digests_after_a_rotation_or_a_chunk_under_a_secondary_key() {
         let (sender, relay) = (ChunkSealer::new("x", &[A], HOUR), ChunkSealer::new("x", &[B, A], HOUR));
         sender.set_keys(&[A, B]);
         assert!(!sender.needs_digests() && !relay.needs_digests());

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn encrypts_as_other_libraries_do() {
+    fn encrypt_matches_the_node_js_test_vector() {
         // Produced by Node.js's `chacha20-poly1305`, with a nonce of 7 followed by eleven zero bytes.
         let sealed = "068ef822914d0c8c8cf12008f7d88f41ff33d446 466cad35fdc99dc4bb94e8ee55a9c3fb";
         let mut text = [5; 20];
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_same_key_counter_and_context_decrypt() {
+    fn try_decrypt_requires_the_same_key_counter_and_aad() {
         let (cipher, other) = (Cipher::new(&[1; 32]), Cipher::new(&[2; 32]));
         let text = [5; 100];
         let mut sealed = text;

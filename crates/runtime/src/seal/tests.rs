@@ -27,7 +27,7 @@ fn opened(by: &Sealer, sealed: &[u8]) -> Result<Vec<u8>, DropCause> {
 }
 
 #[test]
-fn datagrams_survive_with_the_overhead_stated() {
+fn datagrams_round_trip_with_the_stated_overhead() {
     for keys in [&[][..], &[KEY], &[KEY, OTHER]] {
         for body in [0, 1, 63, 64, 1_376] {
             let message = plain(9, &vec![0x5a; body]);
@@ -45,7 +45,7 @@ fn datagrams_survive_with_the_overhead_stated() {
 }
 
 #[test]
-fn every_flipped_bit_is_found() {
+fn open_detects_every_flipped_bit() {
     for keys in [&[][..], &[KEY]] {
         let (a, b) = (sealer("x", keys), sealer("x", keys));
         let wire = sealed(&a, &plain(9, b"body"));
@@ -64,7 +64,7 @@ fn every_flipped_bit_is_found() {
 }
 
 #[test]
-fn every_truncation_and_extension_is_found() {
+fn open_rejects_truncated_and_extended_datagrams() {
     for keys in [&[][..], &[KEY]] {
         let (a, b) = (sealer("x", keys), sealer("x", keys));
         let wire = sealed(&a, &plain(9, b"a longer body"));
@@ -79,7 +79,7 @@ fn every_truncation_and_extension_is_found() {
 }
 
 #[test]
-fn another_key_another_label_and_no_key_stay_out() {
+fn open_rejects_a_wrong_key_a_wrong_label_and_a_missing_key() {
     let message = plain(9, &[5; 64]);
     let wire = sealed(&sealer("x", &[KEY]), &message);
     assert_eq!(opened(&sealer("x", &[OTHER]), &wire), Err(DropCause::Unauthentic));
@@ -91,7 +91,7 @@ fn another_key_another_label_and_no_key_stay_out() {
 }
 
 #[test]
-fn the_whole_label_counts_where_its_hash_in_the_header_is_the_same() {
+fn open_rejects_another_label_with_the_same_header_hash() {
     for keys in [&[][..], &[KEY]] {
         let mut wire = sealed(&sealer("y", keys), &plain(9, b"body"));
         wire[2..4].copy_from_slice(&wire::label_hash("x").to_le_bytes());
@@ -100,7 +100,7 @@ fn the_whole_label_counts_where_its_hash_in_the_header_is_the_same() {
 }
 
 #[test]
-fn a_replay_is_dropped_and_disorder_within_the_window_is_not() {
+fn open_rejects_replays_but_accepts_reordering_within_the_window() {
     let (a, b) = (sealer("x", &[KEY]), sealer("x", &[KEY]));
     let wires: Vec<_> = (0..1_100u32).map(|i| sealed(&a, &plain(9, &i.to_le_bytes()))).collect();
     assert!(opened(&b, &wires[1_099]).is_ok());
@@ -134,7 +134,7 @@ fn a_bound_datagram_opens_only_at_its_receiver() {
 }
 
 #[test]
-fn windows_are_per_sender_and_survive_new_keys() {
+fn replay_windows_are_per_sender_and_survive_a_rotation() {
     let (a, b) = (sealer("x", &[KEY]), sealer("x", &[KEY]));
     let first = sealed(&a, &plain(1, b""));
     assert!(opened(&b, &first).is_ok());
@@ -147,7 +147,7 @@ fn windows_are_per_sender_and_survive_new_keys() {
 }
 
 #[test]
-fn no_counter_is_used_twice_whatever_the_key_and_id() {
+fn seal_never_reuses_a_nonce_across_keys_and_ids() {
     let a = sealer("x", &[KEY]);
     let mut seen = std::collections::BTreeSet::new();
     for id in [1, 2, 1, 1, 3] {
@@ -162,7 +162,7 @@ fn no_counter_is_used_twice_whatever_the_key_and_id() {
 }
 
 #[test]
-fn a_sender_without_id_can_not_seal_nor_be_heard() {
+fn seal_and_open_reject_sender_id_zero() {
     let a = sealer("x", &[KEY]);
     assert_eq!(a.seal(&plain(0, b""), &mut Vec::new()), Err(Unsealable));
     let mut wire = sealed(&a, &plain(1, b""));
@@ -172,7 +172,7 @@ fn a_sender_without_id_can_not_seal_nor_be_heard() {
 }
 
 #[test]
-fn keys_rotate_in_three_rounds_and_nothing_is_lost_between_neighbours() {
+fn a_rotation_in_three_rounds_drops_no_datagram() {
     let rounds = [&[KEY][..], &[KEY, OTHER], &[OTHER, KEY], &[OTHER]];
     let (a, b) = (sealer("x", rounds[0]), sealer("x", rounds[0]));
     let both = || {
@@ -190,7 +190,7 @@ fn keys_rotate_in_three_rounds_and_nothing_is_lost_between_neighbours() {
 }
 
 #[test]
-fn rings_that_make_no_sense_are_refused() {
+fn invalid_key_rings_are_rejected() {
     let refused = |keys: &[[u8; 32]]| Sealer::new("x", keys, 0, 1).err().map(|e| e.code());
     assert_eq!(refused(&[[0; 32]]), Some("ERR_HEARSAY_KEYS"));
     assert_eq!(refused(&[KEY; 17]), Some("ERR_HEARSAY_KEYS"));
@@ -199,7 +199,7 @@ fn rings_that_make_no_sense_are_refused() {
 }
 
 #[test]
-fn the_table_of_senders_is_bounded_and_keeps_those_heard() {
+fn the_sender_cache_is_bounded_and_keeps_active_senders() {
     let b = Sealer::new("x", &[KEY], 0, 10).unwrap();
     let a = sealer("x", &[KEY]);
     let first = sealed(&a, &plain(1, b""));
@@ -240,7 +240,7 @@ fn sessions(opener: &Sealer, acceptor: &Sealer) -> (Session, Session) {
 }
 
 #[test]
-fn frames_go_both_ways_under_any_key_of_the_acceptor() {
+fn frames_round_trip_under_a_secondary_key_of_the_acceptor() {
     let (a, b) = (sealer("x", &[KEY]), sealer("x", &[OTHER, KEY]));
     let (mut one, mut two) = sessions(&a, &b);
     assert_eq!((one.opener.id, two.opener.id), (2, 1));
@@ -258,7 +258,7 @@ fn frames_go_both_ways_under_any_key_of_the_acceptor() {
 }
 
 #[test]
-fn frames_repeated_left_out_reflected_or_damaged_are_refused() {
+fn open_frame_rejects_replayed_skipped_reflected_and_corrupt_frames() {
     let (a, b) = (sealer("x", &[KEY]), sealer("x", &[KEY]));
     let (mut one, Session { opener: mut into, .. }) = sessions(&a, &b);
     let wires: Vec<_> = (0..3u8).map(|i| frame(&a, &mut one.sealer, &plain(1, &[i]))).collect();
@@ -336,7 +336,7 @@ fn every_byte_of_a_handshake_is_authenticated() {
 }
 
 #[test]
-fn a_stream_stops_with_the_removal_of_its_key_and_stays_closed() {
+fn a_stream_stays_closed_when_its_removed_key_is_reinstalled() {
     let (a, b) = (sealer("x", &[KEY]), sealer("x", &[KEY]));
     let (mut one, mut two) = sessions(&a, &b);
     let keys = StreamKeys::new(&two.sealer, Some(&two.opener));

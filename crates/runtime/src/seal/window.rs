@@ -58,7 +58,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn agrees_with_a_set_over_random_walks() {
+    fn window_matches_a_set_on_random_counters() {
         for start in [0u64, 63, 64, 1_000_000, 1 << 60] {
             let (mut window, mut seen, mut largest) = (Window::default(), BTreeSet::new(), start);
             let mut random = start.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;

@@ -266,7 +266,7 @@ mod tests {
     /// Substitutes a TCP listener with a pending connection for the UDP socket. It is always readable, and
     /// every read fails.
     #[tokio::test]
-    async fn a_socket_that_only_fails_is_given_up_after_rests() {
+    async fn a_broken_socket_stops_the_member_after_backing_off() {
         let broken = TcpListener::bind("127.0.0.1:0").unwrap();
         let _waiting = TcpStream::connect(broken.local_addr().unwrap()).unwrap();
         broken.set_nonblocking(true).unwrap();

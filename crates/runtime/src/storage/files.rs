@@ -234,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_does_not_count_as_present_once_the_lock_file_was_replaced() {
+    fn has_returns_false_after_the_lock_file_is_replaced() {
         let path = std::env::temp_dir().join(format!("hearsay-replaced-lock-{}", std::process::id()));
         let Ok(directory) = Directory::lock(&path) else { panic!("cannot lock {}", path.display()) };
         drop(directory.create(FILE).unwrap());
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_refused_full_sync_is_replaced() {
+    fn full_sync_falls_back_only_if_it_is_unsupported() {
         let error = |code| Err(io::Error::from_raw_os_error(code));
         let done = |full| {
             let mut plain = false;

@@ -77,7 +77,7 @@ mod tests {
     /// Version 0.1.0 saved its votes under the creation time that the standard library reports.
     #[cfg(target_env = "gnu")]
     #[test]
-    fn the_creation_time_is_that_of_the_standard_library() {
+    fn the_creation_time_matches_the_standard_library() {
         let path = directory("std");
         let metadata = fs::File::create(path.join(LOCK)).unwrap().metadata().unwrap();
         let expected = metadata.created().ok().map(|at| at.duration_since(std::time::UNIX_EPOCH).unwrap());

@@ -199,7 +199,7 @@ mod tests {
 
     /// Other releases have stored these exact bytes.
     #[test]
-    fn the_bytes_of_rows_never_change() {
+    fn row_encoding_matches_the_stored_format() {
         let (generation, id, incarnation) = (Generation(1), MemberId(2), Incarnation(3));
         let (clock, seen, name) = (Stamp(4), Wall(5), Arc::from("api-1"));
         let own = Own { name, generation, id, incarnation, clock, seen };

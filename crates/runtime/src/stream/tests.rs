@@ -110,7 +110,7 @@ impl Endpoint {
 }
 
 #[tokio::test]
-async fn frames_of_all_sizes_go_both_ways_and_a_close_follows_what_was_sent() {
+async fn frames_of_all_sizes_round_trip_and_are_flushed_before_a_close() {
     for keys in [&[][..], &[KEY]] {
         let (mut a, mut b) = (endpoint(keys), endpoint(keys));
         let frames = a.open(2, b.address());
@@ -155,7 +155,7 @@ async fn a_frame_over_the_limit_breaks_the_stream() {
 }
 
 #[tokio::test]
-async fn outsiders_get_no_answer_and_are_counted() {
+async fn unauthenticated_peers_get_no_response_and_are_counted() {
     let (mut a, b) = (endpoint(&[[9; 32]]), endpoint(&[KEY]));
     let _frames = a.open(2, b.address());
     a.opened().await;
@@ -172,7 +172,7 @@ async fn outsiders_get_no_answer_and_are_counted() {
 }
 
 #[tokio::test]
-async fn a_silent_connection_is_dropped_and_costs_nothing_lasting() {
+async fn a_silent_connection_is_closed_after_the_handshake_timeout() {
     let b = endpoint(&[]);
     let mut raw = TcpStream::connect(b.address()).await.unwrap();
     let mut answer = [0; 1];
@@ -182,7 +182,7 @@ async fn a_silent_connection_is_dropped_and_costs_nothing_lasting() {
 }
 
 #[tokio::test]
-async fn a_cut_breaks_streams_refuses_new_ones_and_heals() {
+async fn a_partition_closes_streams_and_rejects_new_ones_until_it_heals() {
     let (mut a, mut b) = (endpoint(&[KEY]), endpoint(&[KEY]));
     let frames = a.open(2, b.address());
     a.opened().await;
@@ -213,7 +213,7 @@ async fn a_cut_breaks_streams_refuses_new_ones_and_heals() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_a_close() {
+async fn connecting_to_a_closed_port_emits_closed() {
     let (mut a, b) = (endpoint(&[]), endpoint(&[]));
     let gone = b.address();
     b.stop.send_replace(true);
@@ -224,7 +224,7 @@ async fn nobody_there_is_a_close() {
 }
 
 #[tokio::test]
-async fn a_stop_closes_what_was_accepted() {
+async fn stopping_the_acceptor_closes_its_streams() {
     let (mut a, mut b) = (endpoint(&[]), endpoint(&[]));
     let frames = a.open(2, b.address());
     a.opened().await;
@@ -238,7 +238,7 @@ async fn a_stop_closes_what_was_accepted() {
 }
 
 #[tokio::test]
-async fn a_rotation_closes_own_streams_at_the_second_round_and_accepted_ones_at_the_third() {
+async fn a_rotation_closes_outgoing_streams_in_round_two_and_incoming_ones_in_round_three() {
     const NEW: [u8; 32] = [8; 32];
     for is_opener in [true, false] {
         let (mut a, mut b) = (endpoint(&[KEY, NEW]), endpoint(&[KEY, NEW]));
@@ -260,7 +260,7 @@ async fn a_rotation_closes_own_streams_at_the_second_round_and_accepted_ones_at_
 }
 
 #[tokio::test]
-async fn idle_connections_are_evicted_and_a_member_at_the_same_address_gets_in() {
+async fn idle_connections_are_evicted_to_admit_a_member_at_the_same_address() {
     common::raise_descriptor_limit();
     let (mut a, mut b) = (endpoint(&[KEY]), endpoint(&[KEY]));
     let mut idle = Vec::new();

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_signal_wakes_whoever_waits_and_else_counts_for_the_next_wait() {
+    async fn set_wakes_the_waiter_or_is_kept_for_the_next_poll() {
         let signal = Arc::new(Signal::default());
         let set = Arc::clone(&signal);
         let wait = async || poll_fn(|context| signal.poll(context)).await;

@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn the_option_names_an_address_an_interface_or_a_network() {
+    fn parse_accepts_an_address_an_interface_or_a_network() {
         let fixed = |text: &str| Target::parse(text).map(Advertise::Fixed);
         for (text, same) in
             [("me:1", "me:1"), ("10.0.0.1", "10.0.0.1:0"), ("[::1]", "[::1]:0"), ("::1", "[::1]:0")]
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_on_this_machine_makes_nobody_advertise_loopback() {
+    fn a_loopback_seed_does_not_make_the_member_advertise_loopback() {
         let any = "0.0.0.0:4711".parse().unwrap();
         let found = find_local(&Advertise::Any, any, &[seed("127.0.0.1:1")]);
         assert!(!found.by_seed);
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn what_names_no_interface_is_refused_with_those_there_are() {
+    fn choose_rejects_an_unknown_interface_and_lists_the_available_ones() {
         let any = "0.0.0.0:4711".parse().unwrap();
         let loopback =
             choose(&Advertise::parse("127.0.0.0/8").unwrap(), "127.0.0.0/8", any, &[]).unwrap().unwrap();

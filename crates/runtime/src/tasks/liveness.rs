@@ -473,7 +473,7 @@ mod tests {
 
     #[cfg_attr(not(target_os = "linux"), ignore = "relies on how Linux refuses a datagram")]
     #[tokio::test]
-    async fn a_refusal_ends_the_wait_for_an_answer() {
+    async fn recv_or_error_returns_an_icmp_error() {
         let closed = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         // A socket connected to itself refuses datagrams like a closed one, and keeps other tests off its
@@ -486,14 +486,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_socket_that_is_ready_for_nothing_does_not_hold_the_thread() {
+    async fn spurious_readiness_does_not_block_the_thread() {
         let nothing = || Err::<usize, _>(ErrorKind::WouldBlock.into());
         let waiting = once_ready(|| std::future::ready(Ok(())), nothing);
         assert!(timeout(Duration::from_millis(20), waiting).await.is_err());
     }
 
     #[tokio::test]
-    async fn only_two_closed_ports_are_gone() {
+    async fn an_exit_requires_both_ports_to_be_closed() {
         let Sockets { udp, tcp, local, .. } = sockets();
         drop(tcp);
         assert_eq!(port_status(OTHER, local).await, PortStatus::Unknown, "datagrams still arrive");
@@ -502,7 +502,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_port_that_says_no_name_tells_nothing() {
+    async fn a_listener_that_sends_no_identity_is_inconclusive() {
         let Sockets { tcp, local, udp, .. } = sockets();
         drop(udp);
         assert_eq!(
@@ -530,7 +530,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_answers_at_a_port_names_itself() {
+    async fn a_port_check_identifies_the_listening_member() {
         let theirs = sockets();
         let shared = without_driver(&theirs, &keys());
         let id = shared.with(|gossip, _| gossip.me().unwrap().id()).unwrap();
@@ -552,7 +552,7 @@ mod tests {
     /// the machine.
     #[cfg_attr(not(target_os = "linux"), ignore = "needs the address 127.0.0.2")]
     #[tokio::test]
-    async fn a_reset_from_another_address_is_no_sign_of_an_exit() {
+    async fn a_reset_from_another_address_does_not_indicate_an_exit() {
         let shared = without_driver(&sockets(), &keys());
         let listener = TcpListener::bind("127.0.0.2:0").await.unwrap();
         let socket = connect(listener.local_addr().unwrap()).await.unwrap();
@@ -564,7 +564,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_line_ends_when_its_key_is_removed() {
+    async fn a_liveness_connection_closes_when_its_key_is_removed() {
         let theirs = sockets();
         let (acceptor, at) = (without_driver(&theirs, &keys()), theirs.local);
         let answering = tokio::spawn(async move { listening(&acceptor, theirs.tcp).await });
@@ -592,7 +592,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_opener_that_is_cancelled_in_its_handshake_says_bye() {
+    async fn an_opener_sends_bye_if_its_handshake_is_cancelled() {
         let shared = without_driver(&sockets(), &keys());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let identified = async {
@@ -608,7 +608,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_opener_that_cannot_read_the_answer_or_does_not_keep_the_line_says_bye() {
+    async fn an_opener_sends_bye_if_authentication_fails_or_it_drops_the_connection() {
         let shared = without_driver(&sockets(), &keys());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         for (key, is_opened) in [([4; 32], false), (keys()[0], true)] {
@@ -625,7 +625,7 @@ mod tests {
 
     #[cfg_attr(not(target_os = "linux"), ignore = "only Linux reports a close while data is unread")]
     #[tokio::test]
-    async fn a_connection_that_was_closed_before_its_handshake_was_answered_is_no_line() {
+    async fn accept_ignores_a_connection_that_closed_during_the_handshake() {
         let [opener, acceptor] = [(); 2].map(|()| without_driver(&sockets(), &keys()));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut socket = connect(listener.local_addr().unwrap()).await.unwrap();
@@ -640,7 +640,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_end_of_a_line_says_how() {
+    async fn closed_within_distinguishes_bye_eof_and_reset() {
         let shared = without_driver(&sockets(), &keys());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let at = listener.local_addr().unwrap();

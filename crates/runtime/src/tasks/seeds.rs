@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn seeds_set_before_the_first_poll_are_joined_by() {
+    async fn seeds_set_before_the_first_poll_are_resolved() {
         let sockets = crate::net::socket::bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
         let shared = crate::shared::without_driver(&sockets, &[]);
         let first_timeout = Duration::from_secs(1);

@@ -64,7 +64,7 @@ fn contents(store: &mut DiskStore) -> Contents {
 }
 
 #[test]
-fn slow_a_kill_or_loss_of_power_at_any_moment_takes_nothing_that_was_written_and_leaves_no_half() {
+fn slow_batches_are_atomic_and_durable_across_kills_and_power_failures() {
     let (mut cuts, mut unwritten, mut rewritten) = (0, 0, 0);
     for seed in 1..=60 {
         let (disk, mut random) = (Disk::default(), TestRng(seed));
@@ -109,7 +109,7 @@ fn slow_a_kill_or_loss_of_power_at_any_moment_takes_nothing_that_was_written_and
 }
 
 #[test]
-fn slow_errors_of_the_disk_now_and_then_cost_nothing() {
+fn slow_intermittent_io_errors_lose_no_data() {
     let mut failed = 0;
     for seed in 1..=40 {
         let (disk, mut random) = (Disk::default(), TestRng(seed));
@@ -140,7 +140,7 @@ fn slow_errors_of_the_disk_now_and_then_cost_nothing() {
 }
 
 #[test]
-fn a_file_does_not_grow_for_ever_and_needs_no_room_for_a_second_one() {
+fn compaction_bounds_the_file_size_and_leaves_no_temporary_file() {
     let disk = Disk::default();
     let mut store = store_on(&disk);
     store.write(&(0..100).map(|key_hash| entry(key_hash, &[1; 1_000], None)).collect::<Vec<_>>()).unwrap();
@@ -156,7 +156,7 @@ fn a_file_does_not_grow_for_ever_and_needs_no_room_for_a_second_one() {
 }
 
 #[test]
-fn damage_before_the_last_batch_is_found_also_after_a_kill() {
+fn corruption_before_the_last_batch_is_detected_after_a_kill() {
     let disk = Disk::default();
     let mut store = store_on(&disk);
     for turn in 0..3 {
@@ -181,7 +181,7 @@ fn damage_before_the_last_batch_is_found_also_after_a_kill() {
 }
 
 #[test]
-fn what_a_killed_process_left_unsynced_is_synced_before_a_mark_covers_it() {
+fn open_syncs_the_data_of_a_killed_process_before_a_mark_covers_it() {
     let disk = Disk::default();
     let mut store = store_on(&disk);
     store.write(&[own(0)]).unwrap();
@@ -203,7 +203,7 @@ fn what_a_killed_process_left_unsynced_is_synced_before_a_mark_covers_it() {
 }
 
 #[test]
-fn a_batch_whose_sync_failed_is_not_trusted_after_a_restart() {
+fn open_rewrites_a_batch_whose_sync_failed() {
     let disk = Disk::default();
     let mut store = store_on(&disk);
     store.write(&[own(0)]).unwrap();
@@ -220,7 +220,7 @@ fn a_batch_whose_sync_failed_is_not_trusted_after_a_restart() {
 }
 
 #[test]
-fn a_kill_before_a_name_is_synced_costs_nothing_later() {
+fn a_kill_before_the_directory_sync_loses_no_later_write() {
     let disk = Disk::default();
     kill(store_on(&disk));
     disk.kill();
@@ -252,7 +252,7 @@ fn rows_of_all_kinds() -> Vec<Write> {
 }
 
 #[test]
-fn slow_a_rewriting_that_fails_at_any_moment_costs_no_row() {
+fn slow_a_failed_compaction_loses_no_row() {
     for moment in 0..25 {
         let (disk, kept) = (Disk::default(), rows_of_all_kinds());
         let mut store = store_on(&disk);
@@ -272,7 +272,7 @@ fn slow_a_rewriting_that_fails_at_any_moment_costs_no_row() {
 }
 
 #[test]
-fn without_room_the_next_try_comes_a_quarter_later() {
+fn a_failed_compaction_is_retried_after_the_file_grows_by_a_quarter() {
     for moment in 0..8 {
         let disk = Disk::default();
         let mut store = store_on(&disk);
@@ -287,7 +287,7 @@ fn without_room_the_next_try_comes_a_quarter_later() {
 
 /// Injects a kill or I/O error, reopens the store, and then injects a power failure.
 #[test]
-fn a_start_after_a_kill_trusts_nothing_that_is_not_on_the_disk() {
+fn saved_writes_survive_a_kill_followed_by_a_power_failure() {
     let mut random = TestRng(0x9e37_79b9_7f4a_7c15);
     for round in 0..4_000 {
         let (first, second, is_permanent) =

@@ -140,7 +140,7 @@ async fn slow_a_constant_state_of_two_fifths_of_the_disk_can_be_overwritten_inde
 }
 
 #[tokio::test]
-async fn slow_a_directory_without_room_for_a_rewrite_takes_writes_and_recovers_when_most_keys_are_deleted() {
+async fn slow_a_disk_too_full_to_compact_accepts_writes_and_recovers_after_deletes() {
     let disk = Disk::default();
     let handle = start(&disk).await;
     (0..120).for_each(|key| set(&handle, key, 1));
@@ -218,7 +218,7 @@ fn vote(number: u64) -> Vec<Write> {
 }
 
 #[test]
-fn slow_votes_never_use_up_the_room_for_a_rewrite() {
+fn slow_votes_never_use_up_the_compaction_reserve() {
     let (_disk, mut store, batch) = nearly_full();
     store.write_within_reserve(&batch, &|_| Some(Vec::new())).unwrap_err();
     // Together they are larger than the disk.
@@ -258,7 +258,7 @@ fn nearly_full() -> (Disk, DiskStore, Vec<Write>) {
 }
 
 #[test]
-fn a_member_that_fails_during_a_rewrite_leaves_the_file_as_it_was() {
+fn a_member_failure_during_compaction_leaves_the_file_unchanged() {
     let (_disk, mut store, batch) = nearly_full();
     let waiting: Vec<Write> = (0..20).map(|key_hash| entry(key_hash, b"", None)).collect();
     let pages_left = std::cell::Cell::new(2);
@@ -269,7 +269,7 @@ fn a_member_that_fails_during_a_rewrite_leaves_the_file_as_it_was() {
 }
 
 #[test]
-fn slow_a_power_failure_on_a_full_disk_keeps_a_batch_and_all_changes_behind_it_or_none() {
+fn slow_a_full_disk_saves_a_batch_and_its_queued_changes_atomically() {
     let tombstones: Vec<Write> = (0..20).chain([99]).map(|key_hash| entry(key_hash, b"", None)).collect();
     let waiting = [values(100..102), vec![Write::NoEntry { key_hash: 20 }], tombstones.clone()].concat();
     let page = |from: usize| Some(waiting.iter().skip(from).take(10).cloned().collect());

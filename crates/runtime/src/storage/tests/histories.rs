@@ -301,7 +301,7 @@ impl World {
 }
 
 #[test]
-fn slow_what_any_run_has_flushed_is_there_at_the_next_start() {
+fn slow_flushed_writes_of_all_processes_survive_restarts() {
     let chosen = std::env::var("HEARSAY_STORAGE_SEEDS").unwrap_or_else(|_| "0..150".to_owned());
     let (first, end) = chosen.split_once("..").unwrap();
     let seeds = first.parse::<u64>().unwrap()..end.parse().unwrap();
@@ -335,7 +335,7 @@ fn leave(
 }
 
 #[test]
-fn a_folder_left_for_long_brings_no_deleted_value_back_and_keeps_what_only_it_had() {
+fn merging_a_stale_store_keeps_its_unreplicated_keys_and_resurrects_no_deleted_key() {
     let old = 100 * 24 * HOUR;
     let long_after = old + 60 * 24 * HOUR;
     let (deleted, unknown) = (entry(1, old - HOUR, 1, 10), entry(2, old + 1_000, 1, 10));
@@ -355,7 +355,7 @@ fn a_folder_left_for_long_brings_no_deleted_value_back_and_keeps_what_only_it_ha
 }
 
 #[test]
-fn a_subfolder_of_another_cluster_is_left_alone_and_a_damaged_one_is_refused() {
+fn open_skips_a_subdirectory_of_another_cluster_and_rejects_a_corrupt_one() {
     let directories = MemoryDirectories::default();
     let other = DiskStore::open(PathBuf::from("2"), "other", Box::new(directories.disk(2))).unwrap();
     drop(other);

@@ -96,7 +96,7 @@ fn open_error(directory: &TempDir, label: &str) -> String {
 }
 
 #[test]
-fn rows_come_back_as_they_were() {
+fn rows_round_trip_through_a_restart() {
     let directory = TempDir::new("rows");
     let mut store = open(&directory.0, "test").unwrap();
     assert_eq!((store.own().unwrap(), rows(&mut store)), (None, vec![]));
@@ -122,7 +122,7 @@ fn rows_come_back_as_they_were() {
 }
 
 #[test]
-fn many_rows_come_in_chunks() {
+fn read_returns_rows_in_bounded_chunks() {
     let directory = TempDir::new("chunks");
     let mut store = open(&directory.0, "test").unwrap();
     let all: Vec<Write> = (0..2_500).map(|key_hash| entry(key_hash, b"v", None)).collect();
@@ -136,7 +136,7 @@ fn many_rows_come_in_chunks() {
 }
 
 #[test]
-fn a_file_in_use_is_refused_until_it_is_closed() {
+fn open_fails_while_another_store_holds_the_lock() {
     let directory = TempDir::new("lock");
     let store = open(&directory.0, "test").unwrap();
     assert!(open_error(&directory, "test").contains("in use by another member or process"));
@@ -145,7 +145,7 @@ fn a_file_in_use_is_refused_until_it_is_closed() {
 }
 
 #[test]
-fn a_file_or_folder_that_was_removed_takes_no_more_writes() {
+fn write_fails_after_the_file_or_directory_is_deleted() {
     for whole in [false, true] {
         let directory = TempDir::new("removed");
         let mut store = open(&directory.0, "test").unwrap();
@@ -163,7 +163,7 @@ fn a_file_or_folder_that_was_removed_takes_no_more_writes() {
 }
 
 #[test]
-fn what_is_no_store_of_this_version_and_cluster_is_refused_and_left_alone() {
+fn open_rejects_foreign_files_without_modifying_them() {
     let directory = TempDir::new("foreign");
     let mut store = open(&directory.0, "test").unwrap();
     store.write(&[own(4), entry(1, b"v", None)]).unwrap();
@@ -188,7 +188,7 @@ fn what_is_no_store_of_this_version_and_cluster_is_refused_and_left_alone() {
 }
 
 #[test]
-fn damage_anywhere_is_found_or_harmless() {
+fn corruption_at_any_offset_is_detected_or_harmless() {
     let directory = TempDir::new("damage");
     let mut store = open(&directory.0, "test").unwrap();
     let kept: Vec<Write> = (0..500).map(|key_hash| entry(key_hash, &[key_hash as u8; 100], None)).collect();
@@ -219,7 +219,7 @@ fn damage_anywhere_is_found_or_harmless() {
 }
 
 #[test]
-fn a_batch_holds_only_where_it_was_written() {
+fn open_rejects_reordered_batches() {
     let directory = TempDir::new("moved");
     let mut store = open(&directory.0, "test").unwrap();
     for turn in 0..3 {
@@ -234,7 +234,7 @@ fn a_batch_holds_only_where_it_was_written() {
 }
 
 #[test]
-fn a_folder_that_cannot_be_made_is_refused() {
+fn open_fails_if_the_directory_cannot_be_created() {
     let directory = TempDir::new("blocked");
     fs::write(&directory.0, b"a file").unwrap();
     let error = open(&directory.0.join("below"), "test").err().unwrap();
@@ -248,7 +248,7 @@ fn store_on(disk: &Disk) -> DiskStore {
 }
 
 #[test]
-fn a_full_disk_loses_nothing_and_works_again_when_there_is_room() {
+fn a_full_disk_loses_no_row_and_recovers_when_space_is_freed() {
     let disk = Disk::default();
     let mut store = store_on(&disk);
     store.write(&[entry(1, b"old", None)]).unwrap();
@@ -282,7 +282,7 @@ fn write(handle: &crate::Handle, key: &[u8], value: &[u8]) {
 }
 
 #[tokio::test]
-async fn a_member_whose_disk_fails_lives_on_and_saves_again_when_it_can() {
+async fn a_member_survives_a_disk_failure_and_resumes_saving() {
     let disk = Disk::default();
     let store = store_on(&disk);
     let reports = Arc::new(StorageReports::default());
@@ -316,7 +316,7 @@ async fn a_member_whose_disk_fails_lives_on_and_saves_again_when_it_can() {
 }
 
 #[tokio::test]
-async fn a_member_that_stops_with_unsaved_writes_says_so() {
+async fn stopping_with_unsaved_writes_logs_a_warning() {
     let disk = Disk::default();
     let store = store_on(&disk);
     let reports = Arc::new(StorageReports::default());
@@ -330,7 +330,7 @@ async fn a_member_that_stops_with_unsaved_writes_says_so() {
 }
 
 #[tokio::test]
-async fn what_ended_while_a_member_was_away_keeps_no_flush_waiting() {
+async fn entries_that_expired_during_downtime_do_not_delay_a_flush() {
     let disk = Disk::default();
     let mut store = store_on(&disk);
     store.write(&[entry(1, b"over long ago", Some(10))]).unwrap();
@@ -341,7 +341,7 @@ async fn what_ended_while_a_member_was_away_keeps_no_flush_waiting() {
 }
 
 #[test]
-fn damage_found_by_a_rewriting_is_told() {
+fn write_reports_corruption_found_during_compaction() {
     let directory = TempDir::new("rot");
     let mut store = open(&directory.0, "test").unwrap();
     let write = |store: &mut DiskStore, turn: u64| store.write(&[entry(turn % 20, &[7; 100_000], None)]);
@@ -354,7 +354,7 @@ fn damage_found_by_a_rewriting_is_told() {
 }
 
 #[test]
-fn what_a_crash_left_of_a_rewriting_does_no_harm() {
+fn open_discards_the_file_of_an_interrupted_compaction() {
     let directory = TempDir::new("next");
     fs::create_dir_all(&directory.0).unwrap();
     fs::write(directory.0.join(NEXT), vec![7; 100_000]).unwrap();
@@ -368,7 +368,7 @@ fn what_a_crash_left_of_a_rewriting_does_no_harm() {
 }
 
 #[test]
-fn a_row_that_is_none_is_damage() {
+fn malformed_rows_are_reported_as_corruption() {
     let row = |tag: u8, key: &[u8], value: &[u8]| {
         let lengths = [&(key.len() as u16).to_le_bytes()[..], &(value.len() as u32).to_le_bytes()].concat();
         [&[tag][..], &lengths, key, value].concat()
