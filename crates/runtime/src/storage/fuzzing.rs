@@ -51,7 +51,7 @@ impl MemoryStore {
     pub fn rewrite(&self) -> Result<(), Error> {
         let mut store = self.open()?;
         let index = store.take_index().map_err(failed)?;
-        store.rewrite(&index, &HashSet::new(), &|_| Ok(())).map_err(failed)
+        store.compact(&index, &HashSet::new(), &|_| Ok(())).map_err(failed)
     }
 
     /// Merges another store of the same path into this one.

@@ -87,7 +87,7 @@ pub(crate) struct DiskStore {
     /// Index of the valid rows. A write discards it, and it is rebuilt on demand.
     index: Option<Index>,
     /// File size that triggers the next compaction.
-    rewrite_at: u64,
+    compact_at: u64,
     reserve: Reserve,
     /// Whether this member is a lock voter, so that the file must reserve space for further votes.
     has_voted: bool,
@@ -111,7 +111,7 @@ impl DiskStore {
             files,
             log: None,
             index: None,
-            rewrite_at: 0,
+            compact_at: 0,
             reserve,
             has_voted: false,
             needs_directory_sync: false,
@@ -144,7 +144,7 @@ impl DiskStore {
 
     /// Resets the bookkeeping for a newly opened or compacted log.
     fn adopt_log(&mut self, log: &Log) {
-        self.rewrite_at = log.end * 2 + SLACK_BYTES;
+        self.compact_at = log.end * 2 + SLACK_BYTES;
         self.reserve = Reserve::default();
         // An existing file needs the sync too: the process that renamed it may have been killed before
         // syncing.
@@ -220,7 +220,7 @@ impl DiskStore {
         })?;
         chunk(&rows);
         self.has_voted |= has_voted;
-        self.rewrite_at = valid_bytes * 2 + SLACK_BYTES;
+        self.compact_at = valid_bytes * 2 + SLACK_BYTES;
         Ok(())
     }
 
@@ -255,9 +255,9 @@ impl DiskStore {
     fn add_with_spare(&mut self, body: &[u8], spare: u64) -> Result<(), Failure> {
         self.check_present()?;
         let end = self.log()?.end;
-        if end >= self.rewrite_at && !self.try_rewrite()? {
+        if end >= self.compact_at && !self.try_compact()? {
             // Retry the compaction later, when there may be enough space.
-            self.rewrite_at = end + end / 4;
+            self.compact_at = end + end / 4;
         }
         self.sync_directory()?;
         self.index = None;
@@ -282,15 +282,15 @@ impl DiskStore {
     }
 
     /// Compacts the file, and returns whether that succeeded. After a failure, the old file remains usable.
-    fn try_rewrite(&mut self) -> Result<bool, Failure> {
-        self.try_rewrite_with(&HashSet::new(), &|_| Ok(()))
+    fn try_compact(&mut self) -> Result<bool, Failure> {
+        self.try_compact_with(&HashSet::new(), &|_| Ok(()))
     }
 
-    /// Like [`DiskStore::try_rewrite`], but omits the entries whose key hashes are in `replaced`, and adds
+    /// Like [`DiskStore::try_compact`], but omits the entries whose key hashes are in `replaced`, and adds
     /// the rows from `append`.
-    fn try_rewrite_with(&mut self, replaced: &HashSet<u64>, append: Append<'_>) -> Result<bool, Failure> {
+    fn try_compact_with(&mut self, replaced: &HashSet<u64>, append: Append<'_>) -> Result<bool, Failure> {
         let index = self.take_index()?;
-        let is_done = self.rewrite(&index, replaced, append).is_ok();
+        let is_done = self.compact(&index, replaced, append).is_ok();
         if !is_done {
             drop(self.files.remove(NEXT));
             self.log()?;
@@ -299,7 +299,7 @@ impl DiskStore {
     }
 
     /// Copies the valid rows to a new file, which then replaces the old one.
-    fn rewrite(&mut self, index: &Index, replaced: &HashSet<u64>, append: Append<'_>) -> Result<(), Failure> {
+    fn compact(&mut self, index: &Index, replaced: &HashSet<u64>, append: Append<'_>) -> Result<(), Failure> {
         let mut next = Log::create(self.files.create(NEXT)?, &self.label)?;
         let mut body = Vec::new();
         self.read_valid(index, &mut |row| {

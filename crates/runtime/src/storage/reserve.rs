@@ -17,7 +17,7 @@ use super::rows;
 use super::{DiskStore, Failure};
 
 /// Overhead of a compacted file: its batch headers and the rest of its last block.
-const REWRITE_EXTRA_BYTES: u64 = 16 << 10;
+const COMPACTION_EXTRA_BYTES: u64 = 16 << 10;
 /// Bytes kept free beyond the reserve, for votes and for the rows that each start writes.
 const MARGIN_BYTES: u64 = 128 << 10;
 /// Bytes that a voter preallocates after its last batch, so that it can still vote after other programs fill
@@ -61,14 +61,14 @@ impl Reserve {
         free >= self.needed_max(end) + 2 * batch + MARGIN_BYTES
     }
 
-    fn allows_rewrite(self, free: u64) -> bool {
-        free >= self.needed + REWRITE_EXTRA_BYTES
+    fn allows_compaction(self, free: u64) -> bool {
+        free >= self.needed + COMPACTION_EXTRA_BYTES
     }
 
     /// Whether a batch may be written to a disk that is too full to compact. Some file systems report no free
     /// space but accept writes, so the write is attempted if `free` is 0.
     fn keeps_last_reserve(self, free: u64, batch: u64) -> bool {
-        !self.allows_rewrite(free) && (free == 0 || free >= batch + self.needed / LAST_RESERVE_SHARE)
+        !self.allows_compaction(free) && (free == 0 || free >= batch + self.needed / LAST_RESERVE_SHARE)
     }
 }
 
@@ -83,7 +83,7 @@ impl DiskStore {
         self.has_voted |= writes.iter().any(Write::is_cast_vote);
         let spare = if self.has_voted { VOTES_BYTES } else { 0 };
         let written = self.ensure_space(body.len() as u64).and_then(|()| self.add_with_spare(&body, spare));
-        if written.is_err() && self.reserve.is_short && self.rewrite_with_changes(writes, waiting)? {
+        if written.is_err() && self.reserve.is_short && self.compact_with_changes(writes, waiting)? {
             return self.sync_directory();
         }
         written
@@ -94,12 +94,13 @@ impl DiskStore {
         self.has_voted |= votes.iter().any(Write::is_cast_vote);
         // Outdated votes must not use up the reserve, or deleting keys could no longer recover the disk.
         let (end, needed) = (self.log()?.end, self.reserve.needed);
-        let is_due =
-            |free| self.reserve.allows_rewrite(free) && free < needed + REWRITE_EXTRA_BYTES + VOTES_BYTES;
+        let is_due = |free| {
+            self.reserve.allows_compaction(free) && free < needed + COMPACTION_EXTRA_BYTES + VOTES_BYTES
+        };
         if self.reserve.measured_at > 0
             && end >= needed + VOTES_BYTES
             && self.files.free_bytes().is_some_and(is_due)
-            && self.try_rewrite()?
+            && self.try_compact()?
         {
             let end = self.log()?.end;
             (self.reserve.needed, self.reserve.measured_at) = (end, end);
@@ -123,12 +124,12 @@ impl DiskStore {
         }
         let gain = end.saturating_sub(self.reserve.needed);
         if !self.reserve.keeps_reserve(end, free, batch)
-            && self.reserve.allows_rewrite(free)
+            && self.reserve.allows_compaction(free)
             && gain >= self.reserve.needed / GAIN_SHARE
         {
-            let is_rewritten = self.try_rewrite()?;
+            let is_compacted = self.try_compact()?;
             (end, free) = (self.log()?.end, self.files.free_bytes().unwrap_or(free));
-            if is_rewritten {
+            if is_compacted {
                 (self.reserve.needed, self.reserve.measured_at) = (end, end);
             }
         }
@@ -146,7 +147,7 @@ impl DiskStore {
     /// Saves a batch and all queued changes in one compaction, if the result leaves the reserve intact.
     /// Returns whether it did. The changes are read twice, to measure and to write them, so that only one
     /// page is in memory.
-    fn rewrite_with_changes(&mut self, batch: &[Write], waiting: Waiting<'_>) -> Result<bool, Failure> {
+    fn compact_with_changes(&mut self, batch: &[Write], waiting: Waiting<'_>) -> Result<bool, Failure> {
         let Some(free) = self.files.free_bytes() else { return Ok(false) };
         let (mut replaced, mut count, mut added) = (HashSet::new(), 0, 0);
         loop {
@@ -163,12 +164,12 @@ impl DiskStore {
         replaced.extend(batch.iter().filter_map(key_hash_of));
         let needed = self.measure(&replaced)? + body.len() as u64 + added;
         let available = free + self.log()?.end;
-        if free < needed + REWRITE_EXTRA_BYTES
+        if free < needed + COMPACTION_EXTRA_BYTES
             || available < 2 * needed + needed / APPEND_SHARE + MARGIN_BYTES
         {
             return Ok(false);
         }
-        self.try_rewrite_with(&replaced, &|next: &mut Log| {
+        self.try_compact_with(&replaced, &|next: &mut Log| {
             next.append_lazily(&body)?;
             // The queue only grows at its end while a batch is unsaved, so it still begins with the keys that
             // were measured.

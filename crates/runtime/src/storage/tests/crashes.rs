@@ -65,7 +65,7 @@ fn contents(store: &mut DiskStore) -> Contents {
 
 #[test]
 fn slow_batches_are_atomic_and_durable_across_kills_and_power_failures() {
-    let (mut cuts, mut unwritten, mut rewritten) = (0, 0, 0);
+    let (mut cuts, mut unwritten, mut compactions) = (0, 0, 0);
     for seed in 1..=60 {
         let (disk, mut random) = (Disk::default(), TestRng(seed));
         let mut expected = Contents::new();
@@ -85,7 +85,7 @@ fn slow_batches_are_atomic_and_durable_across_kills_and_power_failures() {
                         break;
                     }
                     apply(&mut expected, &rows);
-                    rewritten += usize::from(disk.len(FILE) < bytes);
+                    compactions += usize::from(disk.len(FILE) < bytes);
                 }
             }
             cuts += 1;
@@ -105,7 +105,10 @@ fn slow_batches_are_atomic_and_durable_across_kills_and_power_failures() {
             }
         }
     }
-    assert!(cuts == 480 && unwritten > 100 && unwritten < 470 && rewritten > 200, "{unwritten} {rewritten}");
+    assert!(
+        cuts == 480 && unwritten > 100 && unwritten < 470 && compactions > 200,
+        "{unwritten} {compactions}"
+    );
 }
 
 #[test]
@@ -257,13 +260,13 @@ fn slow_a_failed_compaction_loses_no_row() {
         let (disk, kept) = (Disk::default(), rows_of_all_kinds());
         let mut store = store_on(&disk);
         store.write(&kept).unwrap();
-        store.rewrite_at = 0;
+        store.compact_at = 0;
         disk.fail_after(moment, false);
         while store.write(&[own(2)]).is_err() {}
         disk.kill();
         store.write(&[own(1)]).unwrap();
         assert!(rows(&mut store) == kept, "moment {moment}");
-        store.rewrite_at = 0;
+        store.compact_at = 0;
         store.write(&[own(1)]).unwrap();
         assert!(rows(&mut store) == kept, "moment {moment}");
         let end = disk.len(FILE).unwrap() as u64;
@@ -278,10 +281,10 @@ fn a_failed_compaction_is_retried_after_the_file_grows_by_a_quarter() {
         let mut store = store_on(&disk);
         store.write(&rows_of_all_kinds()).unwrap();
         let end = store.log().unwrap().end;
-        store.rewrite_at = 0;
+        store.compact_at = 0;
         disk.fail_after(moment, false);
         drop(store.write(&[own(2)]));
-        assert_eq!(store.rewrite_at, end + end / 4, "moment {moment}");
+        assert_eq!(store.compact_at, end + end / 4, "moment {moment}");
     }
 }
 
