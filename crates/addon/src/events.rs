@@ -537,14 +537,10 @@ mod tests {
         assert_eq!(queue.counts().1, 198);
         let all = drain_all(&queue);
         let kinds = kinds(&all);
-        assert_eq!(kinds.len(), EVENTS_MAX + 3, "two keys and the lag behind the ring");
+        assert_eq!(kinds.len(), EVENTS_MAX + 3, "the queue, two coalesced changes and Lagged");
         assert_eq!(kinds.last(), Some(&(Kind::Lagged as u8)));
         let coalesced = [&[4, 0, 0, 0][..], &99u32.to_le_bytes()].concat();
-        assert_eq!(
-            all.windows(8).filter(|w| *w == coalesced).count(),
-            3,
-            "busy passed 99, a and b end there"
-        );
+        assert_eq!(all.windows(8).filter(|w| *w == coalesced).count(), 3, "99 appears once for each key");
     }
 
     #[test]

@@ -70,7 +70,7 @@ async fn cluster(count: usize, keys: &[[u8; 32]]) -> Vec<Member> {
         let next = options(i, keys, &[&members[0]]);
         members.push(member(next).await);
     }
-    until("all see all", || {
+    until("membership converges", || {
         members.iter().all(|m| m.handle.read(|gossip, _| gossip.living()).unwrap() == count)
     })
     .await;
@@ -117,7 +117,7 @@ async fn writes_and_deletes_replicate_with_and_without_encryption() {
         let members = cluster(5, keys).await;
         for m in &members {
             let ended = || m.recorder.has(|e| matches!(e, Event::JoinEnded { .. }));
-            until("start is told how the join went", ended).await;
+            until("JoinEnded is emitted", ended).await;
             assert_eq!(m.recorder.count(|e| matches!(e, Event::MemberJoined(_))), 4);
         }
         set(&members[3], "k", b"v");
@@ -155,7 +155,7 @@ async fn peers_distinguish_a_crash_from_a_leave() {
         assert_eq!(
             m.recorder.count(|e| matches!(e, Event::MemberDied(_))),
             1,
-            "nobody else was declared dead"
+            "no other member was declared dead"
         );
         assert_eq!(m.handle.read(|gossip, _| gossip.member("m3")).unwrap().unwrap().liveness, Liveness::Left);
     }
@@ -173,7 +173,7 @@ async fn membership_and_state_converge_after_a_partition_heals() {
     for m in right {
         m.handle.faults().cut(addresses(left));
     }
-    until("each side has buried the other", || {
+    until("each side declares the other dead", || {
         members.iter().all(|m| m.handle.read(|gossip, _| gossip.living()).unwrap() == 2)
     })
     .await;
@@ -181,7 +181,7 @@ async fn membership_and_state_converge_after_a_partition_heals() {
     set(&right[0], "right", b"2");
     assert!(value(&right[0], "left").is_none());
     members.iter().for_each(|m| m.handle.faults().heal());
-    let took = until("all see all again", || {
+    let took = until("membership converges again", || {
         members.iter().all(|m| m.handle.read(|gossip, _| gossip.living()).unwrap() == 4)
     })
     .await;
@@ -267,7 +267,7 @@ async fn an_unresolvable_seed_is_reported_and_set_seeds_joins_another() {
         |e: &Event| matches!(e, Event::SeedFailed { seed, .. } if seed == "no-such-name.invalid:7");
     until("the seed failed", || lost.recorder.has(is_reported)).await;
     lost.handle.set_seeds(vec![first.handle.local_addr().to_string()], Vec::new()).unwrap();
-    until("they met", || {
+    until("the members know each other", || {
         first.handle.read(|gossip, _| gossip.living()).unwrap() == 2
             && lost.handle.read(|gossip, _| gossip.living()).unwrap() == 2
     })
@@ -298,7 +298,7 @@ async fn writes_replicate_despite_packet_loss_and_delay() {
     }
     let whole = || members.iter().all(|m| m.handle.read(|gossip, _| gossip.len()).unwrap() == 50);
     until("all keys are everywhere", whole).await;
-    assert!(start.elapsed() >= Duration::from_millis(60), "the delay held");
+    assert!(start.elapsed() >= Duration::from_millis(60), "the delay was applied");
     for m in &members {
         assert_eq!(m.recorder.count(|e| matches!(e, Event::MemberDied(_))), 0);
         assert!(m.handle.metrics().host.dropped_fault > 0);
@@ -354,11 +354,11 @@ async fn writes_replicate_while_members_poll_and_after_they_stop_polling() {
         rates().all(|rate| rate > 400.0)
     };
     until("all are busy", busy).await;
-    until("all have all", || {
+    until("all writes are replicated", || {
         members.iter().all(|m| m.handle.read(|gossip, _| gossip.len()).unwrap() == written)
     })
     .await;
-    until("nobody is busy", || rates().all(|rate| rate < 50.0)).await;
+    until("no member is busy", || rates().all(|rate| rate < 50.0)).await;
     for (from, to) in [(0, 1), (1, 2), (2, 0)] {
         let key = format!("quiet/{from}");
         set(&members[from], &key, b"y");

@@ -230,7 +230,7 @@ mod tests {
         let (diagnostics, start) = (SocketDiagnostics::default(), Instant::now());
         diagnostics.record_mismatch(start, address(1), Mismatch::Key);
         diagnostics.record_mismatch(start, address(1), Mismatch::Key);
-        assert!(diagnostics.mismatches(start).is_empty(), "two may be chance");
+        assert!(diagnostics.mismatches(start).is_empty(), "below the threshold");
         for port in 0..10_000 {
             diagnostics.record_mismatch(start, address(port), Mismatch::Key);
         }
@@ -241,14 +241,14 @@ mod tests {
         let later = start + MISMATCH_TTL + Duration::from_millis(1);
         assert!(diagnostics.mismatches(later).is_empty());
         diagnostics.record_mismatch(later, address(7), Mismatch::Key);
-        assert!(diagnostics.mismatches(later).is_empty(), "a new spell begins anew");
+        assert!(diagnostics.mismatches(later).is_empty(), "the count restarts after it expires");
     }
 
     #[test]
     fn failing_peers_are_reported_until_a_stream_connects() {
         let (diagnostics, start) = (SocketDiagnostics::default(), Instant::now());
         diagnostics.record_connect(start, address(1), false);
-        assert!(diagnostics.failing_peers(start + FAILING_TIMEOUT).is_empty(), "one may be chance");
+        assert!(diagnostics.failing_peers(start + FAILING_TIMEOUT).is_empty(), "below the threshold");
         diagnostics.record_connect(start + FAILING_TIMEOUT, address(1), false);
         let reported = diagnostics.failing_peers(start + FAILING_TIMEOUT);
         assert!(matches!(&reported[..], [n] if n.address == address(1) && n.failures == 2));
@@ -259,7 +259,10 @@ mod tests {
         assert_eq!(diagnostics.failing(), [address(2)]);
         diagnostics.forget_failures(&[address(2)]);
         diagnostics.record_connect(start + FAILING_TIMEOUT, address(2), false);
-        assert!(diagnostics.failing_peers(start + FAILING_TIMEOUT).is_empty(), "nobody was there before");
+        assert!(
+            diagnostics.failing_peers(start + FAILING_TIMEOUT).is_empty(),
+            "the earlier failures were cleared"
+        );
         for port in 0..1_000 {
             diagnostics.record_connect(start, address(port), false);
         }
@@ -272,7 +275,7 @@ mod tests {
         for dropped in [0, 0, 50, 50] {
             diagnostics.sample(dropped);
         }
-        assert_eq!(diagnostics.overload(), None, "a burst is none");
+        assert_eq!(diagnostics.overload(), None, "a single burst is not overload");
         for dropped in [60, 70, 80] {
             diagnostics.sample(dropped);
         }

@@ -93,6 +93,6 @@ mod tests {
         for _ in 0..ERRORS_MAX - 1 {
             assert!(!pause.record_error(now, ErrorKind::Other));
         }
-        assert_eq!(pause.until(now), None, "answers of ICMP cost no pause");
+        assert_eq!(pause.until(now), None, "occasional ICMP errors cause no pause");
     }
 }

@@ -243,7 +243,7 @@ mod tests {
         assert_eq!(
             tightest(&root, outside),
             Some(Memory { limit: 2000, used: 750 }),
-            "only the top is there"
+            "only the root cgroup exists"
         );
         fs::remove_dir_all(&root).unwrap();
     }
@@ -265,7 +265,7 @@ mod tests {
             // The result is irrelevant: the test machine itself may be low on memory.
             let _ = check_capacity(3);
         }
-        assert!(lock(&LAST_READING).is_some(), "the memory was not looked at");
+        assert!(lock(&LAST_READING).is_some(), "the memory was not read");
     }
 
     #[test]

@@ -70,7 +70,7 @@ impl TrimSchedule {
         !is_growing && (has_shrunk || has_grown)
     }
 
-    /// Takes a sample, and begins a defragmentation once the store has halved. Copying the rest then costs
+    /// Takes a sample, and starts a defragmentation once the store has halved. Copying the rest then costs
     /// less than the deletes did.
     pub(crate) fn plan_defragmentation(&mut self, heap: HeapUse) {
         self.fragmented_peak = self.fragmented_peak.max(heap.peak_bytes);

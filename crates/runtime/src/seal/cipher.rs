@@ -93,7 +93,7 @@ mod tests {
         for (cipher, counter, aad) in [(&other, 7, b"about"), (&cipher, 8, b"about"), (&cipher, 7, b"ABOUT")]
         {
             assert!(!cipher.try_decrypt(counter, aad, &mut sealed, &tag));
-            assert_eq!(sealed, before, "a refused text stays as it was");
+            assert_eq!(sealed, before, "a rejected text is unchanged");
         }
         assert!(cipher.try_decrypt(7, b"about", &mut sealed, &tag));
         assert_eq!(sealed, text);

@@ -49,7 +49,7 @@ impl StreamKeys {
         StreamKeys { send: key(&sealer.keyed), receive: opener.and_then(|opener| key(&opener.keyed)) }
     }
 
-    /// Whether the key of either direction was removed. Both ends then close the stream.
+    /// Whether the key of either direction was removed. Both sides then close the stream.
     pub(crate) fn is_removed(&self) -> bool {
         [&self.send, &self.receive].into_iter().flatten().any(|key| key.is_removed())
     }

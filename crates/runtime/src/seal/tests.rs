@@ -215,7 +215,7 @@ fn the_sender_cache_is_bounded_and_keeps_active_senders() {
     for id in 5_000..6_000 {
         assert!(opened(&b, &sealed(&outsider, &plain(id, b""))).is_err());
     }
-    assert_eq!(opened(&b, &first), Err(DropCause::Replay), "outsiders push nobody out");
+    assert_eq!(opened(&b, &first), Err(DropCause::Replay), "unauthenticated senders evict no entry");
 }
 
 /// Seals a frame and strips its length prefix.

@@ -117,7 +117,7 @@ async fn frames_of_all_sizes_round_trip_and_are_flushed_before_a_close() {
         a.opened().await;
         frames.send(a.plain(0)).await.unwrap();
         let (answers, from) = b.accepted().await;
-        assert_eq!(from, a.address(), "named by its lasting port");
+        assert_eq!(from, a.address(), "identified by its listening port");
         assert_eq!(b.frame().await, a.plain(0));
         a.writable().await;
         for size in [1, 65_536, FRAME_MAX - 12] {
@@ -151,7 +151,7 @@ async fn a_frame_over_the_limit_breaks_the_stream() {
         }
     }
     assert_eq!((b.host().dropped_size, b.host().streams_refused), (1, 1));
-    assert!(b.events.try_recv().is_err(), "nobody was told");
+    assert!(b.events.try_recv().is_err(), "the driver gets no event");
 }
 
 #[tokio::test]
@@ -197,13 +197,13 @@ async fn a_partition_closes_streams_and_rejects_new_ones_until_it_heals() {
     let _frames = a.open(4, b.address());
     a.opened().await;
     a.closed().await;
-    assert_eq!(b.host().streams_refused, 1, "refused by the end that accepts");
+    assert_eq!(b.host().streams_refused, 1, "rejected by the acceptor");
     b.streams.shared.faults.heal();
 
     a.streams.shared.faults.isolate();
     a.open(6, b.address());
     a.closed().await;
-    assert_eq!(a.host().streams_failed, 2, "refused by the end that opens");
+    assert_eq!(a.host().streams_failed, 2, "blocked at the opener");
     a.streams.shared.faults.heal();
 
     let frames = a.open(8, b.address());

@@ -90,7 +90,7 @@ pub(crate) fn choose(
 pub(crate) async fn watch(shared: Arc<Shared>, advertise: Advertise, mut last: Local) {
     let mut resolved = shared.resolved.subscribe();
     while !shared.is_stopping() {
-        // A new resolution of the seeds ends the wait early.
+        // A new seed lookup interrupts the wait.
         let _ = tokio::time::timeout(CHECK_INTERVAL, resolved.changed()).await;
         let (local, seeds, which) = (shared.local, resolved.borrow_and_update().clone(), advertise.clone());
         let Ok(found) = tokio::task::spawn_blocking(move || find_local(&which, local, &seeds)).await else {

@@ -505,11 +505,7 @@ mod tests {
     async fn a_listener_that_sends_no_identity_is_inconclusive() {
         let Sockets { tcp, local, udp, .. } = sockets();
         drop(udp);
-        assert_eq!(
-            port_status(OTHER, local).await,
-            PortStatus::Unknown,
-            "the kernel accepts, and nobody answers"
-        );
+        assert_eq!(port_status(OTHER, local).await, PortStatus::Unknown, "accepted without a response");
         let outsider = TcpListener::from_std(tcp).unwrap();
         let closing = tokio::spawn(async move {
             while let Ok(accepted) = outsider.accept().await {
@@ -657,15 +653,7 @@ mod tests {
         let (mut liveness, other) =
             (liveness_over(&shared, end, socket), liveness_over(&shared, end, accepted));
         drop(other);
-        assert_eq!(
-            liveness.closed_within(PORT_TIMEOUT).await,
-            Some(CloseReason::Graceful),
-            "it lives on and says so"
-        );
-        assert_eq!(
-            liveness.closed_within(PORT_TIMEOUT).await,
-            Some(CloseReason::Closed),
-            "its kernel says nothing"
-        );
+        assert_eq!(liveness.closed_within(PORT_TIMEOUT).await, Some(CloseReason::Graceful), "BYE");
+        assert_eq!(liveness.closed_within(PORT_TIMEOUT).await, Some(CloseReason::Closed), "EOF");
     }
 }

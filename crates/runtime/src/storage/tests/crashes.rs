@@ -59,7 +59,7 @@ fn apply(contents: &mut Contents, rows: &[Write]) {
 fn contents(store: &mut DiskStore) -> Contents {
     let (mut contents, found) = (Contents::new(), rows(store));
     apply(&mut contents, &found);
-    assert_eq!(contents.len(), found.len(), "a row came twice");
+    assert_eq!(contents.len(), found.len(), "duplicate row");
     contents
 }
 

@@ -189,7 +189,7 @@ async fn slow_a_member_with_a_full_disk_votes_and_its_newest_vote_outlasts_the_r
         until(&handle, "a change of voters", has_voters).await;
         lock_and_release(&others[0]).await;
     }
-    assert!(handle.flush(TIMEOUT).await.is_err(), "a saved vote is no saved batch");
+    assert!(handle.flush(TIMEOUT).await.is_err(), "saving a vote does not complete the flush");
     (10..keys).for_each(|key| delete(&handle, key));
     flush_again(&handle).await;
     let term = handle.read(|gossip, _| gossip.locks_term().unwrap().clone()).unwrap();

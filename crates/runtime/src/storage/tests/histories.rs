@@ -348,7 +348,7 @@ fn merging_a_stale_store_keeps_its_unreplicated_keys_and_resurrects_no_deleted_k
         leave(&directories, left, 1, old + 2_000, &[], &all);
         leave(&directories, 3 - left, 2, long_after, &[(1, old)], &[Arc::clone(&shared)]);
         let mut store = open_in(&directories, "test", false, DAY).unwrap();
-        assert_eq!(state_of(&mut store).into_keys().collect::<Vec<_>>(), [2, 3], "folder {left} was left");
+        assert_eq!(state_of(&mut store).into_keys().collect::<Vec<_>>(), [2, 3], "stale directory {left}");
         assert_eq!(store.own().unwrap().unwrap().generation, Generation(2));
         assert_eq!(directories.with_stores().unwrap(), [1]);
     }

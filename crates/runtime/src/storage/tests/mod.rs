@@ -298,7 +298,7 @@ async fn a_member_survives_a_disk_failure_and_resumes_saving() {
     assert_eq!(
         &*handle.read(|gossip, now| gossip.get(now, b"k")).unwrap().unwrap().value,
         b"2",
-        "the member lives on"
+        "the member keeps running"
     );
     disk.fill(false);
     for _ in 0..100 {
@@ -312,7 +312,7 @@ async fn a_member_survives_a_disk_failure_and_resumes_saving() {
     handle.stop().await;
     assert!(reports.1.lock().unwrap().is_empty(), "all is saved");
     let reports = reports.0.lock().unwrap();
-    assert!(matches!(&reports[..], [Some(_), None]), "once as it begins, once as it ends: {reports:?}");
+    assert!(matches!(&reports[..], [Some(_), None]), "one failure and one recovery: {reports:?}");
 }
 
 #[tokio::test]
