@@ -539,8 +539,8 @@ mod tests {
         let kinds = kinds(&all);
         assert_eq!(kinds.len(), EVENTS_MAX + 3, "the queue, two coalesced changes and Lagged");
         assert_eq!(kinds.last(), Some(&(Kind::Lagged as u8)));
-        let coalesced = [&[4, 0, 0, 0][..], &99u32.to_le_bytes()].concat();
-        assert_eq!(all.windows(8).filter(|w| *w == coalesced).count(), 3, "99 appears once for each key");
+        let last_value = [&[4, 0, 0, 0][..], &99u32.to_le_bytes()].concat();
+        assert_eq!(all.windows(8).filter(|w| *w == last_value).count(), 3, "99 appears once for each key");
     }
 
     #[test]

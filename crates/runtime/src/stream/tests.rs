@@ -176,8 +176,8 @@ async fn a_silent_connection_is_closed_after_the_handshake_timeout() {
     let b = endpoint(&[]);
     let mut raw = TcpStream::connect(b.address()).await.unwrap();
     let mut answer = [0; 1];
-    let endpoint = timeout(HANDSHAKE_TIMEOUT * 3, raw.read(&mut answer)).await.unwrap();
-    assert!(matches!(endpoint, Ok(0) | Err(_)));
+    let read = timeout(HANDSHAKE_TIMEOUT * 3, raw.read(&mut answer)).await.unwrap();
+    assert!(matches!(read, Ok(0) | Err(_)));
     assert_eq!(b.host().streams_refused, 1);
 }
 

@@ -77,12 +77,12 @@ impl LivenessConnections {
     pub(crate) fn refresh(&mut self, shared: &Arc<Shared>, tasks: &mut JoinSet<()>) {
         self.due = None;
         let Ok(partners) = shared.with(|gossip, _| gossip.line_partners()) else { return };
-        self.by_partner.retain(|id, liveness| {
+        self.by_partner.retain(|id, task| {
             let stays = partners.contains(id);
             if !stays {
-                liveness.abort();
+                task.abort();
             }
-            stays && !liveness.is_finished()
+            stays && !task.is_finished()
         });
         for id in partners {
             self.by_partner.entry(id).or_insert_with(|| tasks.spawn(maintain(Arc::clone(shared), id)));
@@ -414,9 +414,7 @@ async fn is_datagram_refused(at: SocketAddr) -> io::Result<bool> {
         }
         let answered = timeout(Duration::from_millis(time), recv_or_error(&socket)).await;
         // Wine records the refusal without making the socket ready.
-        if let Some(error) =
-            answered.map_or_else(|_| socket.take_error(), |recv_or_error| Ok(recv_or_error.err()))?
-        {
+        if let Some(error) = answered.map_or_else(|_| socket.take_error(), |received| Ok(received.err()))? {
             return Ok(is_refusal(error.kind()));
         }
     }

@@ -73,7 +73,7 @@ struct MemoryDirectories(Mutex<BTreeMap<u32, MemoryDirectory>>);
 
 impl MemoryDirectories {
     fn disks(&self) -> Vec<Disk> {
-        self.0.lock().unwrap().values().map(|key_hash| key_hash.disk.clone()).collect()
+        self.0.lock().unwrap().values().map(|directory| directory.disk.clone()).collect()
     }
     fn disk(&self, number: u32) -> Disk {
         self.0.lock().unwrap().entry(number).or_default().disk.clone()
@@ -85,17 +85,17 @@ impl Directories for MemoryDirectories {
         PathBuf::from(number.to_string())
     }
     fn lock(&self, number: u32) -> Result<Box<dyn Files>, Failure> {
-        let key_hash = self.0.lock().unwrap().entry(number).or_default().clone();
-        if key_hash.is_locked.swap(true, Ordering::Relaxed) {
+        let directory = self.0.lock().unwrap().entry(number).or_default().clone();
+        if directory.is_locked.swap(true, Ordering::Relaxed) {
             return Err(Failure::new(IN_USE));
         }
-        Ok(Box::new(Locked(key_hash)))
+        Ok(Box::new(Locked(directory)))
     }
     fn with_stores(&self) -> io::Result<Vec<u32>> {
         let directories = self.0.lock().unwrap();
         Ok(directories
             .iter()
-            .filter(|(_, key_hash)| key_hash.disk.len(FILE).is_some())
+            .filter(|(_, directory)| directory.disk.len(FILE).is_some())
             .map(|(&n, _)| n)
             .collect())
     }
