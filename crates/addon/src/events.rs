@@ -1,5 +1,5 @@
-//! The bounded ring between the thread of the driver and that of JavaScript. The driver packs events into it, and JavaScript copies them
-//! out in batches, after one wake-up for each burst.
+//! The bounded event queue from the driver to JavaScript. The driver packs events into it. JavaScript is
+//! woken once per burst, and copies them out in batches.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -11,20 +11,23 @@ use hearsay_proto::output::{Change, Event, LockRefusal};
 use crate::codes::QUERY_LOST;
 use crate::convert::Packed;
 
-/// Most events that wait. Control events, such as the end of a join or stop, are taken even beyond it.
+/// Maximum queued events. Control events, such as the completion of a join or stop, are exempt.
 pub const EVENTS_MAX: usize = 8_192;
-/// Most bytes of waiting events, unless a single one is longer.
+/// Maximum bytes of queued events. A single event may exceed this.
 pub const BYTES_MAX: usize = 8 << 20;
-/// Most bytes of waiting mail, which has no part in the other two limits: its senders have been told that it has arrived.
-pub const MAIL_BYTES_MAX: usize = 64 << 20;
-/// Bytes of memory that the ring keeps when it is empty. A join needs far more than a member usually does later.
+/// Maximum bytes of queued reliable messages. They have a separate, larger limit because they are already
+/// acknowledged to their senders.
+pub const RELIABLE_BYTES_MAX: usize = 64 << 20;
+/// Capacity that an empty queue retains. A join needs far more memory than normal operation.
 const SPARE_BYTES: usize = 512;
-/// When changes wait by key, about this many bytes of them are packed at once.
+/// Coalesced changes are packed in batches of about this many bytes.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// Declares the kinds of packed events: number, name, and the fields in the order in which they are packed, each with the method of `Reader`
-/// in `ts/addon/reader.ts` that reads it. `scripts/build/generate.mjs` writes their types and the code that reads them to `ts/addon/events.ts`.
-/// When the queue is full, events are dropped, but not those of `control`, which are few and for which somebody waits.
+/// Declares the event kinds: number, name, and fields in packing order. Each field names the method of
+/// `Reader` in `ts/addon/reader.ts` that decodes it. `scripts/build/generate.mjs` generates the types and
+/// decoder in `ts/addon/events.ts` from this.
+///
+/// A full queue drops events, except for the `control` group. Those are rare, and callers wait for them.
 macro_rules! kinds {
     ($($(#[$doc:meta])* $number:literal $name:ident ($($field:ident: $read:ident),*) $($group:ident)?;)*) => {
         /// Kinds of packed events.
@@ -60,59 +63,61 @@ kinds! {
     /// `joined`: whether a seed answered.
     12 JoinEnded(joined: flag) control;
     13 NameConflict(member: member) control;
-    /// This member was away so long that it dropped old entries. `dropped`: how many.
+    /// This member was absent for so long that it dropped old entries. `dropped` is their number.
     14 Rejoined(dropped: number);
     /// The clock of this member minus the median of all clocks.
     15 ClockOff(offMs: number);
-    /// This member has told the others that it leaves.
+    /// This member has finished announcing its leave.
     16 LeaveEnded() control;
-    /// The ring was full: the numbers of events dropped, of changes merged, and of messages dropped.
+    /// The queue overflowed. Counts the dropped events, coalesced changes and dropped messages.
     17 Lagged(events: number, changes: number, messages: number);
-    /// The sockets are bound, and calls work.
+    /// The sockets are bound, and the member accepts commands.
     18 Started() control;
     19 StartFailed(code: text, message: text) control;
-    /// The state machine failed.
+    /// The engine failed.
     20 Failed(reason: text) control;
     /// The sockets are closed, and no other event follows.
     21 Stopped() control;
     22 Broadcast(message: message) message;
-    /// A message that is repeated until it is acknowledged. Direct messages, which are sent once by a stream, come by the inbox instead.
+    /// A reliable message, which is retried until it is acknowledged. Messages that are sent once over a
+    /// stream use the inbox instead.
     23 Mail(message: message) message;
     /// `gone`: whether the receiver left or died before it was delivered.
     24 MailEnded(number: number, delivered: flag, gone: flag) control;
-    /// `query` is the number for the answer.
+    /// `query` identifies the query in the call to `answer`.
     25 Query(query: number, message: message) message;
     /// The status can also be [`QUERY_LOST`].
     26 Answer(query: number, answer: answer);
     /// The members that did not answer, and those that left or died before they could.
     27 QueryEnded(query: number, silent: names, gone: names) control;
-    /// The end of a wait for acknowledgements: how many members acknowledged, and how many were to.
+    /// A wait for acknowledgements has finished: `count` members acknowledged, out of `of`.
     28 Confirmed(waiter: number, count: number, of: number, missing: names) control;
-    /// Why the store on disk fails, or an empty text if it works again.
+    /// Why the store on disk is failing, or an empty string if it has recovered.
     29 Storage(failure: text) control;
-    /// `code` and `message` are those of the error, both empty if there is none.
+    /// `code` and `message` describe the error, and are empty on success.
     30 Flushed(number: number, code: text, message: text) control;
     /// This member has joined and its replica is complete.
     31 Ready(member: member) control;
-    /// A member of another cluster answers at an address. `member` had it before; an empty text if there was none.
+    /// A member of another cluster responds at an address. `member` is the address's previous owner, or an
+    /// empty string.
     32 OtherCluster(address: text, member: text);
-    /// A problem of this member's health began or ended.
+    /// A health problem has appeared or was resolved.
     33 Problems() control;
-    /// This member leaves, and no member that stays has confirmed so many writes.
+    /// This member is leaving, and no remaining member has confirmed this number of its writes.
     34 WritesUnconfirmed(writes: number) control;
-    /// JavaScript is to read a stream of messages.
+    /// JavaScript must take over reading a message stream.
     40 Adopt(stream: number, fd: number) control;
-    /// After a backlog, the other members have taken most of what waited for them.
+    /// The send backlog has mostly drained.
     41 Drained() control;
-    /// The address that this member gives to others, and why it was chosen.
+    /// The address that this member advertises, and why it was chosen.
     44 AddressChosen(address: text, why: text);
-    /// A decision of the protocol, for the log of the user.
+    /// A log record of a protocol decision.
     50 Noted(level: level, message: text, facts: json);
     /// `token` is the fencing token.
     60 LockGranted(request: number, token: number) control;
     61 LockLost(request: number) control;
     62 LockRefused(request: number, code: text, message: text) control;
-    /// The round under this lock can read its value or, the second time, its write is confirmed.
+    /// The atomic update under this lock can read its value or, on the second event, its write is confirmed.
     63 UpdateAdvanced(request: number) control;
 }
 
@@ -120,23 +125,25 @@ kinds! {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[must_use]
 pub enum Wake {
-    /// JavaScript sleeps: wake it, once.
+    /// JavaScript is idle and must be woken.
     Now,
     /// JavaScript is awake or about to be.
     No,
 }
 
-/// What [`EventQueue::drain`] did.
+/// The result of [`EventQueue::drain`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Drained {
-    /// How many bytes of whole events were copied. Zero means that no event waits, and that the next one wakes JavaScript.
+    /// Bytes of complete events copied. Zero means that the queue is empty, and that the next event wakes
+    /// JavaScript.
     Bytes(usize),
     /// Nothing was copied, because the next event alone needs a buffer of this length.
     Needs(usize),
 }
 
-/// The ring. When it is full, events are dropped and counted; changes of the replica are kept as the newest per key, so that
-/// a slow reader never misses the last value. Their number is bounded by the keys of the replica.
+/// A bounded event queue. When it is full, events are dropped and counted. State changes are coalesced to the
+/// newest per key instead, so a slow reader never misses the final value. The replica's keys bound their
+/// number.
 #[derive(Default)]
 pub struct EventQueue {
     inner: Mutex<Inner>,
@@ -148,14 +155,14 @@ struct Inner {
     packed: Packed,
     drained: usize,
     /// Number of packed events that are not drained yet.
-    waiting: usize,
-    /// How many of them are mail, and their bytes.
-    mail: (usize, usize),
-    /// Changes that found no room, the newest of each key.
-    newest: BTreeMap<Key, Change>,
-    /// Events dropped since the last [`Kind::Lagged`], messages not counted.
+    queued: usize,
+    /// Count and total bytes of the queued reliable messages.
+    reliable: (usize, usize),
+    /// The newest change of each key that did not fit into the queue.
+    coalesced: BTreeMap<Key, Change>,
+    /// Events dropped since the last [`Kind::Lagged`], excluding messages.
     dropped: u64,
-    /// Changes since the last [`Kind::Lagged`] that a newer one of the same key replaced.
+    /// Changes replaced by a newer one of the same key since the last [`Kind::Lagged`].
     merged: u64,
     /// Messages dropped since the last [`Kind::Lagged`].
     messages_dropped: u64,
@@ -173,7 +180,7 @@ impl EventQueue {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a watcher of the keys that begin with `prefix`. Only changes that somebody watches are packed.
+    /// Adds a watcher for keys that start with `prefix`. Only changes of watched keys are queued.
     pub fn watch(&self, prefix: &str) {
         *self.lock().watched.entry(prefix.as_bytes().to_vec()).or_default() += 1;
     }
@@ -188,7 +195,7 @@ impl EventQueue {
             }
         }
         if inner.watched.is_empty() {
-            inner.newest.clear();
+            inner.coalesced.clear();
         }
     }
 
@@ -196,15 +203,15 @@ impl EventQueue {
         !self.lock().watched.is_empty()
     }
 
-    /// Drops all events, also later ones.
+    /// Discards all queued and future events.
     pub fn close(&self) {
         *self.lock() = Inner { closed: true, ..Inner::default() };
     }
 
-    /// How many events wait, and how many events and changes were lost so far.
+    /// Returns the number of queued events, and the total number lost.
     pub fn counts(&self) -> (usize, u64) {
         let inner = self.lock();
-        (inner.waiting + inner.newest.len(), inner.lost_total)
+        (inner.queued + inner.coalesced.len(), inner.lost_total)
     }
 
     /// Queues an event of the runtime.
@@ -283,8 +290,8 @@ impl EventQueue {
         }
     }
 
-    /// Wakes JavaScript because messages wait in the inbox.
-    pub fn nudge(&self) -> Wake {
+    /// Requests a wakeup for messages in the inbox.
+    pub fn request_wake(&self) -> Wake {
         let mut inner = self.lock();
         if inner.closed { Wake::No } else { inner.wake() }
     }
@@ -298,7 +305,8 @@ impl EventQueue {
         inner.wake()
     }
 
-    /// Queues an answer. Without room its payload is dropped, but not the answer, because its reader waits for it.
+    /// Queues a query's answer. A full queue drops only its payload, because the caller is waiting for the
+    /// answer.
     fn answer(&self, query: u32, from: &str, status: u8, payload: &[u8]) -> Wake {
         let mut inner = self.lock();
         if inner.closed {
@@ -316,9 +324,9 @@ impl EventQueue {
         if inner.closed || !inner.is_watched(&change.entry.key) || change.entry.is_reserved() {
             return Wake::No;
         }
-        if !inner.newest.is_empty() || inner.is_full() {
+        if !inner.coalesced.is_empty() || inner.is_full() {
             let key = Key::clone(&change.entry.key);
-            if inner.newest.insert(key, change).is_some() {
+            if inner.coalesced.insert(key, change).is_some() {
                 inner.merged += 1;
                 inner.lost_total += 1;
             }
@@ -328,13 +336,14 @@ impl EventQueue {
         inner.wake()
     }
 
-    /// Queues an event of this kind, whose fields `body` adds.
+    /// Queues an event whose fields `body` appends.
     pub fn pack(&self, kind: Kind, body: impl FnOnce(&mut Packed) -> &mut Packed) -> Wake {
         let mut inner = self.lock();
         if inner.closed {
             return Wake::No;
         }
-        let is_full = if kind == Kind::Mail { inner.mail.1 >= MAIL_BYTES_MAX } else { inner.is_full() };
+        let is_full =
+            if kind == Kind::Mail { inner.reliable.1 >= RELIABLE_BYTES_MAX } else { inner.is_full() };
         if is_full && kind.group() != "control" {
             *if kind.group() == "message" { &mut inner.messages_dropped } else { &mut inner.dropped } += 1;
             inner.lost_total += 1;
@@ -344,17 +353,17 @@ impl EventQueue {
         inner.wake()
     }
 
-    /// Copies whole events to `out`, oldest first. Call it until it returns [`Drained::Bytes`]`(0)`: only then does a new event wake
-    /// JavaScript again.
+    /// Copies whole events to `out`, oldest first. Call it until it returns [`Drained::Bytes`]`(0)`: only
+    /// then does a new event wake JavaScript again.
     pub fn drain(&self, out: &mut [u8]) -> Drained {
         let mut inner = self.lock();
         inner.refill();
-        let (mut end, mut events, mut mail) = (0, 0, (0, 0));
+        let (mut end, mut events, mut reliable) = (0, 0, (0, 0));
         while let Some(length) =
             inner.packed.record_at(inner.drained + end).filter(|length| end + length <= out.len())
         {
             if inner.packed.kind_at(inner.drained + end) == Some(Kind::Mail as u8) {
-                mail = (mail.0 + 1, mail.1 + length);
+                reliable = (reliable.0 + 1, reliable.1 + length);
             }
             end += length;
             events += 1;
@@ -364,8 +373,11 @@ impl EventQueue {
             (Some(from), Some(to)) if end > 0 => {
                 to.copy_from_slice(from);
                 inner.drained += end;
-                inner.waiting = inner.waiting.saturating_sub(events);
-                inner.mail = (inner.mail.0.saturating_sub(mail.0), inner.mail.1.saturating_sub(mail.1));
+                inner.queued = inner.queued.saturating_sub(events);
+                inner.reliable = (
+                    inner.reliable.0.saturating_sub(reliable.0),
+                    inner.reliable.1.saturating_sub(reliable.1),
+                );
                 Drained::Bytes(end)
             }
             _ => match inner.packed.record_at(at) {
@@ -380,11 +392,11 @@ impl EventQueue {
 }
 
 impl Inner {
-    /// Whether anybody watches this key.
+    /// Whether any watched prefix matches `key`.
     fn is_watched(&self, key: &[u8]) -> bool {
         let mut start = key;
-        // `prefix` is the greatest one that does not sort after `start`. If `start` does not begin with it, any other prefix of `start`
-        // is also a prefix of what the two have in common.
+        // `prefix` is the greatest one that does not sort after `start`. If `start` does not begin with it,
+        // any other prefix of `start` is also a prefix of what the two have in common.
         while let Some((prefix, _)) =
             self.watched.range::<[u8], _>((Bound::Unbounded, Bound::Included(start))).next_back()
         {
@@ -398,8 +410,9 @@ impl Inner {
     }
 
     fn is_full(&self) -> bool {
-        let (mail, mail_bytes) = self.mail;
-        self.waiting >= EVENTS_MAX + mail || self.packed.0.len() - self.drained >= BYTES_MAX + mail_bytes
+        let (reliable, reliable_bytes) = self.reliable;
+        self.queued >= EVENTS_MAX + reliable
+            || self.packed.0.len() - self.drained >= BYTES_MAX + reliable_bytes
     }
 
     fn wake(&mut self) -> Wake {
@@ -409,13 +422,14 @@ impl Inner {
     fn write(&mut self, kind: Kind, body: impl FnOnce(&mut Packed) -> &mut Packed) {
         let before = self.packed.0.len();
         self.packed.record(kind as u8, body);
-        self.waiting += 1;
+        self.queued += 1;
         if kind == Kind::Mail {
-            self.mail = (self.mail.0 + 1, self.mail.1 + self.packed.0.len() - before);
+            self.reliable = (self.reliable.0 + 1, self.reliable.1 + self.packed.0.len() - before);
         }
     }
 
-    /// If the ring is empty, frees its memory, and packs the changes that wait by key and then the numbers of what was lost.
+    /// If the queue is drained, shrinks its buffer, then packs the coalesced changes and a [`Kind::Lagged`]
+    /// event for any losses.
     fn refill(&mut self) {
         if self.drained < self.packed.0.len() {
             return;
@@ -423,9 +437,9 @@ impl Inner {
         self.drained = 0;
         self.packed.0.clear();
         self.packed.0.shrink_to(SPARE_BYTES);
-        (self.waiting, self.mail) = (0, (0, 0));
+        (self.queued, self.reliable) = (0, (0, 0));
         while self.packed.0.len() < CHUNK_BYTES {
-            let Some((_, change)) = self.newest.pop_first() else { break };
+            let Some((_, change)) = self.coalesced.pop_first() else { break };
             self.write(Kind::Changed, |w| w.change(&change));
         }
         if self.dropped > 0 || self.merged > 0 || self.messages_dropped > 0 {
@@ -470,10 +484,10 @@ mod tests {
         kinds
     }
 
-    fn drain_all(ring: &EventQueue) -> Vec<u8> {
+    fn drain_all(queue: &EventQueue) -> Vec<u8> {
         let (mut out, mut all) = (vec![0; 64 << 10], Vec::new());
         loop {
-            match ring.drain(&mut out) {
+            match queue.drain(&mut out) {
                 Drained::Bytes(0) => return all,
                 Drained::Bytes(n) => all.extend_from_slice(&out[..n]),
                 Drained::Needs(n) => out = vec![0; n],
@@ -482,27 +496,27 @@ mod tests {
     }
 
     #[test]
-    fn one_wake_until_all_is_drained() {
-        let ring = EventQueue::default();
-        assert_eq!(ring.event(Event::LeaveEnded), Wake::Now);
-        assert_eq!(ring.event(Event::Rejoined { dropped: 3 }), Wake::No);
+    fn javascript_is_woken_once_until_the_queue_is_drained() {
+        let queue = EventQueue::default();
+        assert_eq!(queue.event(Event::LeaveEnded), Wake::Now);
+        assert_eq!(queue.event(Event::Rejoined { dropped: 3 }), Wake::No);
         let mut out = [0; 9];
-        assert_eq!(ring.drain(&mut out), Drained::Bytes(5));
-        assert_eq!(ring.event(Event::LeaveEnded), Wake::No, "not drained to the end yet");
-        assert_eq!(ring.drain(&mut out), Drained::Needs(13), "13 bytes do not fit into 9");
-        assert_eq!(kinds(&drain_all(&ring)), [Kind::Rejoined as u8, Kind::LeaveEnded as u8]);
-        assert_eq!(ring.event(Event::LeaveEnded), Wake::Now);
+        assert_eq!(queue.drain(&mut out), Drained::Bytes(5));
+        assert_eq!(queue.event(Event::LeaveEnded), Wake::No, "not drained to the end yet");
+        assert_eq!(queue.drain(&mut out), Drained::Needs(13), "13 bytes do not fit into 9");
+        assert_eq!(kinds(&drain_all(&queue)), [Kind::Rejoined as u8, Kind::LeaveEnded as u8]);
+        assert_eq!(queue.event(Event::LeaveEnded), Wake::Now);
     }
 
     #[test]
-    fn a_full_ring_counts_what_it_drops_but_never_control_events() {
-        let ring = EventQueue::default();
+    fn a_full_queue_drops_and_counts_events_but_keeps_control_events() {
+        let queue = EventQueue::default();
         for _ in 0..EVENTS_MAX + 10 {
-            let _ = ring.event(Event::Rejoined { dropped: 1 });
+            let _ = queue.event(Event::Rejoined { dropped: 1 });
         }
-        let _ = ring.event(Event::JoinEnded { joined: true });
-        assert_eq!(ring.counts(), (EVENTS_MAX + 1, 10));
-        let all = kinds(&drain_all(&ring));
+        let _ = queue.event(Event::JoinEnded { joined: true });
+        assert_eq!(queue.counts(), (EVENTS_MAX + 1, 10));
+        let all = kinds(&drain_all(&queue));
         assert_eq!(all.len(), EVENTS_MAX + 2);
         assert_eq!(all[EVENTS_MAX], Kind::JoinEnded as u8);
         assert_eq!(all[EVENTS_MAX + 1], Kind::Lagged as u8);
@@ -510,64 +524,64 @@ mod tests {
 
     #[test]
     fn a_slow_reader_gets_the_newest_value_of_every_key() {
-        let ring = EventQueue::default();
-        assert_eq!(ring.event(change("k", b"nobody watches")), Wake::No);
-        ring.watch("");
+        let queue = EventQueue::default();
+        assert_eq!(queue.event(change("k", b"nobody watches")), Wake::No);
+        queue.watch("");
         for i in 0..EVENTS_MAX as u32 {
-            let _ = ring.event(change("busy", &i.to_le_bytes()));
+            let _ = queue.event(change("busy", &i.to_le_bytes()));
         }
         for i in 0..100u32 {
-            let _ = ring.event(change("a", &i.to_le_bytes()));
-            let _ = ring.event(change("b", &i.to_le_bytes()));
+            let _ = queue.event(change("a", &i.to_le_bytes()));
+            let _ = queue.event(change("b", &i.to_le_bytes()));
         }
-        assert_eq!(ring.counts().1, 198);
-        let all = drain_all(&ring);
+        assert_eq!(queue.counts().1, 198);
+        let all = drain_all(&queue);
         let kinds = kinds(&all);
-        assert_eq!(kinds.len(), EVENTS_MAX + 3, "two keys and the lag behind the ring");
+        assert_eq!(kinds.len(), EVENTS_MAX + 3, "the queue, two coalesced changes and Lagged");
         assert_eq!(kinds.last(), Some(&(Kind::Lagged as u8)));
-        let newest = [&[4, 0, 0, 0][..], &99u32.to_le_bytes()].concat();
-        assert_eq!(all.windows(8).filter(|w| *w == newest).count(), 3, "busy passed 99, a and b end there");
+        let last_value = [&[4, 0, 0, 0][..], &99u32.to_le_bytes()].concat();
+        assert_eq!(all.windows(8).filter(|w| *w == last_value).count(), 3, "99 appears once for each key");
     }
 
     #[test]
     fn only_watched_keys_are_packed() {
-        let ring = EventQueue::default();
+        let queue = EventQueue::default();
         for prefix in ["a", "ab", "ab", "abcd", "b/", "c"] {
-            ring.watch(prefix);
+            queue.watch(prefix);
         }
-        ring.unwatch("c");
-        ring.unwatch("ab");
+        queue.unwatch("c");
+        queue.unwatch("ab");
         let is_packed = |key| {
-            let _ = ring.event(change(key, b"1"));
-            !drain_all(&ring).is_empty()
+            let _ = queue.event(change(key, b"1"));
+            !drain_all(&queue).is_empty()
         };
         let packed = ["a", "ab", "abc", "abcde", "ac", "b", "b/", "b/1", "b0", "c", "d", ""].map(is_packed);
         assert_eq!(packed.map(u8::from), [1, 1, 1, 1, 1, 0, 1, 1, 0, 0, 0, 0]);
-        ring.watch("e");
-        ring.watch("e");
-        ring.unwatch("e");
+        queue.watch("e");
+        queue.watch("e");
+        queue.unwatch("e");
         assert!(is_packed("e"), "another watcher is left");
-        ring.unwatch("e");
+        queue.unwatch("e");
         assert!(!is_packed("e"));
-        ring.watch("");
+        queue.watch("");
         assert!(is_packed("d") && is_packed(""));
     }
 
     #[test]
-    fn messages_that_find_no_room_are_counted_and_answers_say_so() {
-        let ring = EventQueue::default();
+    fn a_full_queue_counts_dropped_messages_and_marks_answers_as_lost() {
+        let queue = EventQueue::default();
         let payload = || hearsay_proto::output::Payload::new(Arc::from(&b"payload"[..]), 3);
         for _ in 0..EVENTS_MAX + 5 {
             let (from, topic) = (Arc::from("m1"), Arc::from("t"));
-            let _ = ring.event(Event::BroadcastReceived { from, topic, payload: payload() });
+            let _ = queue.event(Event::BroadcastReceived { from, topic, payload: payload() });
         }
-        let _ = ring.event(Event::BroadcastsLagged { dropped: 7 });
+        let _ = queue.event(Event::BroadcastsLagged { dropped: 7 });
         let status = hearsay_proto::wire::AnswerStatus::Ok;
         let answer =
             Event::AnswerReceived { query: 1, from: Arc::from("m1"), status, payload: Arc::from(&b"x"[..]) };
-        let _ = ring.event(answer);
-        let _ = ring.event(Event::QueryEnded { query: 1, silent: Vec::new(), gone: Vec::new() });
-        let all = drain_all(&ring);
+        let _ = queue.event(answer);
+        let _ = queue.event(Event::QueryEnded { query: 1, silent: Vec::new(), gone: Vec::new() });
+        let all = drain_all(&queue);
         let kinds = kinds(&all);
         assert_eq!(kinds.len(), EVENTS_MAX + 3);
         assert_eq!(kinds[EVENTS_MAX..], [Kind::Answer as u8, Kind::QueryEnded as u8, Kind::Lagged as u8]);
@@ -577,42 +591,42 @@ mod tests {
     }
 
     #[test]
-    fn mail_waits_for_a_slow_reader_and_takes_no_room_from_other_events() {
-        let ring = EventQueue::default();
-        let mail = |bytes: usize| Event::DirectReceived {
+    fn reliable_messages_have_their_own_queue_limit() {
+        let queue = EventQueue::default();
+        let reliable = |bytes: usize| Event::DirectReceived {
             from: Arc::from("m1"),
             topic: Arc::from("t"),
             payload: hearsay_proto::output::Payload::new(Arc::from(vec![7; bytes]), 0),
         };
         for _ in 0..EVENTS_MAX * 3 {
-            let _ = ring.event(mail(10));
+            let _ = queue.event(reliable(10));
         }
-        let _ = ring.event(Event::Rejoined { dropped: 1 });
-        assert_eq!(ring.counts(), (EVENTS_MAX * 3 + 1, 0));
-        assert_eq!(kinds(&drain_all(&ring)).len(), EVENTS_MAX * 3 + 1);
+        let _ = queue.event(Event::Rejoined { dropped: 1 });
+        assert_eq!(queue.counts(), (EVENTS_MAX * 3 + 1, 0));
+        assert_eq!(kinds(&drain_all(&queue)).len(), EVENTS_MAX * 3 + 1);
         for _ in 0..70 {
-            let _ = ring.event(mail(1 << 20));
+            let _ = queue.event(reliable(1 << 20));
         }
-        assert_eq!(ring.counts(), (64, 6), "beyond 64 MiB it is dropped and counted");
+        assert_eq!(queue.counts(), (64, 6), "beyond 64 MiB it is dropped and counted");
     }
 
     #[test]
-    fn an_event_longer_than_the_buffer_says_what_it_needs() {
-        let ring = EventQueue::default();
-        ring.watch("");
-        let _ = ring.event(change("k", &vec![7; 1 << 20]));
+    fn drain_reports_the_size_of_an_event_that_does_not_fit() {
+        let queue = EventQueue::default();
+        queue.watch("");
+        let _ = queue.event(change("k", &vec![7; 1 << 20]));
         let mut out = vec![0; 1024];
-        let Drained::Needs(length) = ring.drain(&mut out) else { panic!("must not fit") };
+        let Drained::Needs(length) = queue.drain(&mut out) else { panic!("must not fit") };
         assert!(length > 1 << 20);
-        assert_eq!(ring.drain(&mut vec![0; length]), Drained::Bytes(length));
+        assert_eq!(queue.drain(&mut vec![0; length]), Drained::Bytes(length));
     }
 
     #[test]
-    fn a_closed_ring_takes_nothing() {
-        let ring = EventQueue::default();
-        let _ = ring.event(Event::LeaveEnded);
-        ring.close();
-        assert_eq!(ring.event(Event::LeaveEnded), Wake::No);
-        assert_eq!(ring.drain(&mut [0; 64]), Drained::Bytes(0));
+    fn a_closed_queue_discards_events() {
+        let queue = EventQueue::default();
+        let _ = queue.event(Event::LeaveEnded);
+        queue.close();
+        assert_eq!(queue.event(Event::LeaveEnded), Wake::No);
+        assert_eq!(queue.drain(&mut [0; 64]), Drained::Bytes(0));
     }
 }

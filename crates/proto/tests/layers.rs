@@ -1,5 +1,5 @@
-//! Enforces the layering in `docs/architecture.md`: imports point downward, components are independent and
-//! acyclic, and the protocol has no unsafe code.
+//! Enforces the layers in `docs/architecture.md`: imports point down, no crate has a module cycle, the
+//! protocol's components do not import each other, and the protocol has no unsafe code.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Modules of `crates/proto` that components share, lowest first. Each may import only those before it.
+/// The modules of `crates/proto` that components share, lowest first. Each may import only earlier ones.
 const SHARED: [&str; 19] = [
     "phi",
     "merkle",
@@ -29,10 +29,14 @@ const SHARED: [&str; 19] = [
     "replica",
     "roster",
 ];
-/// Modules of `hearsay-base`, which `lib.rs` re-exports for all to use.
+/// Modules of `hearsay-base` that `lib.rs` re-exports. Any module may import them.
 const BASE: [&str; 4] = ["bucket", "rng", "tables", "time"];
-/// Components, which must not import each other.
-const COMPONENTS: [&str; 11] = [
+/// The engine's components, which must not import each other.
+const COMPONENTS: [&str; 15] = [
+    "health",
+    "exits",
+    "updates",
+    "handover",
     "staleness",
     "detector",
     "relay",
@@ -51,26 +55,28 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().and_then(Path::parent).unwrap().to_path_buf()
 }
 
-fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
-    let Ok(entries) = fs::read_dir(dir) else { return };
-    for entry in entries.flatten() {
-        let path = entry.path();
-        if path.is_dir() {
-            sources(&path, found);
-        } else if path.extension().is_some_and(|e| e == "rs") {
-            found.push(path);
-        }
-    }
+/// The directory of each crate in the workspace.
+fn crates() -> impl Iterator<Item = PathBuf> {
+    fs::read_dir(root().join("crates"))
+        .unwrap()
+        .flatten()
+        .map(|entry| entry.path())
+        .filter(|path| path.is_dir())
 }
 
-fn is_test(path: &Path) -> bool {
-    path.components().any(|c| {
-        let c = c.as_os_str().to_string_lossy();
-        c.starts_with("tests") || c.ends_with("_tests.rs")
-    })
+/// All Rust files below `dir`.
+fn sources(dir: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    let files = paths.flat_map(|path| if path.is_dir() { sources(&path) } else { vec![path] });
+    files.filter(|path| path.extension().is_some_and(|extension| extension == "rs")).collect()
 }
 
-/// The code lines of a Rust file, without comments, blank lines and the trailing test module.
+fn is_test(src: &Path, file: &Path) -> bool {
+    let mut parts = file.strip_prefix(src).unwrap().iter().map(|part| part.to_string_lossy());
+    parts.any(|part| part.starts_with("tests") || part.ends_with("_tests.rs"))
+}
+
+/// The lines of a Rust file without comments, blank lines and tests. Inline tests are assumed to come last.
 fn code(text: &str) -> Vec<&str> {
     let mut lines = Vec::new();
     let mut rest = text.lines();
@@ -90,7 +96,7 @@ fn code(text: &str) -> Vec<&str> {
     lines
 }
 
-/// The modules that `code` refers to as `crate::x`, or as `crate::x::y` if that is in [`SHARED`].
+/// The modules that `code` refers to as `crate::x`, or as `crate::x::y` if that is a shared module.
 fn uses(code: &[&str]) -> BTreeSet<String> {
     let text = code.join("\n");
     text.match_indices("crate::")
@@ -120,13 +126,12 @@ fn module_of(src: &Path, file: &Path) -> String {
 }
 
 #[test]
-fn protocol_imports_point_downward_and_components_are_independent() {
+fn imports_of_the_protocol_point_down_and_components_do_not_know_each_other() {
     let src = root().join("crates/proto/src");
-    let mut files = Vec::new();
-    sources(&src, &mut files);
+    let files = sources(&src);
     assert!(files.len() > 20);
     let mut faults = Vec::new();
-    for file in files.iter().filter(|f| !is_test(f)) {
+    for file in files.iter().filter(|f| !is_test(&src, f)) {
         let module = module_of(&src, file);
         if module == "lib" {
             continue;
@@ -151,7 +156,7 @@ fn protocol_imports_point_downward_and_components_are_independent() {
     assert!(faults.is_empty(), "imports that point up or sideways:\n{}", faults.join("\n"));
 }
 
-/// Expands a `use` tree into its paths: `a::{b, c::{d, e}}` has three.
+/// Expands a `use` tree into its paths. For example, `a::{b, c::{d, e}}` has three.
 fn paths(tree: &str, before: &str, found: &mut Vec<String>) {
     let Some((head, (inner, _))) = tree.split_once('{').and_then(|(a, b)| Some((a, b.rsplit_once('}')?)))
     else {
@@ -167,7 +172,7 @@ fn paths(tree: &str, before: &str, found: &mut Vec<String>) {
     }
 }
 
-/// Resolves `path` to a module, relative to the module `own`. `None` if it is in another crate.
+/// Resolves `path` to a module, relative to the module `own`. Returns `None` for another crate.
 fn named(own: &[String], path: &str, modules: &BTreeMap<Vec<String>, String>) -> Option<Vec<String>> {
     let below = |at: &[String], part: &str| [at, &[part.trim().to_owned()]].concat();
     let (first, mut at) = (path.split("::").next()?, own.to_vec());
@@ -190,16 +195,16 @@ fn named(own: &[String], path: &str, modules: &BTreeMap<Vec<String>, String>) ->
 #[test]
 fn components_form_no_import_cycle() {
     let mut faults = Vec::new();
-    for name in ["base", "locks", "messages", "proto"] {
-        let src = root().join("crates").join(name).join("src");
-        let mut files = Vec::new();
-        sources(&src, &mut files);
+    for dir in crates().filter(|dir| dir.join("src").exists()) {
+        let (name, src) = (dir.file_name().unwrap().display(), dir.join("src"));
+        let files = sources(&src);
         let module = |file: &PathBuf| -> Vec<String> {
             let path = file.strip_prefix(&src).unwrap().with_extension("");
             path.iter().map(|part| part.to_string_lossy().to_string()).filter(|part| part != "mod").collect()
         };
         let text = |file: &PathBuf| code(&fs::read_to_string(file).unwrap()).join("\n");
-        let files = files.iter().filter(|file| !is_test(file) && !file.ends_with("lib.rs"));
+        let is_root = |file: &Path| file == src.join("lib.rs") || file == src.join("main.rs");
+        let files = files.iter().filter(|file| !is_test(&src, file) && !is_root(file));
         let modules: BTreeMap<Vec<String>, String> = files.map(|file| (module(file), text(file))).collect();
         let components_used = |own: &Vec<String>| -> BTreeSet<String> {
             let (text, mut found) = (&modules[own], Vec::new());
@@ -243,7 +248,7 @@ fn crates_depend_downward_only() {
         ("explore", &["hearsay-base", "hearsay-locks"][..]),
         ("proto", &["hearsay-base", "hearsay-locks"][..]),
         ("messages", &["hearsay-base", "hearsay-proto"][..]),
-        ("runtime", &["hearsay-locks", "hearsay-messages", "hearsay-proto"][..]),
+        ("runtime", &["hearsay-base", "hearsay-locks", "hearsay-messages", "hearsay-proto"][..]),
         ("bench", &["hearsay-proto"][..]),
         ("sim-core", &["hearsay-locks", "hearsay-messages", "hearsay-proto"][..]),
         ("sim", &["hearsay-locks", "hearsay-messages", "hearsay-proto", "hearsay-sim-core"][..]),
@@ -256,9 +261,9 @@ fn crates_depend_downward_only() {
             &["hearsay-locks", "hearsay-messages", "hearsay-proto", "hearsay-runtime", "hearsay-sim-core"][..],
         ),
     ]);
-    for entry in fs::read_dir(root().join("crates")).unwrap().flatten() {
-        let name = entry.file_name().to_string_lossy().to_string();
-        let manifest = fs::read_to_string(entry.path().join("Cargo.toml")).unwrap();
+    for dir in crates() {
+        let name = dir.file_name().unwrap().to_string_lossy().to_string();
+        let manifest = fs::read_to_string(dir.join("Cargo.toml")).unwrap();
         let known = allowed.get(name.as_str()).unwrap_or_else(|| panic!("crate {name} has no layer"));
         for line in manifest.lines().filter(|l| l.starts_with("hearsay-")) {
             let dependency = line.split(['.', ' ', '=']).next().unwrap();

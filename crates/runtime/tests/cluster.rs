@@ -1,7 +1,9 @@
-//! Members on loopback: real sockets, real time.
+//! Tests clusters on loopback, with real sockets and real time.
 
 // Clippy allows these only inside test functions, but helpers of tests need them, too.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod common;
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -12,17 +14,17 @@ use hearsay_runtime::{Handle, Listener, Options, start};
 
 const KEY: [u8; 32] = [7; 32];
 const WRONG: [u8; 32] = [9; 32];
-/// A test fails if it has to wait longer than this.
-const PATIENCE: Duration = Duration::from_secs(40);
+/// Timeout for every wait in these tests.
+const TIMEOUT: Duration = Duration::from_secs(40);
 
 /// A listener that records all events.
 #[derive(Default)]
-struct Diary {
+struct Recorder {
     events: Mutex<Vec<Event>>,
     failed: Mutex<Option<String>>,
 }
 
-impl Listener for Diary {
+impl Listener for Recorder {
     fn event(&self, event: Event) {
         self.events.lock().unwrap().push(event);
     }
@@ -31,7 +33,7 @@ impl Listener for Diary {
     }
 }
 
-impl Diary {
+impl Recorder {
     fn has(&self, wanted: impl Fn(&Event) -> bool) -> bool {
         self.events.lock().unwrap().iter().any(wanted)
     }
@@ -42,12 +44,13 @@ impl Diary {
 
 struct Member {
     handle: Handle,
-    diary: Arc<Diary>,
+    recorder: Arc<Recorder>,
 }
 
 async fn member(options: Options) -> Member {
-    let diary = Arc::new(Diary::default());
-    Member { handle: start(options, diary.clone()).await.unwrap(), diary }
+    common::raise_descriptor_limit();
+    let recorder = Arc::new(Recorder::default());
+    Member { handle: start(options, recorder.clone()).await.unwrap(), recorder }
 }
 
 fn options(i: usize, keys: &[[u8; 32]], seeds: &[&Member]) -> Options {
@@ -60,14 +63,14 @@ fn options(i: usize, keys: &[[u8; 32]], seeds: &[&Member]) -> Options {
     options
 }
 
-/// Starts `count` members, of which the first is the seed of the others, and waits until all see each other.
+/// Starts `count` members with the first as their seed, and waits until their membership converges.
 async fn cluster(count: usize, keys: &[[u8; 32]]) -> Vec<Member> {
     let mut members = vec![member(options(0, keys, &[])).await];
     for i in 1..count {
         let next = options(i, keys, &[&members[0]]);
         members.push(member(next).await);
     }
-    until("all see all", || {
+    until("membership converges", || {
         members.iter().all(|m| m.handle.read(|gossip, _| gossip.living()).unwrap() == count)
     })
     .await;
@@ -77,7 +80,7 @@ async fn cluster(count: usize, keys: &[[u8; 32]]) -> Vec<Member> {
 async fn until(what: &str, mut ready: impl FnMut() -> bool) -> Duration {
     let start = Instant::now();
     while !ready() {
-        assert!(start.elapsed() < PATIENCE, "not in time: {what}");
+        assert!(start.elapsed() < TIMEOUT, "not in time: {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     start.elapsed()
@@ -104,18 +107,18 @@ fn roots_agree(members: &[Member]) -> bool {
 async fn stop(members: Vec<Member>) {
     for member in members {
         member.handle.stop().await;
-        assert_eq!(*member.diary.failed.lock().unwrap(), None);
+        assert_eq!(*member.recorder.failed.lock().unwrap(), None);
     }
 }
 
 #[tokio::test]
-async fn five_members_join_and_a_key_reaches_all_sealed_and_unsealed() {
+async fn writes_and_deletes_replicate_with_and_without_encryption() {
     for keys in [&[][..], &[KEY]] {
         let members = cluster(5, keys).await;
         for m in &members {
-            let ended = || m.diary.has(|e| matches!(e, Event::JoinEnded { .. }));
-            until("start is told how the join went", ended).await;
-            assert_eq!(m.diary.count(|e| matches!(e, Event::MemberJoined(_))), 4);
+            let ended = || m.recorder.has(|e| matches!(e, Event::JoinEnded { .. }));
+            until("JoinEnded is emitted", ended).await;
+            assert_eq!(m.recorder.count(|e| matches!(e, Event::MemberJoined(_))), 4);
         }
         set(&members[3], "k", b"v");
         let took = until("the key is everywhere", || members.iter().all(|m| value(m, "k").is_some())).await;
@@ -136,27 +139,31 @@ async fn five_members_join_and_a_key_reaches_all_sealed_and_unsealed() {
 }
 
 #[tokio::test]
-async fn a_crash_is_found_and_a_leave_is_told_from_it() {
+async fn peers_distinguish_a_crash_from_a_leave() {
     let mut members = cluster(5, &[KEY]).await;
     let crashed = members.pop().unwrap();
     crashed.handle.stop().await;
     let died = |e: &Event| matches!(e, Event::MemberDied(m) if &**m.name() == "m4");
-    let took = until("all know of the crash", || members.iter().all(|m| m.diary.has(died))).await;
+    let took = until("all know of the crash", || members.iter().all(|m| m.recorder.has(died))).await;
     println!("crash known to all in {took:?}");
     let gone = members.pop().unwrap();
     gone.handle.leave(Duration::from_secs(2)).await;
-    assert!(gone.diary.has(|e| matches!(e, Event::LeaveEnded)));
+    assert!(gone.recorder.has(|e| matches!(e, Event::LeaveEnded)));
     let left = |e: &Event| matches!(e, Event::MemberLeft(m) if &**m.name() == "m3");
-    until("all know of the leave", || members.iter().all(|m| m.diary.has(left))).await;
+    until("all know of the leave", || members.iter().all(|m| m.recorder.has(left))).await;
     for m in &members {
-        assert_eq!(m.diary.count(|e| matches!(e, Event::MemberDied(_))), 1, "nobody else was declared dead");
+        assert_eq!(
+            m.recorder.count(|e| matches!(e, Event::MemberDied(_))),
+            1,
+            "no other member was declared dead"
+        );
         assert_eq!(m.handle.read(|gossip, _| gossip.member("m3")).unwrap().unwrap().liveness, Liveness::Left);
     }
     stop(members).await;
 }
 
 #[tokio::test]
-async fn a_cut_splits_and_a_heal_brings_members_and_keys_back() {
+async fn membership_and_state_converge_after_a_partition_heals() {
     let members = cluster(4, &[KEY]).await;
     let (left, right) = members.split_at(2);
     let addresses = |side: &[Member]| side.iter().map(|m| m.handle.local_addr()).collect::<Vec<_>>();
@@ -166,7 +173,7 @@ async fn a_cut_splits_and_a_heal_brings_members_and_keys_back() {
     for m in right {
         m.handle.faults().cut(addresses(left));
     }
-    until("each side has buried the other", || {
+    until("each side declares the other dead", || {
         members.iter().all(|m| m.handle.read(|gossip, _| gossip.living()).unwrap() == 2)
     })
     .await;
@@ -174,7 +181,7 @@ async fn a_cut_splits_and_a_heal_brings_members_and_keys_back() {
     set(&right[0], "right", b"2");
     assert!(value(&right[0], "left").is_none());
     members.iter().for_each(|m| m.handle.faults().heal());
-    let took = until("all see all again", || {
+    let took = until("membership converges again", || {
         members.iter().all(|m| m.handle.read(|gossip, _| gossip.living()).unwrap() == 4)
     })
     .await;
@@ -183,7 +190,7 @@ async fn a_cut_splits_and_a_heal_brings_members_and_keys_back() {
     println!("keys healed in {:?}", until("the keys are everywhere", both).await);
     until("the roots agree", || roots_agree(&members)).await;
     for m in &members {
-        assert_eq!(m.diary.count(|e| matches!(e, Event::MemberRevived(_))), 2);
+        assert_eq!(m.recorder.count(|e| matches!(e, Event::MemberRevived(_))), 2);
         assert!(m.handle.metrics().host.dropped_fault > 0);
     }
     stop(members).await;
@@ -204,7 +211,7 @@ async fn a_large_value_travels_over_a_stream() {
 }
 
 #[tokio::test]
-async fn a_wrong_key_or_label_stays_out_and_is_counted() {
+async fn a_member_with_a_wrong_key_or_label_cannot_join_and_is_counted() {
     let members = cluster(2, &[KEY]).await;
     let mut label = options(3, &[KEY], &[&members[0]]);
     label.config.label = "other".to_owned();
@@ -215,7 +222,7 @@ async fn a_wrong_key_or_label_stays_out_and_is_counted() {
     ];
     for outsider in &outsiders {
         until("its join has ended", || {
-            outsider.diary.has(|e| matches!(e, Event::JoinEnded { joined: false }))
+            outsider.recorder.has(|e| matches!(e, Event::JoinEnded { joined: false }))
         })
         .await;
         assert_eq!(outsider.handle.read(|gossip, _| gossip.living()).unwrap(), 1);
@@ -244,21 +251,23 @@ async fn keys_rotate_on_a_running_cluster_and_no_write_is_lost() {
         assert_eq!(m.handle.metrics().host.dropped_unauthentic, 0);
     }
     let late = member(options(3, &[KEY], &[&members[0]])).await;
-    until("its join has ended", || late.diary.has(|e| matches!(e, Event::JoinEnded { joined: false }))).await;
+    until("its join has ended", || late.recorder.has(|e| matches!(e, Event::JoinEnded { joined: false })))
+        .await;
     late.handle.stop().await;
     stop(members).await;
 }
 
 #[tokio::test]
-async fn seeds_that_do_not_resolve_are_told_and_new_ones_are_joined_by() {
+async fn an_unresolvable_seed_is_reported_and_set_seeds_joins_another() {
     let first = member(options(0, &[], &[])).await;
     let mut lost = options(1, &[], &[]);
     lost.seeds = vec!["no-such-name.invalid:7".to_owned()];
     let lost = member(lost).await;
-    let told = |e: &Event| matches!(e, Event::SeedFailed { seed, .. } if seed == "no-such-name.invalid:7");
-    until("the seed failed", || lost.diary.has(told)).await;
+    let is_reported =
+        |e: &Event| matches!(e, Event::SeedFailed { seed, .. } if seed == "no-such-name.invalid:7");
+    until("the seed failed", || lost.recorder.has(is_reported)).await;
     lost.handle.set_seeds(vec![first.handle.local_addr().to_string()], Vec::new()).unwrap();
-    until("they met", || {
+    until("the members know each other", || {
         first.handle.read(|gossip, _| gossip.living()).unwrap() == 2
             && lost.handle.read(|gossip, _| gossip.living()).unwrap() == 2
     })
@@ -267,17 +276,17 @@ async fn seeds_that_do_not_resolve_are_told_and_new_ones_are_joined_by() {
 }
 
 #[tokio::test]
-async fn the_second_member_of_a_name_is_told_and_stops() {
+async fn a_duplicate_name_emits_a_conflict_and_stops_the_second_member() {
     let members = cluster(2, &[]).await;
     let double = member(options(1, &[], &[&members[0]])).await;
-    until("the conflict is known", || double.diary.has(|e| matches!(e, Event::NameConflict { .. }))).await;
+    until("the conflict is known", || double.recorder.has(|e| matches!(e, Event::NameConflict { .. }))).await;
     until("it has stopped", || double.handle.is_stopped()).await;
     assert_eq!(members[0].handle.read(|gossip, _| gossip.living()).unwrap(), 2);
     stop(members).await;
 }
 
 #[tokio::test]
-async fn loss_and_delay_slow_a_write_and_do_not_stop_it() {
+async fn writes_replicate_despite_packet_loss_and_delay() {
     let members = cluster(4, &[KEY]).await;
     for m in &members {
         m.handle.faults().loss(0.2, 0.0);
@@ -289,16 +298,16 @@ async fn loss_and_delay_slow_a_write_and_do_not_stop_it() {
     }
     let whole = || members.iter().all(|m| m.handle.read(|gossip, _| gossip.len()).unwrap() == 50);
     until("all keys are everywhere", whole).await;
-    assert!(start.elapsed() >= Duration::from_millis(60), "the delay held");
+    assert!(start.elapsed() >= Duration::from_millis(60), "the delay was applied");
     for m in &members {
-        assert_eq!(m.diary.count(|e| matches!(e, Event::MemberDied(_))), 0);
+        assert_eq!(m.recorder.count(|e| matches!(e, Event::MemberDied(_))), 0);
         assert!(m.handle.metrics().host.dropped_fault > 0);
     }
     stop(members).await;
 }
 
 #[tokio::test]
-async fn writers_on_many_threads_and_the_driver_share_one_member() {
+async fn concurrent_writes_from_several_threads_replicate() {
     let members = cluster(3, &[KEY]).await;
     let writers: Vec<_> = (0..4)
         .map(|thread| {
@@ -331,7 +340,7 @@ async fn writers_on_many_threads_and_the_driver_share_one_member() {
 }
 
 #[tokio::test]
-async fn members_read_at_intervals_while_busy_and_at_once_when_it_is_quiet_again() {
+async fn writes_replicate_while_members_poll_and_after_they_stop_polling() {
     let members = cluster(3, &[KEY]).await;
     let rates =
         || members.iter().map(|m| m.handle.read(|gossip, now| gossip.records_per_second(now)).unwrap());
@@ -345,11 +354,11 @@ async fn members_read_at_intervals_while_busy_and_at_once_when_it_is_quiet_again
         rates().all(|rate| rate > 400.0)
     };
     until("all are busy", busy).await;
-    until("all have all", || {
+    until("all writes are replicated", || {
         members.iter().all(|m| m.handle.read(|gossip, _| gossip.len()).unwrap() == written)
     })
     .await;
-    until("nobody is busy", || rates().all(|rate| rate < 50.0)).await;
+    until("no member is busy", || rates().all(|rate| rate < 50.0)).await;
     for (from, to) in [(0, 1), (1, 2), (2, 0)] {
         let key = format!("quiet/{from}");
         set(&members[from], &key, b"y");
@@ -358,7 +367,8 @@ async fn members_read_at_intervals_while_busy_and_at_once_when_it_is_quiet_again
     stop(members).await;
 }
 
-/// A listener that makes its member as slow as one with little CPU. Its first entry makes the writer change its tags.
+/// A listener that slows its member down, as if it had little CPU. On the first entry, it changes the
+/// writer's tags.
 struct Starved {
     writer: Handle,
     entries: Mutex<usize>,
@@ -390,11 +400,11 @@ impl Listener for Starved {
 #[tokio::test]
 async fn a_member_with_little_cpu_drops_entries_before_it_delays_membership() {
     const KEYS: usize = 1_000;
-    // Below the rate for batches, and enough for all keys to leave at once.
+    // The bandwidth limit is too low for batches, but high enough to send all keys in one burst.
     let by_datagram = |i, seeds: &[&Member]| {
         let mut options = options(i, &[], seeds);
         options.config.set("bandwidth.bytesPerSecondMax", "9000000").unwrap();
-        options.config.detector.patience = PATIENCE;
+        options.config.detector.patience = TIMEOUT;
         options
     };
     let writer = member(by_datagram(0, &[])).await;

@@ -1,4 +1,4 @@
-//! Tests that no thread or descriptor of this crate is left when the last member has stopped. It is the only test of its process.
+//! Tests that stopping the last member releases all threads and descriptors. It needs a process of its own.
 // Clippy allows this only inside test functions, but helpers of tests need it, too.
 #![allow(clippy::unwrap_used)]
 
@@ -8,8 +8,8 @@ use std::time::Duration;
 use hearsay_runtime::proto::Event;
 use hearsay_runtime::{Listener, Options, start};
 
-struct Deaf;
-impl Listener for Deaf {
+struct NoopListener;
+impl Listener for NoopListener {
     fn event(&self, _: Event) {}
 }
 
@@ -27,7 +27,7 @@ fn sockets() -> usize {
 
 #[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 #[tokio::test]
-async fn one_thread_while_anybody_lives_and_none_after() {
+async fn members_share_one_thread_that_exits_with_the_last_member() {
     for _ in 0..3 {
         let before = sockets();
         assert_eq!(threads(), 0);
@@ -35,7 +35,7 @@ async fn one_thread_while_anybody_lives_and_none_after() {
         for i in 0..20 {
             let mut options = Options::new(format!("m{i}"));
             options.seeds = vec!["127.0.0.1:9".to_owned()];
-            handles.push(start(options, Arc::new(Deaf)).await.unwrap());
+            handles.push(start(options, Arc::new(NoopListener)).await.unwrap());
         }
         assert_eq!(threads(), 1, "one worker, however many members");
         for handle in &handles {

@@ -1,4 +1,4 @@
-//! Tests that members notice a killed process because its kernel closes connections (`D16`), on the system that runs this test.
+//! Tests on the real OS that liveness connections detect a killed process (`D16`).
 
 // Clippy allows these only inside test functions, but helpers of tests need them, too.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
@@ -12,12 +12,12 @@ use hearsay_runtime::{Handle, Listener, Options, start};
 
 const SEED: &str = "HEARSAY_TEST_SEED";
 const NAME: &str = "HEARSAY_TEST_NAME";
-/// A test fails if it has to wait longer than this.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Timeout for every wait in this test.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-struct Deaf;
+struct NoopListener;
 
-impl Listener for Deaf {
+impl Listener for NoopListener {
     fn event(&self, _: Event) {}
     fn failed(&self, reason: String) {
         panic!("{reason}");
@@ -26,17 +26,17 @@ impl Listener for Deaf {
 
 async fn member(name: &str, seeds: Vec<String>) -> Handle {
     let mut options = Options::new(name);
-    // So that no member is declared dead for its silence alone while this test runs.
+    // Rule out detection by missed heartbeats.
     options.config.detector.patience = Duration::from_secs(600);
     options.keys = vec![[7; 32]];
     options.seeds = seeds;
-    start(options, Arc::new(Deaf)).await.unwrap()
+    start(options, Arc::new(NoopListener)).await.unwrap()
 }
 
 async fn until(what: &str, mut ready: impl FnMut() -> bool) {
     let start = Instant::now();
     while !ready() {
-        assert!(start.elapsed() < PATIENCE, "not in time: {what}");
+        assert!(start.elapsed() < TIMEOUT, "not in time: {what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -58,32 +58,38 @@ fn process(name: &str, seed: &str) -> Process {
     Process(command.spawn().unwrap())
 }
 
-/// The other test starts this one as a separate process.
+/// The child process of the test below.
 #[tokio::test]
 #[ignore = "it is the process that is killed"]
 async fn a_member_that_is_killed() {
     if let (Ok(seed), Ok(name)) = (std::env::var(SEED), std::env::var(NAME)) {
         let _member = member(&name, vec![seed]).await;
-        tokio::time::sleep(4 * PATIENCE).await;
+        tokio::time::sleep(4 * TIMEOUT).await;
     }
 }
 
 #[tokio::test]
-async fn the_kernel_of_a_killed_process_tells_of_its_end() {
+async fn a_killed_process_is_detected_through_its_closed_connections() {
     let one = member("one", Vec::new()).await;
     let seed = one.local_addr().to_string();
     let two = member("two", vec![seed.clone()]).await;
     let members = [&one, &two];
     let opened = || members.map(|m| m.metrics().protocol.detector.lines_opened);
     let mut killed = process("killed", &seed);
-    until("all see all", || members.iter().all(|m| m.read(|gossip, _| gossip.living()).unwrap() == 3)).await;
-    until("each has a line to both others", || opened().iter().all(|lines| *lines >= 2)).await;
+    until("membership converges", || {
+        members.iter().all(|m| m.read(|gossip, _| gossip.living()).unwrap() == 3)
+    })
+    .await;
+    until("each has a liveness connection to both peers", || opened().iter().all(|lines| *lines >= 2)).await;
     killed.0.kill().unwrap();
-    until("all know", || members.iter().all(|m| m.read(|gossip, _| gossip.living()).unwrap() == 2)).await;
+    until("both survivors detect the exit", || {
+        members.iter().all(|m| m.read(|gossip, _| gossip.living()).unwrap() == 2)
+    })
+    .await;
     let witnessed = members.map(|m| m.metrics().protocol.detector.deaths_witnessed);
     assert_eq!(witnessed, [1, 1]);
     // A death needs two witnesses, but with only two members left one is enough.
     two.stop().await;
-    until("the last one knows", || one.read(|gossip, _| gossip.living()).unwrap() == 1).await;
+    until("the last member detects the exit", || one.read(|gossip, _| gossip.living()).unwrap() == 1).await;
     one.stop().await;
 }

@@ -1,4 +1,4 @@
-//! The members that send PINGs to the member that is measured. They have no streams.
+//! The load generator: members without streams that send PINGs to the measured member.
 
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, UdpSocket};
@@ -14,14 +14,14 @@ use hearsay_runtime::proto::{Config, Gossip, Identity, Output, Seed};
 
 /// Number of members that send PINGs at the same time.
 const PEERS: usize = 64;
-/// Time in which all of them join.
-const MEETING: Duration = Duration::from_secs(3);
+/// Time allowed for all peers to join.
+const JOIN_TIME: Duration = Duration::from_secs(3);
 /// An unanswered PING is sent again after this time.
-const ANSWER_WITHIN: Duration = Duration::from_millis(50);
-/// Time between two moments at which the peers do everything else that members have to do.
-const TURN_EVERY: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// Interval at which the peers run their timers and outputs.
+const TURN_INTERVAL: Duration = Duration::from_millis(20);
 const DATAGRAM_BYTES: usize = 1_500;
-/// The place in a datagram of the number that a PING and its answer have. Kind and length of the message stand before it.
+/// Position of the sequence number in a PING or ACK datagram. It follows the message's kind and length.
 const NUMBER: Range<usize> = HEADER_BYTES + 3..HEADER_BYTES + 7;
 /// Length of the checksum at the end of each datagram in a cluster without keys.
 const CHECKSUM_BYTES: usize = 8;
@@ -36,55 +36,57 @@ struct Peer {
     socket: UdpSocket,
     wait: Mono,
     ping: Vec<u8>,
-    asked: Option<Instant>,
+    sent_at: Option<Instant>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Heard {
+enum Received {
     Nothing,
     Answer,
     Other,
 }
 
 impl Peers {
-    /// Creates the peers, and lets them join the cluster of this member, which has no label and no keys.
+    /// Creates the peers and joins them to `member`, whose cluster must have no label and no keys.
     pub fn join(member: SocketAddr) -> io::Result<Peers> {
         let mut peers = Peers { origin: Instant::now(), peers: Vec::new() };
         for n in 0..PEERS {
             let peer = Peer::new(n, member, peers.now())?;
             peers.peers.push(peer);
         }
-        while peers.origin.elapsed() < MEETING {
+        while peers.origin.elapsed() < JOIN_TIME {
             peers.turn()?;
             std::thread::sleep(Duration::from_millis(1));
         }
         Ok(peers)
     }
 
-    /// For this time, lets each peer send the next PING as soon as the last one is answered. Returns the number of PINGs and answers.
+    /// Runs a closed loop for `time`, with one outstanding PING per peer. Returns the number of PINGs and
+    /// replies.
     ///
-    /// This thread never sleeps meanwhile: the time that it takes to wake a receiver is charged to the sender of the datagram.
-    pub fn ask(&mut self, to: SocketAddr, time: Duration) -> io::Result<usize> {
+    /// This thread spins instead of sleeping, because the kernel charges the cost of a wakeup to the
+    /// datagram's sender.
+    pub fn run_load(&mut self, to: SocketAddr, time: Duration) -> io::Result<usize> {
         let (begun, mut moved) = (Instant::now(), 0);
-        self.peers.iter_mut().for_each(|peer| peer.asked = None);
+        self.peers.iter_mut().for_each(|peer| peer.sent_at = None);
         let mut turned = begun;
         while begun.elapsed() < time {
             let now = self.now();
             for peer in &mut self.peers {
-                let heard = peer.hear(now)?;
-                moved += usize::from(heard == Heard::Answer);
-                if heard == Heard::Answer || peer.asked.is_none_or(|at| at.elapsed() > ANSWER_WITHIN) {
+                let received = peer.receive(now)?;
+                moved += usize::from(received == Received::Answer);
+                if received == Received::Answer || peer.sent_at.is_none_or(|at| at.elapsed() > RETRY_DELAY) {
                     peer.socket.send_to(&peer.ping, to)?;
-                    peer.asked = Some(Instant::now());
+                    peer.sent_at = Some(Instant::now());
                     moved += 1;
                 }
             }
-            if turned.elapsed() > TURN_EVERY {
+            if turned.elapsed() > TURN_INTERVAL {
                 turned = Instant::now();
                 self.turn()?;
             }
         }
-        std::thread::sleep(ANSWER_WITHIN);
+        std::thread::sleep(RETRY_DELAY);
         self.turn()?;
         Ok(moved)
     }
@@ -92,11 +94,11 @@ impl Peers {
     fn turn(&mut self) -> io::Result<()> {
         let now = self.now();
         for peer in &mut self.peers {
-            while peer.hear(now)? != Heard::Nothing {}
+            while peer.receive(now)? != Received::Nothing {}
             if peer.wait <= now.mono {
                 peer.gossip.handle_timeout(now);
             }
-            peer.carry_out(now)?;
+            peer.execute_outputs(now)?;
         }
         Ok(())
     }
@@ -121,26 +123,26 @@ impl Peer {
         begin(&Header::new(label_hash(""), gossip.id()), &mut ping);
         encode_message(&Message::Ping { seq: 1, origin: None }, &mut ping, Framing::Datagram);
         seal(&mut ping);
-        Ok(Peer { gossip, socket, wait: Mono(0), ping, asked: None })
+        Ok(Peer { gossip, socket, wait: Mono(0), ping, sent_at: None })
     }
 
-    /// Takes one datagram. If it does not answer [`Peer::ping`], the state machine gets it.
-    fn hear(&mut self, now: Now) -> io::Result<Heard> {
+    /// Receives one datagram, and passes it to the engine unless it replies to [`Peer::ping`].
+    fn receive(&mut self, now: Now) -> io::Result<Received> {
         let mut datagram = [0; DATAGRAM_BYTES];
         match self.socket.recv_from(&mut datagram) {
-            // A member answers by an ACK with the number of the PING, and the loop of `bare.rs` by the PING itself.
-            Ok(_) if datagram.get(NUMBER) == self.ping.get(NUMBER) => Ok(Heard::Answer),
+            // A member replies with an ACK that has the PING's number. The baseline echoes the PING itself.
+            Ok(_) if datagram.get(NUMBER) == self.ping.get(NUMBER) => Ok(Received::Answer),
             Ok((bytes, from)) => {
                 let plain = datagram.get(..bytes.saturating_sub(CHECKSUM_BYTES));
                 self.gossip.handle_datagram(now, from, plain.unwrap_or_default());
-                Ok(Heard::Other)
+                Ok(Received::Other)
             }
-            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(Heard::Nothing),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(Received::Nothing),
             Err(error) => Err(error),
         }
     }
 
-    fn carry_out(&mut self, now: Now) -> io::Result<()> {
+    fn execute_outputs(&mut self, now: Now) -> io::Result<()> {
         let mut bytes = Vec::new();
         loop {
             match self.gossip.poll_output(now, &mut bytes) {

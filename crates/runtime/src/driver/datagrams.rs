@@ -1,4 +1,4 @@
-//! How the driver sends and receives datagrams. Queues hold those that the kernel does not take yet, and those that injected faults delay.
+//! Sends and receives datagrams, with queues for a full send buffer and for injected delays.
 
 use std::cmp::Reverse;
 use std::io::{self, ErrorKind};
@@ -9,21 +9,23 @@ use std::time::{Duration, Instant};
 use hearsay_proto::gossip::Gossip;
 
 use super::Driver;
-use crate::faults::{Fate, Way};
 use crate::messages::Messages;
 use crate::metrics::Count;
-use crate::socket::{DATAGRAM_MAX, Udp};
+use crate::net::faults::{Direction, FaultAction};
+use crate::net::socket::{DATAGRAM_MAX, Udp};
 
-/// Received datagrams are handed to the state machine as soon as they have this many bytes together.
+/// Received datagrams are passed to the engine in batches of about this many bytes.
 const ARRIVED_BYTES: usize = 8 * 1024;
-/// A driver that has not emptied its socket within this time is behind, and drops entries until it has (`D17`).
+/// A driver that cannot drain its socket within this time is overloaded, and drops incoming entries until it
+/// catches up (`D17`).
 const BEHIND_AFTER: Duration = Duration::from_millis(250);
-/// Most datagrams to send that wait until the kernel takes them.
+/// Maximum outgoing datagrams queued while the kernel's send buffer is full.
 const QUEUE_MAX: usize = 1_024;
-/// Most datagrams delayed by injected faults.
+/// Maximum datagrams delayed by injected faults.
 const DELAYED_MAX: usize = 16_384;
 
-/// A datagram that injected faults delay: plain on its way out, sealed on its way in.
+/// A datagram delayed by an injected fault. Outgoing ones are not sealed yet, and incoming ones are not
+/// opened yet.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Delayed {
     pub(super) due: Instant,
@@ -33,15 +35,15 @@ pub(super) struct Delayed {
     bytes: Vec<u8>,
 }
 
-/// Bytes of a datagram and its source.
+/// The length and source of a received datagram.
 type Received = io::Result<(usize, SocketAddr)>;
 
 impl Driver {
     pub(super) fn transmit(&mut self, to: SocketAddr, plain: &[u8]) {
-        match self.shared.faults.datagram(Way::Out, to) {
-            Fate::Pass => self.send(to, plain),
-            Fate::Drop => self.shared.counters.dropped_fault.one(),
-            Fate::Delay(by) => self.delay(by, true, to, plain),
+        match self.shared.faults.datagram(Direction::Out, to) {
+            FaultAction::Pass => self.send(to, plain),
+            FaultAction::Drop => self.shared.counters.dropped_fault.one(),
+            FaultAction::Delay(by) => self.delay(by, true, to, plain),
         }
     }
 
@@ -79,35 +81,35 @@ impl Driver {
         self.shared.counters.datagram_bytes_sent.add(bytes);
     }
 
-    /// Takes datagrams by `next`, one of the two receiving methods of [`Udp`]. True if the socket is empty then, false after `most`
-    /// datagrams.
-    pub(super) fn receive(&mut self, most: usize, next: fn(&Udp, &mut [u8]) -> Received) -> bool {
+    /// Reads up to `limit` datagrams with `next`, one of [`Udp`]'s receive methods. Returns whether the
+    /// socket was drained.
+    pub(super) fn receive(&mut self, limit: usize, next: fn(&Udp, &mut [u8]) -> Received) -> bool {
         let mut buf = take(&mut self.buffers.datagram);
         if buf.is_empty() {
             buf = vec![0; DATAGRAM_MAX];
         }
         let now = Instant::now();
         self.reading_since.get_or_insert(now);
-        let mut left = if self.backoff.until(now).is_some() { 0 } else { most };
+        let mut left = if self.socket_errors.until(now).is_some() { 0 } else { limit };
         let mut is_empty = left == 0;
         while left > 0 && !is_empty {
             let received = next(&self.udp, &mut buf);
             is_empty = !self.received(received, &mut buf);
             if self.buffers.arrived_bytes.len() >= ARRIVED_BYTES {
-                self.hand_in();
+                self.deliver_received();
             }
             left -= 1;
         }
         self.buffers.datagram = buf;
-        self.hand_in();
+        self.deliver_received();
         if is_empty {
             self.reading_since = None;
         }
         is_empty
     }
 
-    /// Gives the state machine all datagrams that have arrived, so that its answers to them can share datagrams.
-    fn hand_in(&mut self) {
+    /// Passes the buffered datagrams to the engine in one turn, so that its replies can share datagrams.
+    fn deliver_received(&mut self) {
         if self.buffers.arrived.is_empty() {
             return;
         }
@@ -125,34 +127,35 @@ impl Driver {
         (self.buffers.arrived, self.buffers.arrived_bytes) = (arrived, bytes);
     }
 
-    /// Takes one datagram or error from the socket; false once there is nothing more.
+    /// Handles the result of one read. Returns false if reading should stop.
     fn received(&mut self, received: Received, buf: &mut [u8]) -> bool {
         match received {
             Ok((bytes, from)) => {
-                self.backoff.works();
+                self.socket_errors.record_success();
                 self.shared.counters.datagrams_received.one();
                 self.shared.counters.datagram_bytes_received.add(bytes);
                 if let Some(datagram) = buf.get_mut(..bytes) {
-                    match self.shared.faults.datagram(Way::In, from) {
-                        Fate::Pass => self.open_datagram(from, datagram),
-                        Fate::Drop => self.shared.counters.dropped_fault.one(),
-                        Fate::Delay(by) => self.delay(by, false, from, datagram),
+                    match self.shared.faults.datagram(Direction::In, from) {
+                        FaultAction::Pass => self.open_datagram(from, datagram),
+                        FaultAction::Drop => self.shared.counters.dropped_fault.one(),
+                        FaultAction::Delay(by) => self.delay(by, false, from, datagram),
                     }
                 }
                 true
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                self.backoff.works();
+                self.socket_errors.record_success();
                 false
             }
-            // Some systems report ICMP answers to earlier datagrams here. Otherwise the socket is broken.
+            // Either an ICMP error for an earlier datagram, which some systems report here, or a broken
+            // socket.
             Err(error) => {
                 self.shared.counters.receive_errors.one();
                 let now = Instant::now();
-                if self.backoff.fails(now, error.kind()) {
+                if self.socket_errors.record_error(now, error.kind()) {
                     self.shared.fail(format!("the UDP socket failed: {error}"));
                 }
-                self.backoff.until(now).is_none()
+                self.socket_errors.until(now).is_none()
             }
         }
     }
@@ -168,7 +171,7 @@ impl Driver {
             Err(cause) => {
                 self.shared.counters.dropped(cause);
                 if let Some(mismatch) = self.shared.sealer.mismatch(datagram, cause) {
-                    self.shared.evidence.stranger(Instant::now(), from, mismatch);
+                    self.shared.diagnostics.record_mismatch(Instant::now(), from, mismatch);
                 }
             }
         }
@@ -178,8 +181,8 @@ impl Driver {
         if self.delayed.len() >= DELAYED_MAX {
             return self.shared.counters.dropped_fault.one();
         }
-        self.delayed_so_far = self.delayed_so_far.wrapping_add(1);
-        let (due, order) = (Instant::now() + by, self.delayed_so_far);
+        self.delayed_seq = self.delayed_seq.wrapping_add(1);
+        let (due, order) = (Instant::now() + by, self.delayed_seq);
         self.delayed.push(Reverse(Delayed { due, order, is_out, peer, bytes: bytes.to_vec() }));
     }
 
@@ -191,7 +194,7 @@ impl Driver {
                 self.send(delayed.peer, &delayed.bytes);
             } else {
                 self.open_datagram(delayed.peer, &mut delayed.bytes);
-                self.hand_in();
+                self.deliver_received();
             }
         }
     }

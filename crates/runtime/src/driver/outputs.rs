@@ -1,4 +1,5 @@
-//! Carries out what the state machine asks for. Its outputs are gathered under its lock, and carried out without it.
+//! Executes the engine's outputs. They are collected under the engine's lock, and executed after it is
+//! released.
 
 use std::mem::take;
 use std::ops::Range;
@@ -10,17 +11,17 @@ use hearsay_proto::output::{Event, Output};
 use hearsay_proto::time::{Mono, Now};
 
 use super::Driver;
-use crate::lines;
-use crate::lock::panic_text;
 use crate::shared::Phase;
+use crate::sync::lock::panic_text;
+use crate::tasks::liveness;
 
-/// Most bytes of outputs that are gathered before the lock is released.
+/// Maximum output bytes to collect before releasing the lock.
 const GATHER_BYTES: usize = 256 * 1024;
-/// Most outputs that are gathered before the lock is released.
+/// Maximum outputs to collect before releasing the lock.
 const GATHER_MAX: usize = 1_024;
 
 impl Driver {
-    pub(super) fn carry_out(&mut self) {
+    pub(super) fn execute_outputs(&mut self) {
         let mut outputs = take(&mut self.buffers.outputs);
         let gathered = take(&mut self.buffers.gathered);
         for (output, bytes) in outputs.drain(..) {
@@ -29,19 +30,19 @@ impl Driver {
                 Output::Transmit { to } => self.transmit(to, plain),
                 Output::Open { stream, to } => self.open(stream, to),
                 Output::Send { stream } => self.send_frame(stream, plain.to_vec()),
-                // The stream closes once it has sent what waits. Its events are ignored from now on.
+                // The task writes its queued frames and then closes. Its further events are ignored.
                 Output::Close { stream } => drop(self.streams.remove(&stream)),
                 Output::Persist(batch) => {
                     if let Some(writer) = &self.writer {
                         writer.write(batch);
                     }
                 }
-                Output::RefreshLines => self.lines.hasten(),
+                Output::RefreshLines => self.liveness.schedule_refresh(),
                 Output::CheckPorts(member) => {
-                    drop(self.tasks.spawn(lines::confirm_exit(Arc::clone(&self.shared), member)))
+                    drop(self.tasks.spawn(liveness::confirm_exit(Arc::clone(&self.shared), member)))
                 }
                 Output::CheckSeed(check) => {
-                    drop(self.tasks.spawn(lines::check_seed(Arc::clone(&self.shared), check)))
+                    drop(self.tasks.spawn(liveness::check_seed(Arc::clone(&self.shared), check)))
                 }
                 Output::Event(event) => self.emit(event),
                 Output::Wait(_) => {}
@@ -72,8 +73,8 @@ impl Driver {
     }
 }
 
-/// Adds outputs, each with the place of its bytes in `gathered`, until `Wait`, whose time is returned. None means that the limits were
-/// reached first, and that more outputs follow.
+/// Polls the engine, appending outputs to `outputs` and their payloads to `gathered`. Returns the deadline of
+/// `Wait`, or `None` if a limit was reached first and more outputs remain.
 pub(super) fn gather(
     gossip: &mut Gossip,
     now: Now,

@@ -1,4 +1,4 @@
-//! Streams that this member opens. Its messages go out on them, as sealed frames and the chunks that follow these.
+//! Outgoing message streams, which carry this member's frames and chunks.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice};
@@ -17,27 +17,27 @@ use tokio::time::timeout;
 
 use super::Messages;
 use super::frames::{Frames, HAS_DIGEST, Piece as Received};
-use crate::faults::Way;
-use crate::lock::lock;
 use crate::metrics::Count;
+use crate::net::faults::Direction;
+use crate::net::socket::{self, tune_stream};
 use crate::seal::{FrameSealer, Purpose, StreamKeys};
-use crate::socket::{self, tune_stream};
-use crate::stream::Open;
+use crate::stream::OpenStream;
 use crate::stream::handshake::{self, Opened};
+use crate::sync::lock::lock;
 
-/// Time to connect, and time for the other end to prove itself.
+/// Combined timeout for connecting and the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest time without write progress while data is queued.
+/// Maximum time without write progress while data is queued.
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
-/// Most pieces that are sealed but not yet written, and most frames taken from the messenger in one batch.
+/// Maximum sealed pieces waiting to be written, and maximum frames taken from the messenger per batch.
 const READY_MAX: usize = 32;
 const FRAMES_MAX: usize = 1_024;
-/// Most bytes that are sealed and not written yet, unless a single frame with its chunk is longer.
+/// Maximum sealed bytes waiting to be written. A single frame with its chunk may exceed this.
 const READY_BYTES: usize = 1 << 20;
 /// Frames are sealed into one piece until it has this many bytes.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Sealed frames that follow each other, and the chunk behind the last one.
+/// Consecutive sealed frames, and the chunk that the last one announces.
 #[derive(Default)]
 struct Piece {
     frames: Vec<u8>,
@@ -58,8 +58,8 @@ impl Piece {
 struct Writer {
     sealer: FrameSealer,
     ready: VecDeque<Piece>,
-    /// Bytes of the first piece that are written.
-    gone: usize,
+    /// Bytes of the first piece that have been written.
+    written_bytes: usize,
     /// Whether the last write would have blocked.
     is_full: bool,
 }
@@ -102,7 +102,7 @@ impl Writer {
         }
         let header = messages.header(out.me);
         let has_chunks = frames.iter().any(|frame| frame.chunk.is_some());
-        let needs_digests = has_chunks && self.sealer.is_noise() && messages.seal.needs_digests();
+        let needs_digests = has_chunks && self.sealer.is_encrypted() && messages.seal.needs_digests();
         for frame in frames {
             let fits = |last: &Piece| last.chunk.is_none() && last.frames.len() < PIECE_BYTES;
             if !self.ready.back().is_some_and(fits) {
@@ -137,7 +137,7 @@ impl Writer {
                 return Ok(());
             }
             let mut slices = [IoSlice::new(&[]); 2 * READY_MAX];
-            let (mut used, mut skip) = (0, self.gone);
+            let (mut used, mut skip) = (0, self.written_bytes);
             for part in self.ready.iter().flat_map(Piece::parts) {
                 let rest = part.get(skip..).unwrap_or_default();
                 skip = skip.saturating_sub(part.len());
@@ -160,9 +160,9 @@ impl Writer {
 
     fn advance(&mut self, messages: &Messages, written: usize) {
         messages.shared.counters.frame_bytes_sent.add(written);
-        self.gone += written;
-        while let Some(first) = self.ready.front().filter(|first| first.len() <= self.gone) {
-            self.gone -= first.len();
+        self.written_bytes += written;
+        while let Some(first) = self.ready.front().filter(|first| first.len() <= self.written_bytes) {
+            self.written_bytes -= first.len();
             messages.shared.counters.frames_sent.add(first.count);
             self.ready.pop_front();
         }
@@ -170,7 +170,8 @@ impl Writer {
 }
 
 impl Outgoing {
-    /// Writes queued frames on the calling thread. If the socket would block, the stream's task writes the rest.
+    /// Writes queued frames on the calling thread. If the socket would block, the stream's task writes the
+    /// rest.
     pub(super) fn write(&self, messages: &Messages) {
         let mut writer = lock(&self.writer);
         if writer.is_full {
@@ -190,18 +191,18 @@ impl Outgoing {
         self.kick.notify_one();
     }
 
-    /// Closes the stream once all frames taken for it are written.
+    /// Closes the stream after writing its pending frames.
     pub(super) fn close(&self) {
         self.closing.store(true, Ordering::Release);
         self.kick.notify_one();
     }
 
-    /// Writes and reads until one end closes the stream.
+    /// Writes and reads until either side closes the stream.
     async fn serve(&self, messages: &Messages, mut frames: Frames) -> io::Result<()> {
         let mut bytes = vec![0; 4_096];
         let mut rotations = messages.shared.sealer.rotations();
         loop {
-            messages.shared.faults.hold_frame(Way::Out).await;
+            messages.shared.faults.delay_frame(Direction::Out).await;
             if self.keys.is_removed() {
                 return Ok(());
             }
@@ -250,10 +251,10 @@ impl Outgoing {
     }
 }
 
-/// Opens a stream to a member and serves it until it ends.
+/// Opens a stream to a member and serves it until it closes.
 pub(super) async fn open(messages: Arc<Messages>, peer: Peer, stream: u64) {
     let opened = async {
-        messages.shared.faults.hold_frame(Way::Out).await;
+        messages.shared.faults.delay_frame(Direction::Out).await;
         if messages.shared.faults.is_cut(peer.address) {
             return None;
         }
@@ -264,9 +265,9 @@ pub(super) async fn open(messages: Arc<Messages>, peer: Peer, stream: u64) {
         let _ = messages.with_messenger(|messenger, now| messenger.handle_closed(now, peer.id, stream));
         return;
     };
-    let _open = Open::new(&messages.shared);
+    let _open = OpenStream::new(&messages.shared);
     let me = MemberId(sealer.id);
-    let writer = Writer { sealer, ready: VecDeque::new(), gone: 0, is_full: false };
+    let writer = Writer { sealer, ready: VecDeque::new(), written_bytes: 0, is_full: false };
     let (kick, closing) = (Notify::new(), AtomicBool::new(false));
     let out = Arc::new(Outgoing {
         to: peer.id,
@@ -280,14 +281,15 @@ pub(super) async fn open(messages: Arc<Messages>, peer: Peer, stream: u64) {
     });
     let opened = messages.with_messenger(|messenger, now| {
         messenger.handle_opened(now, peer.id, stream, &answer)?;
-        // The stream is registered only after the messenger accepts it, because it must not replace a newer one.
+        // The stream is registered only after the messenger accepts it, because it must not replace a newer
+        // one.
         lock(&messages.outgoing).insert(peer.id, Arc::clone(&out));
         Ok::<(), Malformed>(())
     });
     if matches!(opened, Ok(Ok(()))) {
         tokio::select! {
             _ = out.serve(&messages, frames) => {}
-            () = messages.shared.faults.cut_off(peer.address) => {}
+            () = messages.shared.faults.partitioned(peer.address) => {}
         }
     }
     {
@@ -309,16 +311,16 @@ struct Connected {
     answer: Vec<u8>,
 }
 
-/// Connects and runs the handshake. None unless the other end proves that it is the process `to`, and not a later one at its address.
+/// Connects and runs the handshake. Returns `None` unless the peer is the instance `to`, as opposed to a
+/// successor at its address.
 async fn connect(messages: &Messages, to: &Peer) -> Option<Connected> {
     let shared = &*messages.shared;
     let mut socket = socket::connect(to.address).await.ok()?;
     tune_stream(&socket);
     let me = lock(&messages.messenger).id();
-    let receiver = shared.with(|gossip, _| gossip.stream_receiver(to.id)).ok()?;
     let Opened { mut sealer, inbound, mut unsent } =
-        handshake::open(shared, &mut socket, Purpose::Messages, me, receiver).await.ok()?;
-    if !sealer.is_noise() {
+        handshake::open(shared, &mut socket, Purpose::Messages, me, to.id).await.ok()?;
+    if !sealer.is_encrypted() {
         shared.sealer.append_frame(&mut sealer, &[&messages.header(me), &hello()], &mut unsent).ok()?;
         socket.write_all(&unsent).await.ok()?;
     }

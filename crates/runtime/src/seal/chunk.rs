@@ -1,11 +1,14 @@
-//! Seals chunks. A chunk holds one or more broadcasts of a member. It is sealed once for all receivers, which may also get it from each
-//! other.
+//! Encrypts chunks. A chunk holds one or more broadcasts of a member. It is encrypted once for all receivers,
+//! which can also relay it to each other.
 //!
-//! Key of a sender = BLAKE3 key derivation of (cluster key, sender id); nonce = number of the chunk's first message, which no sender
-//! uses twice under one id; additional data = BLAKE3 of the label, and the chunk's name. Without keys a checksum.
+//! - The key is derived with BLAKE3 from the cluster key and the sender ID.
+//! - The nonce is the number of the chunk's first message, which a sender never reuses under one ID.
+//! - The associated data is the hash of the cluster label, followed by the chunk's name.
 //!
-//! A chunk travels outside the frames of its stream, so the stream's key does not protect it. A removed key therefore opens a chunk only if the
-//! frame before it has the chunk's digest (`H4`).
+//! A cluster without keys uses a checksum instead.
+//!
+//! A chunk travels between the frames of its stream, so the stream's session key does not protect it. A
+//! removed key may therefore decrypt a chunk only if the preceding frame contains the chunk's digest (`H4`).
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -15,14 +18,14 @@ use hearsay_messages::{ChunkName, Seal};
 
 use super::cipher::{Cipher, TAG_BYTES};
 use super::{CHECKSUM_BYTES, KEYS_MAX};
-use crate::lock::lock;
+use crate::sync::lock::lock;
 
-/// Most senders whose ciphers are remembered. When there are more, all are forgotten and made again when needed.
+/// Maximum senders with a cached cipher. The cache is cleared when it is full.
 const CIPHERS_MAX: usize = 1_024;
 /// Bytes of an encoded [`ChunkName`].
 const NAME_BYTES: usize = 20;
 
-/// Seals the chunks of this member and opens those of others.
+/// Encrypts this member's chunks and decrypts those of its peers.
 pub(crate) struct ChunkSealer {
     label: [u8; 32],
     ring: Option<Mutex<ChunkKeys>>,
@@ -31,13 +34,13 @@ pub(crate) struct ChunkSealer {
 
 struct ChunkKeys {
     keys: Vec<[u8; 32]>,
-    /// Replaced keys, and when they were replaced. Chunks sealed with them still go to members that lack those chunks.
-    dropped: Vec<(Instant, [u8; 32])>,
-    /// Id of this member, and the cipher for its chunks.
+    /// Removed keys with their removal times. Peers may still relay chunks that these keys encrypted.
+    removed_keys: Vec<(Instant, [u8; 32])>,
+    /// This member's ID, and the cipher for its chunks.
     own: Option<(u64, Cipher)>,
-    /// The cipher that opened a sender's last chunk, if it is that of the primary key.
-    others: HashMap<u64, Cipher>,
-    /// When this member last got a chunk under another key than its primary one, or replaced the primary key.
+    /// Cached ciphers by sender ID. Only ciphers of the primary key are cached.
+    peer_ciphers: HashMap<u64, Cipher>,
+    /// When this member last changed its primary key, or received a chunk encrypted under another key.
     mixed_at: Option<Instant>,
 }
 
@@ -48,13 +51,13 @@ fn cipher(key: &[u8; 32], sender: u64) -> Cipher {
 }
 
 impl ChunkSealer {
-    /// `keys`: those of the cluster, checked already. `retention`: how long chunks are kept.
+    /// `keys` must already be validated. `retention` is how long chunks are kept for repair.
     pub(crate) fn new(label: &str, keys: &[[u8; 32]], retention: Duration) -> ChunkSealer {
         let ring = ChunkKeys {
             keys: keys.to_vec(),
-            dropped: Vec::new(),
+            removed_keys: Vec::new(),
             own: None,
-            others: HashMap::new(),
+            peer_ciphers: HashMap::new(),
             mixed_at: None,
         };
         ChunkSealer {
@@ -64,34 +67,35 @@ impl ChunkSealer {
         }
     }
 
-    /// Replaces the keys. A replaced key still opens chunks for as long as those are kept.
+    /// Replaces the keys. A removed key still decrypts chunks for the retention time.
     pub(crate) fn set_keys(&self, keys: &[[u8; 32]]) {
         let Some(ring) = &self.ring else { return };
         let mut ring = lock(ring);
         let removed: Vec<[u8; 32]> = ring.keys.iter().filter(|key| !keys.contains(key)).copied().collect();
         let now = Instant::now();
-        ring.dropped.retain(|(at, key)| now.duration_since(*at) < self.retention && !keys.contains(key));
-        ring.dropped.extend(removed.into_iter().map(|key| (now, key)));
-        let excess = ring.dropped.len().saturating_sub(KEYS_MAX);
-        ring.dropped.drain(..excess);
+        ring.removed_keys.retain(|(at, key)| now.duration_since(*at) < self.retention && !keys.contains(key));
+        ring.removed_keys.extend(removed.into_iter().map(|key| (now, key)));
+        let excess = ring.removed_keys.len().saturating_sub(KEYS_MAX);
+        ring.removed_keys.drain(..excess);
         if ring.keys.first() != keys.first() {
             ring.mixed_at = Some(now);
         }
         ring.keys = keys.to_vec();
         ring.own = None;
-        ring.others.clear();
+        ring.peer_ciphers.clear();
     }
 
-    /// Whether this member may still send chunks under a key that their receiver has removed. A chunk can wait in a queue after its
-    /// retention, hence twice that time.
+    /// Whether this member may still send chunks under a key that the receiver has removed. The window is
+    /// twice the retention time, because a chunk can stay in a send queue after its retention expires.
     pub(crate) fn needs_digests(&self) -> bool {
         let mixed_at = self.ring.as_ref().and_then(|ring| lock(ring).mixed_at);
         mixed_at.is_some_and(|at| at.elapsed() < self.retention.saturating_mul(2))
     }
 
-    /// A seal that opens the chunk `unverified` with current keys only. Other chunks were checked when they arrived.
-    pub(crate) fn distrusting(&self, unverified: Option<ChunkName>) -> impl Seal {
-        Distrusting { sealer: self, unverified }
+    /// Returns a view that decrypts the chunk `unverified` with current keys only. Other chunks were verified
+    /// on arrival.
+    pub(crate) fn strict_for(&self, unverified: Option<ChunkName>) -> impl Seal {
+        StrictSealer { sealer: self, unverified }
     }
 
     fn aad(&self, name: &ChunkName) -> [u8; 32 + NAME_BYTES] {
@@ -129,40 +133,40 @@ impl Seal for ChunkSealer {
                 }
             }
         };
-        // Fails only beyond 256 GiB; then the tag is wrong, and nobody takes the chunk.
+        // Encryption fails only above 256 GiB. The tag is then invalid, so receivers reject the chunk.
         let tag = cipher.encrypt(name.first, &self.aad(name), text);
         text.extend_from_slice(&tag.unwrap_or_default());
     }
 
-    fn open<'a>(&self, name: &ChunkName, sealed: &'a [u8], space: &'a mut Vec<u8>) -> Option<&'a [u8]> {
-        self.open_within(self.retention, name, sealed, space)
+    fn open<'a>(&self, name: &ChunkName, sealed: &'a [u8], buffer: &'a mut Vec<u8>) -> Option<&'a [u8]> {
+        self.open_within(self.retention, name, sealed, buffer)
     }
 }
 
-struct Distrusting<'a> {
+struct StrictSealer<'a> {
     sealer: &'a ChunkSealer,
     unverified: Option<ChunkName>,
 }
 
-impl Seal for Distrusting<'_> {
+impl Seal for StrictSealer<'_> {
     fn seal(&self, name: &ChunkName, text: &mut Vec<u8>) {
         self.sealer.seal(name, text);
     }
 
-    fn open<'a>(&self, name: &ChunkName, sealed: &'a [u8], space: &'a mut Vec<u8>) -> Option<&'a [u8]> {
+    fn open<'a>(&self, name: &ChunkName, sealed: &'a [u8], buffer: &'a mut Vec<u8>) -> Option<&'a [u8]> {
         let grace = if self.unverified == Some(*name) { Duration::ZERO } else { self.sealer.retention };
-        self.sealer.open_within(grace, name, sealed, space)
+        self.sealer.open_within(grace, name, sealed, buffer)
     }
 }
 
 impl ChunkSealer {
-    /// Opens a chunk with a current key, or with one that was removed less than `grace` ago.
+    /// Decrypts a chunk with a current key, or with one that was removed less than `grace` ago.
     fn open_within<'a>(
         &self,
         grace: Duration,
         name: &ChunkName,
         sealed: &'a [u8],
-        space: &'a mut Vec<u8>,
+        buffer: &'a mut Vec<u8>,
     ) -> Option<&'a [u8]> {
         let Some(ring) = &self.ring else {
             let (text, sum) = sealed.split_last_chunk::<CHECKSUM_BYTES>()?;
@@ -170,33 +174,34 @@ impl ChunkSealer {
         };
         let (text, tag) = sealed.split_last_chunk::<TAG_BYTES>()?;
         let aad = self.aad(name);
-        let known = lock(ring).others.get(&name.sender.0).cloned();
+        let known = lock(ring).peer_ciphers.get(&name.sender.0).cloned();
         let mut open = |cipher: &Cipher| {
-            space.clear();
-            space.extend_from_slice(text);
-            cipher.decrypt(name.first, &aad, space, tag)
+            buffer.clear();
+            buffer.extend_from_slice(text);
+            cipher.decrypt(name.first, &aad, buffer, tag)
         };
         if known.is_some_and(|cipher| open(&cipher)) {
-            return Some(space);
+            return Some(buffer);
         }
         let keys: Vec<[u8; 32]> = {
             let ring = lock(ring);
-            let dropped = ring.dropped.iter().filter(|(at, _)| at.elapsed() < grace).map(|(_, key)| key);
-            ring.keys.iter().chain(dropped).copied().collect()
+            let removed_keys =
+                ring.removed_keys.iter().filter(|(at, _)| at.elapsed() < grace).map(|(_, key)| key);
+            ring.keys.iter().chain(removed_keys).copied().collect()
         };
         let (key, found) =
             keys.iter().map(|key| (key, cipher(key, name.sender.0))).find(|(_, cipher)| open(cipher))?;
         let mut ring = lock(ring);
         if ring.keys.first() == Some(key) {
-            if ring.others.len() >= CIPHERS_MAX {
-                ring.others.clear();
+            if ring.peer_ciphers.len() >= CIPHERS_MAX {
+                ring.peer_ciphers.clear();
             }
-            ring.others.insert(name.sender.0, found);
+            ring.peer_ciphers.insert(name.sender.0, found);
         } else {
             ring.mixed_at = Some(Instant::now());
         }
         drop(ring);
-        Some(space)
+        Some(buffer)
     }
 }
 
@@ -225,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn only_whole_chunks_of_this_cluster_open() {
+    fn open_rejects_corrupt_truncated_and_foreign_chunks() {
         for keys in [&[][..], &[A][..]] {
             let (one, two) = (ChunkSealer::new("x", keys, HOUR), ChunkSealer::new("x", keys, HOUR));
             let bytes = sealed(&one, 5);
@@ -247,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_said_before_a_key_went_still_opens_while_it_is_kept() {
+    fn a_removed_key_opens_chunks_during_the_retention() {
         let (old, new) = (ChunkSealer::new("x", &[A], HOUR), ChunkSealer::new("x", &[A, B], HOUR));
         let before = sealed(&old, 1);
         new.set_keys(&[B]);
@@ -259,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_key_opens_no_chunk_after_the_retention_even_if_it_opened_one_before() {
+    fn a_removed_key_is_not_cached_beyond_the_retention() {
         let (old, mut new) = (ChunkSealer::new("x", &[A], HOUR), ChunkSealer::new("x", &[A], HOUR));
         assert!(opens(&new, &name(1), &sealed(&old, 1)));
         new.set_keys(&[B]);
@@ -269,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn digests_are_needed_once_a_member_holds_chunks_of_another_key_than_its_primary_one() {
+    fn needs_digests_after_a_rotation_or_a_chunk_under_a_secondary_key() {
         let (sender, relay) = (ChunkSealer::new("x", &[A], HOUR), ChunkSealer::new("x", &[B, A], HOUR));
         sender.set_keys(&[A, B]);
         assert!(!sender.needs_digests() && !relay.needs_digests());

@@ -2,15 +2,15 @@
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 
-/// Bytes of the tag that proves a text authentic.
+/// Length of the authentication tag.
 pub(super) const TAG_BYTES: usize = 16;
 
-/// Encrypts texts with one key, and decrypts them. It keeps only the key: ring prepares one quickly, and what it makes of it is larger than
-/// the key, for each member.
+/// An AEAD cipher. It stores only the raw key: there is one cipher per peer, and `ring`'s prepared key is
+/// larger and cheap to rebuild.
 #[derive(Clone)]
 pub(super) struct Cipher {
     key: [u8; 32],
-    /// Whether the counter is at the end of the nonce, as Noise has it, or at its start.
+    /// Whether the counter goes at the end of the nonce, as Noise requires, instead of at the start.
     is_noise: bool,
 }
 
@@ -24,35 +24,31 @@ impl Cipher {
         Cipher { key: *key, is_noise: true }
     }
 
-    pub(super) fn is_noise(&self) -> bool {
-        self.is_noise
-    }
-
-    /// Encrypts a text in place and returns its tag, which also covers `about`. No counter may be used twice with one key. None if the text
-    /// has more than 256 GiB.
-    pub(super) fn encrypt(&self, counter: u64, about: &[u8], text: &mut [u8]) -> Option<[u8; TAG_BYTES]> {
-        let tag = self.key()?.seal_in_place_separate_tag(self.nonce(counter), Aad::from(about), text).ok()?;
+    /// Encrypts `text` in place and returns the tag, which also covers `aad`. A counter must never be reused
+    /// with the same key. Returns `None` if `text` exceeds 256 GiB.
+    pub(super) fn encrypt(&self, counter: u64, aad: &[u8], text: &mut [u8]) -> Option<[u8; TAG_BYTES]> {
+        let tag = self.key()?.seal_in_place_separate_tag(self.nonce(counter), Aad::from(aad), text).ok()?;
         tag.as_ref().try_into().ok()
     }
 
-    /// Decrypts a text in place. If the tag is wrong, it returns false, and the text is lost.
-    pub(super) fn decrypt(&self, counter: u64, about: &[u8], text: &mut [u8], tag: &[u8; TAG_BYTES]) -> bool {
-        let (about, tag) = (Aad::from(about), (*tag).into());
+    /// Decrypts `text` in place. If authentication fails, returns false and destroys `text`.
+    pub(super) fn decrypt(&self, counter: u64, aad: &[u8], text: &mut [u8], tag: &[u8; TAG_BYTES]) -> bool {
+        let (aad, tag) = (Aad::from(aad), (*tag).into());
         self.key().is_some_and(|key| {
-            key.open_in_place_separate_tag(self.nonce(counter), about, tag, text, 0..).is_ok()
+            key.open_in_place_separate_tag(self.nonce(counter), aad, tag, text, 0..).is_ok()
         })
     }
 
-    /// Decrypts a text in place as [`Cipher::decrypt`] does. If the tag is wrong, the text stays as it was.
+    /// Like [`Cipher::decrypt`], but leaves `text` unchanged if authentication fails.
     pub(super) fn try_decrypt(
         &self,
         counter: u64,
-        about: &[u8],
+        aad: &[u8],
         text: &mut [u8],
         tag: &[u8; TAG_BYTES],
     ) -> bool {
         let before = text.to_vec();
-        let is_authentic = self.decrypt(counter, about, text, tag);
+        let is_authentic = self.decrypt(counter, aad, text, tag);
         if !is_authentic {
             text.copy_from_slice(&before);
         }
@@ -78,8 +74,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn encrypts_as_other_libraries_do() {
-        // By the cipher `chacha20-poly1305` of Node.js, whose nonce was 7 and eleven zeros.
+    fn encrypt_matches_the_node_js_test_vector() {
+        // Produced by Node.js's `chacha20-poly1305`, with a nonce of 7 followed by eleven zero bytes.
         let sealed = "068ef822914d0c8c8cf12008f7d88f41ff33d446 466cad35fdc99dc4bb94e8ee55a9c3fb";
         let mut text = [5; 20];
         let tag = Cipher::new(&[1; 32]).encrypt(7, b"about", &mut text).unwrap();
@@ -88,17 +84,16 @@ mod tests {
     }
 
     #[test]
-    fn only_the_same_key_counter_and_context_decrypt() {
+    fn try_decrypt_requires_the_same_key_counter_and_aad() {
         let (cipher, other) = (Cipher::new(&[1; 32]), Cipher::new(&[2; 32]));
         let text = [5; 100];
         let mut sealed = text;
         let tag = cipher.encrypt(7, b"about", &mut sealed).unwrap();
         let before = sealed;
-        for (cipher, counter, about) in
-            [(&other, 7, b"about"), (&cipher, 8, b"about"), (&cipher, 7, b"ABOUT")]
+        for (cipher, counter, aad) in [(&other, 7, b"about"), (&cipher, 8, b"about"), (&cipher, 7, b"ABOUT")]
         {
-            assert!(!cipher.try_decrypt(counter, about, &mut sealed, &tag));
-            assert_eq!(sealed, before, "a refused text stays as it was");
+            assert!(!cipher.try_decrypt(counter, aad, &mut sealed, &tag));
+            assert_eq!(sealed, before, "a rejected text is unchanged");
         }
         assert!(cipher.try_decrypt(7, b"about", &mut sealed, &tag));
         assert_eq!(sealed, text);

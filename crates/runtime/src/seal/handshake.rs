@@ -4,7 +4,8 @@
 //! offer   preamble 30 | ephemeral key 32 | tag 16
 //! reply   2 u8 | ephemeral key 32 | encrypted id of the acceptor 8 | tag 16
 //! ```
-//! The prologue is the hash of the label and the preamble, so the session keys depend on both ids and on the purpose of the stream.
+//! The prologue is the hash of the label and the preamble, so the session keys depend on both ids and on the
+//! purpose of the stream.
 
 use std::sync::Arc;
 
@@ -12,14 +13,14 @@ use super::key::Key;
 use super::noise::{self, Initiator, Responder, Transport};
 use super::preamble::{Handshake, Preamble, Purpose};
 use super::stream::{FrameOpener, FrameSealer, Session};
-use super::{Cause, Sealer, Unsealable};
-use crate::lock::lock;
+use super::{DropCause, Sealer, Unsealable};
+use crate::sync::lock::lock;
 
 /// Bytes of an offer after its preamble.
 pub(crate) const OFFER_BYTES: usize = noise::MESSAGE_BYTES;
 /// Bytes of a reply.
 pub(crate) const REPLY_BYTES: usize = 1 + noise::MESSAGE_BYTES + 8;
-/// First byte of a reply. It tells a reply from the preamble by which a member without keys answers.
+/// First byte of a reply. It distinguishes a reply from the preamble that a member without keys sends.
 pub(crate) const REPLY: u8 = 2;
 
 /// A handshake that waits for the acceptor's reply.
@@ -31,20 +32,22 @@ pub(crate) struct Offer {
 }
 
 impl Offer {
-    /// Finishes the handshake. Fails unless the process that the offer named has replied to this very offer.
-    pub(crate) fn finish(self, reply: &[u8; REPLY_BYTES]) -> Result<Session, Cause> {
-        let [REPLY, message @ ..] = reply else { return Err(Cause::Unauthentic) };
-        let (transport, payload) = self.initiator.finish(message).ok_or(Cause::Unauthentic)?;
-        let acceptor = u64::from_le_bytes(payload.try_into().map_err(|_| Cause::Size)?);
+    /// Completes the handshake. Fails unless the reply matches this offer and comes from the intended
+    /// receiver.
+    pub(crate) fn finish(self, reply: &[u8; REPLY_BYTES]) -> Result<Session, DropCause> {
+        let [REPLY, message @ ..] = reply else { return Err(DropCause::Unauthentic) };
+        let (transport, payload) = self.initiator.finish(message).ok_or(DropCause::Unauthentic)?;
+        let acceptor = u64::from_le_bytes(payload.try_into().map_err(|_| DropCause::Size)?);
         if acceptor == 0 || ![0, acceptor].contains(&self.receiver) {
-            return Err(Cause::Unauthentic);
+            return Err(DropCause::Unauthentic);
         }
         Ok(session(self.key, transport, self.sender, acceptor))
     }
 }
 
 impl Sealer {
-    /// Begins a handshake under the primary key, and returns the bytes to write. `receiver` is 0 for whichever process answers.
+    /// Starts a handshake under the primary key, and returns the bytes to write. A `receiver` of 0 accepts
+    /// any member.
     pub(crate) fn offer(
         &self,
         purpose: Purpose,
@@ -64,40 +67,41 @@ impl Sealer {
         Ok((Offer { initiator, key, sender, receiver }, bytes))
     }
 
-    /// Accepts an offer under any current key, and returns the reply to write. `me` is the id of this member.
+    /// Accepts an offer under any current key, and returns the reply to write. `me` is this member's ID.
     ///
     /// # Errors
-    /// [`Cause::Replay`] if the offer was seen before, or is authentic and for another process.
+    /// [`DropCause::Replay`] if the offer is a duplicate, or is authentic but addressed to another process.
     pub(crate) fn reply(
         &self,
         preamble: &Preamble,
         offer: &[u8; OFFER_BYTES],
         me: u64,
-    ) -> Result<(Session, Vec<u8>), Cause> {
+    ) -> Result<(Session, Vec<u8>), DropCause> {
         let (Some(ring), Handshake::Noise { receiver, counter }, 1..) =
             (&self.ring, preamble.handshake, preamble.id)
         else {
-            return Err(Cause::Unauthentic);
+            return Err(DropCause::Unauthentic);
         };
         let (keys, prologue) = (lock(ring).keys.clone(), self.prologue(preamble));
         let (responder, key) = keys
             .into_iter()
             .find_map(|key| Some((Responder::start(&prologue, &psk(&key), offer)?, key)))
-            .ok_or_else(|| self.refuse_label(preamble.label))?;
-        // An offer has no randomness of the acceptor. The receiver's id and the counter make it valid at one process, once.
+            .ok_or_else(|| self.rejection_cause(preamble.label))?;
+        // An offer contains no randomness from the acceptor. The receiver ID and the counter prevent its
+        // replay.
         if receiver != me && (receiver != 0 || preamble.purpose == Purpose::Messages) {
-            return Err(Cause::Replay);
+            return Err(DropCause::Replay);
         }
         {
             let mut ring = lock(ring);
             let window = &mut ring.openers.get_or_insert(preamble.id).window;
             if window.has(counter) {
-                return Err(Cause::Replay);
+                return Err(DropCause::Replay);
             }
             window.mark(counter);
         }
         let mut bytes = vec![REPLY];
-        let transport = responder.finish(&me.to_le_bytes(), &mut bytes).ok_or(Cause::Unauthentic)?;
+        let transport = responder.finish(&me.to_le_bytes(), &mut bytes).ok_or(DropCause::Unauthentic)?;
         Ok((session(key, transport, me, preamble.id), bytes))
     }
 

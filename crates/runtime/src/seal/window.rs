@@ -1,11 +1,12 @@
-//! Replay window of one sender (as RFC 6479 does it for IPsec).
+//! A sliding replay window for one sender, as in IPsec (RFC 6479).
 
-/// For this many counters below the largest one, the window knows which of them were seen. Older ones are refused.
+/// Number of recent counters that the window tracks. Older counters are rejected.
 pub(super) const WINDOW: u64 = 1_024;
-/// Words of the bit ring. It has room for twice the window, so that whole words can be cleared ahead of it.
+/// Words in the bitmap. It covers twice the window, so that whole words can be cleared as the window
+/// advances.
 const WORDS: u64 = 2 * WINDOW / 64;
 
-/// The largest counter seen and a ring of bits for those below it.
+/// The highest counter received, and a circular bitmap of the counters below it.
 pub(super) struct Window {
     next: u64,
     bits: [u64; WORDS as usize],
@@ -18,7 +19,7 @@ impl Default for Window {
 }
 
 impl Window {
-    /// Whether this counter was seen, or is too old to tell.
+    /// Whether `counter` was already received, or is older than the window.
     pub(super) fn has(&self, counter: u64) -> bool {
         if counter >= self.next {
             return false;
@@ -26,7 +27,7 @@ impl Window {
         self.next - 1 - counter >= WINDOW || self.word(counter) & bit(counter) != 0
     }
 
-    /// Records that this counter was seen.
+    /// Records `counter` as received.
     pub(super) fn mark(&mut self, counter: u64) {
         if counter >= self.next {
             let (last, now) = (self.next.saturating_sub(1) / 64, counter / 64);
@@ -57,18 +58,18 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn agrees_with_a_set_over_random_walks() {
+    fn window_matches_a_set_on_random_counters() {
         for start in [0u64, 63, 64, 1_000_000, 1 << 60] {
             let (mut window, mut seen, mut largest) = (Window::default(), BTreeSet::new(), start);
-            let mut dice = start.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
+            let mut random = start.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
             for step in 0..50_000u64 {
-                dice ^= dice << 13;
-                dice ^= dice >> 7;
-                dice ^= dice << 17;
-                let counter = match dice % 10 {
-                    0 => largest + dice / 16 % 3_000,
+                random ^= random << 13;
+                random ^= random >> 7;
+                random ^= random << 17;
+                let counter = match random % 10 {
+                    0 => largest + random / 16 % 3_000,
                     1..=4 => largest + 1,
-                    _ => largest.saturating_sub(dice / 16 % 1_200),
+                    _ => largest.saturating_sub(random / 16 % 1_200),
                 };
                 let too_old = step > 0 && counter < largest && largest - counter >= WINDOW;
                 assert_eq!(window.has(counter), too_old || seen.contains(&counter), "{counter} at {largest}");

@@ -1,8 +1,8 @@
-//! The thread that writes to the disk. It takes one batch at a time; meanwhile the state machine gathers the next, so that writes
-//! share commits without waiting for each other.
+//! The thread that writes to disk. While it writes one batch, the engine collects the next, so writes are
+//! group-committed.
 //!
-//! If the disk fails, the member goes on in memory: the batch is kept and tried again, and the listener is told, once as it
-//! begins and once as it ends. Votes of the lock protocol are saved on their own meanwhile.
+//! If the disk fails, the member keeps running in memory and the batch is retried. The listener is notified
+//! of the failure and of the recovery. Lock votes are saved separately meanwhile.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -17,25 +17,26 @@ use crate::listener::Listener;
 use crate::metrics::Count;
 use crate::shared::Shared;
 
-/// A batch that failed is tried again after this.
+/// Minimum delay before retrying a failed batch.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// A try on a full disk can read the whole file, so the pause after it is at least this many times as long as the try.
+/// An attempt on a full disk can read the whole file, so the retry delay is at least this multiple of its
+/// duration.
 const RETRY_FACTOR: u32 = 4;
-/// While a batch cannot be saved, the thread looks for new votes at this interval.
+/// Polling interval for new votes while a batch cannot be saved.
 const VOTES_INTERVAL: Duration = Duration::from_millis(10);
-/// Longest time to save what is left when a member stops.
+/// Maximum time to save the remaining changes when a member stops.
 const SAVE_REST_MAX: Duration = Duration::from_secs(30);
-/// A member that stops waits this long for the thread, even if a write never returns.
+/// Maximum time that a stopping member waits for the thread, in case a write hangs.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(33);
 
-enum Order {
+enum Command {
     Write(Batch),
     Close(oneshot::Sender<()>),
 }
 
-/// Sends batches to the thread, which ends when this is dropped.
+/// Sends batches to the writer thread, which exits when this is dropped.
 pub(crate) struct Writer {
-    orders: Sender<Order>,
+    commands: Sender<Command>,
 }
 
 impl Writer {
@@ -48,24 +49,24 @@ impl Writer {
         shared: Arc<Shared>,
         listener: Arc<dyn Listener>,
     ) -> Result<Writer, Error> {
-        let (orders, received) = channel();
-        let writing = WriterThread { store, shared, listener, orders: received };
+        let (commands, received) = channel();
+        let writing = WriterThread { store, shared, listener, commands: received };
         let thread = std::thread::Builder::new().name("hearsay-disk".to_owned());
         thread.spawn(move || writing.run()).map_err(Error::System)?;
-        Ok(Writer { orders })
+        Ok(Writer { commands })
     }
 
-    /// Hands over a batch.
+    /// Queues a batch.
     pub(crate) fn write(&self, batch: Batch) {
-        // A thread that is gone has nobody left to answer.
-        let _ = self.orders.send(Order::Write(batch));
+        // Sending fails only if the thread has exited.
+        let _ = self.commands.send(Command::Write(batch));
     }
 
-    /// Saves what is not saved yet, unless the disk fails, for at most [`SAVE_REST_MAX`], and closes the file. Returns after
-    /// [`CLOSE_TIMEOUT`] in any case.
+    /// Saves the remaining changes for up to [`SAVE_REST_MAX`], unless the disk fails, and closes the file.
+    /// Always returns within [`CLOSE_TIMEOUT`].
     pub(crate) async fn close(self) {
         let (closed, done) = oneshot::channel();
-        if self.orders.send(Order::Close(closed)).is_ok() {
+        if self.commands.send(Command::Close(closed)).is_ok() {
             let _ = tokio::time::timeout(CLOSE_TIMEOUT, done).await;
         }
     }
@@ -75,16 +76,16 @@ struct WriterThread {
     store: DiskStore,
     shared: Arc<Shared>,
     listener: Arc<dyn Listener>,
-    orders: Receiver<Order>,
+    commands: Receiver<Command>,
 }
 
 impl WriterThread {
     fn run(mut self) {
         let closing = loop {
-            match self.orders.recv() {
-                Ok(Order::Write(mut batch)) => {
+            match self.commands.recv() {
+                Ok(Command::Write(mut batch)) => {
                     if let Err(closing) = self.save(&mut batch) {
-                        // The disk may work again since the last try.
+                        // The disk may have recovered since the last attempt.
                         if closing.is_some() && self.write(&batch).is_ok() {
                             self.saved(&batch);
                             self.save_rest();
@@ -92,7 +93,7 @@ impl WriterThread {
                         break closing;
                     }
                 }
-                Ok(Order::Close(closed)) => {
+                Ok(Command::Close(closed)) => {
                     self.save_rest();
                     break Some(closed);
                 }
@@ -105,21 +106,21 @@ impl WriterThread {
         }
     }
 
-    /// Writes a batch, again and again until it is on the disk or the member ends.
+    /// Writes a batch, retrying until it is durable or the member stops.
     fn save(&mut self, batch: &mut Batch) -> Result<(), Option<oneshot::Sender<()>>> {
         let mut tried_at = Instant::now();
         let mut written = self.write(batch);
         let failed = written.is_err();
         while let Err(failure) = written {
-            self.fails(failure);
+            self.report_failure(failure);
             let retry_at = Instant::now() + RETRY_DELAY.max(tried_at.elapsed() * RETRY_FACTOR);
             self.take_votes(batch);
             self.save_votes(batch);
             while Instant::now() < retry_at {
-                match self.orders.recv_timeout(VOTES_INTERVAL) {
-                    Ok(Order::Close(closed)) => return Err(Some(closed)),
-                    // The state machine sends no further batch before this one is saved.
-                    Ok(Order::Write(_)) | Err(RecvTimeoutError::Timeout) => {}
+                match self.commands.recv_timeout(VOTES_INTERVAL) {
+                    Ok(Command::Close(closed)) => return Err(Some(closed)),
+                    // The engine sends no further batch until this one is saved.
+                    Ok(Command::Write(_)) | Err(RecvTimeoutError::Timeout) => {}
                     Err(RecvTimeoutError::Disconnected) => return Err(None),
                 }
                 if self.take_votes(batch) {
@@ -138,9 +139,10 @@ impl WriterThread {
         Ok(())
     }
 
-    /// Moves the latest votes into a batch that has failed, in the place of their older rows. Returns whether there were any.
+    /// Moves the latest votes into a failed batch, replacing their older rows. Returns whether there were
+    /// any.
     fn take_votes(&self, batch: &mut Batch) -> bool {
-        let votes = self.shared.at_end(|gossip, _| gossip.take_votes()).unwrap_or_default();
+        let votes = self.shared.with_while_stopping(|gossip, _| gossip.take_votes()).unwrap_or_default();
         let has_votes = !votes.is_empty();
         for vote in votes {
             batch.writes.retain(|row| row.vote_name().is_none_or(|name| Some(name) != vote.vote_name()));
@@ -149,27 +151,29 @@ impl WriterThread {
         has_votes
     }
 
-    /// Saves the votes of a batch that has failed. They then leave the batch, which would otherwise overwrite later votes.
+    /// Saves the votes of a failed batch separately, and removes them from it so that they cannot overwrite
+    /// later votes.
     fn save_votes(&mut self, batch: &mut Batch) {
         let is_vote = |row: &Write| row.vote_name().is_some();
         let votes: Vec<Write> = batch.writes.iter().filter(|row| is_vote(row)).cloned().collect();
-        // The failure of the batch is reported already, and its next try includes the votes.
+        // An error needs no handling: the batch's failure is already reported, and its retry includes the
+        // votes.
         if !votes.is_empty() && self.store.write_votes(&votes).is_ok() {
             batch.writes.retain(|row| !is_vote(row));
-            self.shared.at_end(|gossip, _| gossip.handle_votes_persisted());
+            self.shared.with_while_stopping(|gossip, _| gossip.handle_votes_persisted());
             self.shared.wake.set();
         }
     }
 
-    /// Writes a batch once. If the disk is full, the changes that wait behind the batch may make room.
+    /// Makes one attempt to write a batch. On a full disk, the queued changes may free enough space.
     fn write(&mut self, batch: &Batch) -> Result<(), Failure> {
-        let waiting = |from| self.shared.at_end(|gossip, _| gossip.peek_unsaved(from));
+        let waiting = |from| self.shared.with_while_stopping(|gossip, _| gossip.peek_unsaved(from));
         self.store.write_within_reserve(&batch.writes, &waiting)
     }
 
-    /// Tells the state machine and those who wait for it that a batch is on the disk.
+    /// Notifies the engine and pending flushes that a batch is durable.
     fn saved(&self, batch: &Batch) {
-        let through = self.shared.at_end(|gossip, _| {
+        let through = self.shared.with_while_stopping(|gossip, _| {
             gossip.handle_persisted(batch.seq);
             gossip.persisted()
         });
@@ -179,10 +183,10 @@ impl WriterThread {
         });
     }
 
-    fn fails(&self, failure: Failure) {
+    fn report_failure(&self, failure: Failure) {
         let text: Arc<str> = Arc::from(failure.at(&self.store.path).to_string());
         self.shared.counters.storage_failures.one();
-        // Told before any flush rejects: whoever sees the rejection finds the member unhealthy.
+        // Notify the listener first, so that the member is already unhealthy when a flush rejects.
         if self.shared.saved.borrow().failure.is_none() {
             self.listener.storage(Some(text.to_string()));
         }
@@ -192,11 +196,13 @@ impl WriterThread {
     fn save_rest(&mut self) {
         let end = Instant::now() + SAVE_REST_MAX;
         while self.shared.failure().is_none() && Instant::now() < end {
-            let Some(batch) = self.shared.at_end(|gossip, now| gossip.persist_rest(now)).flatten() else {
+            let Some(batch) =
+                self.shared.with_while_stopping(|gossip, now| gossip.persist_rest(now)).flatten()
+            else {
                 return;
             };
             if let Err(failure) = self.write(&batch) {
-                return self.fails(failure);
+                return self.report_failure(failure);
             }
             self.saved(&batch);
         }

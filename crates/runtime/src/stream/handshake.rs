@@ -1,44 +1,37 @@
-//! Runs the handshake of a gossip or message stream on its socket, and decides which handshake a peer may use (`H1` to `H3`).
+//! Runs the handshake of a gossip or message stream on its socket (`H1` to `H3`).
 
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use hearsay_proto::gossip::{SaltedVerdict, StreamReceiver};
 use hearsay_proto::member::MemberId;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::read::read_sealed;
-use crate::metrics::Count;
 use crate::seal::{
-    Cause, FrameOpener, FrameSealer, Handshake, Mismatch, OFFER_BYTES, PREAMBLE_BYTES, Preamble, Purpose,
-    REPLY, REPLY_BYTES, Salt, Session,
+    DropCause, FrameOpener, FrameSealer, Mismatch, OFFER_BYTES, PREAMBLE_BYTES, Preamble, Purpose, REPLY,
+    REPLY_BYTES, Session,
 };
 use crate::shared::Shared;
 
-/// Longest first frame of a salted stream that is read before its sender has answered a challenge. An INQUIRY fits.
-const UNCHALLENGED_BYTES_MAX: usize = 512;
-/// Longest pause between two checks for the answer to a challenge.
-const CHECK_INTERVAL_MAX: Duration = Duration::from_millis(50);
-
-/// Why the handshake of an opener failed.
+/// Why the opener's handshake failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Failure {
-    /// The connection ended, or the answer is not authentic.
+    /// The connection closed, or the response failed authentication.
     Refused,
-    /// A member without keys has shown how it is configured.
+    /// A member without keys responded with a preamble that shows a different configuration.
     Mismatch(Mismatch),
-    /// The answer is not one of hearsay.
+    /// The peer does not speak the hearsay protocol.
     Foreign,
 }
 
-/// What opens the frames of the other end.
+/// State of the receiving direction of a stream.
 pub(crate) enum Inbound {
     Ready(FrameOpener),
-    /// The acceptor of a salted stream has yet to send its preamble. This is the opener's salt.
-    AfterPreamble(Salt),
+    /// The acceptor of a salted stream has not sent its preamble yet.
+    AfterPreamble,
 }
 
-/// A stream that this member has opened, ready for its first frame.
+/// An outgoing stream that is ready for its first frame.
 pub(crate) struct Opened {
     pub(crate) sealer: FrameSealer,
     pub(crate) inbound: Inbound,
@@ -46,7 +39,7 @@ pub(crate) struct Opened {
     pub(crate) unsent: Vec<u8>,
 }
 
-/// A stream whose opener has authenticated.
+/// An incoming stream whose handshake succeeded.
 pub(crate) struct Accepted {
     /// The address that the opener listens on.
     pub(crate) from: SocketAddr,
@@ -57,28 +50,29 @@ pub(crate) struct Accepted {
     pub(crate) first: Option<Vec<u8>>,
 }
 
-/// Runs the opener's handshake. The receiver's record alone selects it, so no failure leads to the weaker one.
+/// Runs the opener's handshake: Noise if this member has keys, and salted otherwise. There is no fallback.
+/// `to` is [`MemberId::NONE`] if any member may respond.
 pub(crate) async fn open(
     shared: &Shared,
     socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
     purpose: Purpose,
     me: MemberId,
-    to: StreamReceiver,
+    to: MemberId,
 ) -> Result<Opened, Failure> {
     let sender = (me.0, shared.local.port());
-    if !shared.sealer.has_keys() || !to.has_noise {
+    if !shared.sealer.has_keys() {
         let salt = random_salt().ok_or(Failure::Refused)?;
         let (sealer, preamble) =
-            shared.sealer.begin_salted(purpose, sender, salt, None).map_err(|_| Failure::Refused)?;
-        return Ok(Opened { sealer, inbound: Inbound::AfterPreamble(salt), unsent: preamble.to_vec() });
+            shared.sealer.begin_salted(purpose, sender, salt).map_err(|_| Failure::Refused)?;
+        return Ok(Opened { sealer, inbound: Inbound::AfterPreamble, unsent: preamble.to_vec() });
     }
-    let (offer, bytes) = shared.sealer.offer(purpose, sender, to.id.0).map_err(|_| Failure::Refused)?;
+    let (offer, bytes) = shared.sealer.offer(purpose, sender, to.0).map_err(|_| Failure::Refused)?;
     socket.write_all(&bytes).await.map_err(|_| Failure::Refused)?;
     let mut reply = [0; REPLY_BYTES];
     let (start, rest) = reply.split_first_chunk_mut::<PREAMBLE_BYTES>().ok_or(Failure::Refused)?;
-    read_answer(socket, start).await?;
+    read_response(socket, start).await?;
     if start[0] != REPLY {
-        return Err(check_answer(shared, start).err().unwrap_or(Failure::Refused));
+        return Err(check_response(shared, start).err().unwrap_or(Failure::Refused));
     }
     socket.read_exact(rest).await.map_err(|_| Failure::Refused)?;
     let Session { sealer, opener } = offer.finish(&reply).map_err(|cause| refused(shared, cause))?;
@@ -86,7 +80,7 @@ pub(crate) async fn open(
 }
 
 impl Inbound {
-    /// Reads the first frame of the other end, and returns it with what opens the following ones.
+    /// Reads the peer's first frame, and returns it with the opener for later frames.
     pub(crate) async fn read_first(
         self,
         shared: &Shared,
@@ -99,20 +93,21 @@ impl Inbound {
                 shared.sealer.open_frame(&mut opener, &mut frame).map_err(|cause| refused(shared, cause))?;
                 Ok((opener, frame))
             }
-            Inbound::AfterPreamble(salt) => {
+            Inbound::AfterPreamble => {
                 let mut bytes = [0; PREAMBLE_BYTES];
-                read_answer(socket, &mut bytes).await?;
-                let preamble = check_answer(shared, &bytes)?;
+                read_response(socket, &mut bytes).await?;
+                let preamble = check_response(shared, &bytes)?;
                 let mut frame = read_sealed(shared, socket, frame_bytes_max).await.ok_or(Failure::Refused)?;
-                let opener = shared.sealer.open_salted(&preamble, Some(salt), &mut frame);
+                let opener = shared.sealer.open_salted(&preamble, &mut frame);
                 Ok((opener.map_err(|cause| refused(shared, cause))?, frame))
             }
         }
     }
 }
 
-/// Reads the first bytes of an acceptor. Another program is recognised by its first byte, because it may never send enough for a preamble.
-async fn read_answer(
+/// Reads the start of the acceptor's response. The first byte is checked early, because another program may
+/// never send a whole preamble.
+async fn read_response(
     socket: &mut (impl AsyncRead + Unpin),
     bytes: &mut [u8; PREAMBLE_BYTES],
 ) -> Result<(), Failure> {
@@ -124,18 +119,19 @@ async fn read_answer(
     socket.read_exact(rest).await.map(drop).map_err(|_| Failure::Refused)
 }
 
-/// Decodes the preamble of an acceptor.
-fn check_answer(shared: &Shared, bytes: &[u8; PREAMBLE_BYTES]) -> Result<Preamble, Failure> {
+/// Decodes the acceptor's preamble, and checks that its configuration matches.
+fn check_response(shared: &Shared, bytes: &[u8; PREAMBLE_BYTES]) -> Result<Preamble, Failure> {
     let preamble = Preamble::decode(bytes).ok_or(Failure::Foreign)?;
     shared.sealer.mismatch_of(&preamble).map_or(Ok(preamble), |mismatch| Err(Failure::Mismatch(mismatch)))
 }
 
-fn refused(shared: &Shared, cause: Cause) -> Failure {
+fn refused(shared: &Shared, cause: DropCause) -> Failure {
     shared.counters.dropped(cause);
     Failure::Refused
 }
 
-/// Runs the acceptor's handshake. None if the connection is to be closed. The caller limits the time.
+/// Runs the acceptor's handshake. Returns `None` if the connection must be closed. The caller applies the
+/// timeout.
 pub(crate) async fn accept(
     shared: &Shared,
     socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
@@ -145,75 +141,39 @@ pub(crate) async fn accept(
     let count = |cause| shared.counters.dropped(cause);
     let mut bytes = [0; PREAMBLE_BYTES];
     socket.read_exact(&mut bytes).await.ok()?;
-    let preamble = Preamble::decode(&bytes).ok_or(Cause::Unauthentic).map_err(count).ok()?;
+    let preamble = Preamble::decode(&bytes).ok_or(DropCause::Unauthentic).map_err(count).ok()?;
     let from = SocketAddr::new(from.ip(), preamble.port);
     if shared.faults.is_cut(from) {
         return None;
     }
     let mut offer = [0; OFFER_BYTES];
-    if matches!(preamble.handshake, Handshake::Noise { .. }) {
+    if preamble.is_sealed() {
         socket.read_exact(&mut offer).await.ok()?;
     }
     if let Some(mismatch) = shared.sealer.mismatch_of(&preamble) {
-        shared.evidence.stranger(Instant::now(), from, mismatch);
-        if let Some(greeting) = shared.sealer.greeting(shared.local.port()) {
-            socket.write_all(&greeting).await.ok()?;
+        shared.diagnostics.record_mismatch(Instant::now(), from, mismatch);
+        if let Some(mismatch_preamble) = shared.sealer.mismatch_preamble(shared.local.port()) {
+            socket.write_all(&mismatch_preamble).await.ok()?;
         }
         if preamble.is_sealed() != shared.sealer.has_keys() {
-            count(Cause::Unauthentic);
+            count(DropCause::Unauthentic);
             return None;
         }
     }
     let me = shared.with(|gossip, _| gossip.id()).ok()?;
-    let Handshake::Salted { salt, sealed } = preamble.handshake else {
+    if preamble.is_sealed() {
         let (session, unsent) = shared.sealer.reply(&preamble, &offer, me.0).map_err(count).ok()?;
         return Some(Accepted { from, session, unsent, first: None });
-    };
+    }
 
-    let sender = MemberId(preamble.id);
-    let length = socket.read_u32_le().await.ok()?;
-    if sealed && length as usize > UNCHALLENGED_BYTES_MAX {
-        challenge(shared, sender).await?;
-    }
-    let length = length.to_le_bytes();
-    let mut first = read_sealed(shared, &mut length.chain(&mut *socket), frame_bytes_max).await?;
-    let opener = shared.sealer.open_salted(&preamble, None, &mut first).map_err(count).ok()?;
-    let own = (me.0, shared.local.port());
-    let (mut sealer, unsent) =
-        shared.sealer.begin_salted(Purpose::Gossip, own, random_salt()?, Some(salt)).ok()?;
-    if sealed {
-        if let Some(noted) = shared.with(|gossip, now| gossip.answer_inquiry(now, &first)).ok()? {
-            let frame = shared.sealer.seal_frame(&mut sealer, &noted).ok()?;
-            let _ = socket.write_all(&[&unsent[..], &frame].concat()).await;
-            return None;
-        }
-        challenge(shared, sender).await?;
-        if opener.is_removed() {
-            return None;
-        }
-    }
+    let mut first = read_sealed(shared, socket, frame_bytes_max).await?;
+    let opener = shared.sealer.open_salted(&preamble, &mut first).map_err(count).ok()?;
+    let sender = (me.0, shared.local.port());
+    let (sealer, unsent) = shared.sealer.begin_salted(Purpose::Gossip, sender, random_salt()?).ok()?;
     Some(Accepted { from, session: Session { sealer, opener }, unsent: unsent.to_vec(), first: Some(first) })
 }
 
-/// Waits until this process has shown that it is running and lacks the Noise handshake. None if it has that handshake.
-async fn challenge(shared: &Shared, sender: MemberId) -> Option<()> {
-    let mut pause = Duration::from_millis(1);
-    loop {
-        match shared.with(|gossip, now| gossip.check_salted(now, sender)).ok()? {
-            SaltedVerdict::Accept => return Some(()),
-            SaltedVerdict::Reject => {
-                shared.counters.dropped_replay.one();
-                return None;
-            }
-            SaltedVerdict::Challenged => shared.wake.set(),
-            SaltedVerdict::Wait => {}
-        }
-        tokio::time::sleep(pause).await;
-        pause = (2 * pause).min(CHECK_INTERVAL_MAX);
-    }
-}
-
-fn random_salt() -> Option<Salt> {
+fn random_salt() -> Option<[u8; 16]> {
     let mut salt = [0; 16];
     getrandom::fill(&mut salt).ok().map(|()| salt)
 }

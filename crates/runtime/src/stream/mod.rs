@@ -1,11 +1,12 @@
-//! Streams: frames over TCP, each with its length before it. A frame is built like a datagram, but may be longer.
+//! Gossip streams: length-prefixed frames over TCP. A frame has the format of a datagram, but can be longer.
 //!
-//! Each stream has its own task. The task passes [`StreamEvent`]s to the driver by a bounded channel, so it stops reading while the driver
-//! is slow. The driver gives it one frame at a time, and the next one after the event `Writable`. When the driver drops its end of the
-//! channel, the task sends what it was given, and closes the stream.
+//! Each stream has its own task, which sends [`StreamEvent`]s to the driver over a bounded channel. A slow
+//! driver therefore applies backpressure. The driver passes the task one frame at a time, and waits for
+//! `Writable` before the next. When the driver drops its sender, the task writes the queued frames and closes
+//! the stream.
 
+mod diagnose;
 pub(crate) mod handshake;
-mod inquiry;
 mod read;
 
 use std::io;
@@ -22,28 +23,27 @@ use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::time::timeout;
 
-use crate::faults::Way;
-use crate::lock::lock;
 use crate::metrics::Count;
+use crate::net::faults::Direction;
+use crate::net::socket::{HANDSHAKE_TIMEOUT, connect, tune_stream};
 use crate::seal::{FrameOpener, FrameSealer, Purpose, Session, StreamKeys};
 use crate::shared::Shared;
-use crate::socket::{PROOF_TIMEOUT, connect, tune_stream};
+use crate::sync::lock::lock;
 use handshake::{Accepted, Inbound, Opened};
 use read::{PIECE_BYTES, STALL_TIMEOUT, read_sealed};
 
-/// Time to connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A stream is closed when no frame was read or written for this long.
+/// A stream is closed after this long without a frame in either direction.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long the other end has to close the stream after this one has closed it.
+/// How long to wait for the peer to close its half, after shutting down the local half.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Most events that wait for the driver.
+/// Capacity of the event channel to the driver.
 pub(crate) const EVENTS_MAX: usize = 16;
 
-/// Most frames that wait between the driver and one stream: the one being written and the next.
+/// Maximum outgoing frames per stream: the one being written and the next.
 pub(crate) const FRAMES_MAX: usize = 2;
 
-/// What a stream tells the driver.
+/// An event that a stream task sends to the driver.
 pub(crate) enum StreamEvent {
     Opened(StreamId),
     Accepted { stream: StreamId, from: SocketAddr, frames: mpsc::Sender<Vec<u8>> },
@@ -52,17 +52,17 @@ pub(crate) enum StreamEvent {
     Closed(StreamId),
 }
 
-/// What every stream task needs.
+/// The context that all stream tasks share.
 #[derive(Clone)]
 pub(crate) struct Streams {
     pub(crate) shared: Arc<Shared>,
-    /// Boxed, because a channel of tokio keeps memory for 32 events.
+    /// Events are boxed because a tokio channel preallocates 32 slots.
     pub(crate) events: mpsc::Sender<Box<StreamEvent>>,
-    /// Longest plain frame.
+    /// Maximum plaintext length of a frame.
     pub(crate) frame_bytes_max: usize,
 }
 
-/// The writing half and what seals its frames.
+/// The sending direction of a stream.
 struct Writer {
     half: OwnedWriteHalf,
     sealer: FrameSealer,
@@ -71,43 +71,43 @@ struct Writer {
 }
 
 /// When a frame was last read or written on a stream.
-type LastUse = Mutex<tokio::time::Instant>;
+type LastActivity = Mutex<tokio::time::Instant>;
 
-/// Counts a stream as open for as long as it lives.
-pub(crate) struct Open<'a>(&'a Shared);
+/// Counts a stream in the `streams_open` gauge until it is dropped.
+pub(crate) struct OpenStream<'a>(&'a Shared);
 
-impl<'a> Open<'a> {
-    pub(crate) fn new(shared: &'a Shared) -> Open<'a> {
+impl<'a> OpenStream<'a> {
+    pub(crate) fn new(shared: &'a Shared) -> OpenStream<'a> {
         shared.counters.streams_open.one();
         shared.counters.streams_total.one();
-        Open(shared)
+        OpenStream(shared)
     }
 }
 
-impl Drop for Open<'_> {
+impl Drop for OpenStream<'_> {
     fn drop(&mut self) {
         self.0.counters.streams_open.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 impl Streams {
-    /// Connects, then serves the stream until it ends.
-    pub(crate) async fn open(self, stream: StreamId, to: SocketAddr, orders: mpsc::Receiver<Vec<u8>>) {
+    /// Connects, then serves the stream until it closes.
+    pub(crate) async fn open(self, stream: StreamId, to: SocketAddr, outgoing: mpsc::Receiver<Vec<u8>>) {
         let faults = &self.shared.faults;
-        faults.hold_frame(Way::Out).await;
+        faults.delay_frame(Direction::Out).await;
         let connected = if faults.is_cut(to) {
             None
         } else {
             timeout(CONNECT_TIMEOUT, connect(to)).await.ok().and_then(Result::ok)
         };
-        self.shared.evidence.stream(Instant::now(), to, connected.is_some());
+        self.shared.diagnostics.record_connect(Instant::now(), to, connected.is_some());
         match connected {
             None => self.shared.counters.streams_failed.one(),
             Some(socket) => {
-                let _open = Open::new(&self.shared);
+                let _open = OpenStream::new(&self.shared);
                 tune_stream(&socket);
                 if self.emit(StreamEvent::Opened(stream)).await {
-                    self.serve_opened(stream, to, socket, orders).await;
+                    self.serve_opened(stream, to, socket, outgoing).await;
                 }
             }
         }
@@ -119,9 +119,9 @@ impl Streams {
         stream: StreamId,
         to: SocketAddr,
         mut socket: TcpStream,
-        orders: mpsc::Receiver<Vec<u8>>,
+        outgoing: mpsc::Receiver<Vec<u8>>,
     ) {
-        let ends = self.shared.with(|gossip, _| (gossip.id(), gossip.stream_receiver_at(to)));
+        let ends = self.shared.with(|gossip, _| (gossip.id(), gossip.stream_receiver_at(to).id));
         let Ok((me, receiver)) = ends else { return };
         let opening = Box::pin(handshake::open(&self.shared, &mut socket, Purpose::Gossip, me, receiver));
         let Ok(Ok(Opened { sealer, inbound, unsent })) = timeout(STALL_TIMEOUT, opening).await else {
@@ -130,13 +130,14 @@ impl Streams {
         let keys = StreamKeys::new(&sealer, None);
         let (read, half) = socket.into_split();
         tokio::select! {
-            () = self.serve(stream, to, (read, inbound), Writer { half, sealer, unsent }, orders) => {}
+            () = self.serve(stream, to, (read, inbound), Writer { half, sealer, unsent }, outgoing) => {}
             () = self.shared.sealer.until(|| keys.is_outdated()) => {}
         }
     }
 
-    /// Tells the driver of an accepted stream once its first frame has proved authentic. An outsider costs a task for at most
-    /// five seconds; it gets no answer, or only the greeting of a member without keys. `pending` is dropped after the handshake.
+    /// Serves an incoming stream. The driver is notified only after the first frame is authenticated. An
+    /// unauthenticated peer has five seconds for the handshake, and receives at most the preamble of a member
+    /// without keys. `pending` is dropped after the handshake.
     pub(crate) async fn accept(
         self,
         stream: StreamId,
@@ -144,11 +145,12 @@ impl Streams {
         from: SocketAddr,
         pending: impl Send,
     ) {
-        let refuse = || self.shared.counters.streams_refused.one();
+        let reject = || self.shared.counters.streams_refused.one();
         let accepting = Box::pin(handshake::accept(&self.shared, &mut socket, from, self.frame_bytes_max));
-        let Ok(Some(Accepted { from, session, mut unsent, first })) = timeout(PROOF_TIMEOUT, accepting).await
+        let Ok(Some(Accepted { from, session, mut unsent, first })) =
+            timeout(HANDSHAKE_TIMEOUT, accepting).await
         else {
-            return refuse();
+            return reject();
         };
         drop(pending);
         let Session { sealer, mut opener } = session;
@@ -161,53 +163,59 @@ impl Streams {
             half.write_all(&std::mem::take(&mut unsent)).await.ok()?;
             self.read_frame(&mut read, &mut opener).await
         };
-        let Ok(Some(frame)) = timeout(STALL_TIMEOUT, first).await else { return refuse() };
+        let Ok(Some(frame)) = timeout(STALL_TIMEOUT, first).await else { return reject() };
         self.count_received(&frame);
-        let _open = Open::new(&self.shared);
-        let (frames, orders) = mpsc::channel(FRAMES_MAX);
+        let _open = OpenStream::new(&self.shared);
+        let (frames, outgoing) = mpsc::channel(FRAMES_MAX);
         if self.emit(StreamEvent::Accepted { stream, from, frames }).await
             && self.deliver(stream, frame).await
         {
             let (reader, writer) = ((read, Inbound::Ready(opener)), Writer { half, sealer, unsent });
             tokio::select! {
-                () = self.serve(stream, from, reader, writer, orders) => {}
+                () = self.serve(stream, from, reader, writer, outgoing) => {}
                 () = self.shared.sealer.until(|| keys.is_removed()) => {}
             }
         }
         self.emit(StreamEvent::Closed(stream)).await;
     }
 
-    /// Reads and writes until either end closes, a fault cuts, or time runs out.
+    /// Reads and writes until either side closes, an injected partition begins, or a timeout expires.
     async fn serve(
         &self,
         stream: StreamId,
         peer: SocketAddr,
         (mut read, inbound): (OwnedReadHalf, Inbound),
         mut writer: Writer,
-        orders: mpsc::Receiver<Vec<u8>>,
+        outgoing: mpsc::Receiver<Vec<u8>>,
     ) {
-        let used = LastUse::new(tokio::time::Instant::now());
+        let last_use = LastActivity::new(tokio::time::Instant::now());
         let closed_by_us = tokio::select! {
-            () = self.read_all(stream, &mut read, inbound, &used) => false,
-            done = self.write_all(stream, &mut writer, orders, &used) => done,
-            () = self.shared.faults.cut_off(peer) => false,
-            () = idled(&used) => false,
+            () = self.read_all(stream, &mut read, inbound, &last_use) => false,
+            done = self.write_all(stream, &mut writer, outgoing, &last_use) => done,
+            () = self.shared.faults.partitioned(peer) => false,
+            () = idle_timeout(&last_use) => false,
         };
         if closed_by_us && writer.half.shutdown().await.is_ok() {
-            // What the other end still sends is read and dropped: closing over unread bytes would reset the connection
-            // and could take the last frame with it.
+            // Drain the socket first. Closing with unread data would reset the connection, which could
+            // discard the last frame sent.
             let mut rest = vec![0; 4_096];
             let drain = async { while matches!(read.read(&mut rest).await, Ok(1..)) {} };
             let _ = timeout(LINGER_TIMEOUT, drain).await;
         }
     }
 
-    async fn read_all(&self, stream: StreamId, read: &mut OwnedReadHalf, inbound: Inbound, used: &LastUse) {
+    async fn read_all(
+        &self,
+        stream: StreamId,
+        read: &mut OwnedReadHalf,
+        inbound: Inbound,
+        last_use: &LastActivity,
+    ) {
         let first = Box::pin(inbound.read_first(&self.shared, read, self.frame_bytes_max));
         let Ok((mut opener, mut frame)) = first.await else { return };
         loop {
             self.count_received(&frame);
-            *lock(used) = tokio::time::Instant::now();
+            *lock(last_use) = tokio::time::Instant::now();
             if !self.deliver(stream, frame).await {
                 return;
             }
@@ -217,11 +225,12 @@ impl Streams {
     }
 
     async fn deliver(&self, stream: StreamId, frame: Vec<u8>) -> bool {
-        self.shared.faults.hold_frame(Way::In).await;
+        self.shared.faults.delay_frame(Direction::In).await;
         self.emit(StreamEvent::Frame(stream, frame)).await
     }
 
-    /// The next frame, decrypted. None at the end of the stream, or if the frame is too long or not authentic.
+    /// Reads and decrypts the next frame. Returns `None` at EOF, or if the frame is oversized or fails
+    /// authentication.
     async fn read_frame(&self, read: &mut OwnedReadHalf, opener: &mut FrameOpener) -> Option<Vec<u8>> {
         let mut frame = read_sealed(&self.shared, read, self.frame_bytes_max).await?;
         let opened = self.shared.sealer.open_frame(opener, &mut frame);
@@ -233,21 +242,22 @@ impl Streams {
         self.shared.counters.frame_bytes_received.add(4 + plain.len() + self.shared.sealer.frame_overhead());
     }
 
-    /// Writes all frames that the driver hands over. True once the driver has closed its end; false if the stream broke.
+    /// Writes the driver's frames. Returns true when the driver closes the channel, and false if the stream
+    /// fails.
     async fn write_all(
         &self,
         stream: StreamId,
         writer: &mut Writer,
-        mut orders: mpsc::Receiver<Vec<u8>>,
-        used: &LastUse,
+        mut outgoing: mpsc::Receiver<Vec<u8>>,
+        last_use: &LastActivity,
     ) -> bool {
-        while let Some(plain) = orders.recv().await {
-            self.shared.faults.hold_frame(Way::Out).await;
-            // Boxed, because many streams only wait, and a task keeps memory for every future that it may await.
+        while let Some(plain) = outgoing.recv().await {
+            self.shared.faults.delay_frame(Direction::Out).await;
+            // Boxed to keep idle streams small: a task reserves memory for every future that it may await.
             if Box::pin(self.write_frame(writer, &plain)).await.is_err() {
                 return false;
             }
-            *lock(used) = tokio::time::Instant::now();
+            *lock(last_use) = tokio::time::Instant::now();
             if !self.emit(StreamEvent::Writable(stream)).await {
                 return false;
             }
@@ -277,10 +287,10 @@ impl Streams {
     }
 }
 
-/// Resolves when nothing has happened for [`IDLE_TIMEOUT`].
-async fn idled(used: &LastUse) {
+/// Resolves when the stream has been idle for [`IDLE_TIMEOUT`].
+async fn idle_timeout(last_use: &LastActivity) {
     loop {
-        let end = *lock(used) + IDLE_TIMEOUT;
+        let end = *lock(last_use) + IDLE_TIMEOUT;
         if end <= tokio::time::Instant::now() {
             return;
         }

@@ -1,60 +1,73 @@
+#[path = "../../tests/common/mod.rs"]
+mod common;
+
 use hearsay_proto::config::Config;
-use hearsay_proto::gossip::Gossip;
 use hearsay_proto::member::{Generation, HAS_NOISE, Incarnation, Liveness, Member, MemberId, Profile, Tags};
-use hearsay_proto::output::Output;
-use hearsay_proto::wire::{self, AckFlags, Framing, Header, Message};
+use hearsay_proto::wire;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::*;
-use crate::accept::Acceptor;
 use crate::messages::Messages;
-use crate::socket::bind;
-use crate::unproven::PER_ADDRESS_MAX;
+use crate::net::socket::bind;
+use crate::net::unauthenticated::PER_ADDRESS_MAX;
+use crate::tasks::accept::Acceptor;
 
 const KEY: [u8; 32] = [7; 32];
 const FRAME_MAX: usize = 1 << 20;
 
-/// One end of a stream: a member without a driver, whose stream events the test reads.
-struct End {
+/// A member without a driver. The test consumes its stream events.
+struct Endpoint {
     streams: Streams,
     events: mpsc::Receiver<Box<StreamEvent>>,
     accepting: JoinHandle<()>,
     stop: watch::Sender<bool>,
 }
 
-fn end(keys: &[[u8; 32]]) -> End {
+fn endpoint(keys: &[[u8; 32]]) -> Endpoint {
     let sockets = bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
     let shared = crate::shared::without_driver(&sockets, keys);
-    let (tell, events) = mpsc::channel(EVENTS_MAX);
+    let (events_tx, events) = mpsc::channel(EVENTS_MAX);
     let messages = Messages::new(Arc::clone(&shared), &Config::lan(), keys, [2; 32]).unwrap();
-    let streams = Streams { shared, events: tell, frame_bytes_max: FRAME_MAX };
+    let streams = Streams { shared, events: events_tx, frame_bytes_max: FRAME_MAX };
     let acceptor = Acceptor { streams: streams.clone(), messages: Arc::new(messages) };
     let (stop, stopped) = watch::channel(false);
     let tcp = TcpListener::from_std(sockets.tcp).unwrap();
     let accepting = tokio::spawn(acceptor.run(tcp, stopped, 1));
-    End { streams, events, accepting, stop }
+    Endpoint { streams, events, accepting, stop }
 }
 
-impl End {
+impl Endpoint {
     fn address(&self) -> SocketAddr {
         self.streams.shared.local
     }
 
-    /// A plain frame of this member.
+    fn id(&self) -> MemberId {
+        self.streams.shared.with(|gossip, _| gossip.id()).unwrap()
+    }
+
+    /// Adds a live member with the capability bits in `revision` to the roster.
+    fn add_peer(&self, address: SocketAddr, revision: u64) {
+        let (name, generation, tags) = (Arc::from("peer"), Generation(1), Tags::new());
+        let profile = Arc::new(Profile { name, generation, id: MemberId(77), revision, address, tags });
+        let peer = Member { profile, incarnation: Incarnation(0), liveness: Liveness::Alive };
+        self.streams.shared.with(|gossip, now| gossip.adopt(now, &[peer])).unwrap();
+    }
+
+    /// Builds an unsealed frame from this member.
     fn plain(&self, body: usize) -> Vec<u8> {
         let mut bytes = vec![1, 0];
         bytes.extend_from_slice(&wire::label_hash("x").to_le_bytes());
-        bytes.extend_from_slice(&self.streams.shared.with(|gossip, _| gossip.id()).unwrap().0.to_le_bytes());
+        bytes.extend_from_slice(&self.id().0.to_le_bytes());
         bytes.resize(12 + body, 0x5a);
         bytes
     }
 
     fn open(&self, id: u64, to: SocketAddr) -> mpsc::Sender<Vec<u8>> {
-        let (frames, orders) = mpsc::channel(FRAMES_MAX);
-        tokio::spawn(self.streams.clone().open(StreamId(id), to, orders));
+        let (frames, outgoing) = mpsc::channel(FRAMES_MAX);
+        tokio::spawn(self.streams.clone().open(StreamId(id), to, outgoing));
         frames
     }
 
@@ -97,14 +110,14 @@ impl End {
 }
 
 #[tokio::test]
-async fn frames_of_all_sizes_go_both_ways_and_a_close_follows_what_was_sent() {
+async fn frames_of_all_sizes_round_trip_and_are_flushed_before_a_close() {
     for keys in [&[][..], &[KEY]] {
-        let (mut a, mut b) = (end(keys), end(keys));
+        let (mut a, mut b) = (endpoint(keys), endpoint(keys));
         let frames = a.open(2, b.address());
         a.opened().await;
         frames.send(a.plain(0)).await.unwrap();
         let (answers, from) = b.accepted().await;
-        assert_eq!(from, a.address(), "named by its lasting port");
+        assert_eq!(from, a.address(), "identified by its listening port");
         assert_eq!(b.frame().await, a.plain(0));
         a.writable().await;
         for size in [1, 65_536, FRAME_MAX - 12] {
@@ -128,7 +141,7 @@ async fn frames_of_all_sizes_go_both_ways_and_a_close_follows_what_was_sent() {
 
 #[tokio::test]
 async fn a_frame_over_the_limit_breaks_the_stream() {
-    let (mut a, mut b) = (end(&[KEY]), end(&[KEY]));
+    let (mut a, mut b) = (endpoint(&[KEY]), endpoint(&[KEY]));
     let frames = a.open(2, b.address());
     a.opened().await;
     frames.send(a.plain(FRAME_MAX)).await.unwrap();
@@ -138,12 +151,12 @@ async fn a_frame_over_the_limit_breaks_the_stream() {
         }
     }
     assert_eq!((b.host().dropped_size, b.host().streams_refused), (1, 1));
-    assert!(b.events.try_recv().is_err(), "nobody was told");
+    assert!(b.events.try_recv().is_err(), "the driver gets no event");
 }
 
 #[tokio::test]
-async fn outsiders_get_no_answer_and_are_counted() {
-    let (mut a, b) = (end(&[[9; 32]]), end(&[KEY]));
+async fn unauthenticated_peers_get_no_response_and_are_counted() {
+    let (mut a, b) = (endpoint(&[[9; 32]]), endpoint(&[KEY]));
     let _frames = a.open(2, b.address());
     a.opened().await;
     a.closed().await;
@@ -152,25 +165,25 @@ async fn outsiders_get_no_answer_and_are_counted() {
     let mut raw = TcpStream::connect(b.address()).await.unwrap();
     raw.write_all(&[0xff; 2_000]).await.unwrap();
     let mut answer = Vec::new();
-    // The other end closes or resets the connection, but never sends a byte.
+    // The acceptor closes or resets the connection without sending a byte.
     let _ = timeout(Duration::from_secs(10), raw.read_to_end(&mut answer)).await.unwrap();
     assert!(answer.is_empty());
     assert_eq!(b.host().dropped_unauthentic, 2);
 }
 
 #[tokio::test]
-async fn a_silent_connection_is_dropped_and_costs_nothing_lasting() {
-    let b = end(&[]);
+async fn a_silent_connection_is_closed_after_the_handshake_timeout() {
+    let b = endpoint(&[]);
     let mut raw = TcpStream::connect(b.address()).await.unwrap();
     let mut answer = [0; 1];
-    let end = timeout(PROOF_TIMEOUT * 3, raw.read(&mut answer)).await.unwrap();
-    assert!(matches!(end, Ok(0) | Err(_)));
+    let read = timeout(HANDSHAKE_TIMEOUT * 3, raw.read(&mut answer)).await.unwrap();
+    assert!(matches!(read, Ok(0) | Err(_)));
     assert_eq!(b.host().streams_refused, 1);
 }
 
 #[tokio::test]
-async fn a_cut_breaks_streams_refuses_new_ones_and_heals() {
-    let (mut a, mut b) = (end(&[KEY]), end(&[KEY]));
+async fn a_partition_closes_streams_and_rejects_new_ones_until_it_heals() {
+    let (mut a, mut b) = (endpoint(&[KEY]), endpoint(&[KEY]));
     let frames = a.open(2, b.address());
     a.opened().await;
     frames.send(a.plain(1)).await.unwrap();
@@ -184,13 +197,13 @@ async fn a_cut_breaks_streams_refuses_new_ones_and_heals() {
     let _frames = a.open(4, b.address());
     a.opened().await;
     a.closed().await;
-    assert_eq!(b.host().streams_refused, 1, "refused by the end that accepts");
+    assert_eq!(b.host().streams_refused, 1, "rejected by the acceptor");
     b.streams.shared.faults.heal();
 
     a.streams.shared.faults.isolate();
     a.open(6, b.address());
     a.closed().await;
-    assert_eq!(a.host().streams_failed, 2, "refused by the end that opens");
+    assert_eq!(a.host().streams_failed, 2, "blocked at the opener");
     a.streams.shared.faults.heal();
 
     let frames = a.open(8, b.address());
@@ -200,8 +213,8 @@ async fn a_cut_breaks_streams_refuses_new_ones_and_heals() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_a_close() {
-    let (mut a, b) = (end(&[]), end(&[]));
+async fn connecting_to_a_closed_port_emits_closed() {
+    let (mut a, b) = (endpoint(&[]), endpoint(&[]));
     let gone = b.address();
     b.stop.send_replace(true);
     b.accepting.await.unwrap();
@@ -211,8 +224,8 @@ async fn nobody_there_is_a_close() {
 }
 
 #[tokio::test]
-async fn a_stop_closes_what_was_accepted() {
-    let (mut a, mut b) = (end(&[]), end(&[]));
+async fn stopping_the_acceptor_closes_its_streams() {
+    let (mut a, mut b) = (endpoint(&[]), endpoint(&[]));
     let frames = a.open(2, b.address());
     a.opened().await;
     frames.send(a.plain(1)).await.unwrap();
@@ -225,10 +238,10 @@ async fn a_stop_closes_what_was_accepted() {
 }
 
 #[tokio::test]
-async fn a_rotation_closes_own_streams_at_the_second_round_and_accepted_ones_at_the_third() {
+async fn a_rotation_closes_outgoing_streams_in_round_two_and_incoming_ones_in_round_three() {
     const NEW: [u8; 32] = [8; 32];
     for is_opener in [true, false] {
-        let (mut a, mut b) = (end(&[KEY, NEW]), end(&[KEY, NEW]));
+        let (mut a, mut b) = (endpoint(&[KEY, NEW]), endpoint(&[KEY, NEW]));
         let frames = a.open(2, b.address());
         a.opened().await;
         frames.send(a.plain(1)).await.unwrap();
@@ -239,16 +252,17 @@ async fn a_rotation_closes_own_streams_at_the_second_round_and_accepted_ones_at_
         frames.send(a.plain(2)).await.unwrap();
         a.writable().await;
         assert_eq!(b.frame().await, a.plain(2));
-        let (end, keys) = if is_opener { (&a, &[NEW, KEY][..]) } else { (&b, &[NEW][..]) };
-        end.streams.shared.sealer.set_keys(keys).unwrap();
+        let (endpoint, keys) = if is_opener { (&a, &[NEW, KEY][..]) } else { (&b, &[NEW][..]) };
+        endpoint.streams.shared.sealer.set_keys(keys).unwrap();
         a.closed().await;
         b.closed().await;
     }
 }
 
 #[tokio::test]
-async fn idle_connections_are_evicted_and_a_member_at_the_same_address_gets_in() {
-    let (mut a, mut b) = (end(&[KEY]), end(&[KEY]));
+async fn idle_connections_are_evicted_to_admit_a_member_at_the_same_address() {
+    common::raise_descriptor_limit();
+    let (mut a, mut b) = (endpoint(&[KEY]), endpoint(&[KEY]));
     let mut idle = Vec::new();
     for _ in 0..PER_ADDRESS_MAX + 40 {
         idle.push(TcpStream::connect(b.address()).await.unwrap());
@@ -259,125 +273,38 @@ async fn idle_connections_are_evicted_and_a_member_at_the_same_address_gets_in()
     b.accepted().await;
     assert!(b.host().streams_refused > 40);
     assert!(matches!(idle[0].read(&mut [0]).await, Ok(0) | Err(_)));
-    let (health, _) = crate::health::judge(&b.streams.shared).unwrap();
+    let (health, _) = crate::health::check(&b.streams.shared).unwrap();
     assert!(health.findings.iter().any(|found| found.code == "idle-connections" && !found.own));
 }
 
-/// A process that speaks the salted handshake with keys, as members without the Noise handshake do.
-const OLDER: MemberId = MemberId(77);
-
-impl End {
-    fn gossip<R>(&self, f: impl FnOnce(&mut Gossip, hearsay_proto::time::Now) -> R) -> R {
-        self.streams.shared.with(f).unwrap()
-    }
-
-    fn meet(&self, address: SocketAddr, revision: u64) {
-        let (name, generation, tags) = (Arc::from("older"), Generation(1), Tags::new());
-        let profile = Arc::new(Profile { name, generation, id: OLDER, revision, address, tags });
-        self.gossip(|gossip, now| {
-            gossip.adopt(now, &[Member { profile, incarnation: Incarnation(0), liveness: Liveness::Alive }]);
-        });
-    }
-
-    /// The sequence number of the next PING that this member sends.
-    async fn challenge(&self) -> u32 {
-        let ping = |gossip: &mut Gossip, now| loop {
-            let mut bytes = Vec::new();
-            match gossip.poll_output(now, &mut bytes) {
-                Output::Wait(_) => return None,
-                Output::Transmit { .. } => {
-                    let limits = wire::Limits { value_bytes_max: 1 << 20 };
-                    for message in wire::decode(&bytes, &limits, Framing::Datagram).unwrap().messages {
-                        if let Message::Ping { seq, .. } = message {
-                            return Some(seq);
-                        }
-                    }
-                }
-                _ => {}
-            }
-        };
-        loop {
-            if let Some(seq) = self.gossip(ping) {
-                return seq;
-            }
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    }
-}
-
-fn of_older(message: &Message, framing: Framing) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    wire::begin(&Header::new(wire::label_hash(&Config::lan().label), OLDER), &mut bytes);
-    assert!(wire::encode_message(message, &mut bytes, framing));
-    bytes
-}
-
-async fn open_salted(to: &End, message: &Message) -> TcpStream {
-    let sealer = crate::seal::Sealer::new("x", &[KEY], 0, 1).unwrap();
-    let (mut by, preamble) = sealer.begin_salted(Purpose::Gossip, (OLDER.0, 1), [1; 16], None).unwrap();
-    let frame = sealer.seal_frame(&mut by, &of_older(message, Framing::Frame)).unwrap();
-    let mut socket = TcpStream::connect(to.address()).await.unwrap();
-    socket.write_all(&[&preamble[..], &frame].concat()).await.unwrap();
-    socket
-}
-
-async fn rest_of(mut socket: TcpStream) -> Vec<u8> {
-    let mut answer = Vec::new();
-    let _ = timeout(4 * PROOF_TIMEOUT, socket.read_to_end(&mut answer)).await.unwrap();
-    answer
-}
-
 #[tokio::test]
-async fn the_salted_handshake_is_rejected_from_new_unknown_and_silent_processes() {
-    let mut ends = [end(&[KEY]), end(&[KEY]), end(&[KEY])];
-    let nowhere = SocketAddr::from(([127, 0, 0, 1], 1));
-    ends[0].meet(nowhere, HAS_NOISE);
-    ends[1].meet(nowhere, 0);
-    let mut sockets = Vec::new();
-    for end in &ends {
-        sockets.push(open_salted(end, &Message::NoStream).await);
-    }
-    for (end, socket) in ends.iter_mut().zip(sockets) {
-        assert_eq!(rest_of(socket).await, []);
-        assert!(end.events.try_recv().is_err());
+async fn a_member_with_keys_rejects_the_salted_handshake() {
+    for claims_keys in [0, 1] {
+        let (a, mut b) = (endpoint(&[]), endpoint(&[KEY]));
+        let (id, sealer) = (a.id(), &a.streams.shared.sealer);
+        let (mut by, mut preamble) = sealer.begin_salted(Purpose::Gossip, (id.0, 1), [1; 16]).unwrap();
+        preamble[1] = claims_keys;
+        let frame = sealer.seal_frame(&mut by, &a.plain(1)).unwrap();
+        let mut socket = TcpStream::connect(b.address()).await.unwrap();
+        socket.write_all(&[&preamble[..], &frame].concat()).await.unwrap();
+        let mut response = Vec::new();
+        let _ = timeout(4 * HANDSHAKE_TIMEOUT, socket.read_to_end(&mut response)).await.unwrap();
+        assert_eq!((response, b.host().dropped_unauthentic), (vec![], 1));
+        assert!(b.events.try_recv().is_err());
     }
 }
 
 #[tokio::test]
-async fn the_salted_handshake_is_accepted_from_an_older_member_that_answers_a_challenge() {
-    let (mut b, at) = (end(&[KEY]), SocketAddr::from(([127, 0, 0, 1], 1)));
-    b.meet(at, 0);
-    let _socket = open_salted(&b, &Message::NoStream).await;
-    let seq = timeout(PROOF_TIMEOUT, b.challenge()).await.unwrap();
-    assert!(b.events.try_recv().is_err());
-    let ack = of_older(&Message::Ack { seq, flags: AckFlags::default(), origin: None }, Framing::Datagram);
-    b.gossip(|gossip, now| gossip.handle_datagram(now, at, &ack));
-    b.accepted().await;
-    assert_eq!(b.frame().await, of_older(&Message::NoStream, Framing::Frame));
-}
-
-#[tokio::test]
-async fn a_salted_inquiry_is_answered_without_reaching_the_state_machine() {
-    let mut b = end(&[KEY]);
-    let socket = open_salted(&b, &Message::Inquiry { name: Arc::from("older"), address: b.address() }).await;
-    let answer = rest_of(socket).await;
-    let (preamble, frame) = answer.split_first_chunk().unwrap();
-    let (preamble, mut frame) = (crate::seal::Preamble::decode(preamble).unwrap(), frame[4..].to_vec());
-    b.streams.shared.sealer.open_salted(&preamble, Some([1; 16]), &mut frame).unwrap();
-    assert!(b.gossip(|gossip, _| gossip.is_inquiry_ack(&frame)));
-    assert!(b.events.try_recv().is_err());
-}
-
-#[tokio::test]
-async fn the_record_selects_the_handshake_and_a_failure_does_not_change_it() {
-    for (revision, first_byte) in [(None, 2), (Some(HAS_NOISE), 2), (Some(0), 1)] {
-        let (mut a, listener) = (end(&[KEY]), TcpListener::bind("127.0.0.1:0").await.unwrap());
+async fn a_member_with_keys_offers_only_noise_even_after_a_failure() {
+    const NOISE_OFFER: u8 = 2;
+    for revision in [None, Some(HAS_NOISE), Some(0)] {
+        let (mut a, listener) = (endpoint(&[KEY]), TcpListener::bind("127.0.0.1:0").await.unwrap());
         let at = listener.local_addr().unwrap();
-        revision.into_iter().for_each(|revision| a.meet(at, revision));
+        revision.into_iter().for_each(|revision| a.add_peer(at, revision));
         for stream in [2, 4] {
             let frames = a.open(stream, at);
             frames.send(a.plain(1)).await.unwrap();
-            assert_eq!(listener.accept().await.unwrap().0.read_u8().await.unwrap(), first_byte);
+            assert_eq!(listener.accept().await.unwrap().0.read_u8().await.unwrap(), NOISE_OFFER);
             while !matches!(a.next().await, StreamEvent::Closed(_)) {}
         }
     }

@@ -1,0 +1,288 @@
+//! Records socket problems for the health checks: undecryptable packets, failed connections and overload. All
+//! records are bounded and expire, because unauthenticated senders can cause them.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use crate::seal::Mismatch;
+use crate::sync::lock::lock;
+
+/// Minimum undecryptable packets to report. The count resets after [`MISMATCH_TTL`] without one.
+const MISMATCHES_MIN: u64 = 3;
+const MISMATCH_TTL: Duration = Duration::from_secs(60);
+/// Maximum example addresses per cause.
+const EXAMPLES_MAX: usize = 4;
+/// Maximum addresses with recorded failures or inquiries. The least recently updated one is evicted.
+const PEERS_MAX: usize = 64;
+/// How long streams to an address must fail before that is reported.
+const FAILING_TIMEOUT: Duration = Duration::from_secs(4);
+/// An address's record expires after this long without an update.
+const PEERS_TTL: Duration = Duration::from_secs(120);
+/// Number of recent samples in which overload is detected.
+const SAMPLES: u32 = 12;
+/// A member is overloaded if it dropped packets in at least this many of those samples.
+const OVERLOADED_MIN: u32 = 3;
+/// Time between two samples.
+pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Statistics of the undecryptable packets with one cause.
+#[derive(Clone, Debug)]
+pub(crate) struct MismatchStats {
+    pub(crate) count: u64,
+    pub(crate) examples: Vec<SocketAddr>,
+    last_at: Instant,
+}
+
+/// What a TCP inquiry found at an address.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Diagnosis {
+    /// No member is reachable, for the given reason.
+    Unreachable(String),
+    /// The peer read the handshake and closed without a response, like a member with other keys.
+    Rejected,
+    /// The peer closes every connection, like a proxy without a backend.
+    EmptyProxy,
+    /// The peer accepted the connection but never responded. It is a paused process or another program.
+    Unresponsive,
+    /// A member with a different label or key configuration.
+    Mismatch(Mismatch),
+    /// A member of this cluster.
+    Member,
+}
+
+#[derive(Clone, Debug)]
+struct Peer {
+    updated_at: Instant,
+    /// Time of the first failure since the last successful connection.
+    failing_since: Option<Instant>,
+    failures: u64,
+    /// The latest diagnosis, and when it was first made.
+    diagnosis: Option<(Instant, Diagnosis)>,
+}
+
+/// A peer to which no stream can be opened.
+#[derive(Clone, Debug)]
+pub(crate) struct FailingPeer {
+    pub(crate) address: SocketAddr,
+    pub(crate) failures: u64,
+    /// Time since the first failure.
+    pub(crate) lasting: Duration,
+}
+
+#[derive(Default)]
+struct Load {
+    /// Total dropped packets at the last sample.
+    dropped: Option<u64>,
+    /// One bit per recent sample, set if packets were dropped in that sample's interval.
+    grew: u32,
+    /// Packets dropped since the current overload began.
+    dropped_in_overload: u64,
+}
+
+#[derive(Default)]
+struct Inner {
+    mismatches: BTreeMap<Mismatch, MismatchStats>,
+    peers: BTreeMap<SocketAddr, Peer>,
+    load: Load,
+}
+
+/// The recent socket problems of one member.
+#[derive(Default)]
+pub(crate) struct SocketDiagnostics(Mutex<Inner>);
+
+impl Inner {
+    fn peer(&mut self, address: SocketAddr, now: Instant) -> &mut Peer {
+        if self.peers.len() >= PEERS_MAX && !self.peers.contains_key(&address) {
+            let oldest =
+                self.peers.iter().min_by_key(|(_, peer)| peer.updated_at).map(|(address, _)| *address);
+            oldest.and_then(|address| self.peers.remove(&address));
+        }
+        let peer = self.peers.entry(address).or_insert(Peer {
+            updated_at: now,
+            failing_since: None,
+            failures: 0,
+            diagnosis: None,
+        });
+        peer.updated_at = now;
+        peer
+    }
+}
+
+impl SocketDiagnostics {
+    /// Records a datagram or stream that could not be decrypted.
+    pub(crate) fn record_mismatch(&self, now: Instant, from: SocketAddr, why: Mismatch) {
+        let mut inner = lock(&self.0);
+        let fresh = || MismatchStats { count: 0, examples: Vec::new(), last_at: now };
+        let mismatches = inner.mismatches.entry(why).or_insert_with(fresh);
+        if mismatches.last_at + MISMATCH_TTL < now {
+            *mismatches = fresh();
+        }
+        mismatches.last_at = now;
+        mismatches.count += 1;
+        if mismatches.examples.len() < EXAMPLES_MAX && !mismatches.examples.contains(&from) {
+            mismatches.examples.push(from);
+        }
+    }
+
+    /// Returns the causes of undecryptable packets that are frequent and recent enough to report.
+    pub(crate) fn mismatches(&self, now: Instant) -> Vec<(Mismatch, MismatchStats)> {
+        let inner = lock(&self.0);
+        let lasts = |s: &MismatchStats| s.count >= MISMATCHES_MIN && s.last_at + MISMATCH_TTL >= now;
+        inner.mismatches.iter().filter(|(_, s)| lasts(s)).map(|(why, s)| (*why, s.clone())).collect()
+    }
+
+    /// Records the outcome of a connection attempt.
+    pub(crate) fn record_connect(&self, now: Instant, to: SocketAddr, connected: bool) {
+        let mut inner = lock(&self.0);
+        if connected && !inner.peers.contains_key(&to) {
+            return;
+        }
+        let peer = inner.peer(to, now);
+        if connected {
+            (peer.failing_since, peer.failures) = (None, 0);
+        } else {
+            peer.failing_since.get_or_insert(now);
+            peer.failures += 1;
+        }
+    }
+
+    /// Addresses to which the latest stream failed.
+    pub(crate) fn failing(&self) -> Vec<SocketAddr> {
+        let inner = lock(&self.0);
+        inner.peers.iter().filter(|(_, peer)| peer.failing_since.is_some()).map(|(at, _)| *at).collect()
+    }
+
+    /// Clears the failures of addresses without a live member, so that they do not count against a member
+    /// that starts there later.
+    pub(crate) fn forget_failures(&self, vacant: &[SocketAddr]) {
+        let mut inner = lock(&self.0);
+        for at in vacant {
+            if let Some(peer) = inner.peers.get_mut(at) {
+                (peer.failing_since, peer.failures) = (None, 0);
+            }
+        }
+    }
+
+    /// Returns the addresses whose streams have failed repeatedly for at least [`FAILING_TIMEOUT`].
+    pub(crate) fn failing_peers(&self, now: Instant) -> Vec<FailingPeer> {
+        let inner = lock(&self.0);
+        let failing = inner.peers.iter().filter_map(|(address, peer)| {
+            let lasting = now.saturating_duration_since(peer.failing_since?);
+            let is_reported =
+                peer.failures > 1 && lasting >= FAILING_TIMEOUT && peer.updated_at + PEERS_TTL >= now;
+            is_reported.then_some(FailingPeer { address: *address, failures: peer.failures, lasting })
+        });
+        failing.collect()
+    }
+
+    /// Records the result of an inquiry.
+    pub(crate) fn record_diagnosis(&self, now: Instant, address: SocketAddr, diagnosis: Diagnosis) {
+        let connected = !matches!(diagnosis, Diagnosis::Unreachable(_) | Diagnosis::EmptyProxy);
+        {
+            let mut inner = lock(&self.0);
+            let peer = inner.peer(address, now);
+            let since =
+                peer.diagnosis.take().filter(|(_, before)| *before == diagnosis).map(|(since, _)| since);
+            peer.diagnosis = Some((since.unwrap_or(now), diagnosis));
+        }
+        self.record_connect(now, address, connected);
+    }
+
+    /// Returns the latest diagnosis of `address` and how long it has held, unless it has expired.
+    pub(crate) fn diagnosis(&self, now: Instant, address: SocketAddr) -> Option<(Duration, Diagnosis)> {
+        let inner = lock(&self.0);
+        let peer = inner.peers.get(&address).filter(|peer| peer.updated_at + PEERS_TTL >= now)?;
+        peer.diagnosis.clone().map(|(since, diagnosis)| (now.saturating_duration_since(since), diagnosis))
+    }
+
+    /// Whether the latest inquiry found a proxy without a member at this address.
+    pub(crate) fn is_empty_proxy(&self, now: Instant, address: SocketAddr) -> bool {
+        matches!(self.diagnosis(now, address), Some((_, Diagnosis::EmptyProxy)))
+    }
+
+    /// Samples the total of packets dropped for overload. Must be called every [`SAMPLE_INTERVAL`].
+    pub(crate) fn sample(&self, dropped: u64) {
+        let load = &mut lock(&self.0).load;
+        let grew = dropped.saturating_sub(load.dropped.replace(dropped).unwrap_or(dropped));
+        load.grew = (load.grew << 1 | u32::from(grew > 0)) & ((1 << SAMPLES) - 1);
+        load.dropped_in_overload = if load.grew == 0 { 0 } else { load.dropped_in_overload + grew };
+    }
+
+    /// Packets dropped since the current overload began, or `None` if the member is not overloaded.
+    pub(crate) fn overload(&self) -> Option<u64> {
+        let load = &lock(&self.0).load;
+        (load.grew.count_ones() >= OVERLOADED_MIN).then_some(load.dropped_in_overload)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn address(n: u16) -> SocketAddr {
+        SocketAddr::from(([192, 0, 2, 1], n))
+    }
+
+    #[test]
+    fn mismatches_are_reported_above_a_threshold_stay_bounded_and_expire() {
+        let (diagnostics, start) = (SocketDiagnostics::default(), Instant::now());
+        diagnostics.record_mismatch(start, address(1), Mismatch::Key);
+        diagnostics.record_mismatch(start, address(1), Mismatch::Key);
+        assert!(diagnostics.mismatches(start).is_empty(), "below the threshold");
+        for port in 0..10_000 {
+            diagnostics.record_mismatch(start, address(port), Mismatch::Key);
+        }
+        let reported = diagnostics.mismatches(start);
+        assert!(
+            matches!(&reported[..], [(Mismatch::Key, s)] if s.count == 10_002 && s.examples.len() == EXAMPLES_MAX)
+        );
+        let later = start + MISMATCH_TTL + Duration::from_millis(1);
+        assert!(diagnostics.mismatches(later).is_empty());
+        diagnostics.record_mismatch(later, address(7), Mismatch::Key);
+        assert!(diagnostics.mismatches(later).is_empty(), "the count restarts after it expires");
+    }
+
+    #[test]
+    fn failing_peers_are_reported_until_a_stream_connects() {
+        let (diagnostics, start) = (SocketDiagnostics::default(), Instant::now());
+        diagnostics.record_connect(start, address(1), false);
+        assert!(diagnostics.failing_peers(start + FAILING_TIMEOUT).is_empty(), "below the threshold");
+        diagnostics.record_connect(start + FAILING_TIMEOUT, address(1), false);
+        let reported = diagnostics.failing_peers(start + FAILING_TIMEOUT);
+        assert!(matches!(&reported[..], [n] if n.address == address(1) && n.failures == 2));
+        diagnostics.record_connect(start + FAILING_TIMEOUT, address(1), true);
+        assert!(diagnostics.failing_peers(start + FAILING_TIMEOUT).is_empty());
+        diagnostics.record_connect(start, address(2), false);
+        diagnostics.record_connect(start, address(2), false);
+        assert_eq!(diagnostics.failing(), [address(2)]);
+        diagnostics.forget_failures(&[address(2)]);
+        diagnostics.record_connect(start + FAILING_TIMEOUT, address(2), false);
+        assert!(
+            diagnostics.failing_peers(start + FAILING_TIMEOUT).is_empty(),
+            "the earlier failures were cleared"
+        );
+        for port in 0..1_000 {
+            diagnostics.record_connect(start, address(port), false);
+        }
+        assert_eq!(lock(&diagnostics.0).peers.len(), PEERS_MAX);
+    }
+
+    #[test]
+    fn sustained_overload_is_reported_and_clears_within_a_minute() {
+        let diagnostics = SocketDiagnostics::default();
+        for dropped in [0, 0, 50, 50] {
+            diagnostics.sample(dropped);
+        }
+        assert_eq!(diagnostics.overload(), None, "a single burst is not overload");
+        for dropped in [60, 70, 80] {
+            diagnostics.sample(dropped);
+        }
+        assert_eq!(diagnostics.overload(), Some(80));
+        for _ in 0..SAMPLES {
+            diagnostics.sample(80);
+        }
+        assert_eq!(diagnostics.overload(), None);
+    }
+}

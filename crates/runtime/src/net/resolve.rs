@@ -1,0 +1,324 @@
+//! Resolves `host:port` to addresses. The host is an IPv4 address, an IPv6 address in brackets, or a DNS name
+//! with all its A and AAAA records.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+use std::{fmt, io, thread};
+
+use dns_lookup::{AddrInfoHints, LookupError, LookupErrorKind, SockType, getaddrinfo};
+use hearsay_proto::gossip::Seed;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::task::JoinSet;
+
+use crate::error::Error;
+use crate::net::interfaces;
+
+/// Maximum addresses used per DNS name.
+pub(crate) const ADDRESSES_MAX: usize = 64;
+/// Maximum seeds per member. Seeds are only entry points, so they need not list the whole cluster.
+const SEEDS_MAX: usize = 1_024;
+/// Maximum concurrent DNS lookups in the process. Further lookups are queued.
+const LOOKUPS_MAX: usize = 16;
+/// Stack size of a lookup thread. The system resolver needs little, but its plug-ins may need more.
+const STACK_BYTES: usize = 512 << 10;
+/// Whether a socket on a loopback address can send to another interface of the same machine.
+const LOOPBACK_REACHES_INTERFACES: bool = !cfg!(windows);
+
+static LOOKUPS: Semaphore = Semaphore::const_new(LOOKUPS_MAX);
+
+/// A parsed `host:port`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Target {
+    host: String,
+    pub(crate) port: u16,
+}
+
+impl Target {
+    /// Parses `host:port`, with IPv6 addresses in brackets.
+    ///
+    /// # Errors
+    /// The expected format, which completes the sentence "... must be".
+    pub(crate) fn parse(text: &str) -> Result<Target, String> {
+        let wrong = || format!("host:port, IPv6 in brackets; got '{text}'");
+        let (host, port) = text.rsplit_once(':').ok_or_else(wrong)?;
+        let port =
+            port.parse().ok().filter(|_| port.bytes().all(|b| b.is_ascii_digit())).ok_or_else(wrong)?;
+        let inner = match host.strip_prefix('[') {
+            Some(rest) => {
+                rest.strip_suffix(']').filter(|ip| ip.parse::<Ipv6Addr>().is_ok()).ok_or_else(wrong)?
+            }
+            None => host,
+        };
+        let name = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
+        let is_bracketed = inner.len() != host.len();
+        if inner.is_empty() || inner.len() > 253 || !(is_bracketed || inner.bytes().all(name)) {
+            return Err(wrong());
+        }
+        Ok(Target { host: inner.to_owned(), port })
+    }
+
+    /// The address, if the host is an IP literal.
+    pub(crate) fn literal(&self) -> Option<SocketAddr> {
+        self.host.parse::<IpAddr>().ok().map(|ip| SocketAddr::new(ip, self.port))
+    }
+
+    /// Resolves the host to at most [`ADDRESSES_MAX`] distinct addresses. The result is empty if DNS reports
+    /// that there are none.
+    ///
+    /// # Errors
+    /// Why the lookup failed or timed out.
+    pub(crate) async fn resolve(&self, timeout: Duration) -> Result<Vec<SocketAddr>, String> {
+        if let Some(address) = self.literal() {
+            return Ok(vec![address]);
+        }
+        let found = tokio::time::timeout(timeout, look_up(self.host.clone(), self.port));
+        let found = found
+            .await
+            .map_err(|_| format!("no answer from DNS within {} ms", timeout.as_millis()))?
+            .map_err(|error| error.to_string())?;
+        let mut addresses = Vec::new();
+        for address in found.into_iter().take(4 * ADDRESSES_MAX) {
+            if !addresses.contains(&address) && addresses.len() < ADDRESSES_MAX {
+                addresses.push(address);
+            }
+        }
+        Ok(addresses)
+    }
+}
+
+/// Calls the system resolver on a new thread, so that an unresponsive DNS server can delay only other
+/// lookups.
+async fn look_up(host: String, port: u16) -> io::Result<Vec<SocketAddr>> {
+    let permit = LOOKUPS.acquire().await.map_err(io::Error::other)?;
+    let (done, found) = oneshot::channel();
+    let work = move || {
+        let _permit = permit;
+        // The receiver is gone if the lookup timed out.
+        let _ = done.send(query_resolver(&host, port));
+    };
+    thread::Builder::new().name("hearsay-names".to_owned()).stack_size(STACK_BYTES).spawn(work)?;
+    found.await.map_err(io::Error::other)?
+}
+
+/// Calls `getaddrinfo`. An unknown name yields an empty list instead of an error, because Kubernetes and
+/// Consul report a service that way while none of its instances is ready.
+fn query_resolver(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    let hints = AddrInfoHints { socktype: SockType::Stream.into(), ..AddrInfoHints::default() };
+    match getaddrinfo(Some(host), None, Some(hints)) {
+        Ok(found) => {
+            let with_port = |mut address: SocketAddr| {
+                address.set_port(port);
+                address
+            };
+            found.map(|one| Ok(with_port(one?.sockaddr))).collect()
+        }
+        Err(error) if is_negative_response(&error) => Ok(Vec::new()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Whether `error` is a negative DNS response, as opposed to a failed lookup.
+fn is_negative_response(error: &LookupError) -> bool {
+    matches!(error.kind(), LookupErrorKind::NoName | LookupErrorKind::NoData)
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.host.contains(':') {
+            write!(f, "[{}]:{}", self.host, self.port)
+        } else {
+            write!(f, "{}:{}", self.host, self.port)
+        }
+    }
+}
+
+/// Validates the format and number of the seeds.
+pub(crate) fn check_seeds(seeds: &[String]) -> Result<(), Error> {
+    let wrong = |must| Error::Option { path: "seeds", must };
+    if seeds.len() > SEEDS_MAX {
+        return Err(wrong(format!("at most {SEEDS_MAX}")));
+    }
+    for seed in seeds {
+        let target = Target::parse(seed).map_err(wrong)?;
+        if target.port == 0 {
+            return Err(wrong(format!("host:port with a port that is not 0; got '{seed}'")));
+        }
+    }
+    Ok(())
+}
+
+/// Resolves all seeds concurrently, each within `timeout`, and returns them in their original order.
+///
+/// Keeps only addresses that a socket bound to `local` can reach: the same address family and, from loopback,
+/// the same machine. This member's own addresses are replaced with loopback. Datagrams sent there also arrive
+/// from there, so the engine recognizes them as its own.
+pub(crate) async fn resolve_seeds(seeds: &[String], timeout: Duration, local: SocketAddr) -> Vec<Seed> {
+    let mut tasks = JoinSet::new();
+    let own = interfaces::own(local);
+    for (i, name) in seeds.iter().enumerate() {
+        let name = name.clone();
+        tasks.spawn(async move {
+            let addresses = match Target::parse(&name) {
+                Ok(target) => target.resolve(timeout).await.and_then(|found| reachable(found, local)),
+                Err(must) => Err(format!("must be {must}")),
+            };
+            (i, Seed { name, addresses })
+        });
+    }
+    let mut found = Vec::with_capacity(seeds.len());
+    while let Some(done) = tasks.join_next().await {
+        found.extend(done.ok());
+    }
+    found.sort_by_key(|(i, _)| *i);
+    let seeds = found.into_iter().map(|(_, seed)| seed);
+    seeds
+        .map(|seed| Seed { addresses: seed.addresses.map(|a| own_as_loopback(a, &own, local)), ..seed })
+        .collect()
+}
+
+fn own_as_loopback(addresses: Vec<SocketAddr>, own: &[IpAddr], local: SocketAddr) -> Vec<SocketAddr> {
+    let mut kept = Vec::with_capacity(addresses.len());
+    for address in addresses {
+        let ip = address.ip();
+        let is_own =
+            !own.is_empty() && address.port() == local.port() && (ip.is_loopback() || own.contains(&ip));
+        let address = match ip {
+            IpAddr::V4(_) if is_own => SocketAddr::new(Ipv4Addr::LOCALHOST.into(), local.port()),
+            IpAddr::V6(_) if is_own => SocketAddr::new(Ipv6Addr::LOCALHOST.into(), local.port()),
+            _ => address,
+        };
+        if !kept.contains(&address) {
+            kept.push(address);
+        }
+    }
+    kept
+}
+
+fn reachable(mut addresses: Vec<SocketAddr>, local: SocketAddr) -> Result<Vec<SocketAddr>, String> {
+    if addresses.is_empty() {
+        return Ok(addresses);
+    }
+    let is_dual_stack = local.is_ipv6() && local.ip().is_unspecified();
+    addresses.retain(|address| is_dual_stack || address.is_ipv4() == local.is_ipv4());
+    if addresses.is_empty() {
+        let family = if local.is_ipv4() { "IPv4" } else { "IPv6" };
+        return Err(format!("no {family} address, and the member is bound to {local}"));
+    }
+    if local.ip().is_loopback() && !addresses.iter().all(|address| address.ip().is_loopback()) {
+        let local_ips: Vec<IpAddr> =
+            interfaces::all().into_iter().map(|(_, interface)| interface.ip).collect();
+        addresses.retain(|address| {
+            address.ip().is_loopback() || local_ips.is_empty() || local_ips.contains(&address.ip())
+        });
+        if addresses.is_empty() {
+            return Err(format!(
+                "on another machine, and the member is bound to {local}, which is reachable only from this machine: set `bind`, for example to 0.0.0.0:7946"
+            ));
+        }
+        if !LOOPBACK_REACHES_INTERFACES {
+            return Ok(over_loopback(addresses, local));
+        }
+    }
+    Ok(addresses)
+}
+
+/// Replaces the addresses of this machine's other interfaces with the loopback address of `local`, and keeps
+/// their ports.
+fn over_loopback(addresses: Vec<SocketAddr>, local: SocketAddr) -> Vec<SocketAddr> {
+    let on_loopback = |address: SocketAddr| {
+        if address.ip().is_loopback() { address } else { SocketAddr::new(local.ip(), address.port()) }
+    };
+    addresses.into_iter().map(on_loopback).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SOON: Duration = Duration::from_secs(5);
+
+    fn local() -> SocketAddr {
+        "127.0.0.1:9".parse().unwrap()
+    }
+
+    #[test]
+    fn parse_accepts_names_and_addresses_and_quotes_invalid_input() {
+        for good in ["a:1", "hearsay.default.svc:7946", "10.0.0.5:65535", "[::1]:7946", "a_b-c.d:0"] {
+            assert_eq!(Target::parse(good).unwrap().to_string(), good);
+        }
+        for bad in
+            ["", "a", ":1", "a:", "a:65536", "a:-1", "a:+1", "::1:7946", "[::1]", "[a]:1", "a b:1", "[::1:1"]
+        {
+            assert!(Target::parse(bad).unwrap_err().contains(bad), "{bad}");
+        }
+        assert!(Target::parse(&format!("{}:1", "a".repeat(254))).is_err());
+    }
+
+    #[tokio::test]
+    async fn resolve_seeds_keeps_the_order_and_explains_failures() {
+        let seeds = ["localhost:7", "127.0.0.2:8", "nonsense", "[::1]:7"];
+        let seeds: Vec<String> = seeds.iter().map(|s| (*s).to_owned()).collect();
+        let found = resolve_seeds(&seeds, SOON, local()).await;
+        assert_eq!(found.iter().map(|s| s.name.clone()).collect::<Vec<_>>(), seeds);
+        let ok = |i: usize| found[i].addresses.clone();
+        assert_eq!(ok(0), Ok(vec!["127.0.0.1:7".parse().unwrap()]));
+        assert_eq!(ok(1), Ok(vec!["127.0.0.2:8".parse().unwrap()]));
+        assert!(ok(2).unwrap_err().contains("host:port"));
+        assert!(ok(3).unwrap_err().contains("no IPv4 address"));
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_negative_dns_response_is_not_a_lookup_failure() {
+        let is_negative_response = |code| is_negative_response(&LookupError::new(code));
+        assert!(is_negative_response(libc::EAI_NONAME) && is_negative_response(libc::EAI_NODATA));
+        assert!(
+            !is_negative_response(libc::EAI_AGAIN)
+                && !is_negative_response(libc::EAI_FAIL)
+                && !is_negative_response(libc::EAI_SYSTEM)
+        );
+        assert_eq!(reachable(Vec::new(), local()), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn a_loopback_address_reaches_this_machine_only() {
+        let remote: SocketAddr = "192.0.2.1:7".parse().unwrap();
+        assert!(reachable(vec![remote], local()).unwrap_err().contains("set `bind`"));
+        assert_eq!(reachable(vec![remote], "0.0.0.0:9".parse().unwrap()), Ok(vec![remote]));
+        let own_addresses =
+            interfaces::all().into_iter().map(|(_, interface)| SocketAddr::new(interface.ip, 7));
+        let own_addresses: Vec<SocketAddr> = own_addresses.filter(SocketAddr::is_ipv4).collect();
+        let found = reachable([&own_addresses[..], &[remote]].concat(), local()).unwrap();
+        if LOOPBACK_REACHES_INTERFACES {
+            assert_eq!(found, own_addresses);
+        } else {
+            assert!(found.iter().all(|address| address.ip().is_loopback()), "{found:?}");
+        }
+    }
+
+    #[test]
+    fn a_seed_on_another_interface_can_be_addressed_over_loopback() {
+        let parse = |texts: [&str; 2]| texts.map(|text| text.parse::<SocketAddr>().unwrap()).to_vec();
+        let found = over_loopback(parse(["192.0.2.1:7", "127.0.0.2:8"]), local());
+        assert_eq!(found, parse(["127.0.0.1:7", "127.0.0.2:8"]));
+    }
+
+    #[tokio::test]
+    async fn resolve_seeds_maps_own_addresses_to_loopback() {
+        let seeds = ["127.0.1.1:9", "127.0.0.1:9", "127.0.0.1:10"].map(str::to_owned);
+        let found = resolve_seeds(&seeds, SOON, "0.0.0.0:9".parse().unwrap()).await;
+        let found: Vec<String> = found.iter().map(|s| s.addresses.as_ref().unwrap()[0].to_string()).collect();
+        assert_eq!(found, ["127.0.0.1:9", "127.0.0.1:9", "127.0.0.1:10"]);
+    }
+
+    #[tokio::test]
+    async fn hanging_lookups_block_only_other_lookups() {
+        let all = LOOKUPS.acquire_many(LOOKUPS_MAX as u32).await.unwrap();
+        let name = Target::parse("localhost:1").unwrap();
+        let error = name.resolve(Duration::from_millis(20)).await.unwrap_err();
+        assert!(error.contains("within 20 ms"), "{error}");
+        assert_eq!(tokio::task::spawn_blocking(|| 1).await.unwrap(), 1);
+        drop(all);
+        assert!(name.resolve(SOON).await.is_ok());
+    }
+}

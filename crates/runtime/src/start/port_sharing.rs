@@ -1,0 +1,224 @@
+//! Lets several processes on one machine share a configuration (`J10`). The first one owns the configured
+//! port. The others bind free ports and join through the owner.
+
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hearsay_proto::member::{Generation, Incarnation, Liveness, Member, MemberId, Profile, Tags};
+use hearsay_proto::wire::{self, Framing, Header, Limits, Message};
+use tokio::net::{TcpListener, UdpSocket};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::error::Error;
+use crate::messages::Messages;
+use crate::metrics::Count;
+use crate::net::faults::{Direction, FaultAction};
+use crate::net::socket::{DATAGRAM_MAX, Sockets, bind, canonical_address, reachable};
+use crate::seal::Sealer;
+use crate::shared::Shared;
+use crate::tasks::accept::Acceptor;
+use crate::tasks::liveness;
+
+/// How long to wait for the port's owner. It may still be starting, or may be leaving and about to free the
+/// port.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Interval between HELLOs to the owner.
+const HELLO_INTERVAL: Duration = Duration::from_millis(100);
+/// Retries for a port that is in use but refuses datagrams. Its owner may have just exited.
+const TRIES: u32 = 6;
+const TRY_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval between attempts to take over the port, if no liveness connection reports the owner's exit.
+const TAKE_OVER_INTERVAL: Duration = Duration::from_secs(2);
+
+/// First ID for streams accepted on the taken-over port. IDs on this member's original port start at 1.
+const FIRST_STREAM: u64 = (1 << 62) + 1;
+
+/// What listens on the configured port.
+enum Owner {
+    /// A member of the same cluster.
+    Member,
+    /// The port refuses datagrams.
+    Closed,
+    /// A process that does not respond as a member of this cluster.
+    Foreign,
+}
+
+/// Binds `at`. If an authenticated member of this cluster owns that port, binds a free port on the same IP
+/// instead, and also returns the owner's address.
+///
+/// # Errors
+/// [`Error::Bind`].
+pub(crate) async fn bind_or_share(
+    at: SocketAddr,
+    label: &str,
+    sealer: &Sealer,
+) -> Result<(Sockets, Option<SocketAddr>), Error> {
+    let mut tries = TRIES;
+    loop {
+        let error = match bind(at) {
+            Ok(sockets) => return Ok((sockets, None)),
+            Err(error) => error,
+        };
+        let is_taken = matches!(&error, Error::Bind { source, .. } if may_have_owner(source.kind()));
+        if !is_taken || at.port() == 0 {
+            return Err(error);
+        }
+        let owner = reachable(at);
+        match send_hello(owner, label, sealer).await {
+            Owner::Member => return Ok((bind(SocketAddr::new(at.ip(), 0))?, Some(owner))),
+            Owner::Closed if tries > 0 => {
+                tries -= 1;
+                sleep(TRY_INTERVAL).await;
+            }
+            Owner::Closed | Owner::Foreign => return Err(error),
+        }
+    }
+}
+
+/// Whether a bind error may mean that another member owns the port. Windows reports "permission denied" for a
+/// port that is bound exclusively on all interfaces.
+fn may_have_owner(kind: ErrorKind) -> bool {
+    kind == ErrorKind::AddrInUse || cfg!(windows) && kind == ErrorKind::PermissionDenied
+}
+
+/// Identifies the port's owner with a HELLO that has no cookie. A member replies statelessly, with a
+/// CHALLENGE to the address in the HELLO.
+///
+/// The HELLO is sent from a connected socket, which receives ICMP errors. A second, unconnected socket
+/// receives the reply, which may come from another port (see [`take_over_port`]).
+async fn send_hello(owner: SocketAddr, label: &str, sealer: &Sealer) -> Owner {
+    let free = SocketAddr::new(owner.ip(), 0);
+    let (Ok(to), Ok(from)) = (UdpSocket::bind(free).await, UdpSocket::bind(free).await) else {
+        return Owner::Foreign;
+    };
+    let (Ok(()), Ok(own)) = (to.connect(owner).await, from.local_addr()) else { return Owner::Foreign };
+    let Some(hello) = hello(own, label) else { return Owner::Foreign };
+    let (mut sealed, mut answer) = (Vec::new(), vec![0; DATAGRAM_MAX]);
+    let end = Instant::now() + ANSWER_TIMEOUT;
+    while Instant::now() < end {
+        if sealer.seal(&hello, &mut sealed).is_err() {
+            return Owner::Foreign;
+        }
+        if to.send(&sealed).await.is_err_and(|error| means_no_listener(error.kind())) {
+            return Owner::Closed;
+        }
+        let next = sleep_until(end.min(Instant::now() + HELLO_INTERVAL));
+        tokio::pin!(next);
+        loop {
+            tokio::select! {
+                () = &mut next => break,
+                received = liveness::recv_or_error(&to) => {
+                    if received.is_err_and(|error| means_no_listener(error.kind())) {
+                        return Owner::Closed;
+                    }
+                }
+                answered = from.recv(&mut answer) => {
+                    let datagram = answered.ok().and_then(|bytes| answer.get_mut(..bytes));
+                    if datagram.is_some_and(|datagram| is_challenge(datagram, sealer)) {
+                        return Owner::Member;
+                    }
+                }
+            }
+        }
+    }
+    Owner::Foreign
+}
+
+fn means_no_listener(kind: ErrorKind) -> bool {
+    matches!(kind, ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset)
+}
+
+fn hello(own: SocketAddr, label: &str) -> Option<Vec<u8>> {
+    let mut id = [0; 8];
+    getrandom::fill(&mut id).ok()?;
+    let id = MemberId(u64::from_le_bytes(id) | 1);
+    let profile = Profile {
+        name: Arc::from("?"),
+        generation: Generation(0),
+        id,
+        revision: 0,
+        address: own,
+        tags: Tags::new(),
+    };
+    let member =
+        Member { profile: Arc::new(profile), incarnation: Incarnation(0), liveness: Liveness::Alive };
+    let mut bytes = Vec::new();
+    wire::begin(&Header::new(wire::label_hash(label), id), &mut bytes);
+    let message = Message::Hello { cookie: 0, spread: false, member };
+    wire::encode_message(&message, &mut bytes, Framing::Datagram).then_some(bytes)
+}
+
+fn is_challenge(datagram: &mut [u8], sealer: &Sealer) -> bool {
+    let Ok(plain) = sealer.open(datagram) else { return false };
+    wire::decode(plain, &Limits { value_bytes_max: 0 }, Framing::Datagram)
+        .is_ok_and(|d| d.messages.iter().any(|m| matches!(m, Message::Challenge { .. })))
+}
+
+/// Binds the configured port when its owner exits, so that joining members can still use it as a seed. This
+/// member keeps its own port too, and replies from there.
+///
+/// A liveness connection reports the exit before a replacement process can start. Otherwise the replacement
+/// would get the port, consider itself the first process, and could use a name that is already taken.
+pub(crate) async fn take_over_port(acceptor: Acceptor, port: SocketAddr, has_lines: bool) {
+    let sockets = 'free: loop {
+        let shared = &acceptor.streams.shared;
+        let has_exited = has_lines && liveness::until_closed(shared, reachable(port)).await.is_some();
+        let pauses = if has_exited {
+            &liveness::PORT_CHECK_DELAYS[..]
+        } else {
+            &[TAKE_OVER_INTERVAL.as_millis() as u64]
+        };
+        for pause in pauses {
+            sleep(Duration::from_millis(*pause)).await;
+            if let Ok(sockets) = bind(port) {
+                break 'free sockets;
+            }
+        }
+    };
+    let (Ok(udp), Ok(tcp)) = (UdpSocket::from_std(sockets.udp), TcpListener::from_std(sockets.tcp)) else {
+        return;
+    };
+    let (_running, stop) = watch::channel(false);
+    tokio::select! {
+        () = receive(&acceptor.streams.shared, &acceptor.messages, &udp, port.port()) => {}
+        () = acceptor.clone().run(tcp, stop, FIRST_STREAM) => {}
+    }
+}
+
+async fn receive(shared: &Shared, messages: &Messages, udp: &UdpSocket, port: u16) {
+    let mut buf = vec![0; DATAGRAM_MAX];
+    loop {
+        let Ok((bytes, from)) = udp.recv_from(&mut buf).await else {
+            shared.counters.receive_errors.one();
+            sleep(TRY_INTERVAL).await;
+            continue;
+        };
+        let from = canonical_address(from);
+        shared.counters.datagrams_received.one();
+        shared.counters.datagram_bytes_received.add(bytes);
+        if shared.faults.datagram(Direction::In, from) == FaultAction::Drop {
+            shared.counters.dropped_fault.one();
+            continue;
+        }
+        match shared.sealer.open(buf.get_mut(..bytes).unwrap_or_default()) {
+            Ok(plain) if Messages::is_for_messenger(plain) => messages.handle_datagram(from, plain),
+            Ok(plain) => {
+                let taken = shared.with(|gossip, now| {
+                    // A datagram from this member itself proves that no other member has the port.
+                    let is_own = wire::peek_header(plain)
+                        .is_ok_and(|h| gossip.me().is_some_and(|me| me.id() == h.sender));
+                    let from = if is_own { SocketAddr::new(from.ip(), port) } else { from };
+                    gossip.handle_datagram(now, from, plain);
+                });
+                if taken.is_err() {
+                    return;
+                }
+                shared.wake.set();
+            }
+            Err(cause) => shared.counters.dropped(cause),
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! Reserves enough free disk space for a compaction, which is the only way to shrink the file.
+//!
+//! A batch that would use up the reserve is not appended. It is written as part of a compaction instead,
+//! together with all queued changes, so deletes and overwrites need no extra space. Deletes must not overtake
+//! other writes: a program that moves a value writes the new key and deletes the old one, and would lose
+//! both.
+//!
+//! Lock votes do overtake, because locks are unavailable without them. They use space that other rows must
+//! leave free.
+
+use std::collections::HashSet;
+
+use hearsay_proto::persistence::rows::Write;
+
+use super::log::{FIRST_BATCH_AT, Log};
+use super::rows;
+use super::{DiskStore, Failure};
+
+/// Overhead of a compacted file: its batch headers and the rest of its last block.
+const COMPACTION_EXTRA_BYTES: u64 = 16 << 10;
+/// Bytes kept free beyond the reserve, for votes and for the rows that each start writes.
+const MARGIN_BYTES: u64 = 128 << 10;
+/// Bytes that a voter preallocates after its last batch, so that it can still vote after other programs fill
+/// the disk.
+const VOTES_BYTES: u64 = 32 << 10;
+/// A compaction for lack of space must free an eighth of the state's size. Otherwise a nearly full disk would
+/// compact for every batch.
+const GAIN_SHARE: u64 = 8;
+/// A compaction that saves queued changes must leave space to append a thirty-second of the state, for the
+/// same reason.
+const APPEND_SHARE: u64 = 32;
+/// If the disk is already too full to compact, an eighth of the state's size is reserved, so that deleting
+/// most keys still recovers it.
+const LAST_RESERVE_SHARE: u64 = 8;
+/// On such a disk the file is measured again each time it has grown by a sixteenth.
+const MEASURE_SHARE: u64 = 16;
+
+/// Returns a page of the changes queued behind a batch, from the given offset. The page is empty at the end,
+/// and `None` if the member has failed.
+pub(super) type Waiting<'a> = &'a dyn Fn(usize) -> Option<Vec<Write>>;
+
+/// An estimate of the space that a compaction needs.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Reserve {
+    /// Size that a compacted file would have had when the log's length was `measured_at`.
+    needed: u64,
+    measured_at: u64,
+    /// Whether the last batch would have used up the reserve.
+    is_short: bool,
+}
+
+impl Reserve {
+    /// An upper bound on the size of a compacted file, given the log's length `end`.
+    fn needed_max(self, end: u64) -> u64 {
+        self.needed + end.saturating_sub(self.measured_at)
+    }
+
+    /// Whether a compaction still fits after appending a batch. The batch counts twice: in the file and in
+    /// its copy.
+    fn keeps_reserve(self, end: u64, free: u64, batch: u64) -> bool {
+        free >= self.needed_max(end) + 2 * batch + MARGIN_BYTES
+    }
+
+    fn allows_compaction(self, free: u64) -> bool {
+        free >= self.needed + COMPACTION_EXTRA_BYTES
+    }
+
+    /// Whether a batch may be written to a disk that is too full to compact. Some file systems report no free
+    /// space but accept writes, so the write is attempted if `free` is 0.
+    fn keeps_last_reserve(self, free: u64, batch: u64) -> bool {
+        !self.allows_compaction(free) && (free == 0 || free >= batch + self.needed / LAST_RESERVE_SHARE)
+    }
+}
+
+impl DiskStore {
+    /// Like [`DiskStore::write`], but fails if the rows would use up the space for a compaction. Blocks.
+    pub(super) fn write_within_reserve(
+        &mut self,
+        writes: &[Write],
+        waiting: Waiting<'_>,
+    ) -> Result<(), Failure> {
+        let body = rows::body(writes);
+        self.has_voted |= writes.iter().any(Write::is_cast_vote);
+        let spare = if self.has_voted { VOTES_BYTES } else { 0 };
+        let written = self.ensure_space(body.len() as u64).and_then(|()| self.add_with_spare(&body, spare));
+        if written.is_err() && self.reserve.is_short && self.compact_with_changes(writes, waiting)? {
+            return self.sync_directory();
+        }
+        written
+    }
+
+    /// Writes votes into the space that other batches leave free. Blocks.
+    pub(super) fn write_votes(&mut self, votes: &[Write]) -> Result<(), Failure> {
+        self.has_voted |= votes.iter().any(Write::is_cast_vote);
+        // Outdated votes must not use up the reserve, or deleting keys could no longer recover the disk.
+        let (end, needed) = (self.log()?.end, self.reserve.needed);
+        let is_due = |free| {
+            self.reserve.allows_compaction(free) && free < needed + COMPACTION_EXTRA_BYTES + VOTES_BYTES
+        };
+        if self.reserve.measured_at > 0
+            && end >= needed + VOTES_BYTES
+            && self.files.free_bytes().is_some_and(is_due)
+            && self.try_compact()?
+        {
+            let end = self.log()?.end;
+            (self.reserve.needed, self.reserve.measured_at) = (end, end);
+        }
+        self.write(votes)
+    }
+
+    fn ensure_space(&mut self, batch: u64) -> Result<(), Failure> {
+        self.reserve.is_short = false;
+        let Some(mut free) = self.files.free_bytes() else { return Ok(()) };
+        self.check_present()?;
+        let mut end = self.log()?.end;
+        if self.reserve.keeps_reserve(end, free, batch) {
+            return Ok(());
+        }
+        let grown = end.saturating_sub(self.reserve.measured_at);
+        let is_recent = grown < end / MEASURE_SHARE && self.reserve.keeps_last_reserve(free, batch);
+        if grown > 0 && !is_recent {
+            self.reserve.needed = self.measure(&HashSet::new())?;
+            self.reserve.measured_at = end;
+        }
+        let gain = end.saturating_sub(self.reserve.needed);
+        if !self.reserve.keeps_reserve(end, free, batch)
+            && self.reserve.allows_compaction(free)
+            && gain >= self.reserve.needed / GAIN_SHARE
+        {
+            let is_compacted = self.try_compact()?;
+            (end, free) = (self.log()?.end, self.files.free_bytes().unwrap_or(free));
+            if is_compacted {
+                (self.reserve.needed, self.reserve.measured_at) = (end, end);
+            }
+        }
+        self.reserve.is_short = !self.reserve.keeps_reserve(end, free, batch);
+        if !self.reserve.is_short || self.reserve.keeps_last_reserve(free, batch) {
+            return Ok(());
+        }
+        let [state, free] = [self.reserve.needed_max(end) + batch, free].map(|bytes| bytes as f64 / 1e6);
+        Err(Failure(format!(
+            "is on a full disk: {free:.1} MB are free, and compaction needs room for a copy of the state ({state:.1} MB). \
+             Delete keys or add disk space"
+        )))
+    }
+
+    /// Saves a batch and all queued changes in one compaction, if the result leaves the reserve intact.
+    /// Returns whether it did. The changes are read twice, to measure and to write them, so that only one
+    /// page is in memory.
+    fn compact_with_changes(&mut self, batch: &[Write], waiting: Waiting<'_>) -> Result<bool, Failure> {
+        let Some(free) = self.files.free_bytes() else { return Ok(false) };
+        let (mut replaced, mut count, mut added) = (HashSet::new(), 0, 0);
+        loop {
+            let Some(page) = waiting(count).filter(|_| added <= free) else { return Ok(false) };
+            if page.is_empty() {
+                break;
+            }
+            count += page.len();
+            replaced.extend(page.iter().filter_map(key_hash_of));
+            added += body_without_removals(page.iter()).len() as u64;
+        }
+        let is_current = |write: &&Write| key_hash_of(write).is_none_or(|hash| !replaced.contains(&hash));
+        let body = body_without_removals(batch.iter().filter(is_current));
+        replaced.extend(batch.iter().filter_map(key_hash_of));
+        let needed = self.measure(&replaced)? + body.len() as u64 + added;
+        let available = free + self.log()?.end;
+        if free < needed + COMPACTION_EXTRA_BYTES
+            || available < 2 * needed + needed / APPEND_SHARE + MARGIN_BYTES
+        {
+            return Ok(false);
+        }
+        self.try_compact_with(&replaced, &|next: &mut Log| {
+            next.append_lazily(&body)?;
+            // The queue only grows at its end while a batch is unsaved, so it still begins with the keys that
+            // were measured.
+            let mut from = 0;
+            while from < count {
+                let page = waiting(from).filter(|page| !page.is_empty());
+                let page = page.ok_or_else(|| Failure::new("lacks changes that were to be saved"))?;
+                next.append_lazily(&body_without_removals(page.iter().take(count - from)))?;
+                from += page.len();
+            }
+            Ok(())
+        })
+    }
+
+    /// Computes the size of a compacted file without the entries whose key hashes are in `replaced`.
+    fn measure(&mut self, replaced: &HashSet<u64>) -> Result<u64, Failure> {
+        let index = self.take_index()?;
+        let mut needed = FIRST_BATCH_AT;
+        self.read_valid(&index, &mut |row| {
+            if !row.is_entry_of(replaced) {
+                needed += row.bytes.len() as u64;
+            }
+            Some(())
+        })?;
+        self.index = Some(index);
+        Ok(needed)
+    }
+}
+
+/// The key hash of the entry that this row writes or removes.
+fn key_hash_of(write: &Write) -> Option<u64> {
+    match write {
+        Write::Entry { key_hash, .. } | Write::NoEntry { key_hash } => Some(*key_hash),
+        _ => None,
+    }
+}
+
+/// Encodes rows for a compacted file. Removals are omitted, because that file lacks the removed entries.
+fn body_without_removals<'a>(writes: impl Iterator<Item = &'a Write>) -> Vec<u8> {
+    let mut body = Vec::new();
+    writes
+        .filter(|write| !matches!(write, Write::NoEntry { .. }))
+        .for_each(|write| rows::put(write, &mut body));
+    body
+}

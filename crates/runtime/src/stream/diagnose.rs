@@ -1,0 +1,116 @@
+//! Finds out over TCP what listens at an address that sends no datagrams, or to which streams fail.
+
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use hearsay_proto::member::MemberId;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::handshake::{self, Failure, Opened};
+use super::{Streams, Writer};
+use crate::net::diagnostics::Diagnosis;
+use crate::net::socket::connect;
+use crate::seal::{PREAMBLE_BYTES, Purpose};
+
+/// Timeout for connecting, and separately for the response.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// Response timeout for an address that was slow in the previous inquiry. It is long enough for a proxy to
+/// try its backends and close.
+const LATE_TIMEOUT: Duration = Duration::from_secs(11);
+/// A member neither writes nor closes before it receives a handshake. A peer that does so within this time is
+/// not a member.
+const UNSOLICITED_TIMEOUT: Duration = Duration::from_millis(100);
+/// The second connection of [`explain_close`] is held for twice the duration of the first, plus this margin.
+const HOLD_MARGIN: Duration = Duration::from_millis(500);
+/// Maximum time to hold that connection. A member closes it after [`crate::net::socket::HANDSHAKE_TIMEOUT`].
+const HOLD_MAX: Duration = Duration::from_secs(4);
+const OTHER_PROGRAM: &str = "another program or an incompatible version answers there";
+
+impl Streams {
+    /// Connects to `to` and classifies what listens there.
+    pub(crate) async fn inquire(&self, to: SocketAddr) -> Diagnosis {
+        if self.shared.faults.is_cut(to) {
+            return Diagnosis::Unreachable("partitioned by an injected test fault".to_owned());
+        }
+        let socket = match connect_to(to).await {
+            Ok(socket) => socket,
+            Err(unreachable) => return unreachable,
+        };
+        let connected_at = Instant::now();
+        if let Some(other) = detect_non_member(&socket, UNSOLICITED_TIMEOUT).await {
+            return other;
+        }
+        // The first inquiry has a short timeout, so that a paused seed is detected before this member becomes
+        // ready alone.
+        let before = self.shared.diagnostics.diagnosis(connected_at, to);
+        let was_late = matches!(before, Some((_, Diagnosis::Unresponsive | Diagnosis::EmptyProxy)));
+        match timeout(if was_late { LATE_TIMEOUT } else { TIMEOUT }, self.send_inquiry(socket)).await {
+            Ok(Ok(())) => Diagnosis::Member,
+            Ok(Err(Failure::Refused)) => explain_close(to, connected_at.elapsed()).await,
+            Ok(Err(Failure::Mismatch(mismatch))) => Diagnosis::Mismatch(mismatch),
+            Ok(Err(Failure::Foreign)) => Diagnosis::Unreachable(OTHER_PROGRAM.to_owned()),
+            // The kernel accepts connections for a paused process. A member with other keys would close
+            // immediately.
+            Err(_) => Diagnosis::Unresponsive,
+        }
+    }
+
+    /// Sends INQUIRY and waits for NOTED.
+    async fn send_inquiry(&self, mut socket: TcpStream) -> Result<(), Failure> {
+        let known = self.shared.with(|gossip, _| (gossip.id(), gossip.inquiry()));
+        let (me, plain) = known.map_err(|_| Failure::Refused)?;
+        // Any member that currently has the address may respond.
+        let Opened { sealer, inbound, unsent } =
+            handshake::open(&self.shared, &mut socket, Purpose::Gossip, me, MemberId::NONE).await?;
+        let (mut read, half) = socket.into_split();
+        let mut writer = Writer { half, sealer, unsent };
+        self.write_frame(&mut writer, &plain).await.map_err(|_| Failure::Refused)?;
+        let (_, answer) = inbound.read_first(&self.shared, &mut read, self.frame_bytes_max).await?;
+        self.count_received(&answer);
+        let is_inquiry_ack = self.shared.with(|gossip, _| gossip.is_inquiry_ack(&answer));
+        if matches!(is_inquiry_ack, Ok(true)) { Ok(()) } else { Err(Failure::Refused) }
+    }
+}
+
+async fn connect_to(to: SocketAddr) -> Result<TcpStream, Diagnosis> {
+    let why = match timeout(TIMEOUT, connect(to)).await {
+        Ok(Ok(socket)) => return Ok(socket),
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
+            "connection refused: no process listens there".to_owned()
+        }
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "the TCP connection also timed out".to_owned(),
+    };
+    Err(Diagnosis::Unreachable(why))
+}
+
+/// Classifies a peer that writes or closes within `within`, before the handshake is complete. A member does
+/// neither, and yields `None`.
+async fn detect_non_member(socket: &TcpStream, within: Duration) -> Option<Diagnosis> {
+    match timeout(within, socket.peek(&mut [0])).await.ok()? {
+        Ok(1..) => Some(Diagnosis::Unreachable(OTHER_PROGRAM.to_owned())),
+        _ => Some(Diagnosis::EmptyProxy),
+    }
+}
+
+/// Classifies a peer that closed an inquiry after `lasted`, without responding (`H3`). It is either a member
+/// with other keys or a proxy without a backend. Only a member keeps a second connection open during an
+/// incomplete handshake.
+async fn explain_close(to: SocketAddr, lasted: Duration) -> Diagnosis {
+    // A member rejects a handshake immediately.
+    if lasted > UNSOLICITED_TIMEOUT + TIMEOUT {
+        return Diagnosis::EmptyProxy;
+    }
+    let mut socket = match connect_to(to).await {
+        Ok(socket) => socket,
+        Err(unreachable) => return unreachable,
+    };
+    // Only a preamble starts with this byte, so a member waits for the missing last byte.
+    if socket.write_all(&[1; PREAMBLE_BYTES - 1]).await.is_err() {
+        return Diagnosis::EmptyProxy;
+    }
+    detect_non_member(&socket, HOLD_MAX.min(2 * lasted + HOLD_MARGIN)).await.unwrap_or(Diagnosis::Rejected)
+}

@@ -1,0 +1,657 @@
+//! Liveness connections (`D16`): idle TCP connections that detect a peer's exit immediately.
+//!
+//! When a process exits, its kernel closes its connections. The peer then checks the process's ports to
+//! confirm the exit. Nothing is sent after both sides have identified themselves, so that no packet can
+//! provoke a reset from a firewall.
+
+use std::collections::HashMap;
+use std::io::{self, ErrorKind};
+use std::mem::MaybeUninit;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use hearsay_base::Backoff;
+use hearsay_proto::gossip::LineEnd;
+use hearsay_proto::member::MemberId;
+use hearsay_proto::output::SeedCheck;
+use socket2::SockRef;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
+use tokio::net::{TcpStream, UdpSocket};
+use tokio::sync::Semaphore;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{sleep, timeout};
+
+use crate::net::socket::{HANDSHAKE_TIMEOUT, connect, connect_once, is_within_machine};
+use crate::seal::Key;
+use crate::shared::{Phase, Shared};
+
+/// First byte of a liveness connection.
+pub(crate) const MAGIC: u8 = 0xb6;
+/// First byte of a connection that only requests the listener's identity.
+pub(crate) const IDENTIFY: u8 = 0xb7;
+/// Sent before an intentional close, so that the peer does not take it for a crash.
+const BYE: u8 = 0;
+/// Maximum length of a sealed identity message.
+const IDENTITY_BYTES_MAX: usize = 256;
+/// Maximum incoming liveness connections. Further ones are closed gracefully.
+pub(crate) const ACCEPTED_MAX: usize = 128;
+/// Delay before connecting to new partners, so that a burst of joins is handled in one pass.
+const OPEN_DELAY: Duration = Duration::from_millis(10);
+/// Backoff for reconnecting. The first retries are quick, because the peer may not know a joining member yet.
+const RECONNECT: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(300));
+/// The opener replaces a connection at this interval, because gateways drop idle flows after a few minutes.
+const RENEW_INTERVAL: Duration = Duration::from_secs(180);
+/// The acceptor closes a connection at this age. A working opener would have replaced it earlier.
+const ACCEPTED_TTL: Duration = Duration::from_secs(600);
+/// Delays in ms before successive port checks. Checks are repeated because the kernel closes a process's
+/// sockets one by one, and packets can be lost.
+pub(crate) const PORT_CHECK_DELAYS: [u64; 8] = [0, 2, 10, 30, 100, 200, 400, 800];
+/// Timeout of one TCP port check.
+const PORT_TIMEOUT: Duration = Duration::from_millis(250);
+/// Timeouts in ms for the ICMP error of successive UDP probes. The port may still be open for the first
+/// probes.
+const UDP_PROBE_TIMEOUTS: [u64; 4] = [4, 16, 50, 80];
+/// Whether the OS resets a killed process's connections, as Windows does. Firewalls send resets too, so they
+/// count only between local processes.
+const RESETS_ON_KILL: bool = cfg!(windows);
+
+/// The peer's identity, and the cluster key that authenticated it.
+type PeerIdentity = (LineEnd, Option<Arc<Key>>);
+
+/// This member's outgoing liveness connections.
+#[derive(Default)]
+pub(crate) struct LivenessConnections {
+    by_partner: HashMap<MemberId, AbortHandle>,
+    /// Deadline for a refresh ahead of the regular one, which runs every second.
+    pub(crate) due: Option<Instant>,
+}
+
+impl LivenessConnections {
+    /// Schedules a refresh within [`OPEN_DELAY`].
+    pub(crate) fn schedule_refresh(&mut self) {
+        self.due.get_or_insert_with(|| Instant::now() + OPEN_DELAY);
+    }
+
+    /// Opens a connection to each partner that the engine chose, and closes all others.
+    pub(crate) fn refresh(&mut self, shared: &Arc<Shared>, tasks: &mut JoinSet<()>) {
+        self.due = None;
+        let Ok(partners) = shared.with(|gossip, _| gossip.line_partners()) else { return };
+        self.by_partner.retain(|id, task| {
+            let stays = partners.contains(id);
+            if !stays {
+                task.abort();
+            }
+            stays && !task.is_finished()
+        });
+        for id in partners {
+            self.by_partner.entry(id).or_insert_with(|| tasks.spawn(maintain(Arc::clone(shared), id)));
+        }
+    }
+}
+
+/// Maintains a connection to the partner `id` until this member leaves.
+async fn maintain(shared: Arc<Shared>, id: MemberId) {
+    tokio::select! {
+        () = reconnect_forever(&shared, id) => {}
+        () = shared.reached(Phase::Left) => {}
+    }
+}
+
+async fn reconnect_forever(shared: &Shared, id: MemberId) {
+    let mut liveness: Option<LivenessConnection<'_>> = None;
+    let mut pause = RECONNECT.first();
+    loop {
+        if let Some(to) = address_of(shared, id)
+            && let Some(((end, key), connection)) = Box::pin(open(shared, to)).await
+            && end.id == id
+        {
+            // The assignment closes the previous connection only after the new one is open.
+            liveness = Some(LivenessConnection::new(end, connection).with_key(key));
+        }
+        if let Some(held) = &mut liveness {
+            match held.closed_within(RENEW_INTERVAL).await {
+                None => {
+                    pause = RECONNECT.first();
+                    continue;
+                }
+                Some(reason) => {
+                    liveness = None;
+                    Box::pin(handle_close(shared, id, reason)).await;
+                }
+            }
+        }
+        sleep(pause).await;
+        pause = RECONNECT.next(pause);
+    }
+}
+
+/// Opens a liveness connection to `to`. Returns `None` unless a member of this cluster responds.
+async fn open(shared: &Shared, to: SocketAddr) -> Option<(PeerIdentity, ByeOnDrop<'_>)> {
+    let opened = timeout(HANDSHAKE_TIMEOUT, async {
+        let mut connection = ByeOnDrop { shared, socket: connect(to).await.ok()? };
+        let end = identify(shared, &mut connection.socket, MAGIC).await?;
+        Some((end, connection))
+    });
+    opened.await.ok()?
+}
+
+/// Connects to the member at `port`, and waits until the connection closes. Returns `None` if no member
+/// responds.
+pub(crate) async fn until_closed(shared: &Shared, port: SocketAddr) -> Option<()> {
+    let ((end, key), connection) = open(shared, port).await?;
+    LivenessConnection::new(end, connection).with_key(key).closed_within(ACCEPTED_TTL).await;
+    Some(())
+}
+
+/// The member's current address, unless an injected fault partitions it.
+fn address_of(shared: &Shared, id: MemberId) -> Option<SocketAddr> {
+    let at = shared.with(|gossip, _| gossip.line_address(id)).ok()??;
+    (!shared.faults.is_cut(at)).then_some(at)
+}
+
+/// Serves an incoming liveness connection or identity request, starting at its first byte. `pending` is
+/// dropped after the handshake. `free` has one permit per available connection slot.
+pub(crate) async fn accept(
+    shared: Arc<Shared>,
+    mut socket: TcpStream,
+    pending: impl Send,
+    free: Arc<Semaphore>,
+) {
+    let identified = timeout(HANDSHAKE_TIMEOUT, async {
+        let first = socket.read_u8().await.ok()?;
+        let end = read_identity(&shared, &mut socket).await?;
+        // The opener may have timed out and closed the connection. That must not be taken for a crash.
+        if !is_silent(&socket) {
+            return None;
+        }
+        send_identity(&shared, &mut socket, &[]).await?;
+        (first == MAGIC).then_some(end)
+    });
+    let identified = Box::pin(identified).await;
+    drop(pending);
+    let Ok(Some((end, key))) = identified else { return };
+    let connection = ByeOnDrop { shared: &shared, socket };
+    let accepted = free.try_acquire();
+    if accepted.is_err() || address_of(&shared, end.id).is_none() {
+        return;
+    }
+    let mut liveness = LivenessConnection::new(end, connection).with_key(key);
+    let reason = tokio::select! {
+        reason = liveness.closed_within(ACCEPTED_TTL) => reason,
+        () = shared.reached(Phase::Left) => None,
+    };
+    drop(liveness);
+    if let Some(reason) = reason {
+        Box::pin(handle_close(&shared, end.id, reason)).await;
+    }
+}
+
+/// Whether the peer has neither closed the connection nor sent more data. Queries the kernel, because tokio's
+/// readiness may be stale.
+fn is_silent(socket: &TcpStream) -> bool {
+    let peeked = SockRef::from(socket).peek(&mut [MaybeUninit::uninit()]);
+    peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+}
+
+/// Exchanges identities on a new connection, and returns the peer's.
+async fn identify(shared: &Shared, socket: &mut TcpStream, first: u8) -> Option<PeerIdentity> {
+    send_identity(shared, socket, &[first]).await?;
+    read_identity(shared, socket).await
+}
+
+/// Sends `prefix` and this member's identity in one packet.
+async fn send_identity(shared: &Shared, socket: &mut TcpStream, prefix: &[u8]) -> Option<()> {
+    let resets = RESETS_ON_KILL && is_within_machine(socket);
+    let plain = shared.with(|gossip, _| gossip.line_name(resets)).ok()?;
+    let mut sealed = Vec::new();
+    shared.sealer.seal(&plain, &mut sealed).ok()?;
+    let length = u16::try_from(sealed.len()).ok()?.to_le_bytes();
+    socket.write_all(&[prefix, &length, &sealed].concat()).await.ok()
+}
+
+async fn read_identity(shared: &Shared, socket: &mut TcpStream) -> Option<PeerIdentity> {
+    let length = usize::from(socket.read_u16_le().await.ok()?);
+    if length > IDENTITY_BYTES_MAX {
+        return None;
+    }
+    let mut sealed = vec![0; length];
+    socket.read_exact(&mut sealed).await.ok()?;
+    let (plain, key) = shared.sealer.open_with_key(&mut sealed).ok()?;
+    Some((shared.with(|gossip, _| gossip.line_end(plain)).ok()??, key))
+}
+
+/// Sends BYE when it is dropped. This also covers a failed handshake, because the peer may already consider
+/// the connection established.
+struct ByeOnDrop<'a> {
+    shared: &'a Shared,
+    socket: TcpStream,
+}
+
+impl Drop for ByeOnDrop<'_> {
+    fn drop(&mut self) {
+        // A member that stops without leaving sends no BYE, so that peers treat it as crashed.
+        let has_left = *self.shared.phase.borrow() == Phase::Left;
+        if has_left || !self.shared.is_stopping() {
+            let _ = self.socket.try_write(&[BYE]);
+        }
+    }
+}
+
+/// An established liveness connection. Dropping it notifies the engine, even if its task was aborted.
+struct LivenessConnection<'a> {
+    shared: &'a Shared,
+    end: LineEnd,
+    key: Option<Arc<Key>>,
+    connection: ByeOnDrop<'a>,
+}
+
+/// How the peer closed a liveness connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum CloseReason {
+    /// The peer sent BYE, so it has not crashed.
+    Graceful,
+    /// The peer's kernel closed the connection, so the process may have exited.
+    Closed,
+    /// The connection was reset or failed. Firewalls and operators can cause this too.
+    Broken,
+}
+
+impl<'a> LivenessConnection<'a> {
+    fn new(mut end: LineEnd, connection: ByeOnDrop<'a>) -> LivenessConnection<'a> {
+        let shared = connection.shared;
+        end.resets &= is_within_machine(&connection.socket);
+        if shared.with(|gossip, now| gossip.handle_line(now, end.id, true)).is_ok() {
+            shared.wake.set();
+        }
+        LivenessConnection { shared, end, key: None, connection }
+    }
+
+    /// Ties the connection to `key`, so that it closes gracefully when the key is removed.
+    fn with_key(mut self, key: Option<Arc<Key>>) -> LivenessConnection<'a> {
+        self.key = key;
+        self
+    }
+
+    /// Waits for the connection to close. Returns `None` if it is still open after `time`.
+    async fn closed_within(&mut self, time: Duration) -> Option<CloseReason> {
+        let is_removed = || self.key.as_ref().is_some_and(|key| key.is_removed());
+        let ended = tokio::select! {
+            biased;
+            () = self.shared.sealer.until(is_removed) => return Some(CloseReason::Graceful),
+            ended = timeout(time, self.connection.socket.read_u8()) => ended.ok()?,
+        };
+        Some(match ended.map_err(|error| error.kind()) {
+            Ok(_) => CloseReason::Graceful,
+            Err(ErrorKind::UnexpectedEof) => CloseReason::Closed,
+            Err(ErrorKind::ConnectionReset) if self.end.resets => CloseReason::Closed,
+            Err(_) => CloseReason::Broken,
+        })
+    }
+}
+
+impl Drop for LivenessConnection<'_> {
+    fn drop(&mut self) {
+        if self.shared.with(|gossip, now| gossip.handle_line(now, self.end.id, false)).is_ok() {
+            self.shared.wake.set();
+        }
+    }
+}
+
+/// The result of checking a member's ports.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum PortStatus {
+    /// Both ports refuse traffic, or another member of the cluster has taken them.
+    Exited,
+    /// The member identified itself.
+    Running,
+    Unknown,
+}
+
+/// Checks whether a member has exited after its connection closed. If that is unclear, the failure detector
+/// probes the member meanwhile.
+async fn handle_close(shared: &Shared, id: MemberId, reason: CloseReason) {
+    if reason == CloseReason::Graceful {
+        return;
+    }
+    let report = |has_exited: bool| {
+        let _ = shared.with(|gossip, now| {
+            if has_exited { gossip.handle_process_ended(now, id) } else { gossip.handle_line_broken(now, id) }
+        });
+        shared.wake.set();
+    };
+    let first = if reason == CloseReason::Closed {
+        check_ports(shared, id, &PORT_CHECK_DELAYS[..1]).await
+    } else {
+        PortStatus::Unknown
+    };
+    report(first == PortStatus::Exited);
+    if reason == CloseReason::Closed
+        && first == PortStatus::Unknown
+        && check_ports(shared, id, &PORT_CHECK_DELAYS[1..]).await == PortStatus::Exited
+    {
+        report(true);
+    }
+}
+
+/// Checks a member's ports after a peer has reported its exit.
+pub(crate) async fn confirm_exit(shared: Arc<Shared>, id: MemberId) {
+    if check_ports(&shared, id, &PORT_CHECK_DELAYS).await == PortStatus::Exited {
+        let _ = shared.with(|gossip, now| gossip.handle_process_ended(now, id));
+        shared.wake.set();
+    }
+}
+
+/// Checks a member's ports after each of `pauses`, until a result is conclusive.
+async fn check_ports(shared: &Shared, id: MemberId, pauses: &[u64]) -> PortStatus {
+    for pause in pauses {
+        // Even a zero sleep would wait for tokio's next millisecond tick.
+        if *pause > 0 {
+            sleep(Duration::from_millis(*pause)).await;
+        }
+        let Some(at) = address_of(shared, id) else { break };
+        match check_ports_once(shared, id, at).await {
+            PortStatus::Unknown => {}
+            port_status => return port_status,
+        }
+    }
+    PortStatus::Unknown
+}
+
+/// Checks whether any member runs at a seed's address. Locks wait until that is ruled out.
+pub(crate) async fn check_seed(shared: Arc<Shared>, check: SeedCheck) {
+    if shared.faults.is_cut(check.at) {
+        return;
+    }
+    match timeout(PORT_TIMEOUT, connect_once(check.at)).await {
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
+            if matches!(is_datagram_refused(check.at).await, Ok(true)) {
+                let _ = shared.with(|gossip, now| gossip.handle_nobody_at(now, check));
+                shared.wake.set();
+            }
+        }
+        // A member waits for the first byte, whereas a proxy without a backend closes the connection.
+        Ok(Ok(socket)) => {
+            let is_empty_proxy = shared.diagnostics.is_empty_proxy(Instant::now(), check.at)
+                || matches!(timeout(PORT_TIMEOUT, socket.peek(&mut [0])).await, Ok(Ok(0) | Err(_)));
+            if is_empty_proxy {
+                let _ = shared.with(|gossip, _| gossip.handle_empty_proxy(check));
+                shared.wake.set();
+            }
+        }
+        _ => {}
+    }
+}
+
+async fn check_ports_once(shared: &Shared, id: MemberId, at: SocketAddr) -> PortStatus {
+    match timeout(PORT_TIMEOUT, connect_once(at)).await {
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
+            if matches!(is_datagram_refused(at).await, Ok(true)) {
+                PortStatus::Exited
+            } else {
+                PortStatus::Unknown
+            }
+        }
+        Ok(Ok(mut socket)) => match timeout(PORT_TIMEOUT, identify(shared, &mut socket, IDENTIFY)).await {
+            Ok(Some((end, _))) if end.id == id => PortStatus::Running,
+            Ok(Some(_)) => PortStatus::Exited,
+            _ => PortStatus::Unknown,
+        },
+        _ => PortStatus::Unknown,
+    }
+}
+
+/// Whether the UDP port is closed. Only a connected socket receives the ICMP error.
+async fn is_datagram_refused(at: SocketAddr) -> io::Result<bool> {
+    let any = if at.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
+    socket.connect(at).await?;
+    let is_refusal = |kind| matches!(kind, ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset);
+    for time in UDP_PROBE_TIMEOUTS {
+        // The probe is empty, so a running member just drops it.
+        if let Err(error) = socket.send(&[]).await {
+            return Ok(is_refusal(error.kind()));
+        }
+        let answered = timeout(Duration::from_millis(time), recv_or_error(&socket)).await;
+        // Wine records the refusal without making the socket ready.
+        if let Some(error) = answered.map_or_else(|_| socket.take_error(), |received| Ok(received.err()))? {
+            return Ok(is_refusal(error.kind()));
+        }
+    }
+    Ok(false)
+}
+
+/// Waits until a connected socket receives a datagram or an ICMP error.
+pub(crate) async fn recv_or_error(socket: &UdpSocket) -> io::Result<usize> {
+    // On Linux a refusal does not make the socket readable.
+    let ready = || async { socket.ready(Interest::READABLE | Interest::ERROR).await.map(drop) };
+    once_ready(ready, || socket.take_error()?.map_or_else(|| socket.try_recv(&mut [0]), Err)).await
+}
+
+/// Reads from a socket when it is ready, and sleeps after a spurious wakeup. Under Wine, a socket can stay
+/// ready without data. tokio's `recv` would then spin without yielding, so no timeout could cancel it.
+async fn once_ready<T, R>(ready: impl Fn() -> R, read: impl Fn() -> io::Result<T>) -> io::Result<T>
+where
+    R: Future<Output = io::Result<()>>,
+{
+    loop {
+        ready().await?;
+        match read() {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => sleep(Duration::from_millis(1)).await,
+            done => return done,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::net::socket::{Sockets, bind};
+    use crate::shared::without_driver;
+
+    const OTHER: MemberId = MemberId(5);
+
+    fn sockets() -> Sockets {
+        bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap()
+    }
+
+    fn keys() -> Vec<[u8; 32]> {
+        vec![[3; 32]]
+    }
+
+    fn liveness_over(shared: &Shared, end: LineEnd, socket: TcpStream) -> LivenessConnection<'_> {
+        LivenessConnection::new(end, ByeOnDrop { shared, socket })
+    }
+
+    async fn port_status(id: MemberId, at: SocketAddr) -> PortStatus {
+        check_ports_once(&without_driver(&sockets(), &keys()), id, at).await
+    }
+
+    #[cfg_attr(not(target_os = "linux"), ignore = "relies on how Linux refuses a datagram")]
+    #[tokio::test]
+    async fn recv_or_error_returns_an_icmp_error() {
+        let closed = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        // A socket connected to itself refuses datagrams like a closed one, and keeps other tests off its
+        // port.
+        closed.connect(closed.local_addr().unwrap()).unwrap();
+        socket.connect(closed.local_addr().unwrap()).await.unwrap();
+        socket.send(&[]).await.unwrap();
+        let answered = timeout(Duration::from_secs(10), recv_or_error(&socket)).await;
+        assert!(matches!(answered, Ok(Err(_))), "{answered:?}");
+    }
+
+    #[tokio::test]
+    async fn spurious_readiness_does_not_block_the_thread() {
+        let nothing = || Err::<usize, _>(ErrorKind::WouldBlock.into());
+        let waiting = once_ready(|| std::future::ready(Ok(())), nothing);
+        assert!(timeout(Duration::from_millis(20), waiting).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn an_exit_requires_both_ports_to_be_closed() {
+        let Sockets { udp, tcp, local, .. } = sockets();
+        drop(tcp);
+        assert_eq!(port_status(OTHER, local).await, PortStatus::Unknown, "datagrams still arrive");
+        drop(udp);
+        assert_eq!(port_status(OTHER, local).await, PortStatus::Exited);
+    }
+
+    #[tokio::test]
+    async fn a_listener_that_sends_no_identity_is_inconclusive() {
+        let Sockets { tcp, local, udp, .. } = sockets();
+        drop(udp);
+        assert_eq!(port_status(OTHER, local).await, PortStatus::Unknown, "accepted without a response");
+        let outsider = TcpListener::from_std(tcp).unwrap();
+        let closing = tokio::spawn(async move {
+            while let Ok(accepted) = outsider.accept().await {
+                drop(accepted)
+            }
+        });
+        assert_eq!(port_status(OTHER, local).await, PortStatus::Unknown);
+        closing.abort();
+    }
+
+    /// Serves liveness connections and identity requests, like [`crate::tasks::accept`].
+    async fn listening(shared: &Arc<Shared>, tcp: std::net::TcpListener) {
+        let listener = TcpListener::from_std(tcp).unwrap();
+        let free = Arc::new(Semaphore::new(ACCEPTED_MAX));
+        while let Ok((socket, _)) = listener.accept().await {
+            tokio::spawn(accept(Arc::clone(shared), socket, (), Arc::clone(&free)));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_port_check_identifies_the_listening_member() {
+        let theirs = sockets();
+        let shared = without_driver(&theirs, &keys());
+        let id = shared.with(|gossip, _| gossip.me().unwrap().id()).unwrap();
+        let at = theirs.local;
+        let answering = tokio::spawn(async move { listening(&shared, theirs.tcp).await });
+        let checker = without_driver(&sockets(), &keys());
+        assert_eq!(check_ports_once(&checker, id, at).await, PortStatus::Running);
+        assert_eq!(
+            check_ports_once(&checker, OTHER, at).await,
+            PortStatus::Exited,
+            "another member has the port"
+        );
+        let outsider = without_driver(&sockets(), &[[4; 32]]);
+        assert_eq!(check_ports_once(&outsider, OTHER, at).await, PortStatus::Unknown, "of another cluster");
+        answering.abort();
+    }
+
+    /// On Linux all of 127.0.0.0/8 is local, so a connection can have two different addresses without leaving
+    /// the machine.
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs the address 127.0.0.2")]
+    #[tokio::test]
+    async fn a_reset_from_another_address_does_not_indicate_an_exit() {
+        let shared = without_driver(&sockets(), &keys());
+        let listener = TcpListener::bind("127.0.0.2:0").await.unwrap();
+        let socket = connect(listener.local_addr().unwrap()).await.unwrap();
+        let accepted = listener.accept().await.unwrap().0;
+        let mut liveness = liveness_over(&shared, LineEnd { id: OTHER, resets: true }, socket);
+        SockRef::from(&accepted).set_linger(Some(Duration::ZERO)).unwrap();
+        drop(accepted);
+        assert_eq!(liveness.closed_within(Duration::from_secs(60)).await, Some(CloseReason::Broken));
+    }
+
+    #[tokio::test]
+    async fn a_liveness_connection_closes_when_its_key_is_removed() {
+        let theirs = sockets();
+        let (acceptor, at) = (without_driver(&theirs, &keys()), theirs.local);
+        let answering = tokio::spawn(async move { listening(&acceptor, theirs.tcp).await });
+        let shared = without_driver(&sockets(), &keys());
+        let ((end, key), _) = open(&shared, at).await.unwrap();
+        // The acceptor closes connections from unknown members, so use another socket that stays open.
+        let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut liveness =
+            liveness_over(&shared, end, connect(silent.local_addr().unwrap()).await.unwrap()).with_key(key);
+        shared.sealer.set_keys(&[[4; 32], keys()[0]]).unwrap();
+        assert_eq!(liveness.closed_within(Duration::from_millis(1)).await, None);
+        shared.sealer.set_keys(&[[4; 32]]).unwrap();
+        assert_eq!(liveness.closed_within(Duration::from_secs(10)).await, Some(CloseReason::Graceful));
+        answering.abort();
+    }
+
+    /// Reads the opener's identity, and returns all bytes that follow it.
+    async fn bytes_after_identity(socket: &mut TcpStream) -> Vec<u8> {
+        assert_eq!(socket.read_u8().await.unwrap(), MAGIC);
+        let mut name = vec![0; usize::from(socket.read_u16_le().await.unwrap())];
+        socket.read_exact(&mut name).await.unwrap();
+        let mut rest = Vec::new();
+        socket.read_to_end(&mut rest).await.unwrap();
+        rest
+    }
+
+    #[tokio::test]
+    async fn an_opener_sends_bye_if_its_handshake_is_cancelled() {
+        let shared = without_driver(&sockets(), &keys());
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let identified = async {
+            let socket = listener.accept().await.unwrap().0;
+            socket.peek(&mut [0]).await.unwrap();
+            socket
+        };
+        let mut socket = tokio::select! {
+            _ = open(&shared, listener.local_addr().unwrap()) => panic!("nothing has answered"),
+            socket = identified => socket,
+        };
+        assert_eq!(bytes_after_identity(&mut socket).await, [BYE]);
+    }
+
+    #[tokio::test]
+    async fn an_opener_sends_bye_if_authentication_fails_or_it_drops_the_connection() {
+        let shared = without_driver(&sockets(), &keys());
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        for (key, is_opened) in [([4; 32], false), (keys()[0], true)] {
+            let acceptor = without_driver(&sockets(), &[key]);
+            let answering = async {
+                let mut socket = listener.accept().await.unwrap().0;
+                send_identity(&acceptor, &mut socket, &[]).await.unwrap();
+                bytes_after_identity(&mut socket).await
+            };
+            let opening = async { open(&shared, listener.local_addr().unwrap()).await.is_some() };
+            assert_eq!(tokio::join!(opening, answering), (is_opened, vec![BYE]));
+        }
+    }
+
+    #[cfg_attr(not(target_os = "linux"), ignore = "only Linux reports a close while data is unread")]
+    #[tokio::test]
+    async fn accept_ignores_a_connection_that_closed_during_the_handshake() {
+        let [opener, acceptor] = [(); 2].map(|()| without_driver(&sockets(), &keys()));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut socket = connect(listener.local_addr().unwrap()).await.unwrap();
+        send_identity(&opener, &mut socket, &[MAGIC]).await.unwrap();
+        socket.shutdown().await.unwrap();
+        let accepted = listener.accept().await.unwrap().0;
+        while !accepted.ready(Interest::READABLE).await.unwrap().is_read_closed() {
+            tokio::task::yield_now().await;
+        }
+        accept(acceptor, accepted, (), Arc::new(Semaphore::new(1))).await;
+        assert_eq!(socket.read_to_end(&mut Vec::new()).await.unwrap(), 0);
+    }
+
+    #[tokio::test]
+    async fn closed_within_distinguishes_bye_eof_and_reset() {
+        let shared = without_driver(&sockets(), &keys());
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let at = listener.local_addr().unwrap();
+        for (resets, reason) in [(false, CloseReason::Broken), (true, CloseReason::Closed)] {
+            let (socket, accepted) = (connect(at).await.unwrap(), listener.accept().await.unwrap().0);
+            let mut liveness = liveness_over(&shared, LineEnd { id: OTHER, resets }, socket);
+            assert_eq!(liveness.closed_within(Duration::from_millis(1)).await, None);
+            SockRef::from(&accepted).set_linger(Some(Duration::ZERO)).unwrap();
+            drop(accepted);
+            assert_eq!(liveness.closed_within(PORT_TIMEOUT).await, Some(reason), "reset");
+        }
+        let (socket, accepted) = (connect(at).await.unwrap(), listener.accept().await.unwrap().0);
+        let end = LineEnd { id: OTHER, resets: false };
+        let (mut liveness, other) =
+            (liveness_over(&shared, end, socket), liveness_over(&shared, end, accepted));
+        drop(other);
+        assert_eq!(liveness.closed_within(PORT_TIMEOUT).await, Some(CloseReason::Graceful), "BYE");
+        assert_eq!(liveness.closed_within(PORT_TIMEOUT).await, Some(CloseReason::Closed), "EOF");
+    }
+}
