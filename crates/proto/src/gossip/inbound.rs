@@ -393,9 +393,6 @@ impl Gossip {
         origin: Option<MemberId>,
     ) {
         let from = sender.id;
-        if self.handshakes.handle_ack(from, seq) {
-            return;
-        }
         if self.observed_addresses.handle_ack(now.mono, from, seq) || self.mtu.handle_ack(now.mono, seq) {
             return;
         }

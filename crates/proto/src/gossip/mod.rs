@@ -60,7 +60,7 @@ pub use crate::health::ClockOff;
 use crate::health::Health;
 use crate::join::Join;
 use crate::member::{
-    Generation, Incarnation, Liveness, Member, Profile, READS_PARTIAL_LISTS, RESERVES_STAMPS,
+    Generation, Incarnation, Liveness, Member, MemberId, Profile, READS_PARTIAL_LISTS, RESERVES_STAMPS,
     SHORTENS_TOMBSTONES, TAGS_BYTES_MAX, Tags, tags_bytes,
 };
 use crate::metrics::{DetectorMetrics, MessageCounts, RumorMetrics, SyncMetrics, Traffic};
@@ -83,7 +83,6 @@ pub use crate::updates::{UpdateObstacle, UpdateRule, UpdateStatus, UpdateTtl, Up
 use crate::wire;
 
 use beats::Beats;
-pub use handshakes::{SaltedVerdict, StreamReceiver};
 pub use health::HealthSignals;
 use leave::Leave;
 pub use liveness_connections::LineEnd;
@@ -181,7 +180,8 @@ pub struct Gossip {
     health: Health,
     leave: Leave,
     handover: Handover,
-    handshakes: handshakes::Handshakes,
+    /// The source of the latest pull. A seed may be reached at another address than its record has.
+    pull_source: Option<(MemberId, SocketAddr)>,
     locking: locks::Locking,
     exits: ExitDetector,
     voters: voters::Voters,
@@ -259,7 +259,7 @@ impl Gossip {
             health: Health::new(&config),
             leave: Leave::No,
             handover: Handover::new(&config),
-            handshakes: handshakes::Handshakes::default(),
+            pull_source: None,
             locking: locks::Locking::new(locks),
             exits: ExitDetector::new(&config),
             voters: voters::Voters::default(),
