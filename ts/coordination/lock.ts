@@ -77,7 +77,7 @@ export interface LockHost {
   /** Whether this member has what earlier holders of locks have spread. */
   isWhole(): boolean
   /** Waits until it is. Rejects as `Cluster.ready` does. */
-  whole(timeoutMs: number, signal: AbortSignal | undefined): Promise<void>
+  synced(timeoutMs: number, signal: AbortSignal | undefined): Promise<void>
   /** @internal Hears of waits and losses. */
   observer?: LockObserver
 }
@@ -341,7 +341,7 @@ export class Locks {
     try {
       for (;;) {
         const leftMs = Math.max(1, Math.ceil(deadline - performance.now()))
-        if (!this.#host.isWhole()) await this.#host.whole(leftMs, signal)
+        if (!this.#host.isWhole()) await this.#host.synced(leftMs, signal)
         const held = await this.#request({ space, key, hasWork }, full, {
           timeoutMs,
           deadline,

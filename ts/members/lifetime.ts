@@ -2,7 +2,7 @@ import type { NativeEvent } from '../addon/packed.js'
 import { HearsayError } from '../common/errors.js'
 import { after, clearInterval, DELAY_MAX_MS, setInterval, type Timer } from '../common/timers.js'
 import { watchLoop } from '../health/blocked.js'
-import type { Neighbours } from './neighbours.js'
+import type { PortSharing } from './port-sharing.js'
 
 /** How long a stopping cluster waits for the native driver to confirm. After that it counts as stopped anyway. */
 const STOP_TIMEOUT_MS = 5_000
@@ -39,10 +39,10 @@ export class Lifetime {
 }
 
 /** @internal The error with which an event stops the member; undefined for all other events. */
-export function fatalErrorOf(event: NativeEvent, neighbours: Neighbours): HearsayError | undefined {
+export function fatalErrorOf(event: NativeEvent, portSharing: PortSharing): HearsayError | undefined {
   if (event.type === 'failed') return new HearsayError('ERR_HEARSAY_INTERNAL', event.reason)
   if (event.type !== 'nameConflict') return undefined
   const { name, address } = event.member
   const text = `another live member already has the name ${name}, at ${address}`
-  return neighbours.markConflict(new HearsayError('ERR_HEARSAY_NAME_CONFLICT', text), address)
+  return portSharing.markConflict(new HearsayError('ERR_HEARSAY_NAME_CONFLICT', text), address)
 }

@@ -11,7 +11,7 @@ export interface WaitHost {
   /** Whether this member is in the cluster and has its whole state. */
   ready(): boolean
   /** Whether this member has what earlier holders of locks have spread, as far as its clock and its store let it take that. */
-  whole(): boolean
+  synced(): boolean
   /** What is known to hinder this member, as sentences. */
   hindrances(): readonly string[]
 }
@@ -20,14 +20,14 @@ export interface WaitHost {
 export interface Goal {
   /** How many members must be alive or suspect, this one included. */
   members: number
-  /** Whether this member must also be in the cluster and have its whole state; `whole`: or all that there is for it. */
-  ready: boolean | 'whole'
+  /** Whether this member must also be in the cluster and have its whole state; `synced`: or all that there is for it. */
+  ready: boolean | 'synced'
   timeoutMs: number
   signal: AbortSignal | undefined
 }
 
 /** What a member needs before it gets a lock. Reached also by one that does not run. */
-export const WHOLE = { members: 0, ready: 'whole' } as const
+export const SYNCED = { members: 0, ready: 'synced' } as const
 
 /** The calls of `waitFor` and `ready` that wait, and locks of a member that joins. */
 export class Waiters {
@@ -79,7 +79,7 @@ export class Waiters {
 
   /** Whether the goal is reached now. */
   reached({ members, ready }: Pick<Goal, 'members' | 'ready'>): boolean {
-    if (ready === 'whole') return this.#host.whole()
+    if (ready === 'synced') return this.#host.synced()
     const last = this.#last
     return (last?.size ?? this.#host.size()) >= members && (!ready || (last?.ready ?? this.#host.ready()))
   }

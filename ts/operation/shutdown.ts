@@ -54,7 +54,7 @@ const IDLE_SWEEP_INTERVAL_MS = 100
 const shutdowns = perProcess('shutdowns', () => new WeakMap<object, Promise<void>>())
 
 /** Sets `ready` to false once the shutdown has begun, so that load balancers send no more requests to this member. */
-export function whileEnding(cluster: object, health: Health): Health {
+export function withShutdownReadiness(cluster: object, health: Health): Health {
   return shutdowns.has(cluster) ? { ...health, ready: false } : health
 }
 

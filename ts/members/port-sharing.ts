@@ -17,7 +17,7 @@ const STEM_BYTES_MAX = 119
 const resolvable = new WeakSet<object>()
 
 /** The option `bind` of each running member of this thread that has a fixed port. */
-const binds = perProcess('binds', () => new Map<Neighbours, string>())
+const binds = perProcess('binds', () => new Map<PortSharing, string>())
 
 /** One attempt to start a member. */
 interface Start<T> {
@@ -46,7 +46,7 @@ export async function startNamed<T>(name: string, start: (name: string) => Start
 }
 
 /** Lets several processes of one machine start with one configuration, although it gives all of them the same port and the same name. */
-export class Neighbours {
+export class PortSharing {
   /** Whether another member of this machine had the port of the configuration, so that this one took another. */
   #hasOtherPort = false
 
