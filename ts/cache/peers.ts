@@ -1,5 +1,6 @@
 import { packedMembers } from '../addon/natives.js'
 import { untilReady } from '../any-cluster.js'
+import { Backoff } from '../common/backoff.js'
 import { BoundedMap } from '../common/bounded.js'
 import { codeOf } from '../common/errors.js'
 import type { Member } from '../common/member.js'
@@ -389,7 +390,9 @@ export class Peers {
     const apart = new Set<string>()
     const disputed = new Set<string>()
     this.#mustRepeat = true
-    for (let waitedMs = 0, pauseMs = HANDSHAKE_BACKOFF_MS; !this.#hasEnded; ) {
+    const backoff = new Backoff(HANDSHAKE_BACKOFF_MS)
+    let waitedMs = 0
+    while (!this.#hasEnded) {
       if (this.#mustRepeat) {
         this.#mustRepeat = false
         handshakes.clear()
@@ -404,9 +407,9 @@ export class Peers {
           await this.#host.clearAll()
           continue
         }
+        const pauseMs = Math.min(backoff.next(), HANDSHAKE_TIMEOUT_MS - waitedMs)
         await this.#clock.pause(pauseMs)
         waitedMs += pauseMs
-        pauseMs = Math.min(2 * pauseMs, HANDSHAKE_TIMEOUT_MS - waitedMs)
         for (const name of apart) if (this.runs.has(name)) this.#pendingHandshakes.add(name)
       }
       apart.clear()

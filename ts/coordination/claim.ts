@@ -1,4 +1,5 @@
 import { linkedTo } from '../common/abort.js'
+import { Backoff } from '../common/backoff.js'
 import { BoundedMap } from '../common/bounded.js'
 import {
   codeOf,
@@ -16,6 +17,8 @@ const OWNERS = 3
 /** First delay before a claim is retried. It doubles up to the maximum. */
 const RETRY_DELAY_MS = 20
 const RETRY_DELAY_MAX_MS = 500
+/** First delay before the owner of a key checks again whether a competing attempt has finished. */
+const CONFLICT_BACKOFF_MS = 5
 /** How often a member that has just started checks whether it has met the others. */
 const JOIN_POLL_INTERVAL_MS = 50
 /** Timeout of one request, after which the claim is retried. */
@@ -201,7 +204,7 @@ export class Claims {
       }
       await this.#acquire(key, Math.max(0, deadline - host.now()), controller.signal)
       pending.hasBegun = true
-      let pause = RETRY_DELAY_MS
+      const backoff = new Backoff(RETRY_DELAY_MS, RETRY_DELAY_MAX_MS)
       // How long the others hold the key for an attempt. It must outlast the decision, even if the claim itself is shorter.
       let holdMs = Math.max(ttlMs, SETTLE_DELAY_MS)
       for (let attempt = 1; ; attempt++) {
@@ -232,8 +235,7 @@ export class Claims {
           return true
         }
         if (verdict === 'yes') holdMs = Math.max(holdMs, Math.min(Math.ceil(2 * tookMs), REQUEST_TIMEOUT_MS))
-        await untilAborted(host.wait(Math.min(pause, remainingMs)), controller.signal)
-        pause = Math.min(pause * 2, RETRY_DELAY_MAX_MS)
+        await untilAborted(host.wait(Math.min(backoff.next(), remainingMs)), controller.signal)
       }
     } catch (error) {
       if (this.#hasLeft) throw stoppedError()
@@ -364,7 +366,8 @@ export class Claims {
   async #decide({ key, id, ttlMs, members, withinMs }: ClaimRequest & { ask: 'claim' }): Promise<Verdict> {
     const host = this.#host
     let verdict: Verdict = 'later'
-    for (let pause = 5; ; pause *= 2) {
+    const backoff = new Backoff(CONFLICT_BACKOFF_MS)
+    for (;;) {
       const [owner] = host.owners(key, 1)
       if (owner !== undefined && owner !== host.name) {
         // The claiming member leaves out that one.
@@ -374,8 +377,8 @@ export class Claims {
       if (owner === undefined || host.size() < members) return 'later'
       if (host.fate(splitId(id).member) !== undefined || this.#over.has(id)) return 'later'
       verdict = this.#agree(key, id)
-      if (verdict !== 'later' || pause > CONFLICT_TIMEOUT_MS) break
-      await host.wait(pause)
+      if (verdict !== 'later' || backoff.delayMs > CONFLICT_TIMEOUT_MS) break
+      await host.wait(backoff.next())
     }
     if (verdict !== 'yes') return verdict
     const others = this.#agreeing(key, members)

@@ -1,3 +1,4 @@
+import { Backoff } from '../common/backoff.js'
 import { HearsayError, messageOf } from '../common/errors.js'
 import { clearTimeout, performance, setTimeout, sleep } from '../common/timers.js'
 import type { SeedTrouble } from '../health/health.js'
@@ -52,7 +53,7 @@ export class Joining {
   #timer: NodeJS.Timeout | undefined
   /** When the seed function is called next. */
   #due = Number.POSITIVE_INFINITY
-  #alonePause = ALONE_INTERVAL_MIN_MS
+  readonly #aloneBackoff = new Backoff(ALONE_INTERVAL_MIN_MS, ALONE_INTERVAL_MAX_MS)
   /** Seeds of the option `seeds`, or the latest ones that its function returned. */
   #optionSeeds: readonly string[]
   /** Seeds of the latest call of `Cluster.join`. */
@@ -68,8 +69,9 @@ export class Joining {
   /** When the seed function was called last. */
   #calledAt = 0
   #trouble: Omit<SeedTrouble, 'alone'> | undefined
-  /** From when on another failure emits `seedFailed`, and the pause after that event. */
-  #nextReport = { at: Number.NEGATIVE_INFINITY, gap: REPORT_BACKOFF_MS }
+  /** Earliest time at which another failure emits `seedFailed`. */
+  #nextReportAt = Number.NEGATIVE_INFINITY
+  readonly #reportBackoff = new Backoff(REPORT_BACKOFF_MS)
 
   constructor(host: JoinHost) {
     this.#host = host
@@ -191,7 +193,8 @@ export class Joining {
     if (wrong !== undefined && list.length === 0) throw wrong
     if (wrong !== undefined) this.#failed(wrong)
     else {
-      this.#nextReport = { at: Number.NEGATIVE_INFINITY, gap: REPORT_BACKOFF_MS }
+      this.#nextReportAt = Number.NEGATIVE_INFINITY
+      this.#reportBackoff.reset()
       this.#setTrouble(list.length === 0 ? { code: 'seeds-empty', detail: '' } : undefined)
     }
     return list
@@ -213,8 +216,8 @@ export class Joining {
   #failed(cause: unknown): void {
     this.#setTrouble({ code: 'seeds-failing', detail: messageOf(cause) })
     const now = performance.now()
-    if (now < this.#nextReport.at) return
-    this.#nextReport = { at: now + this.#nextReport.gap, gap: this.#nextReport.gap * 2 }
+    if (now < this.#nextReportAt) return
+    this.#nextReportAt = now + this.#reportBackoff.next()
     const message = `the seed function failed: ${messageOf(cause)}`
     const error = new HearsayError('ERR_HEARSAY_SEED', message, { cause })
     this.#host.failed({ seed: 'seeds()', error })
@@ -235,8 +238,8 @@ export class Joining {
   /** Milliseconds until the next regular call of the function. */
   #pause(): number {
     const size = this.#host.size() ?? 1
-    if (size === 1) return this.#alonePause
-    this.#alonePause = ALONE_INTERVAL_MIN_MS
+    if (size === 1) return this.#aloneBackoff.delayMs
+    this.#aloneBackoff.reset()
     return Math.max(DISCOVERY_INTERVAL_MS, size * INTERVAL_PER_MEMBER_MS) * (0.9 + Math.random() / 5)
   }
 
@@ -257,7 +260,7 @@ export class Joining {
       this.#answered < this.#calls && performance.now() < this.#calledAt + DISCOVERY_TIMEOUT_MS
     // This throws only if the cluster stops meanwhile.
     if (!isUnderWay) await this.discover(seeds).catch(() => {})
-    if (size === 1) this.#alonePause = Math.min(this.#alonePause * 2, ALONE_INTERVAL_MAX_MS)
+    if (size === 1) this.#aloneBackoff.next()
     this.#due = Number.POSITIVE_INFINITY
     if (this.#seedFunction !== undefined) this.#schedule(this.#pause())
   }

@@ -1,6 +1,7 @@
 import type { MemberEvent } from '../addon/packed.js'
 import { DEFAULT_TIMEOUT_MS } from '../addon/pending.js'
 import { linkedTo, offAbort, onAbort } from '../common/abort.js'
+import { Backoff } from '../common/backoff.js'
 import { boolean, object, oneOf } from '../common/check.js'
 import { AbortError, attempt, fromNative, HearsayError } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
@@ -88,6 +89,7 @@ interface Candidate {
   /** Current backoff after timeouts, and when it expires. 0 while the member answers. */
   backoffMs: number
   backoffUntil: number
+  readonly backoff: Backoff
 }
 
 /** A request that needs a member. */
@@ -177,6 +179,7 @@ export class LoadBalancer {
           const remainingMs = Math.max(1, Math.ceil(deadline - performance.now()))
           const answer = await this.#attempt(member.name, remainingMs, signal, idempotent, send)
           member.backoffMs = 0
+          member.backoff.reset()
           return answer
         } catch (thrown) {
           if (thrown instanceof AbortError) throw thrown
@@ -270,6 +273,7 @@ export class LoadBalancer {
           growth: 1,
           backoffMs: 0,
           backoffUntil: 0,
+          backoff: new Backoff(...TIMEOUT_BACKOFF_MS),
         }
         candidate.near = memberZone === zone
         return candidate
@@ -398,10 +402,8 @@ export class LoadBalancer {
 
 function backOff(member: Candidate): void {
   const now = performance.now()
-  const [least, most] = TIMEOUT_BACKOFF_MS
   // Requests that time out together count as one failure.
-  if (member.backoffMs === 0 || member.backoffUntil <= now)
-    member.backoffMs = Math.min(member.backoffMs * 2 || least, most)
+  if (member.backoffMs === 0 || member.backoffUntil <= now) member.backoffMs = member.backoff.next()
   member.backoffUntil = now + member.backoffMs
 }
 

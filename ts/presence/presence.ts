@@ -1,5 +1,6 @@
 import { untilReady } from '../any-cluster.js'
 import type { Clock } from '../cache/clock.js'
+import { Backoff } from '../common/backoff.js'
 import { argument, callable } from '../common/check.js'
 import { attempt, codeOf, throwLater } from '../common/errors.js'
 import type { Member } from '../common/member.js'
@@ -348,7 +349,7 @@ export class ClusterPresence<M> implements Presence<M> {
   }
 
   async #untilAnswered(name: string, question: Question): Promise<void> {
-    let retryMs = BATCH_INTERVAL_MS
+    const backoff = new Backoff(BATCH_INTERVAL_MS, RETRY_DELAY_MAX_MS)
     while (this.#questions.get(name) === question) {
       question.since = new Set()
       question.isOutdated = false
@@ -358,8 +359,7 @@ export class ClusterPresence<M> implements Presence<M> {
       } catch (error) {
         if (codeOf(error) === 'ERR_HEARSAY_STOPPED') break
         // It was late or busy.
-        await this.#clock.pause(retryMs)
-        retryMs = Math.min(2 * retryMs, RETRY_DELAY_MAX_MS)
+        await this.#clock.pause(backoff.next())
         if (this.#lives(name) !== question.run && this.#questions.get(name) === question)
           this.#questions.delete(name)
       }
