@@ -1,10 +1,9 @@
 import type { EventEmitter } from 'node:events'
 import { types } from 'node:util'
-import { natives } from './addon/natives.js'
 import type { Cluster } from './cluster.js'
 import { show } from './common/check.js'
 import { codeOf, HearsayError, messageOf } from './common/errors.js'
-import { perProcess } from './common/per-process.js'
+import { internalsOf } from './internals.js'
 import type { ClusterEvents } from './members/events.js'
 import type { State } from './state/state.js'
 
@@ -42,30 +41,28 @@ export async function untilReady(cluster: Pick<Cluster, 'ready'>): Promise<void>
 
 /** Maximum wait of {@link untilWhole}. A member that is still incomplete then, because its store is too small, serves what it has. */
 const SYNC_TIMEOUT_MS = 30_000
-/** The waits of {@link untilWhole}; null once they are over. */
-const wholes = perProcess('sync waits', () => new WeakMap<object, Promise<void> | null>())
 
 /**
  * @internal While a member joins, values that it does not have yet would look as if they had been deleted. Returns a promise that resolves
  * when the member is ready, or undefined if there is nothing to wait for.
  */
 export function untilWhole(cluster: AnyCluster): Promise<void> | undefined {
-  const known = wholes.get(cluster)
-  if (known !== undefined) return known ?? undefined
+  const internals = internalsOf(cluster)
+  if (internals.syncWait !== undefined) return internals.syncWait ?? undefined
   // Every cluster has these, though the type does not ask for them.
-  const whole = cluster as Cluster
+  const full = cluster as Cluster
   try {
-    const { size } = whole
-    if (natives.get(cluster)?.isReady()) {
+    const { size } = full
+    if (internals.native?.isReady()) {
       // A member that is alone may still join others.
-      if (size > 1) wholes.set(cluster, null)
+      if (size > 1) internals.syncWait = null
       return undefined
     }
   } catch {
     // It has ended, as the caller will notice.
     return undefined
   }
-  const wait = whole
+  internals.syncWait = full
     .ready({ timeoutMs: SYNC_TIMEOUT_MS })
     .catch((error) => {
       if (codeOf(error) !== 'ERR_HEARSAY_TIMEOUT') return
@@ -74,9 +71,10 @@ export function untilWhole(cluster: AnyCluster): Promise<void> | undefined {
         'HearsayWarning',
       )
     })
-    .then(() => void wholes.set(cluster, null))
-  wholes.set(cluster, wait)
-  return wait
+    .then(() => {
+      internals.syncWait = null
+    })
+  return internals.syncWait
 }
 
 /** Returns the cluster. Throws `ERR_HEARSAY_ARGUMENT` if it is none, for example because `Cluster.start` was not awaited. */

@@ -11,7 +11,8 @@ import { callAddon, codeOf, HearsayError, messageOf, throwIfAborted } from './co
 import type { NoSchema, SchemaShape } from './common/schema.js'
 import { performance, sleep } from './common/timers.js'
 import { checkWait } from './common/wait.js'
-import { type WriteBuffer, writeBuffersOf } from './common/write-buffers.js'
+import { writeBuffersOf } from './common/write-buffers.js'
+import type { WriteBuffer } from './internals.js'
 import type { NativeCluster } from './native.js'
 import type { ClusterOptions } from './options/options.js'
 

@@ -279,7 +279,7 @@ test('loops over events and changes end when their time is over', async (t) => {
 
 test.serial('a slow loop over events is told once what it has missed', async (t) => {
   const emitter = new EventEmitter<ClusterEvents>()
-  const announcer = new Announcer(emitter, new Log({}, {}, { name: 'a', cluster: '' }))
+  const announcer = new Announcer(emitter, new Log({}, { name: 'a', cluster: '' }))
   announcer.release()
   const lags: Lagged[] = []
   emitter.on('lagged', (lagged) => lags.push(lagged))

@@ -39,6 +39,9 @@ const FOLDERS = [
   'cli',
 ]
 
+/** Any directory may import this file, so it must load no code from above `common`. */
+const INTERNALS = 'internals.ts'
+
 /** What a file imports of `ts/`, by path below `ts/`. */
 function imports({ name, text }: { name: string; text: string }): { from: string; typeOnly: boolean }[] {
   const found = text.matchAll(
@@ -65,6 +68,12 @@ test('no source imports an entry point of the package', (t) => {
   }
 })
 
+test('internals.ts imports only types from the directories above common', (t) => {
+  const imported = sources.filter(({ name }) => name === INTERNALS).flatMap(imports)
+  t.not(imported.length, 0)
+  for (const { from, typeOnly } of imported) t.true(typeOnly || from.startsWith('common/'), from)
+})
+
 test('folders import one way too', (t) => {
   // `native.ts` finds the package from its own place, and is otherwise a part of `addon`.
   const placeOf = (name: string): number =>
@@ -72,7 +81,7 @@ test('folders import one way too', (t) => {
   for (const source of sources) {
     t.true(placeOf(source.name) >= 0, `${source.name} is in an unknown folder`)
     for (const { from } of imports(source)) {
-      if (from.startsWith('..')) continue
+      if (from.startsWith('..') || from === INTERNALS) continue
       t.true(placeOf(from) <= placeOf(source.name), `${source.name} imports ${from}`)
     }
   }

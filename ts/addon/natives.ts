@@ -1,24 +1,24 @@
 import { show } from '../common/check.js'
 import { attempt, HearsayError } from '../common/errors.js'
-import { perProcess } from '../common/per-process.js'
+import { findInternals } from '../internals.js'
 import type { NativeCluster } from '../native.js'
 
-/** The addon's object of each `Cluster` that has started and not ended. */
-export const natives: WeakMap<object, NativeCluster> = perProcess('natives', () => new WeakMap())
+/** The addon's handle of a cluster; undefined once it has stopped, and for any other value. */
+const findNative = (cluster: object): NativeCluster | undefined => findInternals(cluster)?.native
 
 /** Whether this cluster has started and not ended. */
 export function isRunning(cluster: object): boolean {
-  return natives.has(cluster)
+  return findNative(cluster) !== undefined
 }
 
 /** The live members of a cluster as the addon packs them: equal bytes mean equal members. Undefined unless the cluster runs. */
 export function packedMembers(cluster: object): Buffer | undefined {
-  return attempt(() => natives.get(cluster)?.members())
+  return attempt(() => findNative(cluster)?.members())
 }
 
 /** Runs synchronous writes that no quota may reject, such as the record of a logout. They still count towards the quota. */
 export function beyondQuota<T>(cluster: object, write: () => T): T {
-  return withoutQuotas(natives.get(cluster), write)
+  return withoutQuotas(findNative(cluster), write)
 }
 
 /** As {@link beyondQuota}, for a caller that has the addon's object. */
@@ -37,7 +37,7 @@ export async function keyBeyondQuota<T>(
   fullKey: string,
   write: () => Promise<T>,
 ): Promise<T> {
-  const native = natives.get(cluster)
+  const native = findNative(cluster)
   attempt(() => native?.waiveQuotaOf(fullKey, true))
   try {
     return await write()
@@ -51,12 +51,12 @@ export async function keyBeyondQuota<T>(
  * instead of a day (`S10`). Does nothing if the cluster has stopped.
  */
 export function shortenTombstones(cluster: object, namespace: string): void {
-  attempt(() => natives.get(cluster)?.shortenTombstones(namespace))
+  attempt(() => findNative(cluster)?.shortenTombstones(namespace))
 }
 
 /** The addon's object of a running cluster, for fault injection. Throws `ERR_HEARSAY_ARGUMENT` for anything else. */
 export function nativeOf(cluster: object): NativeCluster {
-  const native = natives.get(cluster)
+  const native = findNative(cluster)
   if (native === undefined)
     throw new HearsayError('ERR_HEARSAY_ARGUMENT', `not a running cluster: ${show(cluster)}`)
   return native

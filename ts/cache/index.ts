@@ -15,7 +15,7 @@ import { Clock } from './clock.js'
 import { nameOf } from './names.js'
 import type { Cache, CacheCluster, CacheOptions, Load } from './types.js'
 
-export type { CacheMetrics } from '../common/attached.js'
+export type { CacheMetrics } from '../common/cache-metrics.js'
 export type { FromJson } from '../common/json.js'
 export { type KeyvEntry, KeyvStore } from './keyv.js'
 export { type NextCacheParts, type NextEntry, type NextUseCacheHandler, nextUseCacheHandler } from './next.js'

@@ -3,7 +3,8 @@ import { isDeepStrictEqual } from 'node:util'
 import type { Cluster } from '../cluster.js'
 import { attempt, messageOf } from '../common/errors.js'
 import type { Logger } from '../common/log.js'
-import { type Keyring, keyringOf } from '../operation/operator/keyring.js'
+import { keyringOf } from '../internals.js'
+import type { Keyring } from '../operation/operator/keyring.js'
 import { isOpen, readKeys, writeKeys } from './keys-file.js'
 
 /** Delay before a failed write of the keys file is retried. */

@@ -1,14 +1,10 @@
-import { getOrMake } from './maps.js'
-import { perProcess } from './per-process.js'
-
-const counts = perProcess('dropped counts', () => new WeakMap<object, Record<string, number>>())
+import { internalsOf } from '../internals.js'
 
 /** @internal Adds to a cause in `metrics().dropped` of a cluster. Adding 0 creates the counter, so that alerts see its first increase. */
 export function countDropped(cluster: object, cause: string, more: number = 1): void {
-  const causes = getOrMake(counts, cluster, (): Record<string, number> => ({}))
+  const causes = internalsOf(cluster).dropped
   causes[cause] = (causes[cause] ?? 0) + more
 }
 
 /** @internal What the integrations of a cluster have dropped, by cause. */
-export const droppedBy = (cluster: object): Readonly<Record<string, number>> | undefined =>
-  counts.get(cluster)
+export const droppedBy = (cluster: object): Readonly<Record<string, number>> => internalsOf(cluster).dropped

@@ -1,6 +1,5 @@
 import { debuglog, format } from 'node:util'
 import { throwLater } from './errors.js'
-import { perProcess } from './per-process.js'
 import { plain } from './plain.js'
 import { epochMs, setImmediate } from './timers.js'
 
@@ -34,7 +33,6 @@ export interface LogLine {
 const debug = debuglog('hearsay')
 
 type Follower = (line: LogLine) => void
-const logs = perProcess('logs', () => new WeakMap<object, Log>())
 
 /** Writes the log of one cluster to the user's logger, to stderr if `NODE_DEBUG` asks for it, and to those who follow it over HTTP. */
 export class Log {
@@ -45,11 +43,10 @@ export class Log {
   readonly #followers = new Set<Follower>()
   #setWanted: (wanted: boolean) => void = () => {}
 
-  constructor(owner: object, logger: Logger | undefined, common: { name: string; cluster: string }) {
+  constructor(logger: Logger | undefined, common: { name: string; cluster: string }) {
     this.#logger = logger ?? {}
     this.#hasLogger = logger !== undefined
     this.#about = { cluster: common.cluster, self: common.name }
-    logs.set(owner, this)
   }
 
   /** Calls `setWanted` now, and whenever somebody begins to read the log or nobody does any more. */
@@ -137,12 +134,4 @@ export function withMessages(fields: object): object {
     return [name, value instanceof Error ? value.message : value]
   })
   return Object.fromEntries(shown)
-}
-
-/** The log of a cluster. */
-export const logOf = (cluster: object): Log | undefined => logs.get(cluster)
-
-/** Calls `follower` with each line that a cluster logs from now on, until the returned function is called. */
-export function followLog(cluster: object, follower: Follower): () => void {
-  return logs.get(cluster)?.follow(follower) ?? (() => {})
 }

@@ -15,9 +15,8 @@ export class Telemetry {
   readonly #name: () => string
 
   /** `name` returns the name of the member. */
-  constructor(cluster: object, name: () => string) {
+  constructor(name: () => string) {
     this.#name = name
-    telemetryOf.set(cluster, this)
   }
 
   /** Traces a call that sends no message of the user's. `space` is the name of its namespace, or empty. */

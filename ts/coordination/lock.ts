@@ -14,7 +14,6 @@ import {
   stoppedError,
   throwIfAborted,
 } from '../common/errors.js'
-import { perProcess } from '../common/per-process.js'
 import { honest } from '../common/signal.js'
 import { clearInterval, DELAY_MAX_MS, performance, setInterval, sleep } from '../common/timers.js'
 import { checkWait, type WaitOptions } from '../common/wait.js'
@@ -37,9 +36,6 @@ export const LEAD_SPACE = '\0lead'
 
 /** The space of the locks that `state.update` takes. The state key follows. */
 const UPDATE_SPACE = '\0update'
-
-/** The locks of each cluster in this process, for operators. */
-export const locksOf: WeakMap<object, Locks> = perProcess('cluster locks', () => new WeakMap())
 
 /** Options of `lock`. */
 export interface LockOptions extends WaitOptions {

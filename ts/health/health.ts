@@ -7,8 +7,8 @@ import { after, clearInterval, epochMs, performance, setInterval, type Timer } f
 import type { NativeCluster } from '../native.js'
 import type { Failures } from './failures.js'
 import { quotaRemedy, storeFilling } from './limits.js'
-import { probed } from './probes.js'
-import { type UnprotectedHandlers, unprotectedOf } from './unprotected.js'
+import { probed, unprotectedOf } from './probes.js'
+import type { UnprotectedHandlers } from './unprotected.js'
 
 /** What is wrong with the seed function. */
 export interface SeedTrouble {
@@ -385,6 +385,7 @@ export interface HealthHost {
 export class HealthWatch {
   readonly #host: HealthHost
   readonly #failures: Failures
+  readonly #cluster: object
   readonly #unprotected: UnprotectedHandlers
   readonly #timer: NodeJS.Timeout
   #soon: Timer | undefined
@@ -393,6 +394,7 @@ export class HealthWatch {
   constructor(cluster: object, failures: Failures, host: HealthHost) {
     this.#host = host
     this.#failures = failures
+    this.#cluster = cluster
     this.#unprotected = unprotectedOf(cluster)
     this.#unprotected.onChange = () => this.update()
     let due = performance.now() + POLL_INTERVAL_MS
@@ -415,7 +417,7 @@ export class HealthWatch {
   /** Throws if the member has ended by itself. */
   #evaluate(native: NativeCluster): Health {
     const { live, joined, findings } = readHealth(native.health())
-    const problems = [...findings, ...probed(native)].map(problem)
+    const problems = [...findings, ...probed(this.#cluster)].map(problem)
     const failure = this.#host.storageFailure()
     if (failure !== '') problems.push(ownProblem('storage-failing', failure))
     const seedTrouble = this.#host.seedTrouble()

@@ -1,22 +1,33 @@
-import { natives } from '../addon/natives.js'
 import type { Finding } from '../addon/reader.js'
-import { getOrMake } from '../common/maps.js'
-import { perProcess } from '../common/per-process.js'
-
-/** Returns the current problem of an integration, if it has one. */
-type Probe = () => Pick<Finding, 'code' | 'detail' | 'facts'> | undefined
-
-/** By the addon's object of a member. */
-const probes = perProcess('probes', () => new WeakMap<object, Probe[]>())
+import { internalsOf, type Probe } from '../internals.js'
+import { UnprotectedHandlers } from './unprotected.js'
 
 /** Lets an integration add a warning to the health of a running cluster. */
 export function addProbe(cluster: object, probe: Probe): void {
-  const native = natives.get(cluster)
-  if (native !== undefined) getOrMake(probes, native, () => []).push(probe)
+  const { native, healthProbes } = internalsOf(cluster)
+  if (native !== undefined) healthProbes.push(probe)
 }
 
 /** The current findings of a member's probes. */
-export function probed(native: object): Finding[] {
-  const found = (probes.get(native) ?? []).flatMap((probe) => probe() ?? [])
+export function probed(cluster: object): Finding[] {
+  const found = internalsOf(cluster).healthProbes.flatMap((probe) => probe() ?? [])
   return found.map((finding) => ({ ...finding, own: false, member: '', address: '' }))
+}
+
+/** The unprotected HTTP handlers of a cluster. */
+export function unprotectedOf(cluster: object): UnprotectedHandlers {
+  const internals = internalsOf(cluster)
+  internals.unprotectedHandlers ??= new UnprotectedHandlers()
+  return internals.unprotectedHandlers
+}
+
+/** Reports an unprotected HTTP handler in `health()` until the returned function is called. */
+export function reportUnprotected(cluster: object, unset: string | undefined): () => void {
+  const known = unprotectedOf(cluster)
+  const handler = { unset }
+  known.all.add(handler)
+  known.onChange()
+  return () => {
+    if (known.all.delete(handler)) known.onChange()
+  }
 }

@@ -1,6 +1,3 @@
-import { getOrMake } from '../common/maps.js'
-import { perProcess } from '../common/per-process.js'
-
 /** The HTTP handlers of one cluster that authenticate no caller. */
 export class UnprotectedHandlers {
   /** `unset` is the option that the program names although it is undefined. */
@@ -14,22 +11,5 @@ export class UnprotectedHandlers {
     return unset === undefined
       ? 'an HTTP handler has neither `token` nor `authorize`'
       : `\`${unset}\` of an HTTP handler is undefined`
-  }
-}
-
-const handlers = perProcess('unprotected handlers', () => new WeakMap<object, UnprotectedHandlers>())
-
-/** The unprotected HTTP handlers of a cluster. */
-export const unprotectedOf = (cluster: object): UnprotectedHandlers =>
-  getOrMake(handlers, cluster, () => new UnprotectedHandlers())
-
-/** Reports an unprotected HTTP handler in `health()` until the returned function is called. */
-export function reportUnprotected(cluster: object, unset: string | undefined): () => void {
-  const known = unprotectedOf(cluster)
-  const handler = { unset }
-  known.all.add(handler)
-  known.onChange()
-  return () => {
-    if (known.all.delete(handler)) known.onChange()
   }
 }

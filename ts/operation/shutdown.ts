@@ -1,9 +1,9 @@
 import type { Server as HttpServer, IncomingMessage, ServerResponse } from 'node:http'
 import { Server as NetServer } from 'node:net'
 import { type Check, integer, object, wrong } from '../common/check.js'
-import { perProcess } from '../common/per-process.js'
 import { after, clearInterval, setInterval, sleep } from '../common/timers.js'
 import type { Health } from '../health/health.js'
+import { internalsOf } from '../internals.js'
 import { cutOff, endedHttp } from './connections.js'
 import type { Operated } from './operated.js'
 
@@ -50,12 +50,9 @@ const WEBSOCKET_CLOSE_TIMEOUT_MS = 1_000
 /** How often the idle connections of a closed server are dropped. */
 const IDLE_SWEEP_INTERVAL_MS = 100
 
-/** The shutdowns that have begun, by cluster. */
-const shutdowns = perProcess('shutdowns', () => new WeakMap<object, Promise<void>>())
-
 /** Sets `ready` to false once the shutdown has begun, so that load balancers send no more requests to this member. */
 export function withShutdownReadiness(cluster: object, health: Health): Health {
-  return shutdowns.has(cluster) ? { ...health, ready: false } : health
+  return internalsOf(cluster).shutdown === undefined ? health : { ...health, ready: false }
 }
 
 /** Ends each connection with its next answer, so that no request is on its way when the server is closed. */
@@ -136,9 +133,7 @@ export function shutDown(cluster: Operated, options: ShutdownOptions): Promise<v
     await Promise.all([closing, ...http.map((closable) => close(closable, timeoutMs, goodbye))])
     await cluster.leave()
   }
-  const known = shutdowns.get(cluster)
-  if (known !== undefined) return known
-  const ended = end()
-  shutdowns.set(cluster, ended)
-  return ended
+  const internals = internalsOf(cluster)
+  internals.shutdown ??= end()
+  return internals.shutdown
 }

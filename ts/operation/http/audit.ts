@@ -1,6 +1,7 @@
 import type { IncomingMessage } from 'node:http'
-import { type Log, logOf } from '../../common/log.js'
+import type { Log } from '../../common/log.js'
 import { performance } from '../../common/timers.js'
+import { internalsOf } from '../../internals.js'
 import { describeError } from './reply.js'
 
 /** Lines that unauthenticated callers can cause are written at most this often, per message. */
@@ -25,7 +26,7 @@ export class Audit {
   #hasWarnedOfResult = false
 
   constructor(cluster: object) {
-    this.#log = logOf(cluster)
+    this.#log = internalsOf(cluster).log
   }
 
   /**

@@ -1,6 +1,7 @@
 import { attempt } from '../../common/errors.js'
-import { followLog, type LogLine } from '../../common/log.js'
+import type { LogLine } from '../../common/log.js'
 import { clearInterval, epochMs, performance, setInterval } from '../../common/timers.js'
+import { internalsOf } from '../../internals.js'
 import type { ClusterEvent } from '../../members/events.js'
 import type { Operated } from '../operated.js'
 import { queryAll } from '../operator/ask.js'
@@ -50,7 +51,7 @@ export class Feed {
 
   /** Passes on these events of the cluster, and the lines of its log. Resolves when the events have ended. */
   async run(events: AsyncIterable<ClusterEvent>): Promise<void> {
-    const endLog = followLog(this.#cluster, (line) => {
+    const endLog = internalsOf(this.#cluster).log?.follow((line) => {
       this.#lines.push(line)
       if (this.#lines.length > LINES_MAX) this.#lines.shift()
       this.#send('log', line, ({ log }) => log)
@@ -60,7 +61,7 @@ export class Feed {
       // The view of other members may change as well, so the next sample asks them.
       if (event.type.startsWith('member')) this.#collectedAt = Number.NEGATIVE_INFINITY
     }
-    endLog()
+    endLog?.()
     await Promise.all(
       [...this.#clients].map(({ stream }) => {
         stream.send('end', {})

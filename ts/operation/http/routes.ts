@@ -3,7 +3,7 @@ import { attempt, HearsayError } from '../../common/errors.js'
 import type { Liveness } from '../../common/member.js'
 import { version } from '../../common/version.js'
 import type { WaitOptions } from '../../common/wait.js'
-import { locksOf } from '../../coordination/lock.js'
+import { internalsOf } from '../../internals.js'
 import type { SeedFailed } from '../../members/events.js'
 import type { Answer } from '../../messages/replies.js'
 import { OPERATOR_TOPIC } from '../../messages/topic.js'
@@ -127,7 +127,7 @@ function ring({ cluster, query, rest }: Call): object {
  * locks beside those of a cluster that this member has not found yet. The lock that it takes to find out is apart from all others.
  */
 async function locksReady({ cluster, query, rest }: Call): Promise<object> {
-  const held = await locksOf.get(cluster)?.acquire('\0ready', rest, { timeoutMs: timeoutOf(query) })
+  const held = await internalsOf(cluster).locks?.acquire('\0ready', rest, { timeoutMs: timeoutOf(query) })
   await held?.release()
   return { ready: true }
 }

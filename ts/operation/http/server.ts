@@ -3,8 +3,8 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { boolean, type Check, callable, integer, object, wrong } from '../../common/check.js'
 import { HearsayError, messageOf } from '../../common/errors.js'
-import { logOf } from '../../common/log.js'
-import { reportUnprotected } from '../../health/unprotected.js'
+import { reportUnprotected } from '../../health/probes.js'
+import { internalsOf } from '../../internals.js'
 import type { Operated } from '../operated.js'
 import { isLoopbackHost, isUnprotected } from './access.js'
 import { type HandlerOptions, HttpHandler, type RequestHandler } from './handler.js'
@@ -79,7 +79,7 @@ function warnOfShortTokens(cluster: Operated, options: HandlerOptions): void {
   for (const option of ['token', 'readToken'] as const) {
     if ((options[option]?.length ?? TOKEN_LENGTH_ADVISED) >= TOKEN_LENGTH_ADVISED) continue
     const message = `an HTTP token has fewer than ${TOKEN_LENGTH_ADVISED} characters`
-    logOf(cluster)?.advise({ option }, message, 'Generate one with: openssl rand -hex 16')
+    internalsOf(cluster).log?.advise({ option }, message, 'Generate one with: openssl rand -hex 16')
   }
 }
 

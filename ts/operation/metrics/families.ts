@@ -1,5 +1,5 @@
 import { GAUGES } from '../../addon/counters.js'
-import type { CacheMetrics } from '../../common/attached.js'
+import type { CacheMetrics } from '../../common/cache-metrics.js'
 import type { Metrics } from './metrics.js'
 
 /** One value of a metric, with its labels. */

@@ -1,5 +1,5 @@
 import type { Counters } from '../../addon/counters.js'
-import type { CacheMetrics } from '../../common/attached.js'
+import type { CacheMetrics } from '../../common/cache-metrics.js'
 import type { LockMetrics } from '../../coordination/observer.js'
 
 /** A snapshot of counters and gauges, grouped by component. All values are finite numbers. */

@@ -1,5 +1,3 @@
-import { HearsayError } from '../../common/errors.js'
-import { perProcess } from '../../common/per-process.js'
 import { performance } from '../../common/timers.js'
 
 /** Default of `broadcastRetentionMs`. */
@@ -41,14 +39,4 @@ export class Keyring {
   get needsProof(): boolean {
     return performance.now() < this.#needsProofUntil
   }
-}
-
-/** The keys of each `Cluster`. */
-export const keyrings: WeakMap<object, Keyring> = perProcess('keyrings', () => new WeakMap())
-
-/** The keys of a cluster. */
-export function keyringOf(cluster: object): Keyring {
-  const keyring = keyrings.get(cluster)
-  if (keyring === undefined) throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'not a running cluster')
-  return keyring
 }

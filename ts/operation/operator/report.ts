@@ -1,5 +1,6 @@
 import { version } from '../../common/version.js'
-import { type HeldLock, locksOf } from '../../coordination/lock.js'
+import type { HeldLock } from '../../coordination/lock.js'
+import { internalsOf } from '../../internals.js'
 import type { Operated } from '../operated.js'
 
 /** In clusters with up to this many living members a report lists them. In larger ones it only lists those that are suspect or dead. */
@@ -33,7 +34,7 @@ export interface Report {
 
 /** Lists the locks that this member holds, `max` of them at most. */
 export function heldLocks(cluster: Operated, max: number): HeldLocks {
-  return locksOf.get(cluster)?.list(max) ?? { held: [], more: 0 }
+  return internalsOf(cluster).locks?.list(max) ?? { held: [], more: 0 }
 }
 
 /** The report of this member. */

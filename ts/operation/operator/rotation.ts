@@ -1,9 +1,9 @@
 import { HearsayError } from '../../common/errors.js'
+import { keyringOf } from '../../internals.js'
 import { OPERATOR_TOPIC } from '../../messages/topic.js'
 import type { Operated } from '../operated.js'
 import { lostMembers, queryAll } from './ask.js'
 import { installProof, keyId } from './key-id.js'
-import { keyringOf } from './keyring.js'
 import { installKey } from './serve.js'
 import type { Request } from './shapes.js'
 

@@ -1,10 +1,10 @@
 import { timingSafeEqual } from 'node:crypto'
 import { attempt, HearsayError } from '../../common/errors.js'
 import { countMalformed } from '../../common/malformed.js'
+import { keyringOf } from '../../internals.js'
 import { keys } from '../../options/check.js'
 import type { Operated } from '../operated.js'
 import { installProof, keyId } from './key-id.js'
-import { keyringOf } from './keyring.js'
 import { heldLocks, report } from './report.js'
 import { type Answers, isRequest } from './shapes.js'
 
