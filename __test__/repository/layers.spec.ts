@@ -14,6 +14,7 @@ const CALLERS = [
   'cli/doctor.ts',
   'cluster.ts',
   'coordination/ring.ts',
+  'lifecycle.ts',
   'tools/merkle.ts',
   'tools/phi.ts',
   'tools/simulate.ts',

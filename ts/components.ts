@@ -1,0 +1,229 @@
+import type { EventEmitter } from 'node:events'
+import { PendingCalls } from './addon/pending.js'
+import { attachedTo } from './common/attached.js'
+import { stoppedError } from './common/errors.js'
+import { Log } from './common/log.js'
+import { countMalformed } from './common/malformed.js'
+import type { Member, MemberFilter } from './common/member.js'
+import { Telemetry, telemetryOf } from './common/telemetry.js'
+import { outsideTrace } from './common/untraced.js'
+import type { WaitOptions } from './common/wait.js'
+import { Claiming } from './coordination/claim-host.js'
+import { type Leading, type LeadOptions, lead } from './coordination/lead.js'
+import { type Held, Locks } from './coordination/lock.js'
+import { LockObserver } from './coordination/observer.js'
+import { Rings } from './coordination/ring.js'
+import { type FailureKind, Failures } from './health/failures.js'
+import { type Health, HealthWatch } from './health/health.js'
+import { internalsOf } from './internals.js'
+import { Announcer } from './members/announcer.js'
+import type { ClusterEvents } from './members/events.js'
+import { Joining } from './members/joining.js'
+import { Observers } from './members/observers.js'
+import { SYNCED, Waiters } from './members/ready.js'
+import { MessageRouter } from './messages/router.js'
+import { Namespaces } from './namespace.js'
+import type { NativeCluster } from './native.js'
+import type { Metrics } from './operation/metrics/metrics.js'
+import { snapshot } from './operation/metrics/snapshot.js'
+import { Keyring } from './operation/operator/keyring.js'
+import { type CheckedOptions, openAddress } from './options/check.js'
+import { Durability } from './state/durability.js'
+import { Rounds } from './state/round.js'
+import { Updates } from './state/update.js'
+import { Watchers } from './state/watchers.js'
+
+/** The stages of a member's life. A graceful exit passes through `leaving`, an abrupt one through `stopping`. */
+export type Phase = 'starting' | 'running' | 'leaving' | 'stopping' | 'stopped'
+
+/** What the components need of the member's lifecycle. */
+export interface ComponentHost {
+  readonly phase: Phase
+  /** The addon's handle, whatever the phase. */
+  readonly native: NativeCluster
+  /** Why the member stopped; undefined while it runs. */
+  readonly stopReason: Error | undefined
+  /** Why writes to disk currently fail; empty if they succeed. */
+  readonly storageFailure: string
+  /** Returns the addon's handle. Throws `ERR_HEARSAY_STOPPED` unless the member is running or leaving. */
+  running(): NativeCluster
+  /** Calls the addon, and converts its errors to `HearsayError`s. Throws as {@link running}. */
+  call<T>(call: (native: NativeCluster) => T): T
+  /** Calls the addon. Returns `fallback` where {@link call} would throw. */
+  callOr<T, F = T>(fallback: F, call: (native: NativeCluster) => T): T | F
+}
+
+/** The public methods of a cluster that the components call. */
+export interface ClusterFacade extends EventEmitter<ClusterEvents> {
+  readonly self: Member
+  member(name: string): Member | undefined
+  members(filter?: MemberFilter): Member[]
+  health(): Health
+  ready(options?: WaitOptions): Promise<void>
+}
+
+/** Creates the components of one member and connects them. They use the addon only through `host`. */
+export class Components {
+  readonly announcer: Announcer
+  readonly claiming: Claiming
+  readonly durability: Durability
+  readonly health: HealthWatch
+  readonly joining: Joining
+  readonly lockObserver: LockObserver
+  readonly locks: Locks
+  readonly log: Log
+  readonly namespaces: Namespaces
+  readonly observers: Observers
+  readonly pending: PendingCalls
+  readonly rings: Rings
+  readonly router: MessageRouter
+  readonly telemetry: Telemetry
+  readonly waiters: Waiters
+  readonly watchers: Watchers = new Watchers()
+
+  readonly #cluster: ClusterFacade
+  readonly #host: ComponentHost
+  readonly #failures = new Failures()
+
+  constructor(cluster: ClusterFacade, options: CheckedOptions, host: ComponentHost) {
+    this.#cluster = cluster
+    this.#host = host
+    const { name, codec } = options
+    const native = () => host.running()
+    const failed = (error: Error) => this.announcer.report(error)
+
+    this.log = new Log(options.logger, { cluster: options.cluster, name })
+    this.telemetry = new Telemetry(() => name)
+    this.announcer = new Announcer(cluster, this.log)
+    this.pending = new PendingCalls(native)
+    const { pending, telemetry } = this
+
+    this.observers = new Observers(native)
+    this.joining = new Joining({
+      begin: (seeds, retained) => host.call((addon) => addon.join(seeds, retained)),
+      check: () => {
+        if (host.phase !== 'running') throw stoppedError(host.stopReason)
+      },
+      size: () => (host.phase === 'running' ? host.callOr(undefined, (addon) => addon.living()) : undefined),
+      failed: (failure) => this.announcer.publish([{ type: 'seedFailed', ...failure }]),
+      troubled: () => this.health.update(),
+      joinTimeoutMs: options.joinTimeoutMs,
+      seeds: Array.isArray(options.seeds) ? options.seeds : [],
+    })
+    this.waiters = new Waiters({
+      size: () => host.callOr(0, (addon) => addon.living()),
+      ready: () => host.callOr(false, (addon) => addon.isReady()),
+      synced: () => host.callOr(true, (addon) => addon.mayLock()),
+      hindrances: () => cluster.health().reasons,
+    })
+
+    this.lockObserver = new LockObserver({
+      telemetry,
+      log: (...line) => this.log.write(...line),
+      held: () => this.locks.list(Number.POSITIVE_INFINITY).held,
+    })
+    this.locks = new Locks({
+      observer: this.lockObserver,
+      native,
+      name: () => name,
+      isWhole: () => this.waiters.reached(SYNCED),
+      synced: (timeoutMs, signal) => this.waiters.until({ ...SYNCED, timeoutMs, signal }),
+    })
+
+    this.router = new MessageRouter({
+      native,
+      name,
+      codec,
+      pending,
+      telemetry,
+      failed,
+      undecodable: () => countMalformed(cluster),
+      responderFailed: (topic, error) => this.#recordFailure('responder', { topic }, error),
+    })
+    this.durability = new Durability({ native, name, pending })
+    const stateHost = {
+      native,
+      codec,
+      watchers: this.watchers,
+      lagged: (count: number) => this.announcer.lagged('watch', count),
+      failed,
+      durability: this.durability,
+      updates: new Updates(new Rounds({ native, locks: this.locks })),
+      telemetry,
+      requestOf: (lock: unknown) => this.locks.requestOf(lock),
+    }
+    this.namespaces = new Namespaces(stateHost, this.router, {
+      claim: (...claim) => this.claiming.claim(...claim),
+      lock: (...wanted) => this.locks.lock(...wanted),
+      lead: (...task) => this.lead(...task),
+      members: cluster,
+    })
+
+    this.rings = new Rings(() => cluster.members(), failed)
+    this.claiming = new Claiming({
+      name,
+      native,
+      ring: () => this.rings.open(),
+      namespace: this.namespaces.reserved('claims'),
+      ready: (timeoutMs, signal) => cluster.ready({ timeoutMs, signal }),
+    })
+    this.health = new HealthWatch(cluster, this.#failures, {
+      native: () => (host.phase === 'running' ? host.native : undefined),
+      phase: () => host.phase,
+      storageFailure: () => host.storageFailure,
+      seedTrouble: () => this.joining.trouble(),
+      openAddress: () => openAddress(options, host.native, true),
+      began: (problem) => this.announcer.publish([{ type: 'problem', problem }]),
+      ended: (problem) => this.announcer.publish([{ type: 'problemEnded', problem }]),
+    })
+
+    const internals = internalsOf(cluster)
+    internals.native = host.native
+    internals.log = this.log
+    internals.telemetry = telemetry
+    telemetryOf.set(cluster, telemetry)
+    internals.locks = this.locks
+    internals.keyring = new Keyring(options.keys, (keys) => host.call((addon) => addon.setKeys([...keys])))
+    internals.valueBytesMax = options.limits?.valueBytesMax
+  }
+
+  /** Joins a leader election. `space` is the name of a namespace, or empty for the cluster itself. */
+  lead(space: string, name: string, work: (held: Held) => unknown, options?: LeadOptions): Leading {
+    this.#host.running()
+    const failed = (task: string, error: unknown) => this.#recordFailure('leader', { task }, error)
+    const self = () => this.#cluster.self
+    const host = { locks: this.locks, leaders: this.namespaces.leaders, self, failed }
+    return outsideTrace(() => lead(host, space, name, work, options))
+  }
+
+  /** Collects the metrics of the addon and of all components. */
+  metrics(): Metrics {
+    return snapshot(this.#cluster, this.#host.native, this.telemetry, {
+      ownDelivered: this.router.transport.ownDelivered,
+      failures: this.#failures.byName(),
+      malformed: this.namespaces.malformed(),
+      ...this.lockObserver.metrics(),
+    })
+  }
+
+  /** Rejects pending calls, finishes iterators and closes caches. Idempotent. */
+  close(): void {
+    this.waiters.end(stoppedError(this.#host.stopReason))
+    this.joining.end()
+    this.locks.end(stoppedError(this.#host.stopReason))
+    this.announcer.end()
+    this.watchers.end()
+    this.pending.end()
+    this.router.end()
+    this.rings.end()
+    this.health.end()
+    for (const cache of attachedTo(this.#cluster)) cache.close()
+  }
+
+  /** Counts and logs an error thrown by a leader task or a responder. */
+  #recordFailure(kind: FailureKind, named: { task: string } | { topic: string }, error: unknown): void {
+    this.#failures.record(kind, Object.values(named)[0] ?? '', error)
+    this.health.checkSoon()
+    this.log.write('warn', { ...named, error }, `a ${kind} failed`)
+  }
+}

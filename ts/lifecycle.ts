@@ -1,0 +1,353 @@
+import { closeSync } from 'node:fs'
+import { drain } from './addon/drain.js'
+import { MemberEvent, type NativeEvent, readMember } from './addon/packed.js'
+import { offAbort, onAbort } from './common/abort.js'
+import { handOversOf } from './common/attached.js'
+import {
+  AbortError,
+  attempt,
+  callAddon,
+  type Deferred,
+  deferred,
+  HearsayError,
+  stoppedError,
+} from './common/errors.js'
+import type { Member } from './common/member.js'
+import { setImmediate } from './common/timers.js'
+import { outsideTrace } from './common/untraced.js'
+import { type ClusterFacade, type ComponentHost, Components, type Phase } from './components.js'
+import { warnOfReadableStore } from './health/store-mode.js'
+import { internalsOf } from './internals.js'
+import type { Published } from './members/announcer.js'
+import { toClusterEvent } from './members/events.js'
+import { fatalErrorOf, Lifetime } from './members/lifetime.js'
+import { logEvent } from './members/log-records.js'
+import { PortSharing } from './members/port-sharing.js'
+import { READS_STREAMS } from './messages/transport.js'
+import { binding, type NativeCluster } from './native.js'
+import type { Metrics } from './operation/metrics/metrics.js'
+import type { Operated } from './operation/operated.js'
+import { serveOperators } from './operation/operator/attach.js'
+import { type CheckedOptions, nativeOptions, OPEN, openAddress, startFailure } from './options/check.js'
+import { warnOfMistakes } from './options/mistakes.js'
+
+/** Starts and stops one member, and dispatches the addon's events to its components in between. */
+export class Lifecycle implements ComponentHost {
+  readonly native: NativeCluster
+  readonly components: Components
+
+  readonly #cluster: ClusterFacade & Operated
+  readonly #options: CheckedOptions
+  readonly #lifetime: Lifetime
+  readonly #portSharing = new PortSharing()
+  readonly #stopped = deferred<void>()
+  #phase: Phase = 'starting'
+  #stopReason: Error | undefined
+  #storageFailure = ''
+  /** The step that `start` is waiting for. A stop rejects it. */
+  #starting: Deferred<void> | undefined
+  /** The join through the option `seeds`; undefined if that is empty or a function. */
+  #firstJoin: Promise<void> | undefined
+  /**
+   * The first phase of `leave`, which all its calls share. Settles when caches and rate limits have been handed over to other members, and functions that hold locks have returned.
+   */
+  #handingOver: Promise<unknown> | undefined
+  #self: Member | undefined
+  #lastMetrics: Metrics | undefined
+
+  /** Starts the addon's driver thread. Call {@link start} next. */
+  constructor(cluster: ClusterFacade & Operated, options: CheckedOptions) {
+    this.#cluster = cluster
+    this.#options = options
+    const native = { ...nativeOptions(options), readsStreams: READS_STREAMS }
+    this.native = callAddon(binding(), (addon) =>
+      addon.NativeCluster.start(native, () => outsideTrace(this.#drainEvents)),
+    )
+    this.#lifetime = new Lifetime(Boolean(options.storage), () => this.#finish(stoppedError()))
+    this.components = new Components(cluster, options, this)
+  }
+
+  get phase(): Phase {
+    return this.#phase
+  }
+
+  get stopReason(): Error | undefined {
+    return this.#stopReason
+  }
+
+  get storageFailure(): string {
+    return this.#storageFailure
+  }
+
+  /** Resolves when the member has stopped and has freed its sockets and files. */
+  get stopped(): Promise<void> {
+    return this.#stopped.promise
+  }
+
+  /** The timer that keeps the process alive while the member runs. */
+  get keepAlive(): NodeJS.Timeout {
+    return this.#lifetime.keepAlive
+  }
+
+  /** Whether the addon accepts calls. It still does while the member leaves, so that responders can finish. */
+  get #isActive(): boolean {
+    return this.#phase === 'running' || this.#phase === 'leaving'
+  }
+
+  get #isStopping(): boolean {
+    return this.#phase === 'stopping' || this.#phase === 'stopped'
+  }
+
+  running(): NativeCluster {
+    if (!this.#isActive) throw stoppedError(this.#stopReason)
+    return this.native
+  }
+
+  call<T>(call: (native: NativeCluster) => T): T {
+    return callAddon(this.running(), call)
+  }
+
+  callOr<T, F = T>(fallback: F, call: (native: NativeCluster) => T): T | F {
+    if (!this.#isActive) return fallback
+    return attempt(() => call(this.native)) ?? fallback
+  }
+
+  /** This member; after it has stopped, as it was last seen. */
+  self(): Member {
+    // The driver may have exited before its `stopped` event has arrived.
+    this.#self = readMember(this.callOr(null, (native) => native.me())) ?? this.#self
+    if (this.#self === undefined) throw stoppedError(this.#stopReason)
+    return this.#self
+  }
+
+  /** The current metrics; after the member has stopped, the last ones. */
+  metrics(): Metrics {
+    if (this.#isActive) return this.components.metrics()
+    if (this.#lastMetrics === undefined) throw stoppedError(this.#stopReason)
+    return { ...structuredClone(this.#lastMetrics), ...this.components.lockObserver.metrics() }
+  }
+
+  /** Waits for the driver to start, then for the first join. */
+  async start(): Promise<void> {
+    const { signal, seeds, bind, joinTimeoutMs } = this.#options
+    const { health, joining, log, waiters } = this.components
+    const started = deferred<void>()
+    this.#starting = started
+    onAbort(signal, this.#abort)
+    try {
+      await started.promise
+      this.#throwIfStopped()
+      await this.#portSharing.settle(waiters, joinTimeoutMs)
+      this.#throwIfStopped()
+      this.#serve()
+      log.onWanted((wanted) => this.callOr(undefined, (native) => native.setNotes(wanted)))
+      const joined = deferred<void>()
+      this.#starting = joined
+      if (openAddress(this.#options, this.native, false)) log.write('warn', { bind }, OPEN)
+      warnOfMistakes(this.#options, log)
+      warnOfReadableStore(this.#options.storage?.path, log)
+      health.update()
+      const join = typeof seeds === 'function' ? joining.discover(seeds) : this.#firstJoin
+      Promise.resolve(join).then(joined.resolve, joined.reject)
+      await joined.promise
+      this.#throwIfStopped()
+    } finally {
+      this.#starting = undefined
+    }
+    if (typeof seeds === 'function') joining.follow(seeds)
+    setImmediate(this.#deliverBuffered)
+  }
+
+  /** Leaves gracefully, and resolves when the member has stopped. `timeoutMs` limits each of the two phases. */
+  async leave(timeoutMs: number): Promise<void> {
+    const { claiming, joining, locks, waiters } = this.components
+    const handOvers = handOversOf(this.#cluster)
+    if (this.#phase === 'running' && (handOvers.length > 0 || locks.haveWork)) {
+      this.#handingOver ??= Promise.all([
+        locks.stepDown(stoppedError(), timeoutMs),
+        ...handOvers.map((handOver) => handOver(timeoutMs)),
+      ])
+      await this.#handingOver
+    }
+    if (this.#phase === 'running') {
+      this.#phase = 'leaving'
+      this.#saveLastValues()
+      this.#lifetime.expectStop(timeoutMs)
+      claiming.leave()
+      locks.end(stoppedError())
+      waiters.leave(stoppedError())
+      joining.end()
+      try {
+        this.native.leave(timeoutMs)
+      } catch {
+        this.native.stop()
+      }
+    }
+    await this.stopped
+  }
+
+  /** Stops the driver without notifying other members, and rejects all pending calls. */
+  stop(reason: Error): void {
+    if (this.#isStopping) return
+    if (this.#phase === 'running') this.#saveLastValues()
+    this.#phase = 'stopping'
+    this.components.locks.end(stoppedError(reason))
+    this.#lifetime.expectStop(0)
+    this.native.stop()
+    this.#rejectPending(reason)
+  }
+
+  /** Registers hearsay's own responders: for claims, and for operators who use the command line. */
+  #serve(): void {
+    const { claiming, log, router } = this.components
+    claiming.serve()
+    serveOperators(this.#cluster, router, (error) =>
+      log.write('warn', { error }, 'an operator request failed'),
+    )
+  }
+
+  #throwIfStopped(): void {
+    if (this.#phase !== 'running') throw this.#stopReason ?? stoppedError()
+  }
+
+  readonly #abort = (): void => {
+    this.stop(new AbortError(this.#options.signal?.reason))
+  }
+
+  /** Delivers what arrived during `start`, after its caller has had a turn of the event loop to add listeners and subscribers. */
+  readonly #deliverBuffered = (): void => {
+    const { announcer, router } = this.components
+    announcer.release()
+    const thrown: unknown[] = []
+    router.deliverBuffered(thrown)
+    announcer.publish([], thrown)
+  }
+
+  /** Handles the events and messages that the addon has queued. The addon calls it once per burst. */
+  readonly #drainEvents = (): void => {
+    const { events, more } = drain(this.native)
+    if (more) setImmediate(this.#drainEvents)
+    this.#dispatchBatch(events)
+    if (this.#isActive) this.components.router.transport.drain(this.native)
+  }
+
+  /** Updates the components first, then emits the public events, so that listeners see the result of the whole batch. */
+  #dispatchBatch(events: NativeEvent[]): void {
+    const { announcer, durability, log, pending, rings, router, waiters, watchers } = this.components
+    const isMuted = this.#isStopping
+    const batch: Published[] = []
+    const thrown: unknown[] = []
+    let failure: HearsayError | undefined
+    for (const event of events) {
+      // Fast path: this is the most frequent event, and only watchers need it.
+      if (event.type === 'changed') {
+        watchers.deliver(event.change)
+        continue
+      }
+      this.#dispatch(event)
+      failure = fatalErrorOf(event, this.#portSharing) ?? failure
+      if (isMuted) continue
+      router.handleEvent(event, thrown)
+      durability.handleEvent(event)
+      pending.handleEvent(event)
+      const published = event instanceof MemberEvent ? event : toClusterEvent(event)
+      if (published !== undefined) batch.push(published)
+    }
+    if (!isMuted) {
+      rings.follow(events, thrown)
+      announcer.publish(batch, thrown)
+    }
+    if (failure !== undefined) {
+      // During `start`, the caller gets the failure as a rejection instead.
+      if (this.#phase === 'running' && this.#starting === undefined) {
+        log.alarm(`the member has stopped: ${failure.message}`, 'Its calls throw ERR_HEARSAY_STOPPED.')
+      }
+      this.stop(failure)
+    }
+    if (events.some((event) => event.type === 'stopped')) this.#finish(stoppedError())
+    waiters.check()
+  }
+
+  /** Passes an event to the component that it concerns. */
+  #dispatch(event: NativeEvent) {
+    const { announcer, health, joining, locks, log, router } = this.components
+    switch (event.type) {
+      case 'lagged':
+        announcer.dropped('events', event.events)
+        announcer.dropped('watch', event.changes)
+        return announcer.dropped('broadcasts', event.messages)
+      case 'started':
+        return this.#handleStarted()
+      case 'startFailed':
+        return this.#finish(startFailure(event, this.#options))
+      case 'joinEnded':
+        return joining.ended()
+      case 'memberDied':
+      case 'memberLeft':
+        return joining.departed()
+      case 'lockGranted':
+      case 'lockLost':
+      case 'lockRefused':
+      case 'updateAdvanced':
+        return locks.deliver(event)
+      case 'adopt':
+        if (this.#isStopping) return closeSync(event.fd)
+        return router.transport.adopt(this.native, event.stream, event.fd)
+      case 'storage':
+        this.#storageFailure = event.failure
+        if (event.failure !== '') announcer.report(new HearsayError('ERR_HEARSAY_STORAGE', event.failure))
+        return health.update()
+      case 'problems':
+        return health.update()
+      default:
+        return logEvent(log, event, (address) => this.#isForeign(address))
+    }
+  }
+
+  #handleStarted(): void {
+    if (this.#phase === 'starting') {
+      this.#phase = 'running'
+      const { bind, seeds } = this.#options
+      // Record the port here rather than in `start`: a name conflict can follow in the same batch.
+      this.#portSharing.started(bind, this.native.localAddress())
+      // The join's timeout starts here, because opening the store and resolving names may take longer than it.
+      if (Array.isArray(seeds) && seeds.length > 0) this.#firstJoin = this.components.joining.wait()
+    }
+    this.#starting?.resolve()
+  }
+
+  /** Whether this member is running and no live member has this address. */
+  #isForeign(address: string): boolean {
+    return this.#phase === 'running' && !this.#cluster.members().some((member) => member.address === address)
+  }
+
+  /** Saves `self` and the metrics, which stay readable after the member has stopped. */
+  #saveLastValues(): void {
+    try {
+      this.#self = readMember(this.native.me()) ?? this.#self
+      this.#lastMetrics = { ...this.components.metrics(), healthy: 0 }
+    } catch {
+      // The driver has already exited, so keep the earlier values.
+    }
+  }
+
+  /** Rejects `start` and all other pending calls. The first reason becomes the cause of all later errors. */
+  #rejectPending(reason: Error): void {
+    this.#stopReason ??= reason
+    offAbort(this.#options.signal, this.#abort)
+    this.#starting?.reject(reason)
+    this.components.close()
+  }
+
+  /** Frees the timers and the addon's handle, once the driver has exited. */
+  #finish(reason: Error): void {
+    if (this.#phase === 'stopped') return
+    this.#phase = 'stopped'
+    this.#portSharing.stopped()
+    this.#rejectPending(reason)
+    this.#lifetime.release()
+    this.native.close()
+    internalsOf(this.#cluster).native = undefined
+    this.#stopped.resolve()
+  }
+}
