@@ -1,19 +1,20 @@
 import { codeOf } from '../common/errors.js'
 import type { Namespace } from '../namespace.js'
 
-/** The topic of the order to forget all values and to greet all members anew. */
+/** Topic of the command to clear the cache and repeat all handshakes. */
 export const ANEW_TOPIC = 'anew'
-/** How long a live member has to acknowledge that its process received the command. */
+/** Timeout for a live member to acknowledge that its process has received the command. */
 const SEND_TIMEOUT_MS = 5_000
 /**
- * A member that answers nothing for this long after it received the command is paused. Must exceed the pause after which a cache clears
- * itself.
+ * A member that stays silent for this long after receiving the command counts as paused. Must exceed the
+ * pause after which a cache clears itself.
  */
 const PAUSE_THRESHOLD_MS = 2_500
 
 /**
- * Finds the members whose event loops are blocked. They live and answer nothing, so a delete would never end. As they also give no values,
- * and forget them before they go on, the others can do without them until they greet again.
+ * Detects members whose event loop is blocked. Such a member stays alive but never answers, so an
+ * invalidation would wait for it forever. Skipping it until its next handshake is safe: it serves no values
+ * while blocked, and clears its cache when it resumes.
  */
 export class BlockedMembers {
   readonly #space: Namespace
@@ -31,12 +32,15 @@ export class BlockedMembers {
     return this.#blocked.has(name)
   }
 
-  /** Finds out whether the event loop of a member is blocked. For one that has left several questions unanswered, as it loses its values. */
+  /**
+   * Resolves with whether a member's event loop is blocked. The check clears that member's cache, so use it
+   * only after several timeouts.
+   */
   examine(name: string): Promise<boolean> {
     let isBlocked = this.#examined.get(name)
     if (isBlocked === undefined) {
       isBlocked = this.#isPaused(name).then((isPaused) => {
-        // It may have greeted this member meanwhile.
+        // `forget` may have been called during the check, for example after a handshake.
         if (this.#examined.get(name) !== isBlocked) return false
         if (isPaused) this.#blocked.add(name)
         else this.#examined.delete(name)
@@ -47,7 +51,7 @@ export class BlockedMembers {
     return isBlocked
   }
 
-  /** A member does not stand still any more, or this run of it has ended. */
+  /** Called when a paused member resumes or its process exits. */
   forget(name: string): void {
     this.#examined.delete(name)
     this.#blocked.delete(name)
@@ -57,7 +61,7 @@ export class BlockedMembers {
     try {
       await this.#space.send(name, ANEW_TOPIC, new Uint8Array(), { timeoutMs: SEND_TIMEOUT_MS })
     } catch {
-      // It cannot be reached, and will be dead soon; or this member has ended.
+      // Either the member is unreachable and will soon be declared dead, or this member has stopped.
       return false
     }
     return this.#probe(name, PAUSE_THRESHOLD_MS).then(

@@ -40,22 +40,24 @@ import {
 /** How often this process checks whether it was paused, and expires abandoned loads. */
 const TICK_INTERVAL_MS = 250
 /**
- * After a longer pause this process may have been declared dead and missed invalidations. The failure detector needs longer than this to
- * declare a paused process dead.
+ * After a longer pause this process may have been declared dead and missed invalidations. The failure
+ * detector needs longer than this to declare a paused process dead.
  */
 const PAUSE_THRESHOLD_MS = 2_000
-/** How long a `get` waits until all members know this one, and returning members have reported their deletes. */
+/** Maximum time that `get` waits for the handshakes, and for reconnected members to report their deletes. */
 const SYNC_TIMEOUT_MS = 1_000
-/** How often the values of one member are listed from the beginning if it has forgotten how far the list had come. */
+/** Maximum attempts to list one member's values. An attempt fails if that member has evicted the cursor. */
 const LIST_TRIES = 3
 
 const tooLarge = (key: string, why: string): HearsayError =>
   new HearsayError('ERR_HEARSAY_VALUE', `the value of ${show(key)} cannot be cached: ${why}`)
 
-/** The part of a cache that one member has. */
+/**
+ * One member's share of a distributed cache. Implements the public calls and answers the requests of peers.
+ */
 export class ClusterCache implements Cache<unknown>, Attached {
   readonly name: string
-  /** As they were given. */
+  /** The options as the caller passed them, without defaults. */
   readonly options: CacheOptions & { load?: Load<unknown> }
   readonly #cluster: CacheCluster
   readonly #clock: Clock
@@ -143,17 +145,19 @@ export class ClusterCache implements Cache<unknown>, Attached {
 
   async #get(key: string, load: Load<unknown> | undefined): Promise<unknown> {
     checkKey(key)
-    // Nobody tells a closed cache of deletes.
+    // A closed cache receives no invalidations, so bypass it.
     if (this.#isClosed) return this.#read(await this.#finder.alone(key, load))
     this.#awake(this.#clock.now())
-    // If this member is still not sure after the wait, the value may be old, and nothing is kept: that is better than no answer.
+    // If the wait times out, continue without caching the result: a possibly stale value is better than no
+    // answer.
     if (!this.#peers.isSure) await this.#clock.within(this.#peers.sure(), SYNC_TIMEOUT_MS)
     const now = this.#clock.now()
     if (this.#limits.minMembers > 1 && this.#cluster.size < this.#limits.minMembers) {
       return this.#read(await this.#finder.alone(key, load))
     }
     const written = this.#deletes.unsent(key)
-    // After a delete, only a load of the whole cluster may bring a new value.
+    // Read this process's own unsent write. After a delete, fall through if there is a `load`, so that the
+    // cluster still loads the value only once.
     if (written !== undefined && (written !== null || load === undefined))
       return this.#read(written ?? undefined)
     const entry = this.#memory.copies.get(key, now) ?? this.#memory.own.get(key, now)
@@ -161,7 +165,7 @@ export class ClusterCache implements Cache<unknown>, Attached {
     this.#counts.memory++
     if (now >= entry.freshUntil) {
       this.#counts.stale++
-      // A load that fails is counted; the old value stays.
+      // Revalidate in the background. A failure is counted in the metrics, and the stale value stays.
       this.#finder.find(key, load).catch(() => {})
     }
     return this.#read(entry.text)
@@ -211,7 +215,7 @@ export class ClusterCache implements Cache<unknown>, Attached {
     const { prefix = '' } = listOptions(options ?? {}, 'entries')
     if (this.#isClosed) return
     await this.#clock.within(this.#peers.settled, this.#limits.timeoutMs)
-    // A former owner may still have a value that it has given to the next one.
+    // Deduplicate: a former owner may still hold a value that it has handed over.
     const listed = new Set<string>()
     for (const name of [this.#peers.me, ...this.#peers.runs.keys()]) {
       for (let [token, tries] = [0, 0]; tries < LIST_TRIES; ) {
@@ -222,7 +226,7 @@ export class ClusterCache implements Cache<unknown>, Attached {
             ? this.#lists.next(token, prefix)
             : this.#peers.request(name, question, this.#limits.timeoutMs))
         } catch (error) {
-          // What a member held is lost with it.
+          // The member is gone, and so are its values.
           if (!this.#peers.runs.has(name) || codeOf(error) === 'ERR_HEARSAY_UNKNOWN_MEMBER') break
           throw error
         }
@@ -235,7 +239,7 @@ export class ClusterCache implements Cache<unknown>, Attached {
           token = reply.token
           if (token === 0) break
         } else {
-          // Too many others were listing the values of this member.
+          // The member evicted the cursor because of too many concurrent listings. Start again.
           token = 0
           tries++
         }
@@ -248,7 +252,7 @@ export class ClusterCache implements Cache<unknown>, Attached {
     add: Parameters<Deletes['drop']>[0],
   ): Promise<Batch> {
     throwIfAborted(signal)
-    // Throws if the cluster has ended: nobody would hear of the delete.
+    // `size` throws if the member has stopped, in which case no peer would receive the delete.
     void this.#cluster.size
     if (this.#isClosed) throw new HearsayError('ERR_HEARSAY_STOPPED', `the cache '${this.name}' is closed`)
     this.#counts.deletes++
@@ -335,7 +339,8 @@ export class ClusterCache implements Cache<unknown>, Attached {
       case 'list':
         return this.#lists.next(question.token, question.prefix)
       case 'take':
-        // A member that leaves keeps them too, and passes them on if it still can: earlier releases do not read the answer.
+        // Store the values even while leaving, and forward them if time allows: older releases ignore the
+        // reply.
         this.#owner.take(question.puts)
         if (this.#handOver.isLeaving) return { is: 'leaving' }
         if (!this.#memory.isOpen) return { is: 'again' }

@@ -3,18 +3,18 @@ import { HearsayError } from '../common/errors.js'
 import { signal } from '../common/wait.js'
 import type { CacheOptions, CacheWait, GetOptions, Load, SetOptions } from './types.js'
 
-/** Longest key of a cache in characters: a key is a part of many messages. */
+/** Maximum length of a key in characters. Keys appear in many messages. */
 const KEY_MAX = 1_024
 const TAGS_MAX = 64
 const TAG_MAX = 256
-/** A year: longer times are mistakes in the unit. */
+/** One year. A longer duration is almost certainly in the wrong unit. */
 const TIME_MAX = 31_536_000_000
 const DAY = 86_400_000
 
 const isText = (value: unknown, max: number): value is string =>
   typeof value === 'string' && value !== '' && value.length <= max && value.isWellFormed()
 
-/** What is wrong with a value that is no text of 1 to `max` characters, and what to do about it. */
+/** Explains why a value is not a string of 1 to `max` characters, with a remedy if there is one. */
 function reason(value: unknown, max: number): string {
   if (typeof value === 'string') {
     if (value === '') return 'must not be empty'
@@ -25,7 +25,7 @@ function reason(value: unknown, max: number): string {
   return `must be a string, got ${show(value)}${isPlain ? `: use String(${show(value)})` : ''}`
 }
 
-/** Throws `ERR_HEARSAY_KEY` unless this is a key of a cache. */
+/** Throws `ERR_HEARSAY_KEY` unless `key` is a valid cache key. */
 export function checkKey(key: unknown): asserts key is string {
   if (isText(key, KEY_MAX)) return
   throw new HearsayError('ERR_HEARSAY_KEY', `a cache key ${reason(key, KEY_MAX)}`)
@@ -50,7 +50,10 @@ export function tagList(tags: unknown): readonly string[] {
   throw new HearsayError('ERR_HEARSAY_TAGS', text)
 }
 
-/** The `ttlMs` that a `load` has set, within 0 and a year. Throws `ERR_HEARSAY_OPTION` unless it is a number. */
+/**
+ * Clamps the `ttlMs` that a `load` has set to between 0 and a year. Throws `ERR_HEARSAY_OPTION` unless it is
+ * a number.
+ */
 export function lifetimeOf(ttlMs: unknown): number {
   if (typeof ttlMs === 'number' && !Number.isNaN(ttlMs)) return Math.min(Math.max(0, ttlMs), TIME_MAX)
   throw wrong('loading.ttlMs', 'a number of milliseconds', ttlMs)

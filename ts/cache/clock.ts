@@ -1,7 +1,10 @@
 import { beginWait, endWait } from '../common/alive.js'
 import { after, performance, type Timer } from '../common/timers.js'
 
-/** Time as a cache sees it, so that tests can run it faster. Its timers do not hold the process. */
+/**
+ * The cache's source of time, which tests replace with virtual time. Its timers do not keep the process
+ * alive.
+ */
 export class Clock {
   /** Monotonic time in milliseconds. */
   now(): number {
@@ -39,7 +42,10 @@ export class Clock {
     return endWait
   }
 
-  /** Settles as the promise does, or resolves with undefined after `ms` milliseconds. Somebody waits for that, so it holds the process. */
+  /**
+   * Settles like `promise`, or resolves with undefined after `ms` milliseconds. Keeps the process alive
+   * meanwhile, because a caller is waiting.
+   */
   within<T>(promise: Promise<T>, ms: number): Promise<T | undefined> {
     const end = this.hold()
     return new Promise<T | undefined>((resolve, reject) => {

@@ -7,13 +7,13 @@ import { type Drop, type Put, parts, type Question } from './wire.js'
 /** Maximum time that deletes wait for earlier ones in flight. The waiting ones are then sent as one batch. */
 const BATCH_DELAY_MS = 5
 
-/** Deletes that are sent together, and the new values that follow them. */
+/** Deletes that are sent together, and the new values to store after them. */
 export class Batch {
   readonly keys: Set<string> = new Set()
   readonly tags: Set<string> = new Set()
   all = false
   readonly puts: Map<string, Put> = new Map()
-  /** Keys of values that were too long for a message to their owner: they are deleted, and not set. */
+  /** Keys whose new value was too large to send to the owner. They were deleted but not set. */
   readonly lost: Set<string> = new Set()
   /** Members that have not answered yet. */
   readonly silent: Set<string> = new Set()
@@ -41,8 +41,10 @@ export class Batch {
 }
 
 /**
- * A delete is a question that every member with this cache has to answer, so that none misses it. In the first round all forget the values,
- * and in the second one the copies that were made meanwhile from members that had not heard of the first.
+ * Invalidates values on all members. Every member with this cache must acknowledge each delete.
+ *
+ * The first round drops the values. A member that has not received it yet can still serve an old value to one
+ * that has, so a second round drops such copies.
  */
 export class Deletes {
   readonly #clock: Clock
@@ -58,7 +60,8 @@ export class Deletes {
   }
 
   /**
-   * Resolves with the batch when all members have forgotten what `add` puts into it; rejects with `ERR_HEARSAY_TIMEOUT` after `timeoutMs`.
+   * Lets `add` extend the next batch, and resolves when all members have applied that batch. Rejects with
+   * `ERR_HEARSAY_TIMEOUT` after `timeoutMs`.
    */
   async drop(add: (batch: Batch) => void, timeoutMs: number): Promise<Batch> {
     const batch = this.#waiting ?? this.#gather()
@@ -75,8 +78,8 @@ export class Deletes {
   }
 
   /**
-   * The value that this process has set and not sent yet, null if it has deleted the key, and undefined if neither. Its own reads give it at
-   * once. Later the owner answers them, which hears of the write first.
+   * Returns this process's unsent write of a key, for read-your-writes: the value, null for a delete, or
+   * undefined if there is none. Once the batch is sent, the owner receives the write before any later read.
    */
   unsent(key: string): string | null | undefined {
     const batch = this.#waiting
@@ -84,7 +87,7 @@ export class Deletes {
     return batch.puts.get(key)?.text ?? null
   }
 
-  /** Lets all members forget all values, also while this one still greets them. */
+  /** Clears the cache on all members, without waiting for this member's handshakes. */
   clearAll(): Promise<void> {
     const batch = new Batch()
     batch.clear()
@@ -95,8 +98,8 @@ export class Deletes {
     const batch = new Batch()
     this.#waiting = batch
     batch.done = Promise.race([this.#before, this.#clock.pause(BATCH_DELAY_MS)]).then(async () => {
-      // Until this member has greeted all others, it does not know whom to tell. If it stood still meanwhile, it greets them anew.
-      // The look at the list of members comes last, as deletes may be added to the batch until then.
+      // The recipients are known only after the handshakes, which restart if this process is paused. Check
+      // the member list last, because callers can add to the batch until then.
       let handshakes: Promise<void>
       do {
         handshakes = this.#peers.settled
@@ -116,7 +119,7 @@ export class Deletes {
     const drop: Drop = { keys: [...batch.keys], tags: [...batch.tags], all: batch.all }
     const now = (): number => this.#clock.now()
     const began = now()
-    // Whether a member may have copied an old value during the first round: only if some member gave one away after the round began.
+    // The second round is needed only if some member shared an old value after the first round began.
     let wasCopied = false
     const recordShared = (gaveMs: number): void => {
       wasCopied ||= gaveMs <= now() - began + 1
@@ -140,7 +143,7 @@ export class Deletes {
     if (!wasCopied) return
     this.#memory.dropCopies(drop)
     await this.#all(async (name, run) => {
-      // A member that came after the first round hears of the delete now.
+      // A member that joined after the first round gets this message as its first round.
       await this.#notify(batch, name, run, { ...first, isFirst: !notified.has(run) }, drop, [])
     })
   }
@@ -157,8 +160,8 @@ export class Deletes {
   }
 
   /**
-   * Sends deletes to a member. For each part of the message, resolves with how many milliseconds ago that member last shared one of the
-   * values.
+   * Sends a round to one member, split into parts. For each part, resolves with how many milliseconds ago
+   * that member last shared one of the values.
    */
   async #notify(
     batch: Batch,
@@ -176,10 +179,10 @@ export class Deletes {
         if (codeOf(error) !== 'ERR_HEARSAY_VALUE') throw error
         return null
       })
-      // The new value is longer than a message may be here.
+      // The new values exceed the cluster's payload limit. Send the deletes without them.
       if (reply === null) for (const { key } of part.puts) batch.lost.add(key)
       if (reply === null) reply = await this.#peers.notify(name, run, { ...question, puts: [] })
-      // A member that is gone may have given an old value to another one before it ended.
+      // Without a reply, assume the worst: the member shared an old value just before it exited.
       gave.push(reply?.is === 'done' ? (reply.gaveMs ?? 0) : 0)
     }
     batch.silent.delete(name)

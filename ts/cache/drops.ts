@@ -2,33 +2,34 @@ import { BoundedMap } from '../common/bounded.js'
 import type { Drop, Put, Stamp } from './wire.js'
 
 /**
- * The log takes half as much memory as the cache's values, within these bounds. A log that overflows stays correct, but the cache then
- * loses more values when members join, leave or reconnect.
+ * The log takes half as much memory as the cache's values, within these bounds. A log that overflows stays
+ * correct, but the cache then loses more values when members join, leave or reconnect.
  */
 const LOG_BYTES_MIN = 4_000_000
 const LOG_BYTES_MAX = 40_000_000
-/** What a remembered key or tag takes on the heap besides its text. */
+/** Heap bytes of a logged key or tag, excluding its text. */
 const DROP_OVERHEAD_BYTES = 350
 /**
- * Upper bound on the time that a delete takes to reach all members. A copy of a value that was deleted within this window is not shared.
+ * Upper bound on the time that a delete takes to reach all members. A copy of a value that was deleted within
+ * this window is not shared.
  */
 const GUARD_WINDOW_MS = 15_000
 /** How long received deletes are remembered. Another member may receive them `GUARD_WINDOW_MS` later. */
 const HISTORY_TTL_MS = 2 * GUARD_WINDOW_MS
 
-/** Stands for all values, as `k` and a key stand for one. */
+/** The log key of `clear`. A cache key is logged with the prefix `k`, and a tag with `t`. */
 const ALL = 'a'
 
-/** A delete that this member has received, and when. */
+/** A received delete and its arrival time. */
 interface SeenDrop extends Stamp {
   at: number
 }
 
 const NONE: readonly SeenDrop[] = []
 
-/** What this member has been told to forget, and when. */
+/** A log of the invalidations that this member has received. */
 export class DropLog {
-  /** `k` and a key, `t` and a tag, or `ALL`, with the time; the latest last. */
+  /** The time of the latest delete for each log key (see `ALL`), oldest first. */
   readonly #at = new BoundedMap<string, number>(LOG_BYTES_MAX, {
     weigh: (_, what) => DROP_OVERHEAD_BYTES + 2 * what.length,
     evicted: (at, what) => {
@@ -36,9 +37,12 @@ export class DropLog {
       this.#completeFrom = at
     },
   })
-  /** For everything deleted within `HISTORY_TTL_MS`: the newest delete from each member, in order of arrival. `#at` bounds it. */
+  /**
+   * For everything deleted within `HISTORY_TTL_MS`: the newest delete from each member, in order of arrival.
+   * `#at` bounds it.
+   */
   readonly #seen = new BoundedMap<string, readonly SeenDrop[]>(Number.POSITIVE_INFINITY)
-  /** Deletes up to this time may be missing here, as there were too many. */
+  /** The log is complete only after this time. Earlier deletes may have been evicted. */
   #completeFrom = Number.NEGATIVE_INFINITY
 
   /** `cacheBytesMax` is the `maxBytes` of the cache. */
@@ -46,16 +50,16 @@ export class DropLog {
     this.#at.max = Math.min(Math.max(cacheBytesMax / 2, LOG_BYTES_MIN), LOG_BYTES_MAX)
   }
 
-  /** `by` identifies the delete, if its sender stamped it. */
+  /** Logs a delete. `by` is its stamp, if the sender set one. */
   record({ keys, tags, all }: Drop, now: number, by?: Stamp): void {
-    // A delete without a stamp is newer than all that another member can name.
+    // Treat an unstamped delete as newer than any stamp that another member can present.
     const seen = [{ run: by?.run ?? '', number: by?.number ?? Number.POSITIVE_INFINITY, at: now }] as const
     if (all) this.#recordOne(ALL, seen)
     for (const key of keys) this.#recordOne(`k${key}`, seen)
     for (const tag of tags) this.#recordOne(`t${tag}`, seen)
   }
 
-  /** Forgets which deletes were heard long ago. */
+  /** Removes the stamps of deletes that are older than `HISTORY_TTL_MS`. */
   sweep(now: number): void {
     this.#seen.deleteWhile((seen) => (seen.at(-1)?.at ?? Number.NEGATIVE_INFINITY) <= now - HISTORY_TTL_MS)
   }
@@ -66,7 +70,7 @@ export class DropLog {
     const before = this.#seen.get(what)
     if (before === undefined) this.#seen.set(what, seen)
     else {
-      // An earlier delete of a member may arrive after a later one.
+      // A member's deletes can arrive out of order, so keep the highest number.
       const last = before.find((other) => other.run === run)?.number ?? 0
       const others = before.filter((other) => other.run !== run && other.at > at - HISTORY_TTL_MS)
       this.#seen.set(what, [...others, { run, number: Math.max(last, number), at }])
@@ -80,7 +84,10 @@ export class DropLog {
     return seen
   }
 
-  /** The recent deletes that a value of this member has come after: all that have reached this member. */
+  /**
+   * The stamps of the recent deletes of a key and its tags. A value that is still cached here is newer than
+   * all of them.
+   */
   before(key: string, tags: readonly string[]): Stamp[] {
     return this.#seenFor(key, tags)
       .filter(({ run }) => run !== '')
@@ -88,8 +95,8 @@ export class DropLog {
   }
 
   /**
-   * Whether a value that another member hands over may be from before a recent delete. It is not if that member had heard of this delete, or of
-   * a later one by the same member, when it got the value.
+   * Whether a handed-over value may predate a recent delete. The value is safe if `after` shows that its
+   * sender had already received that delete, or a later one from the same member.
    */
   mayBeOld({ key, tags, after = [] }: Put, now: number): boolean {
     if (!this.isRecent(key, tags, now)) return false
@@ -104,14 +111,20 @@ export class DropLog {
     return this.isAfter(now - GUARD_WINDOW_MS, key, tags)
   }
 
-  /** Whether the key or one of the tags was deleted after this time, as far as is known. */
+  /**
+   * Whether the key or one of the tags was deleted after `time`. Also true if the log does not reach back
+   * that far.
+   */
   isAfter(time: number, key: string, tags: readonly string[]): boolean {
     if (this.#completeFrom > time) return true
     const isAfter = (what: string): boolean => (this.#at.get(what) ?? Number.NEGATIVE_INFINITY) > time
     return isAfter(ALL) || isAfter(`k${key}`) || tags.some((tag) => isAfter(`t${tag}`))
   }
 
-  /** What was deleted after `from`, or in the `GUARD_WINDOW_MS` before it; everything, if that is no longer known. */
+  /**
+   * Returns all that was deleted since `GUARD_WINDOW_MS` before `from`. Returns a full clear if the log does
+   * not reach back that far.
+   */
   since(from: number): Drop {
     const since = from - GUARD_WINDOW_MS
     const allAt = this.#at.get(ALL) ?? Number.NEGATIVE_INFINITY

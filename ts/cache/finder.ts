@@ -11,16 +11,16 @@ import type { Load, Loading } from './types.js'
 import type { Question, Reply, Value } from './wire.js'
 
 /**
- * An owner that does not answer in this time is skipped. Killed processes are detected much sooner, so this covers hanging ones. A shorter
- * timeout would reload values whenever servers are busy.
+ * An owner that does not answer in this time is skipped. Killed processes are detected much sooner, so this
+ * covers hanging ones. A shorter timeout would reload values whenever servers are busy.
  */
 const OWNER_TIMEOUT_MS = 1_500
 /** How often a loading member renews its load with the owner: well within the owner's `LOAD_LEASE_MS`. */
 const HEARTBEAT_INTERVAL_MS = 300
-/** How many questions to owners may fail before this member loads the value without them. */
+/** Maximum failed requests to owners, after which this member loads the value on its own. */
 const TRIES = 4
 
-/** How long a loaded value lives. */
+/** The cache's options that apply to a load. */
 interface Times {
   ttlMs: number
   staleMs: number
@@ -28,23 +28,29 @@ interface Times {
   loadMs: number
 }
 
-/** A call of `load`, and the one that it was made in. What a load leaves behind, such as a connection, still belongs to it later. */
+/**
+ * One call of `load`; `outer` is the load that made the call, if any. Async resources that a load creates,
+ * such as a connection, keep its context after it has ended.
+ */
 interface Run {
   key: string
   hasEnded: boolean
   outer: Run | undefined
 }
 
-/** Finds values that are not in the memory of this process: the owner has them, or gives a token to load them. */
+/**
+ * Handles local cache misses. It queries the key's owner, which returns either the value or a token that
+ * permits this process to load it.
+ */
 export class Finder {
   readonly #clock: Clock
   readonly #memory: Memory
   readonly #peers: Peers
   readonly #owner: Owner
   readonly #times: Times
-  /** The load that the present call belongs to. */
+  /** The load in whose async context the current code runs. */
   readonly #within = new AsyncLocalStorage<Run>()
-  /** Loads that run now. */
+  /** Number of loads in progress. */
   #running = 0
   readonly counts = { owner: 0, stale: 0, loads: 0, loadErrors: 0, loadMs: 0 }
 
@@ -56,7 +62,10 @@ export class Finder {
     this.#times = times
   }
 
-  /** The JSON of a value; undefined if there is none. Calls for one key share the question, unless only the later one can load. */
+  /**
+   * Resolves with a value's JSON, or undefined if there is none. Concurrent calls for a key share one fetch,
+   * unless the later call has a `load` and the earlier one does not.
+   */
   find(key: string, load: Load<unknown> | undefined): Promise<string | undefined> {
     const error = this.#selfWait(key)
     if (error !== undefined) return Promise.reject(error)
@@ -67,7 +76,7 @@ export class Finder {
     return fetch.text
   }
 
-  /** The error for a call that the load of the same key has made. */
+  /** Returns an error if the caller is the `load` of this same key, which would deadlock. */
   #selfWait(key: string): HearsayError | undefined {
     for (let run = this.#within.getStore(); run !== undefined; run = run.outer) {
       if (run.hasEnded || run.key !== key) continue
@@ -77,7 +86,7 @@ export class Finder {
     return undefined
   }
 
-  /** Loads a value without asking anybody, and keeps it nowhere. */
+  /** Loads a value without contacting the owner, and does not cache it. */
   async alone(key: string, load: Load<unknown> | undefined): Promise<string | undefined> {
     const error = this.#selfWait(key)
     if (error !== undefined) throw error
@@ -86,7 +95,7 @@ export class Finder {
 
   async #fetch(key: string, load: Load<unknown> | undefined, fetch: Fetch): Promise<string | undefined> {
     try {
-      // Goes on only when the caller has stored the fetch, so that deletes find it.
+      // Yield until the caller has registered the fetch, so that deletes can mark it.
       await null
       const end = this.#clock.now() + this.#times.loadMs
       let token: number | undefined
@@ -122,7 +131,7 @@ export class Finder {
             if (load === undefined) return reply.text
             const loaded = this.#loadFor(owner, reply.token, key, load)
             if (reply.text === undefined) return await loaded
-            // A load that fails is counted; the old value stays.
+            // Serve the stale value while it reloads. A failed load is counted in the metrics.
             loaded.catch(() => {})
             this.counts.stale++
             return reply.text
@@ -130,7 +139,7 @@ export class Finder {
           case 'failed':
             throw new HearsayError('ERR_HEARSAY_LOAD', `the load of '${key}' failed: ${reply.message}`)
           case 'tooLong':
-            // Each process loads it for itself.
+            // The value is too large to send, so each process loads its own copy.
             return load === undefined ? undefined : (await this.#load(key, load, false)).text
           case 'wait':
             token = reply.token
@@ -148,7 +157,9 @@ export class Finder {
     }
   }
 
-  /** Loads a value for which the owner has given a token, and gives it to the owner. */
+  /**
+   * Loads a value under the owner's token, renews the token meanwhile, and reports the result to the owner.
+   */
   async #loadFor(
     owner: string,
     token: number,
@@ -200,7 +211,7 @@ export class Finder {
     const { ttlMs, staleMs, missingMs, loadMs } = this.#times
     this.counts.loads++
     const began = this.#clock.now()
-    // Made only when it is needed, as most loads read no signal.
+    // Created lazily, because most loads never read the signal.
     let late: AbortController | undefined
     const controller = (): AbortController => {
       late ??= new AbortController()
@@ -238,13 +249,17 @@ export class Finder {
     } finally {
       run.hasEnded = true
       this.counts.loadMs += this.#clock.now() - began
-      // While an `AsyncLocalStorage` is in use, Node.js 20 and 22 call its hooks for every promise of the process.
+      // While an `AsyncLocalStorage` is in use, Node.js 20 and 22 call its hooks for every promise of the
+      // process.
       if (--this.#running === 0) this.#within.disable()
     }
   }
 }
 
-/** The JSON of a value; undefined stays undefined. Throws `ERR_HEARSAY_CODEC` for what JSON would drop or replace, as the state does. */
+/**
+ * Encodes a value as JSON; undefined stays undefined. Like the state, throws `ERR_HEARSAY_CODEC` for values
+ * that JSON would drop or replace.
+ */
 export function textOf(key: string, value: unknown): string | undefined {
   return value === undefined ? undefined : (encode('json', `the value of '${key}'`, value) as string)
 }

@@ -1,21 +1,21 @@
 import type { Drop } from './wire.js'
 
-/**
- * A value that is on its way: one that this process has asked for, or one that somebody loads for this owner. A delete marks it, so that an
- * old value is not kept afterwards.
- */
+/** A fetch or load in progress. A delete marks it, so that its possibly stale result is not cached. */
 export class Flight {
-  /** Its key was deleted: what it brings goes to those who wait for it already, and is not kept. */
+  /** Set when the key is deleted. Callers that already wait still get the result, but it is not cached. */
   isDropped = false
-  /** Tags that were deleted meanwhile. The value may have one of them, which is not known yet, so no later call may wait for it. */
+  /**
+   * Tags deleted since the flight began. The value's own tags are not known yet, so later calls must not join
+   * this flight.
+   */
   #deletedTags: Set<string> | undefined
 
-  /** Whether later calls may wait for this value too. */
+  /** Whether later calls may join this flight. */
   get isOpen(): boolean {
     return !this.isDropped && this.#deletedTags === undefined
   }
 
-  /** Whether the value may be kept, now that its tags are known. */
+  /** Whether the result may be cached, given its tags. */
   keeps(tags: readonly string[]): boolean {
     return !this.isDropped && !tags.some((tag) => this.#deletedTags?.has(tag))
   }
@@ -26,11 +26,11 @@ export class Flight {
   }
 }
 
-/** All flights of one kind, by key. There are several for one key if some were marked. */
+/** The flights of one kind, by key. A key has several if a delete has marked the earlier ones. */
 export class Flights<F extends Flight> {
   readonly #byKey = new Map<string, F[]>()
 
-  /** The flight for which a later call may wait, if it also `fits`. */
+  /** Returns a flight that a new call may join and that satisfies `fits`. */
   open(key: string, fits: (flight: F) => boolean = () => true): F | undefined {
     return this.#byKey.get(key)?.find((flight) => flight.isOpen && fits(flight))
   }
@@ -67,9 +67,9 @@ export class Flights<F extends Flight> {
   }
 }
 
-/** A value that this process has asked for. */
+/** A lookup of a value that callers in this process wait for. */
 export class Fetch extends Flight {
-  /** JSON; undefined: there is no value. */
+  /** The value's JSON, or undefined if there is none. */
   readonly text: Promise<string | undefined>
   /** Whether the value is loaded if no member has it. */
   readonly canLoad: boolean

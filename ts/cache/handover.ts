@@ -6,22 +6,31 @@ import type { Peers } from './peers.js'
 import { asValue, type Entry } from './store.js'
 import { type Drop, PART_BYTES, type Put, parts, putBytes } from './wire.js'
 
-/** Messages with values that are under way at a time when this member leaves. */
+/** Maximum concurrent messages with values while this member leaves. */
 const PARCELS = 8
-/** How many values are scanned without yielding, when searching for those that a new member owns. */
+/** Values scanned between yields to the event loop, when searching for those that a new member owns. */
 const SCAN_BATCH = 1_000
-/** Timeout of one message with values. Must be shorter than the time for which the receiver rejects deleted values. */
+/**
+ * Timeout of one message with values. Must be shorter than the time for which the receiver rejects deleted
+ * values.
+ */
 const TRANSFER_TIMEOUT_MS = 10_000
-/** How long a leaving member waits for members that are still opening the cache, if others could take the values. */
+/**
+ * How long a leaving member waits for members that are still opening the cache, if others could take the
+ * values.
+ */
 const SETTLE_TIMEOUT_MS = 1_000
-/** How often it checks on them. */
+/** How often a leaving member checks whether those members have opened it. */
 const POLL_INTERVAL_MS = 5
-/** The second pass is for what was written during the first. With more, constant writes would hold a member up. */
+/**
+ * The second pass sends what was written during the first. More passes would let constant writes delay the
+ * exit.
+ */
 const PASSES = 2
 
 const NOTHING: Drop = { keys: [], tags: [], all: false }
 
-/** The keys that a member is to own. Those before `next` are dealt with. */
+/** The keys that go to one new owner. Those before the index `next` have been handled. */
 interface Share {
   readonly owner: string
   readonly keys: string[]
@@ -30,20 +39,23 @@ interface Share {
 
 const isOpen = ({ keys, next }: Share): boolean => next < keys.length
 
-/** Gives the values of this member to those that own them next: to a member that comes, and to those that stay when this one leaves. */
+/**
+ * Transfers cached values when their ownership moves: to a member that joins, or to the remaining members
+ * when this one leaves.
+ */
 export class HandOver {
   /** Whether this member has begun to leave. */
   isLeaving = false
   readonly #clock: Clock
   readonly #memory: Memory
   readonly #peers: Peers
-  /** Lets the cache forget its values if this process has stood still. */
+  /** Clears the cache if this process has been paused. */
   readonly #awake: () => void
-  /** Values that need no further message. */
+  /** Entries that need not be sent again. */
   readonly #transferred = new WeakSet<Entry>()
-  /** Members that leave too, are gone or hang. */
+  /** Members that get no values, because they are leaving too, have exited or do not answer. */
   readonly #passedOver = new Set<string>()
-  /** Members that have refused values because they greet the others anew. */
+  /** Members that reject values until they have finished their handshakes. */
   readonly #closed = new Set<string>()
   #arrivals = 0
 
@@ -54,14 +66,14 @@ export class HandOver {
     this.#awake = awake
   }
 
-  /** A member keeps values from now on. */
+  /** Called when a member starts caching. Sends it the values that it owns. */
   arrived(name: string): void {
     this.#arrivals++
     this.#closed.delete(name)
     if (!this.isLeaving) void this.#transferShare(name)
   }
 
-  /** Sends all values to their next owners, and waits for no answer. */
+  /** Sends all values to their next owners without waiting for replies, for use while the process exits. */
   leaveNow(timeoutMs: number): void {
     const end = this.#clock.now() + timeoutMs
     for (const share of this.#shares()) {
@@ -69,7 +81,7 @@ export class HandOver {
     }
   }
 
-  /** Resolves when members that stay have all values, when there is no such member, or after `timeoutMs`. */
+  /** Resolves when the remaining members have all values, when no member remains, or after `timeoutMs`. */
   async leave(timeoutMs: number): Promise<void> {
     this.isLeaving = true
     if (this.#memory.own.size === 0) return
@@ -77,7 +89,7 @@ export class HandOver {
     try {
       await this.#transferAll(timeoutMs)
     } catch {
-      // This member has ended meanwhile.
+      // This member stopped during the transfer.
     } finally {
       release()
     }
@@ -87,11 +99,12 @@ export class HandOver {
     const began = this.#clock.now()
     const end = began + timeoutMs
     const patientUntil = began + Math.min(SETTLE_TIMEOUT_MS, timeoutMs / 2)
-    // The greeting of a member that has just opened the cache may still be on its way.
+    // A member may have just opened the cache, with its handshake still in transit.
     this.#peers.meetAll()
     for (let passes = 0; passes < PASSES && this.#memory.own.size > 0 && this.#clock.now() < end; ) {
       const isComing = this.#isOneComing()
-      // A greeting that arrived after this member has left would let the other one forget its values.
+      // Finish the handshakes first: one that arrived after this member left would make the peer clear its
+      // cache.
       const isPatient = this.#clock.now() < patientUntil && (isComing || this.#peers.hasPendingHandshakes)
       const isNeeded = isComing && this.#peers.nextOwner('', this.#unwilling()) === undefined
       const mustWait = !this.#peers.isSure || isPatient || isNeeded
@@ -100,18 +113,18 @@ export class HandOver {
     }
   }
 
-  /** Whether a member has the cache, and keeps no values yet. */
+  /** Whether some member has opened the cache but does not accept values yet. */
   #isOneComing(): boolean {
     const isComing = (name: string): boolean => this.#closed.has(name) || !this.#peers.isOnRing(name)
     return [...this.#peers.runs.keys()].some((name) => isComing(name) && !this.#passedOver.has(name))
   }
 
-  /** The members that take no values at present. */
+  /** The members that currently accept no values. */
   #unwilling(): Set<string> {
     return new Set([...this.#passedOver, ...this.#closed])
   }
 
-  /** Sends the values that nobody has taken yet. Resolves with false if some were refused. */
+  /** Sends the values that have not been transferred yet. Resolves with false if some were rejected. */
   async #pass(end: number): Promise<boolean> {
     const shares = this.#shares()
     let areTaken = true
@@ -126,7 +139,7 @@ export class HandOver {
     return areTaken
   }
 
-  /** The keys of the values that nobody has taken yet, those that were read lately first. */
+  /** Groups the keys that have not been transferred by their next owner, recently read keys first. */
   #shares(): Share[] {
     const unwilling = this.#unwilling()
     const byOwner = new Map<string, string[]>()
@@ -142,16 +155,19 @@ export class HandOver {
     return Array.from(byOwner, ([owner, keys]) => ({ owner, keys, next: 0 }))
   }
 
-  /** Sends the next values of a share in one message. Resolves with false if they have to be sent again, maybe to another member. */
+  /**
+   * Sends the next values of a share in one message. Resolves with false if they must be sent again, possibly
+   * to another member.
+   */
   async #send(share: Share, timeoutMs: number): Promise<boolean> {
     const { owner, keys } = share
     this.#awake()
-    // Until this member is sure, it may hold values that were deleted on the other side of a partition.
+    // Until it has synced, this member may hold values that the other side of a partition has deleted.
     if (!this.#peers.isSure || this.#passedOver.has(owner) || this.#closed.has(owner)) {
       share.next = keys.length
       return false
     }
-    // The values are read only now, as some may have been deleted while earlier messages were under way.
+    // Read the values only here, because some may have been deleted while earlier messages were in flight.
     const now = this.#clock.now()
     const sent: Entry[] = []
     const puts: Put[] = []
@@ -171,32 +187,38 @@ export class HandOver {
     return isDone
   }
 
-  /** As `#send`. Notes why a member does not take the values. */
+  /** Sends one message, and records why the owner rejected it. Resolves as `#send` does. */
   async #offer(owner: string, puts: readonly Put[], timeoutMs: number): Promise<boolean> {
     const arrivals = this.#arrivals
     try {
       const { is } = await this.#peers.request(owner, { ask: 'take', puts }, timeoutMs)
       if (is === 'done') return true
       if (is !== 'again') this.#passedOver.add(owner)
-      // The news that it keeps values may have overtaken its answer.
+      // Skip this if a member arrived meanwhile: the owner's `here` may have overtaken its reply.
       else if (arrivals === this.#arrivals) this.#closed.add(owner)
     } catch (error) {
       const code = codeOf(error)
-      // The message is too long for any member.
+      // The message is too large for any member, so a retry is pointless.
       if (code === 'ERR_HEARSAY_VALUE') return true
       if (code !== 'ERR_HEARSAY_BUSY') this.#passedOver.add(owner)
     }
     return false
   }
 
-  /** A value for its next owner; undefined if it is not worth a message. */
+  /**
+   * Converts an entry for transfer. Returns undefined for a stale or negative entry, which is not worth
+   * sending.
+   */
   #putOf(key: string, entry: Entry, now: number): Put | undefined {
     const value = asValue(entry, now)
     if (value.text === undefined || value.leftMs === 0) return undefined
     return { key, ...value, after: this.#memory.drops.before(key, value.tags) }
   }
 
-  /** Sends a new member the values that it now owns. It also fetches them on demand, but only for a limited time. */
+  /**
+   * Sends a new member the values that it now owns. It also fetches them on demand, but only for a limited
+   * time.
+   */
   async #transferShare(name: string): Promise<void> {
     let scanned = 0
     let puts: Put[] = []
@@ -213,7 +235,8 @@ export class HandOver {
       }
       await this.#transfer(name, puts)
     } catch {
-      // It is gone or hangs, or this member has ended: the values stay here, and the new owner may ask for them.
+      // The peer is gone or unresponsive, or this member has stopped. The values stay here, where the new
+      // owner can fetch them.
     }
   }
 

@@ -36,10 +36,12 @@ type IfChanged<V> = [V, FromJson<V>] extends [FromJson<V>, V] ? never : unknown
 /**
  * Opens a distributed cache, shared by all members that open the same name.
  *
- * A missing value is loaded once for the whole cluster, which prevents a stampede. Without `load`, `get` resolves to `undefined` instead.
- * Values are stored as JSON. `name` has 1 to 32 characters. Opening it again in this process returns the same cache, and needs no options.
+ * A missing value is loaded once for the whole cluster, which prevents a stampede. Without `load`, `get`
+ * resolves to `undefined` instead. Values are stored as JSON. `name` has 1 to 32 characters. Opening it again
+ * in this process returns the same cache, and needs no options.
  *
- * @throws `ERR_HEARSAY_OPTION`, or `ERR_HEARSAY_ARGUMENT` if the cache is already open with different options.
+ * @throws `ERR_HEARSAY_OPTION`, or `ERR_HEARSAY_ARGUMENT` if the cache is already open with different
+ * options.
  * @example
  * ```ts
  * import { cache } from 'hearsay/cache'
@@ -70,7 +72,7 @@ export function cache<V = unknown>(
   options?: CacheOptions,
 ): Cache<V | undefined>
 export function cache(cluster: CacheCluster, name: string, options: Options = {}): Cache<unknown> {
-  // The name of a namespace has up to 64 bytes, and that of a cache up to 96.
+  // A namespace name is limited to 64 bytes, but a cache name can have 96, so long ones are hashed.
   const space = checkedCluster(cluster).namespace(`cache/${nameOf(checkName(name), 58)}`, { codec: VIEWS })
   const opened = attachedTo(cluster).find((part) => part.name === name)
   if (opened === undefined) return new ClusterCache(name, cluster, space, new Clock(), options)
@@ -85,7 +87,7 @@ export function cache(cluster: CacheCluster, name: string, options: Options = {}
 
 type Options = CacheOptions & { load?: Load<unknown> }
 
-/** The name of an option that is not the same in both; undefined if none were given, or all are the same. */
+/** Returns the name of an option that differs; undefined if all match or `requested` is empty. */
 function differing(requested: Options, opened: Options, isOtherCopy: boolean): string | undefined {
   const names = Object.keys(requested) as (keyof Options)[]
   if (names.length === 0) return undefined

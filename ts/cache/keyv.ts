@@ -5,9 +5,12 @@ import { epochMs, queueMicrotask } from '../common/timers.js'
 import { isHash, nameOf } from './names.js'
 import type { Cache } from './types.js'
 
-/** TTL of a value that has none: a year, so that it stays until it is evicted. */
+/** TTL for values that are stored without one: a year, which in practice means until eviction. */
 const DEFAULT_TTL_MS = 31_536_000_000
-/** Keyv 5 gives milliseconds from now, keyv 6 the time at which the value ends: a number above this can only be a date. */
+/**
+ * Keyv 5 passes a TTL and keyv 6 an expiry time, both in milliseconds. A number above this can only be an
+ * expiry time.
+ */
 const DATE_FROM = 1e11
 
 /** An entry of `setMany`. keyv 5 passes `ttl`, and keyv 6 passes `expires`. */
@@ -23,8 +26,8 @@ export interface KeyvEntry {
 /**
  * A store for keyv 5 and 6, and through it for cache-manager and NestJS.
  *
- * `set` and `delete` resolve when the old value is invalidated on all servers. Each Keyv namespace needs its own store, but the stores can
- * share one cache.
+ * `set` and `delete` resolve when the old value is invalidated on all servers. Each Keyv namespace needs its
+ * own store, but the stores can share one cache.
  *
  * @example
  * ```ts
@@ -39,11 +42,14 @@ export class KeyvStore extends EventEmitter {
   opts: Record<string, unknown> = { dialect: 'redis' }
   readonly #source: Cache<unknown> | (() => Cache<unknown> | Promise<Cache<unknown>>)
   #namespace: string | undefined
-  /** Whether the namespace is set already by the Keyv that uses this store. */
+  /** Whether a Keyv has set the namespace. */
   #isNamed = false
-  /** Whether a Keyv is being made, which is about to set its namespace. */
+  /** Whether a Keyv is being constructed with this store, and is about to set its namespace. */
   #isNewUser = false
-  /** Whether keyv leaves it to this store to put the namespace before each key, as keyv 6 does. */
+  /**
+   * Whether this store must prefix keys with the namespace. Keyv 6 expects that, whereas keyv 5 does it
+   * itself.
+   */
   #namesKeys = false
 
   /** Creates a store on a cache, or on a function that opens one. The function is called at each use. */
@@ -119,7 +125,7 @@ export class KeyvStore extends EventEmitter {
   async set(key: string, value: unknown, time?: number): Promise<boolean> {
     const left = time === undefined ? DEFAULT_TTL_MS : time > DATE_FROM ? time - epochMs() : time
     const full = this.#full(key)
-    // The value has ended already.
+    // The value has already expired.
     if (left <= 0) await this.#use((cache) => cache.delete(full))
     else {
       const tags = this.namespace ? [nameOf(this.namespace)] : []
@@ -138,7 +144,7 @@ export class KeyvStore extends EventEmitter {
   /** Deletes a value; resolves to whether there was one. */
   async delete(key: string): Promise<boolean> {
     const held = this.has(key)
-    // Begins in this turn, so that a read right after this call does not give the value any more.
+    // Start the delete synchronously, so that a read right after this call misses.
     await Promise.all([held, this.#use((cache) => cache.delete(this.#full(key)))])
     return held
   }
@@ -156,7 +162,9 @@ export class KeyvStore extends EventEmitter {
     return this.#use((cache) => (this.namespace ? cache.deleteTag(nameOf(this.namespace)) : cache.clear()))
   }
 
-  /** Iterates over the entries of the namespace, by scanning the whole cache. Keys over 256 bytes are skipped. */
+  /**
+   * Iterates over the entries of the namespace, by scanning the whole cache. Keys over 256 bytes are skipped.
+   */
   // biome-ignore lint/suspicious/noExplicitAny: as `get`.
   async *iterator(namespace: string | undefined = this.namespace): AsyncGenerator<any, void> {
     const prefix = namespace ? `${namespace}:` : ''

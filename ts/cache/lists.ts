@@ -3,19 +3,19 @@ import type { Clock } from './clock.js'
 import { asValue, type Entry, type Store } from './store.js'
 import { isTooLong, type Put, type Reply } from './wire.js'
 
-/** Bytes of keys and values in one answer, unless it has only one value. */
+/** Maximum bytes of keys and values in one page. A single larger value gets its own page. */
 const PAGE_BYTES = 200_000
-/** Lists that are being read at a time; beyond it the one that was read longest ago is forgotten. */
+/** Maximum open cursors. Beyond it, the least recently used one is evicted. */
 const LISTS_MAX = 64
 
 interface List {
-  /** An iterator of a map also finds what is added later, and takes no memory for what it has left. */
+  /** A live iterator of the store: it sees later insertions, and needs no snapshot. */
   entries: Iterator<[string, Entry]>
-  /** What had no room in the answer before. */
+  /** The entry that did not fit in the previous page. */
   held: [string, Entry] | undefined
 }
 
-/** The values that this member owns, a page at a time, for members that list the whole cache. */
+/** Serves this member's values page by page, to members that iterate over the whole cache. */
 export class Lists {
   readonly #clock: Clock
   readonly #own: Store
@@ -27,7 +27,10 @@ export class Lists {
     this.#own = own
   }
 
-  /** The next page of a list; the first one for number 0. The answer has the number for the next page, 0 if there is none. */
+  /**
+   * Returns the page at the cursor `token`; 0 starts a listing. The reply has the next cursor, or 0 after the
+   * last page.
+   */
   next(token: number, prefix: string): Reply {
     const list = token === 0 ? { entries: this.#own.entries(), held: undefined } : this.#open.get(token)
     if (list === undefined) return { is: 'again' }

@@ -3,7 +3,7 @@ import { type Fetch, Flight, Flights } from './flights.js'
 import { Store } from './store.js'
 import type { Drop, Put, Stamp, Value } from './wire.js'
 
-/** A load for which this member, as the owner of the key, has given a token. */
+/** A load that this member, as the key's owner, has granted to some process. */
 export class OwnedLoad extends Flight {
   readonly key: string
   readonly token: number
@@ -20,22 +20,25 @@ export class OwnedLoad extends Flight {
   }
 }
 
-/** The values that this process holds, and those on their way. A delete reaches all of them in one step. */
+/** The cached and in-flight values of this process. A delete applies to all of them atomically. */
 export class Memory {
-  /** What this member owns. */
+  /** Values of the keys that this member owns. */
   readonly own: Store
-  /** Copies of what others own. */
+  /** The near cache: copies of values that other members own. */
   readonly copies: Store
-  /** Values that calls in this process wait for. */
+  /** Lookups that callers in this process wait for. */
   readonly fetches: Flights<Fetch> = new Flights()
   /** Loads that run in this process. */
   readonly running: Flights<Flight> = new Flights()
-  /** Loads, wherever they run, of keys that this member owns. */
+  /** Loads of the keys that this member owns, in whichever process they run. */
   readonly loads: Flights<OwnedLoad> = new Flights()
   readonly drops: DropLog
-  /** Whether values are kept: not before all others tell this member of deletes. */
+  /** Whether values are cached. False until all other members send their deletes here. */
   isOpen = false
-  /** Until then a partition heals, and owners may not have heard of deletes that this member knows of. So it keeps no copies of those values. */
+  /**
+   * Until this time a partition is healing, and owners may lack deletes that this member has. Recently
+   * deleted keys are not copied meanwhile.
+   */
   healsUntil: number = Number.NEGATIVE_INFINITY
   refusedFills = 0
 
@@ -46,19 +49,19 @@ export class Memory {
     this.drops = new DropLog(bytesMax)
   }
 
-  /** From now on values are kept; not those that are on their way already. */
+  /** Starts caching. Results of the flights that are already in progress are not cached. */
   open(): void {
     this.clear()
     this.isOpen = true
   }
 
-  /** Forgets everything, and keeps nothing until it is opened again. */
+  /** Clears the cache, and stops caching until `open` is called. */
   close(): void {
     this.isOpen = false
     this.clear()
   }
 
-  /** Keeps a value that a flight has brought, unless it was deleted meanwhile. */
+  /** Caches the result of a flight, unless a delete has invalidated it meanwhile. */
   keep(store: Store, key: string, value: Value, flight: Flight, now: number): void {
     if (!this.isOpen || value.leftMs + value.staleMs <= 0) return
     const mayBeOld =
@@ -68,8 +71,8 @@ export class Memory {
   }
 
   /**
-   * The first round of a delete: forgets the old values and marks all that is on its way. Returns how long ago one of the values was last
-   * given to another member, in milliseconds.
+   * Applies the first round of a delete: removes the old values and marks the flights. Returns how many
+   * milliseconds ago one of the values was last shared with another member.
    */
   drop(drop: Drop, puts: readonly Put[], now: number, by?: Stamp): number {
     const gaveAt = this.#gaveAt(drop, now)
@@ -81,22 +84,25 @@ export class Memory {
   }
 
   /**
-   * The second round: forgets what was copied from a member that the first round reached later than this one. By now no owner has the old
-   * value, and loads that began since then bring a new one.
+   * Applies the second round: removes copies made from members that received the first round later than this
+   * one. Owned values stay, because any that exist at this point were loaded after the delete.
    */
   dropCopies(drop: Drop): void {
     forget(this.copies, drop)
     this.fetches.mark(drop)
   }
 
-  /** Forgets everything, as deletes may have been missed. */
+  /** Removes all values and marks all flights. Used when deletes may have been missed. */
   clear(): void {
     const everything = { keys: [], tags: [], all: true }
     for (const store of [this.own, this.copies]) store.clear()
     for (const flights of [this.fetches, this.running, this.loads]) flights.mark(everything)
   }
 
-  /** When one of the deleted values was last given to another member. `now` if that is not known, as for tags and for values on their way. */
+  /**
+   * When one of the deleted values was last shared with another member. Returns `now` if that is unknown, as
+   * for tags and running loads.
+   */
   #gaveAt({ keys, tags, all }: Drop, now: number): number {
     if (all || tags.length > 0) return now
     let last = Math.max(this.own.gaveAt, this.copies.gaveAt)

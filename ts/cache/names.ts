@@ -1,16 +1,16 @@
 import { createHash } from 'node:crypto'
 
-/** Longest key or tag that stays as it is, in bytes. */
+/** Maximum bytes of a key or tag that is used unhashed. */
 const NAME_BYTES_MAX = 256
 
 /**
- * A key or tag for a text of any length, as libraries make them of whatever their users give: a text that is longer than `bytesMax` is
- * replaced by its hash.
+ * Turns arbitrary text into a valid key or tag, because libraries build keys from user input. Text that
+ * exceeds `bytesMax` or is not well-formed is replaced by its hash.
  */
 export function nameOf(text: string, bytesMax: number = NAME_BYTES_MAX): string {
   if (text.isWellFormed() && Buffer.byteLength(text) <= bytesMax) return text
   return `#${createHash('sha256').update(text, 'utf16le').digest('base64url')}`
 }
 
-/** Whether {@link nameOf} has made this of a longer text, which cannot be told from it any more. */
+/** Whether {@link nameOf} produced this name by hashing, so that the original text is lost. */
 export const isHash = (name: string): boolean => /^#[\w-]{43}$/.test(name)

@@ -26,8 +26,9 @@ export interface NextCacheHandler {
     tags: string | string[],
     durations?: { expire?: number | undefined },
     /**
-     * Milliseconds since 1970: given for what other instances had revalidated before this one started. Entries that were made later are
-     * still good. Without it, all entries with the tags are concerned.
+     * When the tags were revalidated, in milliseconds since the Unix epoch. It is set for revalidations from
+     * before this instance started, and newer entries stay valid. Without it, all entries with the tags are
+     * affected.
      */
     at?: number,
   ): Promise<void>
@@ -41,17 +42,20 @@ export type NextCacheHandlerClass = new (context: object) => NextCacheHandler
 /** A custom cache handler class. All its methods are optional. */
 export type OwnCacheHandlerClass = new (context: object) => Partial<NextCacheHandler>
 
-// Next.js loads the cache handler by its path, and the application may hold another copy in its bundle: both find the shared tags on the
-// global object.
+// Next.js loads the cache handler by its path, and the application may bundle a second copy. Both find the
+// shared tags on the global object.
 const SHARED = Symbol.for('hearsay.next')
 
-/** Tags and entries of which is remembered when they were revalidated and asked for. */
+/** Maximum tags, and maximum entries, whose last revalidation or lookup time is remembered. */
 const REMEMBERED_MAX = 100_000
 const DIRECTORY = 'next/dist/server/lib/incremental-cache'
 const globals = globalThis as { [SHARED]?: SharedTags }
 const madeTags = (): SharedTags => (globals[SHARED] ??= new SharedTags())
 
-/** The tags that this process shares. The first call starts a member, if the environment describes one; a build starts none. */
+/**
+ * Returns the shared tags, and applies other instances' revalidations through `Handler`. The first call
+ * starts a member if the environment configures one, except during a build.
+ */
 export function sharedTags(Handler: OwnCacheHandlerClass, context: object): SharedTags {
   const tags = tagsOfProcess()
   if (!tags.isPublishing) {
@@ -63,7 +67,9 @@ export function sharedTags(Handler: OwnCacheHandlerClass, context: object): Shar
   return tags
 }
 
-/** The tags that this process shares with others, if it has a cluster. */
+/**
+ * Returns the shared tags of this process. The first call connects them to its member, if one is configured.
+ */
 export function tagsOfProcess(): SharedTags {
   if (globals[SHARED] !== undefined) return globals[SHARED]
   checkVersion('next')
@@ -78,8 +84,8 @@ export function tagsOfProcess(): SharedTags {
 }
 
 /**
- * Shares the tags of static pages over the cluster of a handler of `'use cache'`, unless this process has another one for them. Returns the
- * function that tells the others of tags.
+ * Shares the tags of static pages over the cluster of a `'use cache'` handler, unless they already have a
+ * cluster. Returns a function that publishes revalidations.
  */
 export function shareStatic(
   cluster: Cluster,
@@ -91,7 +97,7 @@ export function shareStatic(
     tags.applyBy((tag, durations, at) => lasting.revalidateTag([tag], durations, at))
   }
   if (!tags.ownsMember && tags.cluster === undefined) follow(cluster)
-  // The cache handler of hearsay tells the others by itself.
+  // If hearsay's `cacheHandler` is installed, it publishes them itself.
   return async (names, durations) => {
     if (!tags.isPublishing) await tags.publish(names, durations)
   }
@@ -111,17 +117,20 @@ function follow(cluster: Cluster): void {
   })
 }
 
-/** The cluster over which tags are shared, or will be from the first request on. That request can run while the member starts. */
+/**
+ * The cluster that shares the tags, or that will from the first request on. That request can arrive while the
+ * member starts.
+ */
 export async function getCluster(): Promise<Cluster | undefined> {
   return globals[SHARED]?.cluster ?? currentMember()
 }
 
-/** The cache that Next.js uses if none is configured: memory and the files of the build. */
+/** Loads the default cache of Next.js, which uses memory and the files of the build. */
 export function fileSystemCache(): NextCacheHandlerClass {
   checkVersion('next')
   const path = `${DIRECTORY}/file-system-cache`
   let cause: unknown
-  // Where packages are linked, as in a workspace, only the application's folder leads to Next.js.
+  // With linked packages, as in a workspace, Next.js resolves only from the application's directory.
   for (const from of [import.meta.url, join(process.cwd(), 'package.json')]) {
     try {
       const require = createRequire(from)
@@ -149,7 +158,7 @@ interface NextEntry {
   value?: unknown
 }
 
-/** The tags of a page or of the result of a `fetch`. */
+/** The tags of a page or of a cached `fetch`. */
 function tagsOf(value: unknown, context: object): string[] {
   const { headers, tags = [] } = (value ?? {}) as { headers?: Record<string, unknown>; tags?: string[] }
   const header = headers?.['x-next-cache-tags']
@@ -158,17 +167,22 @@ function tagsOf(value: unknown, context: object): string[] {
 }
 
 /**
- * The same cache, which can also be told of tags that were revalidated earlier: its own method always takes the present time. It does not keep
- * a page whose tags were revalidated while it was rendered. Next.js would date it by the end of the rendering, and so serve old data until the
- * next revalidation.
+ * Extends a Next.js cache in two ways.
+ *
+ * It accepts revalidations with a past time, whereas the base class always uses the current time. It also
+ * discards a page whose tags were revalidated during rendering: Next.js would timestamp that page at the end
+ * of rendering, and serve old data until the next revalidation.
  */
 export function dated(
   Cache: NextCacheHandlerClass,
   manifest: Map<string, Dates> | undefined,
 ): NextCacheHandlerClass {
-  /** When tags were revalidated here, by `performance.now()`. */
+  /** When each tag was last revalidated here, by `performance.now()`. */
   const revalidated = new BoundedMap<string, number>(REMEMBERED_MAX)
-  /** When entries were asked for last. For one that is old: when it was first asked for, as it is rendered anew since then. */
+  /**
+   * When each entry was last looked up. For a stale or missing entry it is the first such lookup, which
+   * started its rendering.
+   */
   const lookups = new BoundedMap<string, { at: number; isOld: boolean }>(REMEMBERED_MAX)
 
   return class extends Cache {

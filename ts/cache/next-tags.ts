@@ -9,9 +9,9 @@ import type { Namespace } from '../namespace.js'
 import { leaveNow } from '../operation/leave-now.js'
 import type { State } from '../state/state.js'
 
-/** What the keys of tags begin with. */
+/** Prefix of the state keys that hold tags. */
 const PREFIX = 'tags/'
-/** Longer tags are named by their hash: a key has 512 bytes at most. */
+/** Longer tags are hashed, because a state key is limited to 512 bytes. */
 const NAME_BYTES_MAX = 400
 /** How long a tag is remembered for instances that start later. */
 const TAG_TTL_MS = 30 * 86_400_000
@@ -19,16 +19,22 @@ const TAG_TTL_MS = 30 * 86_400_000
 const RESTART_DELAY_MS = 5_000
 /** How long pages wait for a handler that applies revalidations from other instances. */
 const APPLY_TIMEOUT_MS = 1_000
-/** Tags that wait for the cluster's start; beyond it the oldest are forgotten. */
+/** Maximum tags that are buffered until the cluster starts. Beyond it, the oldest are dropped. */
 const WAITING_MAX = 10_000
 
-/** As Next.js gives them with a tag: without `expire` the entry is stale, without durations it has expired at once. */
+/**
+ * The durations that Next.js passes with a tag. With durations, its entries become stale; without them, they
+ * expire immediately.
+ */
 export interface Durations {
   /** Seconds until stale entries may no longer be served. */
   expire?: number | undefined
 }
 
-/** Applies a revalidation to the cache of this process. `at`, in milliseconds since 1970, is when it was made; undefined: just now. */
+/**
+ * Applies a revalidation to this process's cache. `at` is its time in milliseconds since the Unix epoch, or
+ * undefined for the current time.
+ */
 export type Revalidate = (
   tag: string,
   durations: Durations | undefined,
@@ -40,7 +46,7 @@ interface Revalidated {
   readonly by: string
   readonly tag: string
   readonly durations?: Durations
-  /** When it was revalidated, in milliseconds since 1970. Older versions do not say it. */
+  /** When the tag was revalidated, in milliseconds since the Unix epoch. Older releases omit it. */
   readonly at?: number
 }
 
@@ -52,7 +58,7 @@ function keyOf(tag: string): string {
   return PREFIX + (long ? `#${createHash('sha256').update(tag).digest('hex')}` : tag)
 }
 
-/** What another member wrote, if it has the right form. */
+/** Validates a record from another member. Returns undefined if it is malformed. */
 function read(value: unknown): Revalidated | undefined {
   if (typeof value !== 'object' || value === null) return undefined
   const { by, tag, durations, at } = value as Record<string, unknown>
@@ -66,18 +72,21 @@ function read(value: unknown): Revalidated | undefined {
 const isRevalidated = (value: unknown): value is Revalidated => read(value) !== undefined
 
 /**
- * The cache tags that were revalidated on any member. They stand in the shared state, so that an instance which starts later hears of
- * them too: its pages are as old as its build.
+ * The cache tags that were revalidated on any member. They are kept in the shared state, because an instance
+ * that starts later needs them too: its pages date from the build.
  */
 export class SharedTags {
-  /** Settled once the revalidations of other members are known, or if tags are not shared. */
+  /**
+   * Resolves when the revalidations of other members have been read, or when it is clear that tags are not
+   * shared.
+   */
   readonly #known: Promise<void>
-  /** Says that they are known, also if nothing is shared. */
+  /** Resolves `#known`. */
   readonly settle: () => void
-  /** Settled once those that were known have been applied. */
+  /** Resolves when the revalidations that were read initially have been applied. */
   #applied: Promise<unknown> = Promise.resolve()
   #apply: Revalidate | undefined
-  /** The cluster over which tags are shared at present. */
+  /** The cluster that currently shares the tags. */
   cluster: Cluster | undefined
   #leaving = false
   /** Whether this process runs its own member for the tags. */
@@ -99,20 +108,20 @@ export class SharedTags {
     await this.#applied
   }
 
-  /** Whether there is a cache to which the revalidations of others are applied. */
+  /** Whether {@link applyBy} has been called. */
   get applied(): boolean {
     return this.#apply !== undefined
   }
 
-  /** Sets the function that applies the revalidations of others, also those that have come already. */
+  /** Sets the function that applies the revalidations of other members, including those already received. */
   applyBy(apply: Revalidate): void {
     this.#apply = apply
     if (this.cluster !== undefined) this.#receiveAll(this.cluster)
   }
 
   /**
-   * Keeps a member running: starts it, and another one if it ends. It leaves when the process is asked to end. Failures are warnings
-   * of the process.
+   * Starts a member, restarts it whenever it stops, and leaves on SIGTERM or SIGINT. Failures become process
+   * warnings.
    */
   keep(start: () => Promise<Cluster>): void {
     this.ownsMember = true
@@ -125,7 +134,7 @@ export class SharedTags {
         const text = `revalidated tags are temporarily not shared: ${messageOf(error)}`
         process.emitWarning(text, 'HearsayWarning')
         this.settle()
-        // This member may still run, and another one is started later.
+        // The member may still be running. Stop it before starting the next one.
         if (!this.#leaving) await cluster?.stop()
       }
       if (!this.#leaving) after(RESTART_DELAY_MS, run).unref()
@@ -134,7 +143,7 @@ export class SharedTags {
     void run()
   }
 
-  /** Shares tags over a cluster until it ends. */
+  /** Shares tags over a cluster until its member stops. */
   async follow(cluster: Cluster): Promise<void> {
     const inbound = new Inbound(spaceOf(cluster))
     const changes = stateOf(cluster).watch(PREFIX)
@@ -175,8 +184,9 @@ export class SharedTags {
   }
 
   /**
-   * Next.js, and whoever else listens for the signal, still answers requests and then ends the process: the member leaves in that moment.
-   * If nobody else listens, the member leaves at once, and the process ends as it would without a listener.
+   * Handles a termination signal. If Next.js or another listener handles it too, requests are still being
+   * served, so the member leaves when the process exits. Otherwise it leaves immediately and raises the
+   * signal again.
    */
   async #leave(signal: NodeJS.Signals): Promise<void> {
     this.#leaving = true
@@ -194,7 +204,9 @@ export class SharedTags {
     this.#applied = Promise.race([applied, sleep(APPLY_TIMEOUT_MS, { ref: false })])
   }
 
-  /** `isNew`: the tag was just revalidated. It is then dated by the local clock, like the pages cached here. */
+  /**
+   * `isNew`: the tag was just revalidated. It is then dated by the local clock, like the pages cached here.
+   */
   async #receive(value: unknown, isNew: boolean): Promise<void> {
     const revalidated = read(value)
     if (revalidated === undefined || revalidated.by === this.#by) return

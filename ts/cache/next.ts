@@ -11,14 +11,17 @@ import { nameOf } from './names.js'
 import type { Cache, CacheCluster } from './types.js'
 
 const SECOND = 1_000
-/** Tags and entries live for 30 days at most. */
+/** Maximum TTL of tags and entries: 30 days. */
 const TTL_MAX_MS = 30 * 86_400 * SECOND
-/** Topic by which an instance asks another one for the time by its clock. */
+/** Topic on which an instance requests the current time of another instance. */
 const CLOCK = 'clock'
 /** How long a revalidation waits for the clocks of other instances. */
 const CLOCK_TIMEOUT_MS = 500
 
-/** A `'use cache'` entry. `timestamp` is in milliseconds since the Unix epoch, and the durations are in seconds from then. */
+/**
+ * A `'use cache'` entry. `timestamp` is in milliseconds since the Unix epoch, and the durations are in
+ * seconds from then.
+ */
 export interface NextEntry {
   value: ReadableStream<Uint8Array>
   tags: string[]
@@ -36,26 +39,36 @@ export interface NextUseCacheHandler {
   set(key: string, entry: Promise<NextEntry>): Promise<void>
   /** Does nothing, because tags replicate in the background. */
   refreshTags(): Promise<void>
-  /** Resolves with the latest revalidation time of these tags, in milliseconds since the Unix epoch, or 0 if there was none. */
+  /**
+   * Resolves with the latest revalidation time of these tags, in milliseconds since the Unix epoch, or 0 if
+   * there was none.
+   */
   getExpiration(tags: string[]): Promise<number>
   /**
    * Revalidates tags on all instances.
    *
-   * Their entries expire immediately. With `durations`, they become stale immediately and expire after `expire` seconds.
+   * Their entries expire immediately. With `durations`, they become stale immediately and expire after
+   * `expire` seconds.
    */
   updateTags(tags: string[], durations?: { expire?: number | undefined }): Promise<void>
 }
 
 interface Stored extends Omit<NextEntry, 'value'> {
-  /** The bytes of the value, a character each. */
+  /** The bytes of the value, as Latin-1. */
   body: string
 }
 
-/** Entries with a tag that were made before these times are stale or have expired. Times are milliseconds since 1970. */
+/**
+ * A tag's revalidation. Entries created before these times are stale or expired. Times are in milliseconds
+ * since the Unix epoch.
+ */
 interface Tag {
   staleAt?: number
   expiredAt?: number
-  /** The entries have expired, even if the clock of this process has not come to `expiredAt`: that is the latest clock of all. */
+  /**
+   * Whether the entries have expired even if the local clock is before `expiredAt`, which came from the
+   * fastest clock in the cluster.
+   */
   isOver?: boolean
 }
 
@@ -69,11 +82,14 @@ export interface NextCacheParts {
   pages: Cache<unknown>
 }
 
-/** What a handler has once its cluster runs. */
+/** The handler's state once its cluster is running. */
 interface Opened extends NextCacheParts {
   tags: Namespace
   inbound: Inbound
-  /** The present time by the clock that is ahead of all others, as entries are dated by the instances that rendered them. */
+  /**
+   * Resolves with the time on the fastest clock in the cluster, because each instance timestamps entries with
+   * its own clock.
+   */
   latestClock(): Promise<number>
   /** Publishes revalidated tags to the other instances, for their static pages. */
   publish(tags: readonly string[], durations: { expire?: number | undefined } | undefined): Promise<void>
@@ -84,11 +100,11 @@ const hasEnded = (cluster: CacheCluster): boolean => attempt(() => cluster.size)
 async function openedOf(parts: NextCacheParts | undefined): Promise<Opened | undefined> {
   if (parts === undefined) return undefined
   const { cluster, pages } = parts
-  // Next.js ends the process as soon as it has answered the last request. The pages of this instance then go to the others.
+  // Next.js exits right after answering the last request, so hand the pages over during the exit.
   process.once('exit', () => leaveNow(cluster))
   const tags = cluster.namespace('next-use-cache', { codec: 'json' })
   const inbound = new Inbound(tags)
-  // If this throws, another handler of this process answers already.
+  // This throws if another handler in this process already responds, which is fine.
   attempt(() => inbound.respond(CLOCK, isAnything, () => epochMs()))
   const latestClock = async (): Promise<number> => {
     const others = cluster.members({ liveness: 'alive' }).filter(({ name }) => name !== cluster.self.name)
@@ -108,10 +124,11 @@ async function openedOf(parts: NextCacheParts | undefined): Promise<Opened | und
 }
 
 /**
- * Creates a handler for `cacheHandlers` of Next.js 16, which shares `'use cache'` entries and revalidations between instances.
+ * Creates a handler for `cacheHandlers` of Next.js 16, which shares `'use cache'` entries and revalidations
+ * between instances.
  *
- * `open` is called at server start and never during a build. If it fails or the cluster stops, the next request calls it again. If it
- * resolves to `undefined`, nothing is cached.
+ * `open` is called at server start and never during a build. If it fails or the cluster stops, the next
+ * request calls it again. If it resolves to `undefined`, nothing is cached.
  */
 export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefined>): NextUseCacheHandler {
   let opened: Promise<Opened | undefined> | undefined
@@ -125,17 +142,20 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
     }
     const opening = isBuild() ? Promise.resolve(undefined) : open().then(openedOf)
     opened = opening
-    // The next request tries again.
+    // After a failure, let the next request try again.
     opening.catch(() => {
       if (opened === opening) opened = undefined
     })
     return opening
   }
-  // A static page needs no entry of this handler, but must hear of revalidations.
+  // Open eagerly: static pages never call this handler, but must receive revalidations.
   setImmediate(() => void parts().catch(() => {})).unref()
-  /** Entries that this process is still rendering, or giving to the others. */
+  /** Entries that this process is still rendering or storing. */
   const rendering = new Map<string, Promise<Stored | undefined>>()
-  /** Tags of which this process is just learning when they expire. Static pages are rendered anew at once, and must not get old entries. */
+  /**
+   * Tags whose revalidation time is still being determined. Static pages render again immediately, and must
+   * not get old entries meanwhile.
+   */
   const updating = new Set<readonly string[]>()
   let isWarned = false
   const latest = (inbound: Inbound, names: readonly string[], what: 'staleAt' | 'expiredAt'): number => {
@@ -152,10 +172,10 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
     async get(key, softTags) {
       const own = await rendering.get(key)
       const held = await parts()
-      // A failed read is a miss: Next.js would fail the request.
+      // Treat a failed read as a miss, because Next.js would otherwise fail the request.
       const found = own ?? ((await held?.pages.get(nameOf(key)).catch(() => undefined)) as Stored | undefined)
       if (held === undefined || found === undefined) return undefined
-      // An instance that is joining gets entries from the others before it knows which of their tags were revalidated.
+      // A joining instance can fetch entries before it has the revalidated tags, so report a miss until then.
       if (own === undefined && held.cluster.size > 1 && untilWhole(held.cluster) !== undefined)
         return undefined
       const { body, ...entry } = found
@@ -188,15 +208,16 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
         const ttlMs = Math.ceil(Math.min(stored.expire * SECOND, TTL_MAX_MS))
         await (await parts())?.pages.set(nameOf(key), stored, { ttlMs })
       }
-      // Next.js shows the error of a render itself.
+      // Next.js reports rendering errors itself.
       const rendered = render().catch(() => undefined)
       rendering.set(key, rendered)
       const stored = await rendered
       const saved = stored === undefined ? Promise.resolve() : keep(stored)
-      // Not awaited: until this method has ended, Next.js gives the entry to all who ask, even if its tags are revalidated meanwhile.
+      // Do not await this: until `set` returns, Next.js serves the entry to all callers, even if its tags are
+      // revalidated meanwhile.
       void saved
         .catch((error) => {
-          // What could not be kept is rendered again.
+          // An entry that was not stored is simply rendered again.
           if (isWarned || codeOf(error) !== 'ERR_HEARSAY_VALUE') return
           isWarned = true
           const text = `a 'use cache' entry cannot be cached and is rendered on every request: ${error.message}`
@@ -237,7 +258,7 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
         })
         updating.delete(tags)
         await Promise.all(spreading)
-        // Only now: the others render their static pages anew as soon as they hear of it.
+        // Publish last, because other instances render their static pages again as soon as they receive this.
         await held.publish(tags, durations)
       } finally {
         updating.delete(tags)

@@ -5,26 +5,31 @@ import type { Peers } from './peers.js'
 import { asValue, type Entry } from './store.js'
 import { isTooLong, type Put, type Question, type Reply } from './wire.js'
 
-/** How long an answer is delayed while the value is being loaded. */
+/** Maximum time that a request waits for a running load before it gets the reply `wait`. */
 const LONG_POLL_MS = 200
-/** How long the loading process may be silent before another one may load. */
+/** A load that is not renewed within this time is abandoned, so that another process can load the value. */
 export const LOAD_LEASE_MS = 1_200
-/** How long the former owner of a key has to hand its value over before the value is loaded. */
+/** Timeout for fetching a value from the key's former owner, after which it is loaded instead. */
 const FORMER_OWNER_TIMEOUT_MS = 100
 /** How long the result of a load is kept for members that still wait for it. */
 const OUTCOME_TTL_MS = 2_000
 
-/** What this member does for the keys that it owns: it holds their values, and lets one process at a time load a missing one. */
+/**
+ * Serves the keys that this member owns: holds their values, and lets only one process at a time load a
+ * missing one.
+ */
 export class Owner {
   readonly #clock: Clock
   readonly #memory: Memory
   readonly #peers: Peers
   readonly #byToken = new Map<number, OwnedLoad>()
-  /** The results of loads. Made only when somebody waits for one, which is rare. */
+  /** The results of loads. Created only when a request waits for one, which is rare. */
   readonly #outcomes = new WeakMap<OwnedLoad, Deferred<Reply>>()
-  /** The next token. It starts at a random number, so that tokens of different owners, and of different runs of one, differ. */
+  /**
+   * The next token. It starts at a random number, so that tokens differ between owners and across restarts.
+   */
   #token = Math.floor(Math.random() * 2 ** 20) * 2 ** 32
-  /** Until then this member is a new owner, and former owners are asked. */
+  /** Until this time, a miss first queries the key's former owner. */
   #isNewUntil = 0
   waits = 0
 
@@ -34,12 +39,18 @@ export class Owner {
     this.#peers = peers
   }
 
-  /** This member takes its place on the ring. For `ttlMs` former owners may still have fresh values of its keys. */
+  /**
+   * Called when this member joins the ring. Former owners may hold fresh values of its keys for another
+   * `ttlMs`.
+   */
   begin(ttlMs: number): void {
     this.#isNewUntil = this.#clock.now() + ttlMs
   }
 
-  /** Answers a member's request for a value. Never forwards it: two members that consider each other the owner would deadlock. */
+  /**
+   * Answers a member's request for a value. Never forwards it: two members that consider each other the owner
+   * would deadlock.
+   */
   serve({ key, canLoad, token }: Question & { ask: 'get' }): Reply | Promise<Reply> {
     const load = token === undefined ? undefined : this.#byToken.get(token)
     if (load !== undefined) return this.#progress(load)
@@ -49,14 +60,18 @@ export class Owner {
     return this.#bring(key, canLoad, entry, now)
   }
 
-  /** Answers with a token to load the value, or with the result of the load that runs. `entry` is the old value, if there is one. */
+  /**
+   * Answers a miss with a token to load the value, or with the result of a running load. `entry` is the stale
+   * value, if any.
+   */
   async #bring(key: string, canLoad: boolean, entry: Entry | undefined, now: number): Promise<Reply> {
-    // While this member may not hear of all deletes, a value that it asks for or waits for may be old to the member that asks here.
+    // Until this member receives all deletes, a running load or a former owner's value may predate a delete
+    // that the requester has seen.
     let running = this.#memory.isOpen ? this.#running(key, now) : undefined
     if (running === undefined && this.#memory.isOpen) {
       const before = entry === undefined ? await this.#former(key) : undefined
       if (before !== undefined) return before
-      // Another load may have begun while the former owner was asked.
+      // Another load may have started during the request to the former owner.
       running = this.#memory.loads.open(key)
     }
     if (running === undefined && canLoad) {
@@ -70,7 +85,7 @@ export class Owner {
     return this.#progress(running)
   }
 
-  /** Answers with the value if it is in memory and fresh, and else with `again`. */
+  /** Answers with the value if it is cached and fresh, and otherwise with `again`. */
   peek(key: string): Reply {
     const now = this.#clock.now()
     const entry = this.#held(key, now)
@@ -84,7 +99,7 @@ export class Owner {
     if (load !== undefined) load.renewedAt = this.#clock.now()
   }
 
-  /** A load has ended. */
+  /** Records the outcome of a load, and caches its value. */
   ended(token: number, outcome: Reply): void {
     const load = this.#byToken.get(token)
     if (load === undefined || load.hasEnded) return
@@ -93,7 +108,7 @@ export class Owner {
     this.#settle(load, outcome)
   }
 
-  /** Keeps what a member that leaves hands over. */
+  /** Stores values that their former owner has handed over, unless they may be stale. */
   take(puts: readonly Put[]): void {
     const now = this.#clock.now()
     const { own, drops, loads, isOpen } = this.#memory
@@ -104,14 +119,14 @@ export class Owner {
     }
   }
 
-  /** Ends loads whose processes are gone and for which nobody asks. */
+  /** Abandons loads whose lease has long expired without any request noticing. */
   sweep(now: number): void {
     for (const load of this.#byToken.values()) {
       if (!load.hasEnded && now - load.renewedAt > 2 * LOAD_LEASE_MS) this.#abandon(load)
     }
   }
 
-  /** The value that this member owns, or the copy that it has as a reader, if no delete of that can still be under way. */
+  /** Returns the owned entry of a key, or else a local copy if no delete of it can still be in progress. */
   #held(key: string, now: number): Entry | undefined {
     const own = this.#memory.own.get(key, now)
     if (own !== undefined) return own
@@ -133,7 +148,7 @@ export class Owner {
     return load
   }
 
-  /** Waits up to `LONG_POLL_MS` for the result of a load, and answers `wait` if the load then still goes on. */
+  /** Waits up to `LONG_POLL_MS` for the result of a load, and answers `wait` if it is still running. */
   async #progress(load: OwnedLoad): Promise<Reply> {
     this.waits++
     const outcome = this.#outcomes.get(load) ?? deferred<Reply>()
@@ -145,7 +160,10 @@ export class Owner {
     return { is: 'again' }
   }
 
-  /** Gives the result of a load to a member that has waited for it, unless the value was deleted since the load has ended. */
+  /**
+   * Returns a load's result for a waiting member, or `again` if the value has been deleted since the load
+   * finished.
+   */
   #passOn({ key, endedAt }: OwnedLoad, reply: Reply): Reply {
     if (reply.is !== 'value') return reply
     if (this.#memory.drops.isAfter(endedAt, key, reply.tags)) return { is: 'again' }
@@ -169,14 +187,17 @@ export class Owner {
     else this.#clock.after(OUTCOME_TTL_MS, () => this.#byToken.delete(load.token))
   }
 
-  /** Asks the former owner of a key for its value, which saves a load, as long as this member is a new owner. */
+  /**
+   * Fetches a value from the key's former owner, which saves a load. Only applies while this member is new on
+   * the ring.
+   */
   async #former(key: string): Promise<Reply | undefined> {
     const now = this.#clock.now()
     const { drops } = this.#memory
     if (now > this.#isNewUntil || drops.isRecent(key, [], now)) return undefined
     const former = this.#peers.formerOwner(key)
     if (former === undefined) return undefined
-    // Others that ask meanwhile wait for the same answer.
+    // Register the fetch as a load, so that concurrent requests wait for it.
     const load = this.#begin(key)
     const reply = await this.#peers
       .request(former, { ask: 'peek', key }, FORMER_OWNER_TIMEOUT_MS)

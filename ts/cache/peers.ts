@@ -21,69 +21,86 @@ import {
   toBytes,
 } from './wire.js'
 
-/** The topic of all questions. */
+/** The topic of all cache requests. */
 export const TOPIC = 'ask'
 /** Timeout of one attempt to notify a member. */
 const NOTIFY_TIMEOUT_MS = 1_500
 /** After this many consecutive timeouts, this member checks whether the other one's event loop is blocked. */
 const LATE_MAX = 2
 /**
- * By this time every member has noticed that a partition healed. Deletes are then resent, because returning members may have copied a stale
- * value from a member that had not received the delete yet.
+ * By this time every member has noticed that a partition healed. Deletes are then resent, because returning
+ * members may have copied a stale value from a member that had not received the delete yet.
  */
 export const RESEND_DELAY_MS = 1_500
-/** After this time a returning member accepts values for invalidated keys again, and is sent the values that it owns. */
+/**
+ * After this delay, a reconnected member accepts values for invalidated keys again, and is sent the values
+ * that it owns.
+ */
 const TRANSFER_DELAY_MS = 20_000
-/** How long a returning member has to report its deletes. After that this member clears its cache. */
+/** How long a reconnected member has to report its deletes. After that this member clears its cache. */
 const RETURN_TIMEOUT_MS = 1_000
-/** First delay before the handshake is repeated with members that do not know each other yet. It doubles each time. */
+/**
+ * First delay before the handshake is repeated with members that do not know each other yet. It doubles each
+ * time.
+ */
 const HANDSHAKE_BACKOFF_MS = 5
 /** How long a new member waits until all others know each other. */
 const HANDSHAKE_TIMEOUT_MS = 3_000
-/** How often an unknown member is looked up. Its messages can arrive shortly before its member record, or after it has exited. */
+/**
+ * Maximum lookups of an unknown member. Its messages can arrive shortly before its member record, or after it
+ * has exited.
+ */
 const UNKNOWN_MAX = 100
-/** How many dead members are remembered, so that they can be sent the deletes that they missed. */
+/** Maximum dead members that are remembered, so that they can be sent the deletes that they missed. */
 const DEAD_MAX = 1_024
-/** For how many process instances the last stamp is remembered. */
+/** Maximum process instances whose last stamp is remembered. */
 const STAMPS_MAX = 4_096
 
-/** A question of which the answer says only that the member answers: no load has this token. */
+/** A request without effect, which tests whether a member answers. No load has the token 0. */
 const NOTHING: Question = { ask: 'loading', token: 0 }
 const NO_MEMBERS: ReadonlySet<string> = new Set()
 
 /** What {@link Peers} needs of its cache. */
 export interface PeersHost {
-  /** What was deleted after `time`, and shortly before it. */
+  /** Returns what was deleted after `time`, or shortly before it. */
   deletedSince(time: number): Drop
-  /** Forgets all values, as deletes may have been missed. */
+  /** Clears the local cache, because deletes may have been missed. */
   forgetAll(): void
-  /** Lets all members forget all values at once. */
+  /** Clears the cache on all members. */
   clearAll(): Promise<void>
-  /** Forgets all values, and keeps none until `opened` is called. */
+  /** Clears the local cache, and stops caching until `opened` is called. */
   closed(): void
-  /** Starts to keep values: all members tell this one of deletes from now on. */
+  /** Starts caching. Called once all members send their deletes here. */
   opened(): void
-  /** A member has begun to keep values, and owns a share of the keys from now on. */
+  /** Called when a member starts caching, and so takes over a share of the keys. */
   arrived(name: string): void
 }
 
-/** A member's handshake reply: the members that it knows, and whether it caches values. */
+/** A member's handshake reply: the members that it knows, and whether it is caching. */
 interface Handshake {
   names: ReadonlySet<string>
   isSettled: boolean
 }
 
 /**
- * The members that have this cache. A new one completes a handshake with all others before it caches a value, joins the ring or deletes, so
- * that every member knows where to send invalidations. Members that started apart may hold values that the other side deleted: when they
- * meet, both clear their caches, and the one that knew fewer members starts over. A new member that knows both waits until they have met.
+ * Tracks the members that have this cache, and which of them owns each key.
+ *
+ * A new member completes a handshake with all others before it caches, joins the ring or deletes, so that
+ * every member knows where to send invalidations.
+ *
+ * Members that started separately may hold values that the other side has deleted. When they meet, both clear
+ * their caches, and the one that knew fewer members repeats its handshakes. A new member that sees both sides
+ * waits until they have met.
  */
 export class Peers {
-  /** The other members with this cache, by name, with the id of their run. */
+  /** The other members with this cache: name to process instance id. */
   readonly runs: Map<string, string> = new Map()
   /** The name of this member. */
   readonly me: string
-  /** Resolves when the handshakes with all visible members are complete, or this member has stopped. Replaced when members join. */
+  /**
+   * Resolves when the handshakes with all visible members are complete, or this member has stopped. Replaced
+   * when members join.
+   */
   settled: Promise<void>
   isSettled = false
   readonly #cluster: CacheCluster
@@ -92,24 +109,24 @@ export class Peers {
   readonly #clock: Clock
   readonly #host: PeersHost
   readonly #ring = new HashRing()
-  /** Members that did not answer in time. They are passed over as owners until they do. */
+  /** Members whose last request failed. They are skipped as owners until they answer again. */
   readonly #doubted = new Set<string>()
   readonly #blocked: BlockedMembers
   readonly #dead = new BoundedMap<string, { run: string; at: number }>(DEAD_MAX)
-  /** Members that came back, and have not yet said what was deleted at their side. */
+  /** Members that have reconnected after a partition, and have not yet reported the deletes on their side. */
   readonly #returning = new Set<string>()
-  /** Calls that wait until `isSure` is true. */
+  /** Callers that wait until `isSure` is true. */
   readonly #unsure: (() => void)[] = []
-  /** Members that had values when this one came. */
+  /** Members that were already caching when this one arrived. */
   readonly #elders = new Set<string>()
   /**
-   * While this member begins anew: how many others it knew before. It may have deleted values, and those that it has not met yet have not
-   * heard of that.
+   * While the handshakes are repeated: how many peers this member had before. Members that it has not met yet
+   * may have missed its earlier deletes.
    */
   #before: number | undefined
   /**
-   * Whether this member has met others that began apart. These forget their values one after the other, and may copy old ones meanwhile from
-   * those that have not met this member yet.
+   * Set after meeting members that started separately. Each clears its cache when it meets this member, but
+   * can then copy stale values from one that has not, so a cluster-wide clear must follow.
    */
   #mustClear = false
   /** Set if this member was paused during its handshakes, and must repeat them. */
@@ -118,7 +135,7 @@ export class Peers {
   readonly #pendingHandshakes = new Set<string>()
   /** The live members seen so far, with or without this cache: name to process instance id. */
   readonly #noticed: Map<string, string>
-  /** The list of members as `catchUp` saw it last, packed; undefined if an event has changed `#noticed` since. */
+  /** The packed member list at the last `catchUp`; undefined if an event has changed `#noticed` since. */
   #listed: Buffer | undefined
   readonly #ends: (() => void)[] = []
   #hasEnded = false
@@ -153,12 +170,12 @@ export class Peers {
   }
 
   /**
-   * Takes note of members that the cluster lists already, while their events are still on the way. Returns `settled`, which then waits for them
-   * too.
+   * Handles members that the cluster already lists although their events are still queued. Returns `settled`,
+   * which then includes their handshakes.
    */
   catchUp(): Promise<void> {
     if (this.#hasEnded) return this.settled
-    // Each delete comes here, and decoding the list costs several times as much as comparing it.
+    // This runs for every delete, and decoding the list costs several times more than comparing its bytes.
     const listed = packedMembers(this.#cluster)
     if (listed !== undefined && this.#listed?.equals(listed)) return this.settled
     for (const { name, id } of this.#cluster.members()) {
@@ -178,7 +195,7 @@ export class Peers {
     this.#meet(name)
   }
 
-  /** Whether all members tell this one of deletes, and those that came back have told what they deleted. */
+  /** Whether the handshakes are complete, and all reconnected members have reported their deletes. */
   get isSure(): boolean {
     return this.isSettled && this.#returning.size === 0
   }
@@ -195,7 +212,7 @@ export class Peers {
     if (this.isSure) for (const resolve of this.#unsure.splice(0)) resolve()
   }
 
-  /** Whether a handshake of this member is unanswered. */
+  /** Whether any handshake that this member has started is unanswered. */
   get hasPendingHandshakes(): boolean {
     return this.#pendingHandshakes.size > 0
   }
@@ -206,8 +223,8 @@ export class Peers {
   }
 
   /**
-   * Whether values must not be served to a member yet. Both may have started alone, and then this one must first drop what the other side
-   * deleted.
+   * Whether a member must not be served values yet. The two may have started separately, in which case this
+   * one must first drop what the other side has deleted.
    */
   awaitsHandshake(name: string): boolean {
     return this.isSettled && this.#pendingHandshakes.has(name) && !this.runs.has(name)
@@ -219,8 +236,8 @@ export class Peers {
   }
 
   /**
-   * Records the stamp of a received message. Returns false if a newer one arrived first: the message was delayed, perhaps by a partition,
-   * and its values may have been deleted since.
+   * Records the stamp of a received message. Returns false if a newer one arrived first: the message was
+   * delayed, perhaps by a partition, and its values may have been deleted since.
    */
   recordStamp(name: string, { run, number }: Stamp): boolean {
     const last = this.#lastStamps.get(run) ?? 0
@@ -235,14 +252,14 @@ export class Peers {
     return this.#inbound.decode(() => readReply(reply))
   }
 
-  /** The owner of a key, without those that do not answer at the moment; undefined while this member knows no owner. */
+  /** The owner of a key, skipping unresponsive members; undefined if the ring has no other candidate. */
   ownerOf(key: string): string | undefined {
     if (this.#ring.size === 0) return undefined
     if (this.#doubted.size === 0) return this.#ring.owner(key)
     return this.#ring.owners(key, 1 + this.#doubted.size).find((name) => !this.#doubted.has(name))
   }
 
-  /** The owner of a key if this member were not there, nor those in `without`. */
+  /** The owner of a key if this member and those in `without` were removed from the ring. */
   nextOwner(key: string, without: ReadonlySet<string> = NO_MEMBERS): string | undefined {
     for (const name of this.#ring.owners(key, 2 + without.size)) {
       if (name !== this.me && !without.has(name)) return name
@@ -260,13 +277,16 @@ export class Peers {
     for (const { name } of this.#cluster.members()) this.#meet(name)
   }
 
-  /** The member that owned the key before this one came. */
+  /** The member that owned the key before this one joined the ring. */
   formerOwner(key: string): string | undefined {
     const next = this.nextOwner(key)
     return next !== undefined && this.#elders.has(next) && !this.#doubted.has(next) ? next : undefined
   }
 
-  /** A member did not answer: it is passed over until it does, or forgotten if it has no such cache. */
+  /**
+   * Handles a failed request: skips the member until it answers again, or removes it if it does not have this
+   * cache.
+   */
   failed(name: string, error: unknown): void {
     const code = codeOf(error)
     if (code === 'ERR_HEARSAY_NO_ANSWER') this.gone(name)
@@ -277,7 +297,10 @@ export class Peers {
     void this.#tryNotify(name, run, NOTHING).then(() => this.#doubted.delete(name))
   }
 
-  /** Clears the cache and repeats all handshakes. Until they complete, some members may not send invalidations here. */
+  /**
+   * Clears the cache and repeats all handshakes. Until they complete, some members may not send invalidations
+   * here.
+   */
   restartHandshakes(): void {
     this.#host.closed()
     this.#mustRepeat = true
@@ -288,7 +311,8 @@ export class Peers {
   }
 
   /**
-   * Called for each request from a member. If it was excluded as blocked, it was not paused, so it will not repeat the handshake by itself.
+   * Called for each request from a member. If it was excluded as blocked, it was not paused, so it will not
+   * repeat the handshake by itself.
    */
   markResponsive(name: string): void {
     if (!this.#blocked.has(name)) return
@@ -296,7 +320,10 @@ export class Peers {
     this.#meet(name)
   }
 
-  /** A member, or this run of it, has the cache no more. */
+  /**
+   * Removes a peer that has exited or closed the cache. Does nothing if another process instance has its
+   * name.
+   */
   gone(name: string, run: string | undefined = this.runs.get(name)): void {
     if (this.runs.get(name) !== run) return
     this.runs.delete(name)
@@ -316,7 +343,7 @@ export class Peers {
     return reply
   }
 
-  /** A member keeps values from now on. */
+  /** Called when a member announces that it has started caching. */
   arrived(name: string, run: string): void {
     this.#know(name, run)
     this.#addToRing(name)
@@ -329,8 +356,9 @@ export class Peers {
   }
 
   /**
-   * Another member has kept values too. If it is new here, neither has told the other one of deletes, so both forget their values. The one that
-   * knew fewer others with values also has to meet those of the other one before it keeps values again.
+   * Handles a handshake with a member that was already caching. If the two did not know each other, they have
+   * missed each other's deletes, so both clear their caches. The one that knew fewer peers must also meet the
+   * other's peers before it caches again.
    */
   #meetSettled(name: string, isNew: boolean, others = 0): void {
     if (isNew && this.isSettled) {
@@ -342,7 +370,7 @@ export class Peers {
     this.#addToRing(name)
   }
 
-  /** A member has said what was deleted while it was away. */
+  /** Called when a reconnected member has reported all deletes from its side of the partition. */
   returned(name: string): Reply {
     const wasLost = this.#returning.delete(name) || this.#dead.has(name)
     this.#wakeIfSure()
@@ -379,7 +407,7 @@ export class Peers {
 
   #startHandshakes(): Promise<void> {
     return this.#handshakeAll().catch((error) => {
-      // The cluster has ended meanwhile. Calls that wait reject by themselves.
+      // The member has stopped. Waiting calls reject on their own.
       if (codeOf(error) !== 'ERR_HEARSAY_STOPPED') throw error
     })
   }
@@ -396,7 +424,7 @@ export class Peers {
       if (this.#mustRepeat) {
         this.#mustRepeat = false
         handshakes.clear()
-        // Some have greeted this member before it sees them.
+        // Include `runs`, because a peer's handshake can arrive before its member record.
         const names = [...this.#cluster.members().map(({ name }) => name), ...this.runs.keys()]
         for (const name of names) if (name !== this.me) this.#pendingHandshakes.add(name)
       }
@@ -415,7 +443,7 @@ export class Peers {
       apart.clear()
       for (const name of disputed) this.#pendingHandshakes.add(name)
       disputed.clear()
-      // Each member names those that it knows, so that two that join at once learn of each other.
+      // Each reply lists the peers of its sender, so two members that join concurrently discover each other.
       await Promise.all(
         [...this.#pendingHandshakes].map((name) => this.#handshakeWith(name, handshakes, apart)),
       )
@@ -424,8 +452,9 @@ export class Peers {
           if (name === this.me) continue
           if (!handshakes.has(name)) this.#pendingHandshakes.add(name)
           else if (this.runs.has(witness) && this.#isLost(name)) {
-            // The news of its death may be old, and then the witness would read values there that this member has deleted. Both are asked
-            // again, until the one is back or the other has lost it too.
+            // The witness still uses a member that is dead here. If that member is in fact alive, the witness
+            // could read values from it that this one has deleted. Repeat both handshakes until the two views
+            // agree.
             disputed.add(name)
             apart.add(witness)
           }
@@ -444,8 +473,9 @@ export class Peers {
   }
 
   /**
-   * Completes a handshake, and finds the members that do not know this peer yet. Until they do, neither serves values. `apart` gets the one
-   * of each pair that knows fewer members, which will learn of the other first.
+   * Completes a handshake, and detects pairs of peers that do not know each other. Both are kept off the ring
+   * until they do. Of each pair, `apart` receives the one that knows fewer members, which will learn of the
+   * other first.
    */
   async #handshakeWith(
     name: string,
@@ -466,12 +496,15 @@ export class Peers {
     }
   }
 
-  /** Whether this member leaves another one out because it takes that one for dead. */
+  /** Whether a member is missing from the peers because this one considers it dead. */
   #isLost(name: string): boolean {
     return !this.runs.has(name) && this.#cluster.member(name)?.liveness === 'dead'
   }
 
-  /** Retries a handshake until it is answered. Undefined if the member has no such cache, is gone or has a blocked event loop. */
+  /**
+   * Retries a handshake until it is answered. Undefined if the member has no such cache, is gone or has a
+   * blocked event loop.
+   */
   async #hello(name: string): Promise<(Reply & { is: 'known' }) | undefined> {
     for (let [turn, late] = [0, 0]; !this.#hasEnded && !this.#blocked.has(name); turn++) {
       try {
@@ -483,7 +516,7 @@ export class Peers {
         if (member === undefined || member.liveness === 'dead' || member.liveness === 'left') return undefined
         const reply = await this.request(name, { ask: 'hello', ...this.#introduction() }, 1_000)
         if (reply.is !== 'known') return undefined
-        // If it has greeted this one meanwhile, nothing is left to forget.
+        // If its own handshake arrived meanwhile, the cache has already been cleared for it.
         const isNew = this.runs.get(name) !== reply.run
         this.#know(name, reply.run)
         if (reply.isSettled) {
@@ -502,13 +535,13 @@ export class Peers {
   }
 
   /**
-   * Starts a handshake with a member that has not sent one: both may have started alone. Deletes wait for it, so that they include that
-   * member.
+   * Starts a handshake with a member that has not sent one: both may have started alone. Deletes wait for it,
+   * so that they include that member.
    */
   #meet(name: string): void {
     if (this.#hasEnded || name === this.me || this.runs.has(name) || this.#pendingHandshakes.has(name)) return
     this.#pendingHandshakes.add(name)
-    // While this member greets all others, it comes to this one as well.
+    // `#handshakeAll` is running, and will pick it up.
     if (!this.isSettled) return
     const handshake = this.#hello(name).then((reply) => {
       this.#pendingHandshakes.delete(name)
@@ -517,7 +550,10 @@ export class Peers {
     this.settled = Promise.all([this.settled, handshake]).then(() => {})
   }
 
-  /** Exchanges missed deletes with a member that returns from a partition. Until then nothing is served from memory. */
+  /**
+   * Exchanges missed deletes with a member that returns from a partition. Until then nothing is served from
+   * memory.
+   */
   async #back(name: string, run: string): Promise<void> {
     this.#noticed.set(name, run)
     this.#blocked.forget(name)
@@ -555,8 +591,8 @@ export class Peers {
   }
 
   /**
-   * Retries a request until the member answers. Undefined if it is gone or has a blocked event loop. Rejects if the message is too long, or
-   * with `ERR_HEARSAY_STOPPED` if this member has stopped.
+   * Retries a request until the member answers. Undefined if it is gone or has a blocked event loop. Rejects
+   * if the message is too long, or with `ERR_HEARSAY_STOPPED` if this member has stopped.
    */
   async notify(name: string, run: string, question: Question): Promise<Reply | undefined> {
     for (let [late, unknown] = [0, 0]; this.runs.get(name) === run; ) {
@@ -565,12 +601,12 @@ export class Peers {
       } catch (error) {
         const code = codeOf(error)
         if (code === 'ERR_HEARSAY_STOPPED' || code === 'ERR_HEARSAY_VALUE') throw error
-        // After the end of this cache no event tells that a member has gone.
+        // Once this cache is closed, no event reports exits, so an unknown member counts as gone immediately.
         const isGone =
           code === 'ERR_HEARSAY_NO_ANSWER' ||
           (code === 'ERR_HEARSAY_UNKNOWN_MEMBER' && (this.#hasEnded || ++unknown >= UNKNOWN_MAX))
         if (isGone) this.gone(name, run)
-        // A member that is unknown or busy, unlike one that is late, refuses at once.
+        // Unlike a timeout, "unknown" and "busy" fail immediately, so pause before the retry.
         else if (code !== 'ERR_HEARSAY_TIMEOUT') await this.#clock.pause(20)
         else if (++late >= LATE_MAX && (await this.#blocked.examine(name))) this.gone(name, run)
       }

@@ -1,26 +1,29 @@
 import { BoundedMap } from '../common/bounded.js'
 import type { Value } from './wire.js'
 
-/** A value in memory. Times are those of `performance.now()`. */
+/** A cached value. Times are by `performance.now()`. */
 export interface Entry {
-  /** JSON; undefined: it is known that there is no value. */
+  /** The value's JSON, or undefined for a negative entry, which records that there is no value. */
   readonly text: string | undefined
   readonly freshUntil: number
-  /** From `freshUntil` to this time it is given while a new one is loaded. */
+  /** Between `freshUntil` and this time, the stale value is served while it reloads. */
   readonly staleUntil: number
   readonly tags: readonly string[]
-  /** When it was last given to another member. */
+  /** When the value was last shared with another member. */
   gaveAt: number
   wasRead: boolean
   bytes: number
 }
 
-/** What an entry takes on the heap beside its text and its tags: the entry, its place in the map and in the order of eviction, the headers of its strings. */
+/**
+ * Heap bytes of an entry, excluding its text and tags: the object, its slots in the map and the eviction
+ * order, and the string headers.
+ */
 const OVERHEAD_BYTES = 264
-/** What each tag of an entry takes besides its text: its places in the list of tags and in the index. */
+/** Heap bytes of each tag of an entry, excluding its text: its slots in the entry's list and in the index. */
 const TAG_BYTES = 60
 
-/** The value of an entry, with the times that it has left at `now`. */
+/** Converts an entry to a value, with the durations that remain at `now`. */
 export const asValue = ({ text, freshUntil, staleUntil, tags }: Entry, now: number): Value => ({
   text,
   leftMs: Math.max(0, Math.round(freshUntil - now)),
@@ -28,34 +31,42 @@ export const asValue = ({ text, freshUntil, staleUntil, tags }: Entry, now: numb
   tags,
 })
 
-/** What a value takes in memory, in bytes. */
+/** Estimates the heap bytes of a value. */
 function bytesOf(key: string, { text, tags }: Value): number {
   const length = text?.length ?? 0
-  // V8 takes two bytes for each character of a text that goes beyond Latin-1.
+  // V8 uses two bytes per character for strings that go beyond Latin-1.
   const isWide = text !== undefined && Buffer.byteLength(text) > length
   let bytes = OVERHEAD_BYTES + 2 * key.length + (isWide ? 2 * length : length)
   for (const tag of tags) bytes += TAG_BYTES + tag.length
   return bytes
 }
 
-/** Values up to a number of bytes. The oldest goes first, unless it was read since it was last looked at (second chance). */
+/**
+ * A size-bounded map of values with second-chance eviction: the oldest entry is evicted unless it was read
+ * since its last turn.
+ */
 export class Store {
-  /** `#makeRoom` evicts, as the second chance needs a look at each entry. */
+  /**
+   * The map itself is unbounded, because second-chance eviction has to inspect each entry. See `#makeRoom`.
+   */
   readonly #entries = new BoundedMap<string, Entry>(Number.POSITIVE_INFINITY)
   readonly #byTag = new Map<string, Set<string>>()
   readonly #bytesMax: number
   /** Bytes of all entries. */
   bytes = 0
-  /** Entries that made room for others. */
+  /** Number of entries evicted so far. */
   evicted = 0
-  /** When an entry that is no longer here was last given to another member. */
+  /** The last time that any value without an entry here was shared with another member. */
   gaveAt: number = Number.NEGATIVE_INFINITY
 
   constructor(bytesMax: number) {
     this.#bytesMax = bytesMax
   }
 
-  /** Why a value would not be kept; undefined if it would. A memory of 0 bytes is meant to keep nothing. */
+  /**
+   * Explains why a value is too large to cache; undefined if it fits. A store of 0 bytes is disabled on
+   * purpose, and reports nothing.
+   */
   refusal(key: string, value: Value): string | undefined {
     const [bytes, most] = [bytesOf(key, value), Math.floor(this.#bytesMax / 4)]
     if (bytes <= most || this.#bytesMax === 0) return undefined
@@ -66,7 +77,7 @@ export class Store {
     return this.#entries.size
   }
 
-  /** An entry that may still be given at this time. */
+  /** Returns the entry of a key, fresh or stale, unless it has expired. */
   get(key: string, now: number): Entry | undefined {
     const entry = this.#entries.get(key)
     if (entry === undefined) return undefined
@@ -89,12 +100,12 @@ export class Store {
     else entry.gaveAt = now
   }
 
-  /** When a value of this key was last given to another member. */
+  /** When this key's value was last shared with another member. */
   gaveKeyAt(key: string): number {
     return this.#entries.get(key)?.gaveAt ?? Number.NEGATIVE_INFINITY
   }
 
-  /** Keeps a value; one that takes more than a quarter of the memory is not kept. */
+  /** Stores a value, unless it needs more than a quarter of the capacity. */
   set(key: string, value: Value, now: number): void {
     const bytes = bytesOf(key, value)
     if (bytes > this.#bytesMax / 4) {
@@ -160,7 +171,7 @@ export class Store {
       if (key === newest) this.#entries.set(key, entry)
       else if (entry.wasRead) {
         entry.wasRead = false
-        // To the end: the loop comes to it again if this round does not make room enough.
+        // Move it to the back. It is evicted on its next turn if the store is still too full.
         this.#entries.set(key, entry)
       } else {
         this.delete(key)

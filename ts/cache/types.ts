@@ -44,24 +44,39 @@ export interface SetOptions extends CacheWait {
 
 /** Options of {@link cache}. Set the same on all members. */
 export interface CacheOptions {
-  /** TTL of values in milliseconds. It also bounds staleness after a partition or a missing `delete`. Default 60,000. */
+  /**
+   * TTL of values in milliseconds. It also bounds staleness after a partition or a missing `delete`. Default
+   * 60,000.
+   */
   ttlMs?: number | undefined
-  /** Stale-while-revalidate: how long after `ttlMs` the old value is served while one process reloads it, in milliseconds. Default 0. */
+  /**
+   * Stale-while-revalidate: how long after `ttlMs` the old value is served while one process reloads it, in
+   * milliseconds. Default 0.
+   */
   staleMs?: number | undefined
   /** Negative caching: how long a missing value is remembered, in milliseconds. Default 0. */
   missingMs?: number | undefined
-  /** Memory limit for values in each process, in bytes including overhead. Beyond it, values are evicted. Default 64,000,000. A log of invalidated keys takes up to half as much again, between 4 and 40 MB. */
+  /**
+   * Memory limit for values in each process, in bytes including overhead. Beyond it, values are evicted.
+   * Default 64,000,000. A log of invalidated keys takes up to half as much again, between 4 and 40 MB.
+   */
   maxBytes?: number | undefined
-  /** The fraction of `maxBytes` for local copies of values that other members own; 0 disables them. Default 0.25. */
+  /**
+   * The fraction of `maxBytes` for local copies of values that other members own; 0 disables them. Default
+   * 0.25.
+   */
   near?: number | undefined
-  /** Timeout of a load in milliseconds, after which `get` rejects with `ERR_HEARSAY_TIMEOUT`. Default 30,000. */
+  /**
+   * Timeout of a load in milliseconds, after which `get` rejects with `ERR_HEARSAY_TIMEOUT`. Default 30,000.
+   */
   loadMs?: number | undefined
   /** Timeout of `set`, `delete`, `deleteTag` and `clear`, in milliseconds. Default 10,000. */
   timeoutMs?: number | undefined
   /**
    * Bypasses the cache while fewer members are live, including this one, so that each `get` loads. Default 1.
    *
-   * Set it to a majority, so that the minority side stops serving stale values once it has detected a partition.
+   * Set it to a majority, so that the minority side stops serving stale values once it has detected a
+   * partition.
    */
   minMembers?: number | undefined
 }
@@ -69,14 +84,16 @@ export interface CacheOptions {
 /**
  * A distributed cache, opened by {@link cache}.
  *
- * `V` is the type of the values that you store. `R` is their type after a JSON round trip, in which a `Date` becomes a string.
+ * `V` is the type of the values that you store. `R` is their type after a JSON round trip, in which a `Date`
+ * becomes a string.
  */
 export interface Cache<V, R = V> {
   /**
-   * Reads a value from local memory or from the key's owner, and loads it on a miss. Each call gets its own copy.
+   * Reads a value from local memory or from the key's owner, and loads it on a miss. Each call gets its own
+   * copy.
    *
-   * @throws The error of `load` in the process that ran it, and `ERR_HEARSAY_LOAD` in other waiting processes. Also `ERR_HEARSAY_TIMEOUT`
-   * after `loadMs`, or an `AbortError`.
+   * @throws The error of `load` in the process that ran it, and `ERR_HEARSAY_LOAD` in other waiting
+   * processes. Also `ERR_HEARSAY_TIMEOUT` after `loadMs`, or an `AbortError`.
    * @example
    * ```ts
    * const user = await users.get('42')
@@ -86,9 +103,10 @@ export interface Cache<V, R = V> {
   /**
    * Stores a value, and resolves when the old value is invalidated on all live members.
    *
-   * @throws `ERR_HEARSAY_TIMEOUT` if a member has not acknowledged in time. hearsay keeps retrying until that member answers or dies.
-   * @throws `ERR_HEARSAY_VALUE` if the JSON exceeds 1 MB or a quarter of the cache's memory, `ERR_HEARSAY_CODEC`, `ERR_HEARSAY_STOPPED` or
-   * an `AbortError`.
+   * @throws `ERR_HEARSAY_TIMEOUT` if a member has not acknowledged in time. hearsay keeps retrying until that
+   * member answers or dies.
+   * @throws `ERR_HEARSAY_VALUE` if the JSON exceeds 1 MB or a quarter of the cache's memory,
+   * `ERR_HEARSAY_CODEC`, `ERR_HEARSAY_STOPPED` or an `AbortError`.
    * @example
    * ```ts
    * await users.set('42', { name: 'Ada' }, { ttlMs: 10_000, tags: ['team:7'] })
@@ -119,8 +137,8 @@ export interface Cache<V, R = V> {
   /**
    * Iterates over copies of the cached values on all members, without loading any.
    *
-   * It scans the whole cache, so use it for tools and tests. Values that change or move meanwhile may be repeated or missed. Values over 1
-   * MB are skipped.
+   * It scans the whole cache, so use it for tools and tests. Values that change or move meanwhile may be
+   * repeated or missed. Values over 1 MB are skipped.
    *
    * @throws `ERR_HEARSAY_TIMEOUT` if a member does not answer.
    */
@@ -130,6 +148,9 @@ export interface Cache<V, R = V> {
   }): AsyncGenerator<[key: string, value: Exclude<R, undefined>], undefined>
   /** Returns this process's counters and gauges for the cache. */
   metrics(): CacheMetrics
-  /** Closes the cache in this process only. Afterwards each `get` loads, and other calls reject with `ERR_HEARSAY_STOPPED`. */
+  /**
+   * Closes the cache in this process only. Afterwards each `get` loads, and other calls reject with
+   * `ERR_HEARSAY_STOPPED`.
+   */
   close(): void
 }

@@ -1,101 +1,104 @@
 import { HearsayError } from '../common/errors.js'
 
-/** A value as members give it to each other. */
+/** A value as it is sent between members. */
 export interface Value {
-  /** JSON; undefined: there is no value. */
+  /** The value's JSON, or undefined if there is no value. */
   text?: string | undefined
-  /** How long the value is fresh, and how long after that it may still be given while a new one is loaded. */
+  /** How long the value stays fresh. For `staleMs` after that, it may be served while it reloads. */
   leftMs: number
   staleMs: number
   tags: readonly string[]
 }
 
-/** A value with its key, as `set` and members that leave hand it over. */
+/** A value with its key, as sent by `set` and by a handover. */
 export interface Put extends Value {
   key: string
-  /** From a member that leaves: deletes that the value has come after. Releases before this field leave it out. */
+  /** In a handover: the deletes that the value is newer than. Older releases omit it. */
   after?: readonly Stamp[] | undefined
 }
 
-/** Longest value that is sent, in bytes: a payload has 1 MiB at most by default. */
+/** Maximum bytes of a value in a message. The default payload limit is 1 MiB. */
 export const TEXT_BYTES_MAX: number = 1_000_000
 
-/** Whether a value is longer than a message may be. */
+/** Whether a value is too large to send. */
 export const isTooLong = (text: string | undefined): boolean =>
   text !== undefined && 3 * text.length > TEXT_BYTES_MAX && Buffer.byteLength(text) > TEXT_BYTES_MAX
 
-/** What is deleted. */
+/** An invalidation of keys, of tags, or of the whole cache. */
 export interface Drop {
   keys: readonly string[]
   tags: readonly string[]
   all: boolean
 }
 
-/** The order in which a member tells others what is deleted or set: the id of its run, and a number that grows. */
+/** Orders a member's deletes and writes: its process instance id and an increasing sequence number. */
 export interface Stamp {
   run: string
   number: number
 }
 
-/** What a member tells of itself when it meets another one. */
+/** What each side reports about itself in a handshake. */
 export interface Introduction {
-  /** The id of its run. */
+  /** The sender's process instance id. */
   run: string
-  /** Whether it keeps values, or did so until it began anew. */
+  /** Whether the sender is caching, or was until it restarted its handshakes. */
   isSettled: boolean
-  /** How many others with this cache it knew then. */
+  /** How many peers the sender had while it was caching. */
   others?: number | undefined
 }
 
-/** What a member asks another one that has the same cache. */
+/** A request between two members that have the same cache. */
 export type Question =
-  /** Give me the value, or the token to load it. With a token: how far is this load? */
+  /** Requests a value, or the token to load it. With `token`, polls that load. */
   | { ask: 'get'; key: string; canLoad: boolean; token?: number | undefined }
-  /** Give me the value if you hold it. */
+  /** Requests a value only if it is cached. */
   | { ask: 'peek'; key: string }
-  /** I still load. */
+  /** Renews the lease of a running load. */
   | { ask: 'loading'; token: number }
   | ({ ask: 'loaded'; key: string; token: number } & Value)
   | { ask: 'failed'; key: string; token: number; message: string }
-  /** I have loaded a value that is longer than a message may be. */
+  /** Reports that the loaded value is too large to send. */
   | { ask: 'tooLong'; key: string; token: number }
   /**
-   * Forget these; `isFirst` tells the first round of a delete from the second. `batch` is the same for all members that are told, and grows as
-   * `number` does.
+   * Invalidates values. `isFirst` marks the first of the two rounds. `batch` identifies the delete to all
+   * recipients, and comes from the same sequence as `number`.
    */
   | ({ ask: 'drop'; drop: Drop; isFirst: boolean; puts: readonly Put[]; batch?: number | undefined } & Stamp)
-  /** This was deleted while we did not see each other; more may follow before the last. */
+  /** Reports deletes made during a partition. `isLast` marks the final part. */
   | ({ ask: 'missed'; drop: Drop; isLast: boolean } & Stamp)
-  /** Which values do you own whose keys begin with `prefix`? `token` stands in the answer before; 0: from the beginning. */
+  /**
+   * Requests a page of the owned values whose keys start with `prefix`. `token` is the cursor from the
+   * previous reply, or 0 to start.
+   */
   | { ask: 'list'; token: number; prefix: string }
-  /** I leave: keep these. */
+  /** Hands values over to their new owner. */
   | { ask: 'take'; puts: readonly Put[] }
-  /** I have this cache too: tell me of deletes. */
+  /** The handshake: the sender has this cache, and must receive deletes. */
   | ({ ask: 'hello' } & Introduction)
-  /** I keep values now. */
+  /** Announces that the sender has started caching. */
   | { ask: 'here'; run: string }
 
-/** What a member answers. */
+/** The reply to a cache request. */
 export type Reply =
   | ({ is: 'value' } & Value)
-  /** Load it yourself, under this token. A value that is no longer fresh may come with it. */
+  /** The requester must load the value under this token. A stale value may be included. */
   | ({ is: 'load'; token: number } & Partial<Value>)
-  /** Some of the values that this member owns. More follow under this token, unless it is 0. */
+  /** A page of owned values. `token` is the next cursor, or 0 after the last page. */
   | { is: 'list'; token: number; puts: readonly Put[] }
-  /** Another member loads it. */
+  /** Another member is loading the value. Poll with this token. */
   | { is: 'wait'; token: number }
-  /** Ask anew. */
+  /** The requester must repeat the request. */
   | { is: 'again' }
   | { is: 'failed'; message: string }
-  /** The value is longer than a message may be: each process loads it for itself. */
+  /** The value is too large to send, so each process must load its own copy. */
   | { is: 'tooLong' }
-  /** Done; `gaveMs` ago this member last gave one of the deleted values to another one. */
+  /** Acknowledgement. For a delete, `gaveMs` is how long ago the sender last shared one of the values. */
   | { is: 'done'; gaveMs?: number | undefined }
-  /** This member leaves too: give the values to another one. */
+  /** The sender is leaving too, so the values must go to another member. */
   | { is: 'leaving' }
-  /** This member never took the asking one for dead, so it has told it of all deletes. */
+  /** The sender never considered the requester dead, and so has sent it every delete. */
   | { is: 'neverLost' }
-  /** The members with this cache that are known here. */
+  /** The handshake reply, with the peers that the sender knows. */
   | ({ is: 'known'; names: readonly string[] } & Introduction)
 
 const isText = (value: unknown): boolean => typeof value === 'string'
@@ -105,7 +108,7 @@ const isTexts = (value: unknown): boolean => Array.isArray(value) && value.every
 const isStamp = (value: unknown): boolean => fits(value, ['run', 'number'])
 const isPut = (value: unknown): boolean => fits(value, ['key', 'leftMs', 'staleMs', 'tags', 'size'])
 
-/** A field has the same type in all messages. */
+/** The validator of each field. A field has the same type in all messages. */
 const TYPES: Readonly<Record<string, (value: unknown) => boolean>> = {
   key: isText,
   run: isText,
@@ -130,7 +133,7 @@ const TYPES: Readonly<Record<string, (value: unknown) => boolean>> = {
   puts: (value) => Array.isArray(value) && value.every(isPut),
   after: (value) => Array.isArray(value) && value.every(isStamp),
 }
-/** Fields that messages of earlier releases do not have. */
+/** Optional fields, which older releases omit. */
 const NEWER = ['batch', 'after', 'others']
 
 const VALUE = ['leftMs', 'staleMs', 'tags']
@@ -169,19 +172,22 @@ function fits(value: unknown, fields: readonly string[]): boolean {
   return fields.every(isRight) && NEWER.every((name) => record[name] === undefined || isRight(name))
 }
 
-// The two messages of a read are by far the most frequent, and have no JSON beside the value. They begin with `GET` or
-// `VALUE_WITHOUT_TAGS`.
+// The request and the reply of a read are by far the most frequent messages, so they have a binary layout
+// without a JSON header.
 
-/** The first bytes of a question for a value. A byte follows, which is 1 if the asking member can load the value, and then the key. */
+/**
+ * Marks a `get` request. It is followed by one byte, which is 1 if the requester can load the value, and then
+ * the key.
+ */
 const GET = 0xffff_ff01
-/** The first bytes of an answer with a value that has no tags. `leftMs`, `staleMs` and the text of the value follow. */
+/** Marks a reply with an untagged value. It is followed by `leftMs`, `staleMs` and the value's text. */
 const VALUE_WITHOUT_TAGS = 0xffff_ff02
-/** Where the text begins in a value without tags. */
+/** Offset of the text in such a reply. */
 const VALUE_TEXT_AT = 20
 
 /**
- * Encodes a message. Except for the two messages of a read, it has the length of its JSON part, that part, and the texts of its values as
- * they are.
+ * Encodes a message. The general layout is the length of a JSON header, the header, and the unescaped texts
+ * of the values.
  */
 export function toBytes(
   message: (Question | Reply) & { text?: string | undefined; puts?: readonly Put[] | undefined },
@@ -223,10 +229,10 @@ function valueBytes(text: string, { leftMs, staleMs }: Value): Uint8Array {
   return bytes
 }
 
-/** Reads what a member asks. Throws if it makes no sense. */
+/** Decodes a request. Throws if it is malformed. */
 export const readQuestion = (data: unknown): Question => read(data, 'ask', QUESTIONS) as unknown as Question
 
-/** Reads an answer. Throws if it makes no sense. */
+/** Decodes a reply. Throws if it is malformed. */
 export const readReply = (data: unknown): Reply => read(data, 'is', REPLIES) as unknown as Reply
 
 function bufferOf(data: unknown): Buffer | undefined {
@@ -262,10 +268,10 @@ function read(data: unknown, kind: 'ask' | 'is', kinds: Readonly<Record<string, 
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'malformed cache message')
 }
 
-/** A put as a message has it: its text has so many bytes, and stands behind the JSON part. */
+/** A put in the JSON header. `size` is the byte length of its text, which follows the header. */
 type SizedPut = Put & { size?: number }
 
-/** Gives the puts their texts; false if these have other lengths. */
+/** Assigns each put its text. Returns false if the sizes do not add up to `texts`. */
 function readTexts(puts: SizedPut[], texts: Buffer): boolean {
   let at = 0
   for (const put of puts) {
@@ -278,22 +284,22 @@ function readTexts(puts: SizedPut[], texts: Buffer): boolean {
   return at === texts.length
 }
 
-/** Bytes of keys, tags and values in one message, about. */
+/** Approximate maximum bytes of keys, tags and values in one message. */
 export const PART_BYTES: number = 200_000
-/** What the JSON of a value has beside its key, its text and its tags, and of a tag beside its name. */
+/** JSON overhead of a put, and of each of its tags. */
 const PUT_BYTES = 100
 const TAG_BYTES = 3
-/** The JSON of a stamp. */
+/** Approximate JSON size of a stamp. */
 const STAMP_BYTES = 60
 
-/** What a value takes in a message, about. */
+/** Estimates the bytes of a put in a message. */
 export function putBytes({ key, text = '', tags, after }: Put): number {
   let bytes = PUT_BYTES + key.length + text.length + (after?.length ?? 0) * STAMP_BYTES
   for (const tag of tags) bytes += tag.length + TAG_BYTES
   return bytes
 }
 
-/** Cuts what is deleted and set into parts that each fit a message; one at least. */
+/** Splits deletes and puts into parts that each fit in a message. Always yields at least one part. */
 export function* parts(
   { keys, tags, all }: Drop,
   puts: readonly Put[] = [],

@@ -21,9 +21,9 @@ const FLUSH_INTERVAL_MS = 100
 const FLUSH_RETRY_MS = 1_000
 /** A flush gives up after this many rejected writes, because each costs an error with a stack trace. */
 const FLUSH_FAILURES_MAX = 256
-/** Counters with additions that are not written yet. */
+/** Maximum counters with unwritten additions. */
 const PENDING_MAX = 100_000
-/** Each member checks this often, on average, whether a period is due to be folded. */
+/** Average interval at which each member checks whether a period is due to be folded. */
 const FOLD_CHECK_INTERVAL_MS = 120_000
 const DELETE_TIMEOUT_MS = 30_000
 
@@ -38,7 +38,9 @@ function checkKey(key: unknown): void {
   throw new HearsayError('ERR_HEARSAY_KEY', text)
 }
 
-/** @internal Batches the additions of one member (N2), and takes its turn at folding. */
+/**
+ * @internal Batches this member's additions (N2), and periodically folds old parts if no other member has.
+ */
 export class ClusterCounters implements Counters {
   readonly #cluster: Pick<Cluster, 'health'>
   readonly #space: Namespace
@@ -53,7 +55,7 @@ export class ClusterCounters implements Counters {
   #foldError: unknown
 
   constructor(cluster: CountersCluster, name: string, ttlMs: number | undefined, now: () => number) {
-    // Every cluster has `health`, though the type does not ask for it.
+    // Every cluster has `health`, although `CountersCluster` does not require it.
     this.#cluster = cluster as Cluster
     this.#space = cluster.namespace(`counters/${name}`, { codec: 'json' })
     const inbound = new Inbound(this.#space)
@@ -121,7 +123,7 @@ export class ClusterCounters implements Counters {
       this.#sums.refresh(`${key}\0`)
       return Number(subtracted + unwritten)
     } catch (error) {
-      // `add` has accepted these additions, so they go back even if the buffer has filled up meanwhile.
+      // `add` has accepted these additions, so restore them even if the buffer has filled up meanwhile.
       if (unwritten !== 0n) attempt(() => this.#buffer(key, unwritten))
       throw error
     }
@@ -133,12 +135,15 @@ export class ClusterCounters implements Counters {
     if (this.#flushError !== undefined) throw this.#flushError
   }
 
-  /** Folds the periods that are due, unless another member has done so. A failure is reported in `health()`, and retried later. */
+  /**
+   * Folds the periods that are due, unless another member has done so. A failure is reported in `health()`,
+   * and retried later.
+   */
   async foldIfDue(): Promise<void> {
     const ledger = this.#ledger
     let isFolding = false
     try {
-      // Without any counter no lock is taken, so an unused set causes no traffic.
+      // Take the lock only if a counter exists, so that an unused set causes no traffic.
       if (ledger.isFoldDue && ledger.keys().size > 0 && this.#hasAllParts()) {
         await this.#space.lock('fold', async () => {
           isFolding = true
@@ -147,12 +152,15 @@ export class ClusterCounters implements Counters {
       }
       this.#foldError = undefined
     } catch (error) {
-      // While another member is still folding, the lock times out.
+      // A lock timeout is not a failure: it means that another member is still folding.
       this.#foldError = isFolding || codeOf(error) !== 'ERR_HEARSAY_TIMEOUT' ? error : undefined
     }
   }
 
-  /** A fold discards the parts that its member lacks. Returns false while the member is joining, and throws if its store is too small. */
+  /**
+   * Whether this member may fold, which would discard any parts that it lacks. Returns false while it is
+   * joining, and throws if its store is full.
+   */
   #hasAllParts(): boolean {
     const { ready, problems } = this.#cluster.health()
     if (!problems.some(({ code, evidence }) => code === 'store-full' && evidence.refused !== 0)) return ready
@@ -190,7 +198,10 @@ export class ClusterCounters implements Counters {
     if (partKey !== undefined) this.#sums.refresh(partKey)
   }
 
-  /** Writes the pending additions of a counter. If they do not fit, removes them from the buffer and returns their sum. */
+  /**
+   * Writes the pending additions of a counter. If they do not fit, removes them from the buffer and returns
+   * their sum.
+   */
   #writeOrTake(key: string): bigint {
     try {
       this.#write(key)
@@ -213,7 +224,8 @@ export class ClusterCounters implements Counters {
         this.#write(key)
       } catch (error) {
         this.#flushError = error
-        // A full state still accepts the counters whose parts exist, so the others come first next time.
+        // Move the counter to the back. A full store still accepts writes to existing parts, and those must
+        // get their turn.
         this.#pending.delete(key)
         this.#pending.set(key, amount)
         if (++failures === failuresMax) break

@@ -30,7 +30,8 @@ const opened = perProcess(
  *
  * The same cluster and name (1 to 55 bytes) return the same object.
  *
- * @throws `ERR_HEARSAY_OPTION`, or `ERR_HEARSAY_ARGUMENT` if the name is invalid or the set is open with a different `ttlMs`.
+ * @throws `ERR_HEARSAY_OPTION`, or `ERR_HEARSAY_ARGUMENT` if the name is invalid or the set is open with a
+ * different `ttlMs`.
  * @example
  * ```ts
  * import { counters } from 'hearsay/counters'

@@ -1,8 +1,10 @@
 // How counters are stored in the shared state (docs/protocol/counters.md):
-//   KEY \0 PERIOD \0 RUN   a part: what one process instance has added in one period
-//   KEY \0                 the base: [upTo, sum], the sum of all parts up to that period
-//   \0                     the floor: upTo of every counter that has no base
-// Sums are decimal strings, so that they stay exact beyond 2^53.
+//
+// - `KEY \0 PERIOD \0 RUN` is a part: what one process instance has added in one period.
+// - `KEY \0` is the base: `[upTo, sum]`, the sum of all parts up to that period.
+// - `\0` is the floor: the `upTo` of every counter that has no base.
+//
+// Folding compacts old parts into the base. Sums are decimal strings, so that they stay exact beyond 2^53.
 
 import { codeOf } from '../common/errors.js'
 import { type Shape, tupleOf } from '../common/shapes.js'
@@ -32,7 +34,7 @@ export const periodOf = (stateKey: string): number => Number.parseInt(stateKey.s
 const total = (parts: Iterable<[string, bigint]>): bigint =>
   [...parts].reduce((sum, [, part]) => sum + part, 0n)
 
-/** A counter as this member's replica has it. */
+/** A counter as read from the local replica. */
 export interface Reading {
   /** Parts up to this period are ignored. */
   readonly upTo: number
@@ -44,12 +46,15 @@ export interface Reading {
 /** What a ledger needs of its namespace. */
 export interface LedgerHost {
   state: Pick<State, 'delete' | 'keys' | 'set' | 'spread'>
-  /** `state.update` without the quota: bases and the floor must be written before any room is freed (N8). */
+  /**
+   * `state.update` without the quota, because bases and the floor must be written before any space is freed
+   * (N8).
+   */
   update(stateKey: string, change: (old: unknown) => unknown, options?: WaitOptions): Promise<unknown>
   inbound: Pick<Inbound, 'entries' | 'get'>
-  /** Milliseconds since 1970. */
+  /** Milliseconds since the Unix epoch. */
   now(): number
-  /** Differs for each process instance. */
+  /** A unique id of this process instance. */
   run: string
   ttlMs: number | undefined
 }
@@ -57,7 +62,7 @@ export interface LedgerHost {
 /** Reads, writes and folds the entries of one set of counters. */
 export class Ledger {
   readonly #host: LedgerHost
-  /** Never decreases, even if the clock does. */
+  /** The current period. It never decreases, even if the clock goes back. */
   #period = 0
 
   constructor(host: LedgerHost) {
@@ -68,7 +73,7 @@ export class Ledger {
   write(key: string, amount: bigint): string {
     const { state, inbound, now, run } = this.#host
     this.#period = Math.max(this.#period, Math.floor(now() / PERIOD_MS))
-    // With a clock that is far behind, the current period may be folded already.
+    // If the local clock is far behind, its period may already be folded. Write to the first one that is not.
     const partKey = `${key}\0${Math.max(this.#period, this.#base(key)[0] + 1)}\0${run}`
     state.set(partKey, String(BigInt(inbound.get(partKey, isSum) ?? 0) + amount))
     return partKey
@@ -87,10 +92,14 @@ export class Ledger {
     return keys
   }
 
-  /** Sets the base so that it cancels all parts known here, and returns the amount subtracted (N6). `wait` returns the time that is left. */
+  /**
+   * Sets the base so that it cancels all parts known here, and returns the amount subtracted (N6). `wait`
+   * returns options with the remaining timeout.
+   */
   async reset(key: string, wait: () => WaitOptions): Promise<bigint> {
     const { state, update } = this.#host
-    // A part that only this member has could be lost in a crash after it was subtracted.
+    // Replicate the parts first: one that only this member has could be lost in a crash after it was
+    // subtracted.
     await Promise.all([...this.read(key).parts.keys()].map((partKey) => state.spread(partKey, wait())))
     let subtracted = 0n
     const cancel = (old: unknown): Base | undefined => {
@@ -108,12 +117,16 @@ export class Ledger {
     return this.#floor < this.#duePeriod
   }
 
-  /** Folds old parts into their bases, and removes what is no longer needed (N4, N5, N7). Rejects as `state.update`. */
+  /**
+   * Folds old parts into their bases, and removes what is no longer needed (N4, N5, N7). Rejects as
+   * `state.update`.
+   */
   async fold(): Promise<void> {
     const due = this.#duePeriod
     const keys = [...this.keys()]
     let noRoom: unknown
-    // Folding the counters that have a base, and removing expired ones, makes room for the bases of the others.
+    // Continue when the store is full. Folding counters that have a base, and removing expired ones, frees
+    // space for the others.
     const skipIfFull = (key: string, error: unknown): void => {
       if (codeOf(error) !== 'ERR_HEARSAY_STORE_FULL') throw error
       this.#removeIfExpired(key, due)
@@ -141,11 +154,11 @@ export class Ledger {
       covered = parts.length === 0 ? base[0] : due
       return [covered, String(BigInt(base[1]) + total(parts))]
     })
-    // All live members have a base that covers these parts now.
+    // All live members have a base that covers these parts, so they can be deleted.
     for (const partKey of this.#partKeys(key)) if (periodOf(partKey) <= covered) state.delete(partKey)
   }
 
-  /** Deletes the parts of an expired counter that has no base, which needs no room (N8). */
+  /** Deletes the parts of an expired counter that has no base. This works even in a full store (N8). */
   #removeIfExpired(key: string, due: number): void {
     const { state, inbound } = this.#host
     const partKeys = this.#partKeys(key)
@@ -160,7 +173,10 @@ export class Ledger {
     return (period + 1) * PERIOD_MS + ttlMs <= now()
   }
 
-  /** Whether a base has no use any more, and the floor keeps its parts from counting again. */
+  /**
+   * Whether a base can be deleted: it is zero or expired, and the floor already excludes the parts that it
+   * covered.
+   */
   #isRemovable(key: string, [upTo, sum]: Base): boolean {
     return (sum === '0' || this.#hasExpired(upTo)) && upTo <= this.#floor && this.#partKeys(key).length === 0
   }

@@ -3,12 +3,15 @@ import { performance } from '../common/timers.js'
 import type { Inbound } from '../messages/inbound.js'
 import { counterOf, FLOOR_KEY, isSum, type Ledger, periodOf, type Reading } from './ledger.js'
 
-/** Counters whose sums are cached. */
+/** Maximum counters whose sums are cached. */
 const CACHED_MAX = 10_000
 /** A watcher that lags misses changes, so a cached sum is read again after this time. */
 const CACHE_TTL_MS = 1_000
 
-/** Caches the sums of counters, and adjusts them for each changed part, so that a read does not visit all parts. */
+/**
+ * Caches the sums of counters, and adjusts them for each changed part, so that a read does not visit all
+ * parts.
+ */
 export class Sums {
   readonly #ledger: Ledger
   readonly #inbound: Inbound
@@ -27,7 +30,10 @@ export class Sums {
     return reading.sum
   }
 
-  /** A state key has changed. Its value is read here, because that of an event may be older than the cached one. */
+  /**
+   * Updates the cache for a changed state key. Reads the current value, because the event's value may be
+   * older than the cached one.
+   */
   refresh(stateKey: string): void {
     if (stateKey === FLOOR_KEY) this.clear()
     const [key, period] = [counterOf(stateKey), periodOf(stateKey)]

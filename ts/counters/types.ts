@@ -6,9 +6,14 @@ export type CountersCluster = Pick<Cluster, 'namespace'>
 
 /** Options of `counters`. Set the same on all members. */
 export interface CountersOptions {
-  /** Lets this member's HTTP API and the command line read the sums. Default: unchanged, and initially hidden. */
+  /**
+   * Lets this member's HTTP API and the command line read the sums. Default: unchanged, and initially hidden.
+   */
   expose?: boolean | undefined
-  /** Removes a counter after this many milliseconds without an addition. Removal can take up to two days longer. Default: no expiry. */
+  /**
+   * Removes a counter after this many milliseconds without an addition. Removal can take up to two days
+   * longer. Default: no expiry.
+   */
   ttlMs?: number | undefined
 }
 
@@ -19,8 +24,9 @@ export interface Counters {
    *
    * This member sees it immediately, and the others after about 100 ms.
    *
-   * @throws `ERR_HEARSAY_ARGUMENT` or `ERR_HEARSAY_KEY` for an invalid argument, `ERR_HEARSAY_BUSY` if 100,000 other counters have
-   * unwritten additions, or `ERR_HEARSAY_STOPPED`. The addition is then not counted.
+   * @throws `ERR_HEARSAY_ARGUMENT` or `ERR_HEARSAY_KEY` for an invalid argument, `ERR_HEARSAY_BUSY` if
+   * 100,000 other counters have unwritten additions, or `ERR_HEARSAY_STOPPED`. The addition is then not
+   * counted.
    * @example
    * ```ts
    * views.add('page/42')
@@ -40,13 +46,14 @@ export interface Counters {
    */
   entries(options?: { prefix?: string | undefined }): [key: string, sum: number][]
   /**
-   * Resets a counter by subtracting all additions that this member knows of, and resolves with the amount that it subtracted.
+   * Resets a counter by subtracting all additions that this member knows of, and resolves with the amount
+   * that it subtracted.
    *
-   * Every addition is either in that amount or stays in the counter, also if several members call `delete` concurrently. It needs a
-   * quorum. `timeoutMs` is 30,000 by default.
+   * Every addition is either in that amount or stays in the counter, also if several members call `delete`
+   * concurrently. It needs a quorum. `timeoutMs` is 30,000 by default.
    *
-   * @throws The errors of `state.update`. A retry is safe, but if `mayHaveRun` is true, the failed call may have subtracted an amount
-   * that no call returns.
+   * @throws The errors of `state.update`. A retry is safe, but if `mayHaveRun` is true, the failed call may
+   * have subtracted an amount that no call returns.
    * @example
    * ```ts
    * const viewsSinceLastReport = await views.delete('page/42')
@@ -58,8 +65,8 @@ export interface Counters {
    *
    * It does not wait for replication. To wait for the disk, then await `cluster.state.flush()`.
    *
-   * @throws `ERR_HEARSAY_QUOTA` or `ERR_HEARSAY_STORE_FULL` if some additions do not fit. They stay buffered and are retried, so do not
-   * add them again. Also `ERR_HEARSAY_STOPPED`.
+   * @throws `ERR_HEARSAY_QUOTA` or `ERR_HEARSAY_STORE_FULL` if some additions do not fit. They stay buffered
+   * and are retried, so do not add them again. Also `ERR_HEARSAY_STOPPED`.
    */
   flush(): void
 }

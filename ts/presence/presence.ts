@@ -13,9 +13,9 @@ import { Rooms, Seat } from './rooms.js'
 import type { Changes, Person, Presence, PresenceCluster, Tab } from './types.js'
 import { MESSAGE_BYTES, Message, read, type SeatUpdate, type UpdateBatch } from './wire.js'
 
-/** Shortest time between two messages to the other servers, and between two calls of a listener. */
+/** Minimum interval between broadcasts, and between calls of a listener. */
 const BATCH_INTERVAL_MS = 50
-/** How long a member may take to answer. */
+/** Timeout of the request for one page of a member's list. */
 const REQUEST_TIMEOUT_MS = 30_000
 /** How long a new server waits for a silent one, whose event loop is probably blocked. */
 const SYNC_TIMEOUT_MS = 5_000
@@ -24,7 +24,7 @@ const RESYNC_DELAY_MS = 1_000
 /** A failed request is retried after {@link BATCH_INTERVAL_MS}, with exponential backoff up to this. */
 const RETRY_DELAY_MAX_MS = 2_000
 
-/** The tabs of a person at this server. */
+/** A person's connections to one room on this server. */
 class OwnSeat extends Seat {
   readonly room: string
   readonly id: string
@@ -41,20 +41,26 @@ class OwnSeat extends Seat {
   }
 }
 
-/** The question to a member for all its people. It is kept when it has been answered, so that no run is asked twice without need. */
+/**
+ * The fetch of a member's whole presence list. It is kept after it completes, so that each process instance
+ * is fetched only once.
+ */
 interface Question {
   readonly run: string
-  /** Of whom the member has spoken meanwhile, which is newer than its answer; undefined once it has answered. */
+  /**
+   * People that the member has broadcast updates for during the fetch. These override the list. Undefined
+   * once the fetch is complete.
+   */
   since: Set<string> | undefined
-  /** Whether messages were lost meanwhile, which the answer may lack. */
+  /** Whether broadcasts were lost during the fetch, so that it must be repeated. */
   isOutdated: boolean
-  /** Parts of the answer that have come. */
+  /** Number of pages received. */
   parts: number
   /** Resolves when the member has answered or is gone. */
   answered: Promise<void>
 }
 
-/** How far a member that asks has read. */
+/** The cursor of a member that is fetching this server's list. */
 interface Reader {
   readonly question: string
   readonly people: IterableIterator<SeatUpdate>
@@ -63,8 +69,9 @@ interface Reader {
 const keyOf = (room: string, id: string): string => `${room.length} ${room}${id}`
 
 /**
- * Each server speaks for its own tabs only, and always says the whole truth about a person. So nothing has to be merged, and what a server
- * has said goes with it.
+ * Replicates presence. Each server publishes only its own connections, and every update has a person's
+ * complete state on that server. Updates therefore never conflict, and a server's entries are simply dropped
+ * when it exits.
  */
 export class ClusterPresence<M> implements Presence<M> {
   readonly ready: Promise<void>
@@ -76,22 +83,22 @@ export class ClusterPresence<M> implements Presence<M> {
   readonly #bytesMax: number
   readonly #me: string
   readonly #rooms: Rooms<M>
-  /** All people with tabs at this server. */
+  /** The people who are connected to this server. */
   readonly #own = new Set<OwnSeat>()
-  /** Those of whom the other servers do not know the newest yet. */
+  /** Local changes that have not been broadcast yet. */
   readonly #unsaid = new Set<OwnSeat>()
-  /** The run of each member that has said something. */
+  /** For each member with entries here, the process instance that sent them. */
   readonly #runs = new Map<string, string>()
   readonly #questions = new Map<string, Question>()
   readonly #readers = new Map<string, Reader>()
-  /** How often this member has begun to read the list of another one. */
+  /** Counts the list fetches, to give each a unique id. */
   #reads = 0
   #timer: Timer | undefined
   #wakesAt = Number.POSITIVE_INFINITY
   /** When other servers and listeners were last notified. */
   #publishedAt = Number.NEGATIVE_INFINITY
   #lagged: Timer | undefined
-  /** Whether all members have said who is there since this one began. */
+  /** Whether the initial fetch from all members is over. */
   #isReady = false
   #hasEnded = false
   #isWarned = false
@@ -125,7 +132,7 @@ export class ClusterPresence<M> implements Presence<M> {
       if (source !== 'watch') this.#lagged ??= clock.after(RESYNC_DELAY_MS, () => this.#catchUp())
     })
     this.ready = this.#begin()
-    // Whoever does not wait for it hears of the end of the cluster elsewhere.
+    // Avoid an unhandled rejection. An application that ignores `ready` learns of the stop elsewhere.
     this.ready.catch(() => {})
   }
 
@@ -161,9 +168,12 @@ export class ClusterPresence<M> implements Presence<M> {
     return this.#rooms.watch(room, listener)
   }
 
-  /** Changes the number of tabs of a person at this server, and what is shown of them unless `meta` is undefined. */
+  /**
+   * Adds `more` to a person's connections on this server, and replaces their metadata unless `meta` is
+   * undefined.
+   */
   change(seat: OwnSeat, more: number, meta: unknown): void {
-    // Sockets close later than the cluster.
+    // Applications close their sockets after the member has stopped, so ignore late calls.
     if (this.#hasEnded) return
     const { room, id } = seat
     this.#rooms.willChange(room, id)
@@ -183,7 +193,10 @@ export class ClusterPresence<M> implements Presence<M> {
     this.#wake()
   }
 
-  /** Sets the timer for what is due next: a change at once, and those that follow it together. */
+  /**
+   * Schedules the next flush or expiry. The first change is flushed immediately, and those that follow are
+   * batched.
+   */
   #wake(): void {
     const now = this.#clock.now()
     const isBusy = this.#unsaid.size > 0 || this.#rooms.hasChanges
@@ -203,10 +216,10 @@ export class ClusterPresence<M> implements Presence<M> {
     this.#rooms.expire(this.#clock.now())
     for (const { watch, changes } of this.#rooms.takeChanges()) {
       try {
-        // Another listener may have ended this one.
+        // An earlier listener may have cancelled this watch.
         if (watch.isOpen) watch.listener(changes)
       } catch (error) {
-        // The others hear of the changes all the same.
+        // Rethrow later, so that the other listeners still run.
         throwLater(error)
       }
     }
@@ -230,14 +243,14 @@ export class ClusterPresence<M> implements Presence<M> {
         this.#hasEnded = code === 'ERR_HEARSAY_STOPPED'
         if (this.#hasEnded) this.#unsaid.clear()
         if (code === 'ERR_HEARSAY_VALUE') this.#warn()
-        // Otherwise more is under way than the cluster holds: the next turn tries again.
+        // Any other error is backpressure. The next flush retries.
         return
       }
       for (const seat of seats) this.#unsaid.delete(seat)
     }
   }
 
-  /** Tells once that the other servers do not hear of the people here. */
+  /** Warns once that local entries cannot be sent to the other servers. */
   #warn(): void {
     if (this.#isWarned) return
     this.#isWarned = true
@@ -249,7 +262,7 @@ export class ClusterPresence<M> implements Presence<M> {
   #receive(from: string, bytes: unknown): void {
     if (from === this.#me) return
     const updates = this.#read(bytes)
-    // A message outlives its sender, and may come from an earlier run.
+    // Ignore a delayed message from a process instance that has exited.
     if (updates === undefined || !this.#accept(from, updates.run)) return
     const since = this.#questions.get(from)?.since
     for (const [room, id, tabs, stamp, meta] of updates.said) {
@@ -265,7 +278,7 @@ export class ClusterPresence<M> implements Presence<M> {
     return updates
   }
 
-  /** Whether this run of a member lives here. What an earlier one has said goes. */
+  /** Returns whether this process instance is live. If so, drops the entries of its predecessor. */
   #accept(name: string, run: string): boolean {
     if (this.#lives(name) !== run) return false
     this.#forgetDead(name)
@@ -273,7 +286,7 @@ export class ClusterPresence<M> implements Presence<M> {
     return true
   }
 
-  /** The run of a member that has neither died nor left. */
+  /** The process instance id of a live member; undefined if it is dead, has left or is unknown. */
   #lives(name: string): string | undefined {
     const member = attempt(() => this.#cluster.member(name))
     return member?.liveness === 'dead' || member?.liveness === 'left' ? undefined : member?.id
@@ -286,8 +299,8 @@ export class ClusterPresence<M> implements Presence<M> {
   }
 
   /**
-   * Drops what a run of a member has said that does not live any more. It need not be the one whose end was told: a server that restarts
-   * twice in a moment may have said nothing the second time.
+   * Drops a member's entries if the process instance that sent them is not live. That need not be the
+   * instance whose exit was just reported: after two quick restarts, the middle one may have sent nothing.
    */
   #forgetDead(name: string): void {
     const run = this.#runs.get(name)
@@ -300,7 +313,7 @@ export class ClusterPresence<M> implements Presence<M> {
   async #begin(): Promise<void> {
     await untilReady(this.#cluster)
     await Promise.all(this.#cluster.members().map(({ name, id }) => this.#untilSynced(name, id)))
-    // Throws if the cluster has ended meanwhile.
+    // `members` throws if the member has stopped meanwhile.
     this.#cluster.members()
     this.#isReady = true
   }
@@ -314,14 +327,17 @@ export class ClusterPresence<M> implements Presence<M> {
     while ((await this.#clock.within(answered, SYNC_TIMEOUT_MS)) === undefined && question?.parts !== parts)
   }
 
-  /** Makes up for messages and events that were lost. */
+  /** Resynchronizes with all members after lost messages or events. */
   #catchUp(): void {
     this.#lagged = undefined
     for (const [name, run] of this.#runs) if (this.#lives(name) !== run) this.#gone(name, run)
     for (const { name, id } of attempt(() => this.#cluster.members()) ?? []) this.#resync(name, id)
   }
 
-  /** Fetches a member's whole presence list, once per process instance. Resolves when it has answered or is gone. */
+  /**
+   * Fetches a member's whole presence list, once per process instance. Resolves when it has answered or is
+   * gone.
+   */
   #sync(name: string, run: string): Promise<void> {
     if (name === this.#me) return Promise.resolve()
     const known = this.#questions.get(name)
@@ -338,7 +354,10 @@ export class ClusterPresence<M> implements Presence<M> {
     return question.answered
   }
 
-  /** Fetches the list again after lost messages. A fetch in flight finishes first: under load it otherwise never would. */
+  /**
+   * Fetches the list again after lost messages. A fetch in flight finishes first: under load it otherwise
+   * never would.
+   */
   #resync(name: string, run: string): void {
     const known = this.#questions.get(name)
     if (known?.run === run && known.since !== undefined) known.isOutdated = true
@@ -358,7 +377,7 @@ export class ClusterPresence<M> implements Presence<M> {
         if (!question.isOutdated) break
       } catch (error) {
         if (codeOf(error) === 'ERR_HEARSAY_STOPPED') break
-        // It was late or busy.
+        // The member timed out or is busy.
         await this.#clock.pause(backoff.next())
         if (this.#lives(name) !== question.run && this.#questions.get(name) === question)
           this.#questions.delete(name)
@@ -367,13 +386,13 @@ export class ClusterPresence<M> implements Presence<M> {
     question.since = undefined
   }
 
-  /** Takes the whole list of a member in place of what was known of its people. */
+  /** Fetches a member's list page by page, and replaces its entries with it. */
   async #readList(name: string, question: Question, since: ReadonlySet<string>): Promise<void> {
     const readId = Buffer.from(`${this.#cluster.self.id} ${++this.#reads}`)
     const named = new Set<Seat>()
     for (let more = true; more; ) {
       const answer = await this.#part(name, readId)
-      // It is gone, or another run has taken its place.
+      // The member is gone, or has restarted.
       if (this.#questions.get(name) !== question) return
       question.parts++
       const updates = answer === undefined ? undefined : this.#read(answer)
@@ -382,7 +401,8 @@ export class ClusterPresence<M> implements Presence<M> {
       for (const [room, id, tabs, stamp, meta, leftMs] of updates.said) {
         if (since.size > 0 && since.has(keyOf(room, id))) continue
         if (leftMs !== undefined) {
-          // Later this server knows by itself whose tabs have closed.
+          // Take entries in their grace period only at startup. Later this server sees the disconnects
+          // itself.
           if (!this.#isReady)
             this.#rooms.await(now, room, id, new Seat('', 0, stamp, stamp === 0 ? undefined : meta), leftMs)
           continue
@@ -401,7 +421,7 @@ export class ClusterPresence<M> implements Presence<M> {
     this.#wake()
   }
 
-  /** The next part of the list of a member; undefined if it has no presence, and so no people. */
+  /** Requests the next page of a member's list. Undefined if the member has not opened presence. */
   async #part(name: string, readId: Uint8Array): Promise<unknown> {
     try {
       return await this.#space.request(name, 'who', readId, { timeoutMs: REQUEST_TIMEOUT_MS })
@@ -411,7 +431,10 @@ export class ClusterPresence<M> implements Presence<M> {
     }
   }
 
-  /** The people at this server, and those who have just closed their last tab: a new server would show them as gone. */
+  /**
+   * Yields the local entries, then the people in their grace period, whom a new server would otherwise show
+   * as offline.
+   */
   *#people(): Generator<SeatUpdate> {
     for (const seat of this.#own) yield seat.toUpdate()
     for (const { room, id, seat, leftMs } of this.#rooms.awaited(this.#clock.now()))
@@ -419,9 +442,9 @@ export class ClusterPresence<M> implements Presence<M> {
   }
 
   /**
-   * The next part of the people at this server, for a member that repeats its question until it has all. A new question begins anew, also
-   * when it is overtaken by a late one: then the member gets some people twice, but never misses any. Whoever comes or goes meanwhile is told
-   * of by `said`.
+   * Returns the next page of the local list. The requester repeats one fetch id until it has all pages, and a
+   * different id restarts the cursor. A delayed request can therefore cause duplicates, but never gaps.
+   * Changes during the fetch arrive as `said` broadcasts.
    */
   #answer(from: string, payload: unknown): Uint8Array {
     const question = Buffer.from(payload as Uint8Array).toString()

@@ -1,12 +1,12 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Changes, Person } from './types.js'
 
-/** The tabs of a person at one server; those at others follow in `next`. */
+/** A person's connections to a room on one server. `next` links their connections on other servers. */
 export class Seat {
-  /** The name of the server; empty while the person has no tabs and may still come back. */
+  /** The server's name; empty during the grace period, when the person has no connections. */
   at: string
   tabs: number
-  /** When `meta` was given, see {@link Rooms.stamp}; 0: never. */
+  /** The version of `meta` (see {@link Rooms.stamp}); 0 if it was never set. */
   stamp: number
   meta: unknown
   next: Seat | undefined = undefined
@@ -19,17 +19,17 @@ export class Seat {
   }
 }
 
-/** A person without tabs, who goes at this time. */
+/** A person in the grace period, who is removed at `until`. */
 interface Going {
   until: number
   room: string
   id: string
   seat: Seat
-  /** Who goes after this one. */
+  /** The next person to expire. */
   next: Going | undefined
 }
 
-/** A listener, and how people were shown to it before they changed. */
+/** A listener, with the previous state of each person who has changed since its last call. */
 interface Watch<M> {
   room: string
   isOpen: boolean
@@ -38,14 +38,14 @@ interface Watch<M> {
 }
 
 /**
- * A person who has changed since the listener was called last. The application may have read a state in between and sent it to a client,
- * which needs a correction even if the person is as before again.
+ * A person who has changed since the listener's last call. The application may have read an intermediate
+ * state and sent it to a client, so it needs a notification even if the change was undone.
  */
 interface Before<M> {
   was: Person<M> | undefined
-  /** The count of reads of the room at the person's last change. */
+  /** The room's read count at the person's last change. */
   reads: number
-  /** A state that was read and differs from `was`. */
+  /** An intermediate state that was read and differs from `was`. */
   read?: { as: Person<M> | undefined }
 }
 
@@ -58,17 +58,19 @@ function copyOf<T>(value: T): T {
   return copy
 }
 
-/** A person for the application, which may modify `meta`. */
+/** Copies a person for the application, which may modify `meta`. */
 const exported = <M>({ id, meta, tabs }: Person<M>): Person<M> => ({ id, meta: copyOf(meta), tabs })
 
-/** The seat of a server among those from `first` on. */
+/** Finds a server's entry in the list that starts at `first`. */
 function seatAt(first: Seat | undefined, at: string): Seat | undefined {
   let seat = first
   while (seat !== undefined && seat.at !== at) seat = seat.next
   return seat
 }
 
-/** The seat whose `meta` is shown: the newest, and of two equally new ones the same on every server. */
+/**
+ * Returns the entry whose `meta` is shown: the newest. Ties are broken by server name, so all servers agree.
+ */
 function shown(first: Seat): Seat {
   let best = first
   for (let seat = first.next; seat !== undefined; seat = seat.next) {
@@ -83,17 +85,20 @@ function toPerson<M>(id: string, first: Seat): Person<M> {
   return { id, meta: shown(first).meta as M, tabs }
 }
 
-/** Who is in which room, as all servers together say. Knows no time of its own: the caller gives it, in milliseconds. */
+/** The merged presence lists of all servers. It reads no clock: callers pass the time in milliseconds. */
 export class Rooms<M> {
   readonly #graceMs: number
   readonly #rooms = new Map<string, Map<string, Seat>>()
-  /** Who goes first and last: all wait for the same time. A `Set` would walk over all that were deleted from its front. */
+  /**
+   * The expiry queue of people in their grace period. It is a linked list, because a `Set` has to skip all
+   * entries that were deleted from its front.
+   */
   #first: Going | undefined
   #last: Going | undefined
   readonly #watches = new Map<string, Set<Watch<M>>>()
   /** How often each watched room has been read. */
   readonly #reads = new Map<string, number>()
-  /** Those that have something to tell. */
+  /** Watches with undelivered changes. */
   readonly #changed = new Set<Watch<M>>()
 
   constructor(graceMs: number) {
@@ -104,7 +109,7 @@ export class Rooms<M> {
     return this.#changed.size > 0
   }
 
-  /** When the next person without tabs goes; undefined: there is none. */
+  /** When the next grace period expires; undefined if there is none. */
   get nextAt(): number | undefined {
     return this.#first?.until
   }
@@ -147,8 +152,8 @@ export class Rooms<M> {
   }
 
   /**
-   * The stamp of what a server says of a person now: seconds, so that servers whose clocks differ a little agree, and after all that it knows
-   * of, so that what was given last is shown everywhere.
+   * Returns the version for a new `meta`, as a hybrid logical clock. It counts whole seconds, which tolerates
+   * small clock skew, and exceeds the versions known from other servers, so that the last write wins.
    */
   stamp(room: string, id: string, at: string, seconds: number): number {
     const first = this.#rooms.get(room)?.get(id)
@@ -158,8 +163,8 @@ export class Rooms<M> {
   }
 
   /**
-   * Lets a new seat without `meta` show what the person shows, so that it stays when the other tabs close. Its stamp is older, so that a change
-   * at another server that is made at this moment wins.
+   * Copies the person's current `meta` to a new entry that has none, so that it survives when the other
+   * connections close. The copy gets an older version, so that a concurrent change on another server wins.
    */
   adopt(seat: Seat, room: string, id: string): void {
     const first = this.#rooms.get(room)?.get(id)
@@ -169,12 +174,15 @@ export class Rooms<M> {
     seat.meta = meta
   }
 
-  /** The tabs of a person at a server; undefined: there are none. */
+  /** Returns a person's entry for one server; undefined if they have no connection there. */
   seat(room: string, id: string, at: string): Seat | undefined {
     return seatAt(this.#rooms.get(room)?.get(id), at)
   }
 
-  /** Takes a person's tabs at a server in place of what was known of them. Without tabs it only removes those. */
+  /**
+   * Replaces a person's entry for one server, or removes it if `seat.tabs` is 0. Removing the last entry
+   * starts the grace period.
+   */
   put(now: number, room: string, id: string, seat: Seat): void {
     const known = this.#rooms.get(room)
     const first = known?.get(id)
@@ -195,7 +203,7 @@ export class Rooms<M> {
     }
   }
 
-  /** Takes over a person without tabs, who may still come back for `leftMs`, unless the person is known. */
+  /** Adds a person whose grace period has `leftMs` remaining, unless the person is already listed. */
   await(now: number, room: string, id: string, seat: Seat, leftMs: number): void {
     const people = this.#rooms.get(room) ?? new Map<string, Seat>()
     if (people.has(id)) return
@@ -204,7 +212,7 @@ export class Rooms<M> {
     this.#letGo({ until: now + Math.min(leftMs, this.#graceMs), room, id, seat, next: undefined })
   }
 
-  /** Those without tabs who may still come back, and for how long. */
+  /** Yields the people in their grace period, with its remaining time. */
   *awaited(now: number): Generator<{ room: string; id: string; seat: Seat; leftMs: number }> {
     for (let going = this.#first; going !== undefined; going = going.next) {
       const { until, room, id, seat } = going
@@ -213,7 +221,7 @@ export class Rooms<M> {
     }
   }
 
-  /** Puts a person into the order in which they go: nearly always at the end. */
+  /** Inserts a person into the expiry queue, almost always at its tail. */
   #letGo(going: Going): void {
     let before = this.#last
     if (before !== undefined && before.until > going.until) {
@@ -226,7 +234,7 @@ export class Rooms<M> {
     if (going.next === undefined) this.#last = going
   }
 
-  /** Removes all tabs at a server but those that `stays` names, if it is given. */
+  /** Removes a server's entries, except those for which `stays` returns true. */
   drop(now: number, at: string, stays?: (room: string, id: string, seat: Seat) => boolean): void {
     for (const [room, people] of this.#rooms) {
       for (const [id, first] of people) {
@@ -239,14 +247,14 @@ export class Rooms<M> {
     }
   }
 
-  /** Lets people go whose time is over. */
+  /** Removes the people whose grace period has expired. */
   expire(now: number): void {
     while (this.#first !== undefined && this.#first.until <= now) {
       const { room, id, seat, next } = this.#first
       this.#first = next
       if (next === undefined) this.#last = undefined
       const people = this.#rooms.get(room)
-      // Whoever came back has another seat.
+      // A person who has reconnected has a different entry.
       if (people?.get(id) !== seat) continue
       this.willChange(room, id)
       people.delete(id)
@@ -254,7 +262,7 @@ export class Rooms<M> {
     }
   }
 
-  /** What the listeners have not heard yet. */
+  /** Removes and returns the undelivered changes of all watches. */
   takeChanges(): { watch: Watch<M>; changes: Changes<M> }[] {
     const changed = Array.from(this.#changed, (watch) => ({ watch, changes: this.#compare(watch) }))
     for (const { watch } of changed) if (watch.before.size === 0) this.#changed.delete(watch)
@@ -263,7 +271,10 @@ export class Rooms<M> {
     )
   }
 
-  /** Takes the changes of a watch. `joined` and `left` of a person always alternate, so one that was read in between takes two calls. */
+  /**
+   * Computes a watch's changes. `joined` and `left` must alternate for each person, so an intermediate state
+   * that was read takes two calls.
+   */
   #compare(watch: Watch<M>): Changes<M> {
     const { room, before } = watch
     watch.before = new Map()
@@ -281,7 +292,7 @@ export class Rooms<M> {
     return changes
   }
 
-  /** Remembers for the listeners how a person is shown before a change. */
+  /** Records a person's state for the room's watches. Call it before each change. */
   willChange(room: string, id: string): void {
     for (const watch of this.#watches.get(room) ?? []) {
       const reads = this.#reads.get(room) ?? 0
@@ -298,7 +309,7 @@ export class Rooms<M> {
   }
 }
 
-/** The seats from `first` on but for that of one server, and the one that an absent person leaves. */
+/** Unlinks one server's entry and the grace period's placeholder from a list, and returns the new head. */
 function without(first: Seat, at: string): Seat | undefined {
   let head: Seat | undefined = first
   while (head !== undefined && (head.at === at || head.tabs === 0)) head = head.next

@@ -7,7 +7,8 @@ export type PresenceCluster = AnyCluster & Pick<Cluster, 'ready'>
 /** Options of {@link presence}. Set the same on all members. */
 export interface PresenceOptions {
   /**
-   * How long a person stays listed after their last connection closes, in milliseconds: at most a day. Default 5,000.
+   * How long a person stays listed after their last connection closes, in milliseconds: at most a day.
+   * Default 5,000.
    *
    * It keeps a page reload or a server restart from showing people as offline.
    */
@@ -55,9 +56,11 @@ export interface Presence<M = unknown> {
   /**
    * Registers a person's connection to a room on this server.
    *
-   * `meta` is visible on all servers, and replaces the person's metadata in this room. Without it, the current metadata stays.
+   * `meta` is visible on all servers, and replaces the person's metadata in this room. Without it, the
+   * current metadata stays.
    *
-   * @throws `ERR_HEARSAY_CODEC` if `meta` is not JSON, or `ERR_HEARSAY_VALUE` if its JSON exceeds 1,000 bytes.
+   * @throws `ERR_HEARSAY_CODEC` if `meta` is not JSON, or `ERR_HEARSAY_VALUE` if its JSON exceeds 1,000
+   * bytes.
    * @example
    * ```ts
    * const tab = online.add('room:42', 'user:7', { name: 'Ada' })
@@ -72,7 +75,8 @@ export interface Presence<M = unknown> {
   /** Returns the number of people in a room, regardless of their connections. */
   count(room: string): number
   /**
-   * Calls `listener` with a room's future changes, at most every 50 ms, and returns a function that stops watching.
+   * Calls `listener` with a room's future changes, at most every 50 ms, and returns a function that stops
+   * watching.
    *
    * @example
    * ```ts

@@ -1,8 +1,8 @@
 import { deflateRawSync, inflateRawSync } from 'node:zlib'
 
 /**
- * One server's complete state for one person in one room, so applying it twice is harmless. With `leftMs`, the person has no tabs anywhere
- * and may still return within that time.
+ * One server's complete state for one person in one room, so applying it twice is harmless. With `leftMs`,
+ * the person has no tabs anywhere and may still return within that time.
  */
 export type SeatUpdate = [
   room: string,
@@ -17,17 +17,23 @@ export type SeatUpdate = [
 export interface UpdateBatch {
   run: string
   said: SeatUpdate[]
-  /** Whether more follows; only in answers. */
+  /** Whether another page follows. Only set in replies. */
   more: boolean
 }
 
-/** A message is full when it has so many bytes. `limits.valueBytesMax` has to allow it and one {@link SeatUpdate} more, which has up to some 5,000. */
+/**
+ * Size at which a message is full. `limits.valueBytesMax` must allow this plus one {@link SeatUpdate} of up
+ * to about 5,000 bytes.
+ */
 export const MESSAGE_BYTES = 30_000
 
-/** Longest text that is unpacked: more than any message has. */
+/** Limit on the decompressed size, above that of any valid message. */
 const TEXT_BYTES_MAX = 64 << 10
 
-/** Collects what is to be said until a message is full. It is sent compressed, as names and fields repeat: to a fourth, for example. */
+/**
+ * Collects updates until a message is full. It is sent compressed, because repeated names and fields can
+ * shrink it to about a quarter.
+ */
 export class Message {
   readonly #run: string
   readonly #bytesMax: number
@@ -58,7 +64,10 @@ export class Message {
 const isText = (value: unknown): value is string => typeof value === 'string' && value !== ''
 const isCount = (value: unknown): value is number => Number.isSafeInteger(value) && Number(value) >= 0
 
-/** Deepest nesting of a `meta` of 1,000 bytes. Deeper ones could overflow the stack when they are copied or compared. */
+/**
+ * Deepest nesting of a `meta` of 1,000 bytes. Deeper ones could overflow the stack when they are copied or
+ * compared.
+ */
 const DEPTH_MAX = 500
 
 function isShallow(value: unknown, depth: number): boolean {
@@ -79,7 +88,7 @@ function isSeatUpdate(value: unknown): value is SeatUpdate {
   )
 }
 
-/** Reads a message; undefined if it is none that this release knows. */
+/** Decodes a message; undefined if it is malformed or in an unknown format. */
 export function read(bytes: unknown): UpdateBatch | undefined {
   try {
     const text = inflateRawSync(bytes as Uint8Array, { maxOutputLength: TEXT_BYTES_MAX }).toString()
