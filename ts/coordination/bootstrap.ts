@@ -5,7 +5,7 @@ import type { Locks } from './lock.js'
 
 /** Default of `timeoutMs`. */
 const DEFAULT_TIMEOUT_MS = 30_000
-/** The space of the lock whose request makes this member bootstrap. */
+/** The space of the lock that is requested to trigger the bootstrap. */
 const BOOTSTRAP_SPACE = '\0bootstrap'
 
 /** @internal See `Cluster.bootstrapLocks`. */

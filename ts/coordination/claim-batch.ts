@@ -3,7 +3,7 @@ import { getOrMake } from '../common/maps.js'
 import { setImmediate } from '../common/timers.js'
 import type { ClaimRequest, Verdict } from './claim.js'
 
-/** Questions in one request, at most. */
+/** Maximum claim requests in one message. */
 const BATCH_MAX = 256
 
 interface Question {
@@ -11,7 +11,7 @@ interface Question {
   settle(answer: Promise<Verdict>): void
 }
 
-/** Questions to one member that have the same time limit. */
+/** Requests for one member that have the same timeout. */
 interface Batch {
   member: string
   timeoutMs: number
@@ -19,8 +19,8 @@ interface Batch {
 }
 
 /**
- * Puts all questions about claims that one turn of the event loop has for a member into one request, as thousands of keys may be claimed at
- * once.
+ * Combines the claim requests of one event loop turn into one message per member, because applications may
+ * claim thousands of keys concurrently.
  */
 export class ClaimBatcher {
   readonly #request: (member: string, request: unknown, timeoutMs: number) => Promise<unknown>
@@ -38,7 +38,7 @@ export class ClaimBatcher {
     return new Promise((settle) => batch.questions.push({ request, settle }))
   }
 
-  /** Sends the questions that wait for the end of this turn. */
+  /** Sends all queued requests immediately. */
   flush(): void {
     for (const { member, timeoutMs, questions } of this.#batches.values()) {
       for (let from = 0; from < questions.length; from += BATCH_MAX) {
@@ -48,7 +48,7 @@ export class ClaimBatcher {
     this.#batches.clear()
   }
 
-  /** Asks in one request, or in several if `limits.valueBytesMax` is too small for that. */
+  /** Sends requests in one message, and splits it in half if it exceeds `limits.valueBytesMax`. */
   #send(member: string, questions: readonly Question[], timeoutMs: number): void {
     const request = questions.map((question) => question.request)
     const answers = this.#request(member, request, timeoutMs) as Promise<Verdict[]>

@@ -29,7 +29,10 @@ const TOPIC = 'claim'
 /** Defaults of `ttlMs` and `timeoutMs`. */
 const DEFAULT_TTL_MS = 3_600_000
 const DEFAULT_TIMEOUT_MS = 30_000
-/** How long the list of live members is cached. When a blocked event loop resumes, other work runs before the member events arrive. */
+/**
+ * How long the list of live members is cached. When a blocked event loop resumes, other work runs before the
+ * member events arrive.
+ */
 const MEMBERS_TTL_MS = 250
 /** Timeout of one probe of a silent member. A pending probe keeps the process alive. */
 const PROBE_TIMEOUT_MS = 5_000
@@ -38,7 +41,10 @@ const PROBE_TIMEOUT_MS = 5_000
 export interface ClaimOptions extends WaitOptions {
   /** How long further claims of the key fail, in milliseconds: 1 to 31,536,000,000,000. Default 3,600,000. */
   ttlMs?: number | undefined
-  /** How many members, including this one, must be reachable and know of the claim; otherwise it resolves to `false`. Default 1. */
+  /**
+   * How many members, including this one, must be reachable and know of the claim; otherwise it resolves to
+   * `false`. Default 1.
+   */
   minMembers?: number | undefined
   /** Timeout in milliseconds. Default 30,000. */
   timeoutMs?: number | undefined
@@ -53,11 +59,11 @@ export interface ClaimParts {
   ring(): ClusterRing
   /** Holds the granted claims in its state, and carries the requests about claims. */
   namespace: Pick<Messaging, 'request' | 'respond' | 'subscribe'> & { name: string; state: State }
-  /** Resolves when this member is in the cluster and has its whole state. */
+  /** Resolves when this member has joined and received the state. */
   ready(timeoutMs: number, signal: AbortSignal | undefined): Promise<void>
 }
 
-/** `claim` of one cluster and its namespaces. */
+/** Implements `claim` for one cluster and its namespaces. */
 export class Claiming {
   readonly #parts: ClaimParts
   readonly #inbound: Inbound
@@ -83,7 +89,10 @@ export class Claiming {
     )
   }
 
-  /** Ends this member's calls of `claim`, and tells others what they need to decide later claims without it. Must come before it leaves. */
+  /**
+   * Aborts this member's `claim` calls, and hands its granted votes to other members. Call it before the
+   * member leaves.
+   */
   leave(): void {
     this.#claims.leave()
     this.#batcher.flush()
@@ -111,7 +120,7 @@ export class Claiming {
 function hostOf(parts: ClaimParts, inbound: Inbound, batcher: ClaimBatcher): ClaimsHost {
   const { name, namespace } = parts
   let ring: ClusterRing | undefined
-  /** The living members, the oldest first. */
+  /** The cached live members, oldest first. */
   let known: { members: readonly Member[]; at: number } | undefined
   const liveMembers = (): readonly Member[] => {
     const at = performance.now()
@@ -153,7 +162,7 @@ function hostOf(parts: ClaimParts, inbound: Inbound, batcher: ClaimBatcher): Cla
     },
     request(member, request, timeoutMs, signal) {
       if (request.ask !== 'claim') return silent.until(member, batcher.request(member, request, timeoutMs))
-      // A claim is answered only when other members have agreed, and would hold up the answers to the rest of a batch.
+      // Do not batch a `claim`: its answer waits for a vote, and would delay the rest of the batch.
       const answer = inbound.request(member, TOPIC, request, isVerdict, { timeoutMs, signal })
       return silent.until(member, answer)
     },

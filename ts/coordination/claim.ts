@@ -12,40 +12,54 @@ import {
 } from '../common/errors.js'
 import { Semaphore } from '../common/semaphore.js'
 
-/** Members of the ring that must agree to a claim: the owner of its key, and those to which the key belongs next. */
+/** Number of members on the ring that must agree to a claim: the key's owner and its successors. */
 const OWNERS = 3
 /** First delay before a claim is retried. It doubles up to the maximum. */
 const RETRY_DELAY_MS = 20
 const RETRY_DELAY_MAX_MS = 500
 /** First delay before the owner of a key checks again whether a competing attempt has finished. */
 const CONFLICT_BACKOFF_MS = 5
-/** How often a member that has just started checks whether it has met the others. */
+/** How often a newly started member checks whether it has met the rest of the cluster. */
 const JOIN_POLL_INTERVAL_MS = 50
 /** Timeout of one request, after which the claim is retried. */
 const REQUEST_TIMEOUT_MS = 20_000
-/** How long the owner of a key waits for an earlier claim of the key to settle. It polls after 5, 10, 20 ms and so on. */
+/**
+ * How long the owner of a key waits for an earlier claim of the key to settle. It polls after 5, 10, 20 ms
+ * and so on.
+ */
 const CONFLICT_TIMEOUT_MS = 300
-/** After this time a member may vote for another claim, unless the first was granted or this member is still deciding it. */
+/**
+ * After this time a member may vote for another claim, unless the first was granted or this member is still
+ * deciding it.
+ */
 const VOTE_TTL_MS = 2_000
-/** Delay before the claiming member is queried about a granted claim that is not in the shared state. It doubles for each query. */
+/**
+ * Delay before the claiming member is queried about a granted claim that is not in the shared state. It
+ * doubles for each query.
+ */
 const SETTLE_DELAY_MS = 500
 /** How long a claiming member waits for another member to write the claim too. */
 const BACKUP_TIMEOUT_MS = 2_000
-/** How long it waits instead if all others are blocked: the state replicates without their event loops. */
+/**
+ * The wait instead of that if all other members are blocked. The state replicates without their event loops.
+ */
 const REPLICATION_DELAY_MS = 500
 /**
- * Claims of one member that are decided at a time. If thousands were, each step of all of them would come before the next step of the first
- * one. On a busy machine that takes longer than an agreement holds, so none would be decided, or longer than members wait for an answer, so
- * that each would decide alone.
+ * Maximum claims that one member has in progress. Thousands of concurrent claims would advance in lockstep.
+ * On a busy machine their votes would then expire before any is decided, or members would time out and each
+ * decide alone.
  */
 const DECIDED_MAX = 128
 /** Maximum number of unsettled votes; further claims are rejected. */
 const VOTES_MAX = 65_536
 
 /**
- * Requests about the claim of a key. The claiming member sends `claim` and `release` to the owner of the key, which sends `agree`, `grant`
- * and `forget` to the other members that decide. These ask the claiming member by `wants` whether it still wants the key, and it sends them
- * `keep` when it has the key.
+ * A message of the claim protocol.
+ *
+ * - `claim` and `release`: from the claiming member to the key's owner.
+ * - `agree`, `grant` and `forget`: from the owner to the other deciding members.
+ * - `wants`: from a deciding member to the claiming one, to check that it still wants the key.
+ * - `keep`: from the claiming member, once it has the key, to have the claim backed up.
  */
 export type ClaimRequest =
   | { ask: 'claim'; key: string; id: string; ttlMs: number; members: number; withinMs: number }
@@ -54,10 +68,16 @@ export type ClaimRequest =
   | { ask: 'keep'; key: string; id: string; ttlMs: number }
   | { ask: 'release' | 'forget' | 'wants'; key: string; id: string }
 
-/** `yes`: granted. `no`: another claim has the key. `later`: members do not agree yet, so ask again. An object: an error. */
+/**
+ * `yes`: granted. `no`: another claim has the key. `later`: no agreement yet, so retry. An object is an
+ * error.
+ */
 export type Verdict = 'yes' | 'no' | 'later' | { code: string; message: string }
 
-/** No later attempt would fit either. The text is short, as it has to fit an answer under the same limit. */
+/**
+ * A permanent failure, because no retry would fit either. The text is short, since the reply has the same
+ * size limit.
+ */
 const TOO_LONG = {
   code: 'ERR_HEARSAY_VALUE',
   message: 'a message about this claim exceeds limits.valueBytesMax',
@@ -71,45 +91,52 @@ export interface ClaimCall {
   signal: AbortSignal | undefined
 }
 
-/** What claims need of their cluster. Tests implement it with virtual time and messages of their own. */
+/** What claims need of their cluster. Tests implement it with virtual time and a simulated network. */
 export interface ClaimsHost {
   /** The name of this member. */
   name: string
-  /** Monotonic, ms. */
+  /** Monotonic time in milliseconds. */
   now(): number
   wait(ms: number): Promise<void>
-  /** Does something later, unless the member has ended by then or the returned function was called. */
+  /**
+   * Calls `act` after `ms` milliseconds, unless the member stops or the returned function is called first.
+   */
   later(ms: number, act: () => void): () => void
   /** Whether this member has met the rest of the cluster. */
   hasMet(): boolean
-  /** Members alive and suspect that answer, self included. */
+  /** The number of live, responsive members, including this one. */
   size(): number
-  /** The first `count` members to which a key belongs. */
+  /** The first `count` responsive owners of a key on the ring. */
   owners(key: string, count: number): string[]
-  /** The member that has run for longest. */
+  /** The responsive member that has been running longest. */
   oldest(): string | undefined
-  /** How a member ended: an unknown one counts as dead, and one that answers nothing; undefined if it is alive or suspect. */
+  /**
+   * Why a member no longer takes part; undefined if it does. Unknown and unresponsive members count as dead.
+   */
   fate(member: string): 'left' | 'dead' | undefined
   /** Sends a request. Rejects if the member dies, leaves or times out, or if the signal is aborted. */
   request(member: string, request: ClaimRequest, timeoutMs: number, signal?: AbortSignal): Promise<Verdict>
-  /** How many members live and answer nothing. */
+  /** The number of members that are live but unresponsive. */
   silent(): number
-  /** Another member leaves this one out, perhaps because it answers nothing. */
+  /** Probes a member, because another member has excluded it and it may be unresponsive. */
   doubt(member: string): void
-  /** The claim that the shared state holds for a key. */
+  /** The id of the claim that the shared state holds for a key. */
   read(key: string): string | undefined
-  /** Writes a claim to the shared state. Throws if there is no room. No quota rejects the backup of another member's claim. */
+  /**
+   * Writes a claim to the shared state. Throws if it is full. The backup of another member's claim is exempt
+   * from quotas.
+   */
   write(key: string, id: string, ttlMs: number, isBackup?: boolean): void
 }
 
-/** One attempt of a call. The id is the name of the claiming member, a space, the call, a slash and the number of the attempt. */
+/** Parses the id of an attempt, which has the form `MEMBER CALL/ATTEMPT`. */
 function splitId(id: string): { member: string; call: string; attempt: number } {
   const space = id.lastIndexOf(' ')
   const slash = id.indexOf('/', space)
   return { member: id.slice(0, space), call: id.slice(0, slash), attempt: Number(id.slice(slash + 1)) }
 }
 
-/** Whether the second id is that of a later attempt of the same call. Then the first one counts no more. */
+/** Whether `other` is a later attempt of the same call as `id`, and so supersedes it. */
 function isLater(id: string, other: string): boolean {
   if (id === other) return false
   const [a, b] = [splitId(id), splitId(other)]
@@ -117,7 +144,7 @@ function isLater(id: string, other: string): boolean {
 }
 
 function lateError(key: string): HearsayError {
-  // The name of a namespace and U+0000 come before the key that the user gave.
+  // Strip the namespace prefix, which ends with U+0000.
   const shortKey = key.slice(key.indexOf('\0') + 1)
   return new HearsayError('ERR_HEARSAY_TIMEOUT', `the claim of '${shortKey}' was not decided in time`)
 }
@@ -127,11 +154,11 @@ interface Vote {
   id: string
   votedAt: number
   /**
-   * The lifetime of the claim, once all members have agreed to it. From then on no other claim gets the key, unless the claiming member no
-   * longer wants it.
+   * The claim's TTL, set when it is granted. From then on no other claim gets this vote, unless the claiming
+   * member abandons the key.
    */
   ttlMs: number | undefined
-  /** Whether the claiming member has restarted after it may have received the grant. */
+  /** Whether the claiming member has restarted, possibly after it received the grant. */
   isLost: boolean
   /** When the claiming member was first seen to have left. */
   leftAt?: number
@@ -141,10 +168,10 @@ interface Vote {
 interface Pending {
   key: string
   minMembers: number
-  /** The id of the present attempt, and the member that it asks. */
+  /** The id of the current attempt, and the owner that it was sent to. */
   id: string
   owner: string | undefined
-  /** Whether it has had its turn, and others may know of it. */
+  /** Whether the call has acquired its permit, so that other members may know of it. */
   hasBegun: boolean
   hasKey: boolean
   /** Aborts the call. It keeps the key only if it already has it. */
@@ -152,19 +179,23 @@ interface Pending {
 }
 
 /**
- * Decides claims in two phases. The key's owner on the hash ring first collects votes from the other deciding members, then has them
- * commit, after which they vote for no other claim. The claiming member writes a granted claim to the shared state.
+ * Decides claims in two phases. The key's owner on the hash ring first collects votes from the other deciding
+ * members, then has them commit, after which they vote for no other claim. The claiming member writes a
+ * granted claim to the shared state.
  */
 export class Claims {
   readonly #host: ClaimsHost
   readonly #votes = new Map<string, Vote>()
-  /** Calls of this process under way, by the part of their ids that all attempts share. */
+  /** This process's calls in progress, by the prefix that the ids of their attempts share. */
   readonly #pending = new Map<string, Pending>()
-  /** Tells the calls of this run from those of an earlier one under the same name. */
+  /** Distinguishes this process instance's calls from those of an earlier one with the same name. */
   readonly #run: string = crypto.randomUUID()
-  /** The last attempts that have ended. What others still say of them comes too late. */
+  /** Recently finished attempts. Delayed messages about them are rejected. */
   readonly #over = new BoundedMap<string, true>(VOTES_MAX)
-  /** Members that are asked in a decision under way, by the attempt. Later the ring may name others. */
+  /**
+   * The voters of each attempt that this member is deciding. They are recorded because the ring can change
+   * meanwhile.
+   */
   readonly #deciding = new Map<string, ReadonlySet<string>>()
   readonly #semaphore = new Semaphore({ concurrency: DECIDED_MAX, queueMax: Number.POSITIVE_INFINITY })
   #calls = 0
@@ -174,7 +205,7 @@ export class Claims {
     this.#host = host
   }
 
-  /** True if this call has the key from now on; see `Cluster.claim`. */
+  /** Resolves with true if this call has won the key; see `Cluster.claim`. */
   async claim(key: string, { ttlMs, minMembers, timeoutMs, signal }: ClaimCall): Promise<boolean> {
     if (this.#hasLeft) throw stoppedError()
     const host = this.#host
@@ -193,7 +224,8 @@ export class Claims {
     }
     this.#pending.set(call, pending)
     try {
-      // Members that start together may form several clusters for a moment, each with owners of its own.
+      // Members that start together can briefly form separate clusters, each with its own owners. Wait until
+      // they have merged.
       while (!host.hasMet()) {
         if (host.read(key) !== undefined) return false
         if (host.now() >= deadline) throw lateError(key)
@@ -205,7 +237,8 @@ export class Claims {
       await this.#acquire(key, Math.max(0, deadline - host.now()), controller.signal)
       pending.hasBegun = true
       const backoff = new Backoff(RETRY_DELAY_MS, RETRY_DELAY_MAX_MS)
-      // How long the others hold the key for an attempt. It must outlast the decision, even if the claim itself is shorter.
+      // How long the voters reserve the key for an attempt. It must outlast the decision, even if the claim's
+      // TTL is shorter.
       let holdMs = Math.max(ttlMs, SETTLE_DELAY_MS)
       for (let attempt = 1; ; attempt++) {
         const held = host.read(key)
@@ -226,7 +259,7 @@ export class Claims {
           throw fromNative(Object.assign(new Error(verdict.message), { code: verdict.code }))
         }
         if (verdict === 'no') return false
-        // This process may have hung meanwhile: then the others may hold the key no more, and another call may have it.
+        // If this process was paused, the reservation may have expired and another call may have won the key.
         const tookMs = host.now() - sentAt
         if (verdict === 'yes' && tookMs < holdMs && this.#isFree(key, pending.id)) {
           host.write(key, pending.id, ttlMs)
@@ -257,7 +290,7 @@ export class Claims {
     try {
       await untilAborted(Promise.race([acquired, late.promise]), signal)
     } catch (error) {
-      // Its turn comes all the same, and goes to the next one.
+      // The queued acquisition cannot be cancelled, so release its permit when it arrives.
       void Promise.resolve(acquired).then(() => this.#semaphore.release())
       throw error
     } finally {
@@ -265,7 +298,10 @@ export class Claims {
     }
   }
 
-  /** Ends the calls of this process, as its member leaves, and tells others of granted claims that are not in the shared state yet. */
+  /**
+   * Aborts this process's calls, and hands granted claims that are not in the shared state yet to other
+   * members.
+   */
   leave(): void {
     const host = this.#host
     this.#hasLeft = true
@@ -298,7 +334,7 @@ export class Claims {
         return 'later'
       }
       case 'grant':
-        // A member that leaves tells others of a claim to which they may not have agreed.
+        // A leaving member hands over claims that this one may never have voted for.
         if (request.ifAgreed !== true) this.#agree(request.key, request.id)
         return this.#grant(request.key, request.id, request.ttlMs, request.ageMs)
       case 'release':
@@ -316,7 +352,10 @@ export class Claims {
     }
   }
 
-  /** Writes another member's claim. A full member keeps its vote instead, and must not fail the other requests of the batch. */
+  /**
+   * Writes another member's claim as a backup. If the store is full, it keeps the vote instead of throwing,
+   * which would fail the whole batch.
+   */
   #backUp(key: string, id: string, ttlMs: number): Verdict {
     try {
       if (this.#host.read(key) === undefined) this.#host.write(key, id, ttlMs, true)
@@ -328,7 +367,10 @@ export class Claims {
     return 'yes'
   }
 
-  /** Asks the owner of the key. An attempt that it does not answer is released, as it may have been granted. */
+  /**
+   * Sends one attempt to the key's owner. An unanswered attempt is released, because it may have been
+   * granted.
+   */
   async #attempt(
     pending: Pending,
     wanted: { ttlMs: number; members: number; withinMs: number },
@@ -362,7 +404,7 @@ export class Claims {
     return members
   }
 
-  /** Decides as the owner of the key. */
+  /** Runs both phases of an attempt, as the key's owner. */
   async #decide({ key, id, ttlMs, members, withinMs }: ClaimRequest & { ask: 'claim' }): Promise<Verdict> {
     const host = this.#host
     let verdict: Verdict = 'later'
@@ -370,7 +412,7 @@ export class Claims {
     for (;;) {
       const [owner] = host.owners(key, 1)
       if (owner !== undefined && owner !== host.name) {
-        // The claiming member leaves out that one.
+        // The claiming member has excluded the member that owns the key in this view. Check that member too.
         host.doubt(owner)
         return 'later'
       }
@@ -399,13 +441,13 @@ export class Claims {
     if (verdict === 'yes') verdict = this.#grant(key, id, ttlMs)
     if (verdict === 'yes') verdict = await requestAll({ ask: 'grant', key, id, ttlMs, ifAgreed: true })
     this.#deciding.delete(id)
-    // The claiming member may have left meanwhile, and nobody can ask it any more.
+    // The attempt was released meanwhile, for example because the claiming member left.
     if (this.#over.has(id)) verdict = 'later'
     if (verdict !== 'yes') this.#undo(key, id, others)
     return verdict
   }
 
-  /** Agrees to a claim, unless there is another. */
+  /** Votes for a claim, unless another claim has the key or the vote. */
   #agree(key: string, id: string): Verdict {
     const host = this.#host
     const held = host.read(key)
@@ -415,7 +457,7 @@ export class Claims {
     if (before?.id === id) return 'yes'
     if (before !== undefined && !isLater(before.id, id)) {
       const fate = host.fate(splitId(before.id).member)
-      // The claiming member may have been told that it has the key before it crashed.
+      // The other claiming member may have received its grant before it crashed.
       if (before.isLost || (before.ttlMs !== undefined && fate === 'dead')) return 'no'
       if (before.ttlMs !== undefined && !this.#isAbandoned(before)) return 'later'
       const isOpen = host.now() - before.votedAt < VOTE_TTL_MS || this.#deciding.has(before.id)
@@ -426,14 +468,18 @@ export class Claims {
     }
     const vote: Vote = { id, votedAt: host.now(), ttlMs: undefined, isLost: false }
     this.#votes.set(key, vote)
-    // On a busy machine the answers come late. Until another claim has taken its place, this one can still be granted.
+    // Keep the vote for the whole request timeout: on a busy machine the grant can arrive late, and is valid
+    // unless another claim took the vote.
     host.later(REQUEST_TIMEOUT_MS, () => {
       if (vote.ttlMs === undefined && this.#votes.get(key) === vote) this.#votes.delete(key)
     })
     return 'yes'
   }
 
-  /** Holds a key for a claim to which all have agreed, if this member still does. `ageMs`: for how long a member that leaves has held it. */
+  /**
+   * Commits this member's vote, if it still belongs to this attempt. `ageMs` is how long a leaving member has
+   * already held the vote.
+   */
   #grant(key: string, id: string, ttlMs: number, ageMs?: number): Verdict {
     const vote = this.#votes.get(key)
     if (vote?.id !== id) return this.#host.read(key) === id ? 'yes' : 'later'
@@ -445,7 +491,10 @@ export class Claims {
     return 'yes'
   }
 
-  /** Whether the claiming member has left so long ago that the state would hold the claim by now, had it been told of the grant. */
+  /**
+   * Whether the claiming member left without receiving the grant. Otherwise its claim would have reached the
+   * shared state by this time.
+   */
   #isAbandoned(vote: Vote): boolean {
     const host = this.#host
     if (!vote.isLost && host.fate(splitId(vote.id).member) === 'left') vote.leftAt ??= host.now()
@@ -453,11 +502,14 @@ export class Claims {
   }
 
   #settleAfter(ms: number, key: string, vote: Vote): void {
-    // If it fails, this member has stopped.
+    // `#settle` rejects only if this member has stopped.
     this.#host.later(ms, () => void this.#settle(key, vote, ms).catch(() => {}))
   }
 
-  /** Queries the claiming member about a granted claim that is not in the shared state, until the outcome is known or the claim expires. */
+  /**
+   * Queries the claiming member about a granted claim that is not in the shared state, until the outcome is
+   * known or the claim expires.
+   */
   async #settle(key: string, vote: Vote, pause: number): Promise<void> {
     const host = this.#host
     if (this.#votes.get(key) !== vote) return
@@ -479,8 +531,8 @@ export class Claims {
   }
 
   /**
-   * Whether an attempt of this member has the key (`yes`), is under way (`later`) or has failed (`no`). An earlier run under this name may
-   * have got the key, so the answer for its attempts is `yes`.
+   * Reports whether an attempt of this member has won (`yes`), is in progress (`later`) or has failed (`no`).
+   * Attempts of an earlier process instance get `yes`, because they may have won.
    */
   #wants(key: string, id: string): Verdict {
     const { call } = splitId(id)
@@ -491,7 +543,9 @@ export class Claims {
     return isEarlierRun || (held !== undefined && splitId(held).call === call) ? 'yes' : 'no'
   }
 
-  /** Waits until another member has written the granted claim too, so that it outlives a crash of this one. */
+  /**
+   * Waits until another member has also written the granted claim, so that it survives a crash of this one.
+   */
   async #keep(key: string, id: string, ttlMs: number): Promise<void> {
     const keep = { ask: 'keep', key, id, ttlMs } as const
     const others = [...this.#agreeing(key, OWNERS)].slice(0, 2)
@@ -503,7 +557,7 @@ export class Claims {
     await Promise.any(others.map(writtenBy)).catch(() => {})
   }
 
-  /** Whether no other call has the key. After a partition another one may have got it too. */
+  /** Whether no other call has the key. The other side of a healed partition may have granted it too. */
   #isFree(key: string, id: string): boolean {
     const held = this.#host.read(key)
     return held === undefined || held === id || isLater(held, id)
@@ -514,7 +568,7 @@ export class Claims {
     this.#over.set(id, true)
   }
 
-  /** An attempt has failed. Its id is not used again, so it does not matter when the others hear of it. */
+  /** Withdraws the votes for a failed attempt. Ids are never reused, so it need not wait for the replies. */
   #undo(key: string, id: string, others: ReadonlySet<string>): void {
     this.#forget(key, id)
     for (const other of others) void this.#tryRequest(other, { ask: 'forget', key, id }, REQUEST_TIMEOUT_MS)

@@ -12,14 +12,19 @@ import type { StepDown } from './observer.js'
 
 const leadOptions = object({ filter: object({ tags }), signal }, IN_FILTER)
 
-/** Delay before this member is a candidate again after its task returned or failed, so that others get a turn. */
+/**
+ * Delay before this member is a candidate again after its task returned or failed, so that others get a turn.
+ */
 const RESTART_DELAY_MS = 1_000
-/** How often a member checks that it still has the tags that leaders need. */
+/** How often a leader checks that it still has the tags of its filter. */
 const TAG_CHECK_INTERVAL_MS = 500
 
 /** Options of `lead`. */
 export interface LeadOptions {
-  /** Makes this member a candidate only while it has all these tags. A leader that loses one steps down. Default: no condition. */
+  /**
+   * Makes this member a candidate only while it has all these tags. A leader that loses one steps down.
+   * Default: no condition.
+   */
   filter?: { tags?: Readonly<Record<string, string>> | undefined } | undefined
   /** Aborting this signal withdraws this member from the election, like {@link Leading.stop}. */
   signal?: AbortSignal | undefined
@@ -37,13 +42,13 @@ export interface Leading extends AsyncDisposable {
   stop(): Promise<void>
 }
 
-/** What leading takes of its cluster. */
+/** What leader election needs of its cluster. */
 export interface LeadHost {
   locks: Locks
-  /** @internal Tells other members who leads. */
+  /** @internal Announces the leader to the other members. */
   leaders?: Pick<Leaders, 'announce'>
   self(): Member
-  /** Logs that the task threw or that no leader can be chosen. `lead` then tries again. */
+  /** Logs that the task threw or that the election failed. `lead` then retries. */
   failed(name: string, error: unknown): void
 }
 
@@ -61,20 +66,23 @@ export function lead(
     throw new HearsayError('ERR_HEARSAY_ARGUMENT', `a leader needs a function, got ${show(work)}`)
   }
   const { controller: stopping, unlink } = linkedTo(signal)
-  /** The lock of the task, while this member leads. */
+  /** The task's lock, while this member leads. */
   let leading: Held | undefined
 
-  // The work may have given the lock back.
+  // Check `valid`, because the task may have released the lock itself.
   const leads = (): boolean => leading?.valid === true
   const candidacy = host.locks.observer?.candidate(space, name, leads)
   const fits = (): boolean => hasTags(host.self(), filter?.tags)
 
-  /** Waits for the task and works on it, until this member stands down, loses a tag of the filter or loses the lock. */
+  /**
+   * Runs one term: waits for the lock, then runs the task until this member steps down, loses a required tag
+   * or loses the lock.
+   */
   const term = async (): Promise<void> => {
     if (!fits()) return
     let held: Held | undefined
     let withdraw: (() => void) | undefined
-    // `AbortSignal.any` would keep something of each term for as long as this member stands for the task.
+    // Avoid `AbortSignal.any`, which would leak memory for each term for as long as the candidacy lasts.
     const ending = new AbortController()
     const signal = honest(ending, () => void held?.signal.aborted)
     const end = (why: unknown, reason: StepDown): void => {
@@ -96,9 +104,9 @@ export function lead(
       held = lock
       leading = lock
       onAbort(lock.signal, lose)
-      // A tag may have gone since the last look.
+      // A tag may have been removed since the last check.
       check()
-      // Work that waits for the signal would never hear of an end that came before it.
+      // A task that listens for `abort` would miss an abort that happened before it started.
       for (const source of [lock.signal, signal]) source.throwIfAborted()
       candidacy?.elected(lock.token)
       withdraw = host.leaders?.announce(space, name, lock.token)
@@ -121,7 +129,8 @@ export function lead(
       candidacy?.steppedDown('returned')
     } catch (error) {
       candidacy?.steppedDown('threw')
-      // The wait for the task, and calls to which the work gave its signal, end with errors of their own.
+      // After a step-down, the lock request and calls that use the signal reject with an `AbortError`. That
+      // is not a failure.
       if (!(signal.aborted && isAbort(error))) throw error
     } finally {
       leading = undefined

@@ -7,7 +7,7 @@ import type { LoopOptions } from '../common/wait.js'
 import type { State } from '../state/state.js'
 import { checkKey } from './lock.js'
 
-/** How often a leader retries an announcement for which its state had no room. */
+/** How often a leader retries an announcement that its full store has rejected. */
 const RETRY_INTERVAL_MS = 1_000
 
 /** The leader of a task. */
@@ -33,9 +33,11 @@ export interface LeadersHost {
 const isAnnouncement = recordOf<{ name: string; token: number }>({ name: isString, token: isCount })
 
 /**
- * @internal Who leads which task. Each leader announces itself in an ephemeral value, which disappears with its member.
+ * @internal Tracks the leader of each task. A leader announces itself in an ephemeral value, which disappears
+ * with its member.
  *
- * Each member has its own key for a task, and the highest fencing token wins. With one shared key, clocks would decide.
+ * Each member has its own key for a task, and the highest fencing token wins. With one shared key, wall
+ * clocks would decide instead.
  */
 export class Leaders {
   readonly #host: LeadersHost
@@ -46,7 +48,10 @@ export class Leaders {
     this.#namespace = namespace
   }
 
-  /** Announces this member as the leader of a task, until the returned function is called. `space` is the name of the namespace, or empty. */
+  /**
+   * Announces this member as the leader of a task, until the returned function is called. `space` is the name
+   * of the namespace, or empty.
+   */
   announce(space: string, task: string, token: number): () => void {
     const { state } = this.#namespace()
     const { id, name } = this.#host.self
@@ -58,7 +63,8 @@ export class Leaders {
       : setInterval(() => write() && clearInterval(retry), RETRY_INTERVAL_MS).unref()
     return () => {
       clearInterval(retry)
-      // Another candidacy of this member may have been elected since. A member that has stopped has no values left.
+      // Compare tokens, because another candidacy of this member may have been elected since. An error means
+      // that the member has stopped, which removes the value anyway.
       attempt(() => (state.get(key) as { token?: number } | undefined)?.token === token && state.delete(key))
     }
   }
@@ -86,7 +92,8 @@ export class Leaders {
     let isClosed = false
     const iterator: AsyncIterableIterator<LeaderChange> = {
       next: async () => {
-        // The first item waits for no change. Further ones do, and so does a loop that must end.
+        // Yield the current leader without waiting for a change, unless the loop is already closed or
+        // aborted.
         let isDue = last === undefined && !isClosed && !options?.signal?.aborted
         for (; isDue || !(await changes.next()).done; isDue = false) {
           // After this member has stopped, the queued changes drain and the loop ends.
@@ -120,5 +127,8 @@ export class Leaders {
   }
 }
 
-/** What the keys of a task begin with. With the length in front, no name of a task makes it the prefix of another task. */
+/**
+ * The prefix of a task's state keys. Including the length keeps one task's prefix from matching another
+ * task's keys.
+ */
 const prefixOf = (space: string, task: string): string => `${space}\0${task.length}\0${task}`

@@ -1,6 +1,9 @@
 import { clearInterval, performance, setInterval } from '../common/timers.js'
 
-/** Maximum number of lock requests without a first answer. More would delay the messages by which the lock coordinator keeps its role. */
+/**
+ * Maximum lock requests that await their first answer. More would delay the messages that the lock
+ * coordinator needs to keep its role.
+ */
 const IN_FLIGHT_MAX = 256
 /** A request that is unanswered for this long is waiting for a holder, and no longer counts as in flight. */
 const CONTENDED_AFTER_MS = 50
@@ -9,7 +12,10 @@ const SWEEP_INTERVAL_MS = 25
 
 interface QueuedCall {
   send(): number | undefined
-  /** When the call times out. Shortly before, it is sent regardless of the queue, to learn why it gets no lock. */
+  /**
+   * When the call times out. Shortly before that it bypasses the queue, so that its error can say why the
+   * lock was not granted.
+   */
   deadline: number
 }
 
@@ -26,8 +32,8 @@ export class LockQueue {
   }
 
   /**
-   * Calls `send` when there is capacity, possibly immediately. `send` returns the id of its request, or undefined if it made none. The
-   * returned function cancels the queued call.
+   * Calls `send` when there is capacity, possibly immediately. `send` returns the id of its request, or
+   * undefined if it made none. The returned function cancels the queued call.
    */
   enqueue(send: () => number | undefined, deadline: number): () => void {
     const call = { send, deadline }
@@ -41,7 +47,7 @@ export class LockQueue {
     if (this.#inFlight.delete(request)) this.#advance()
   }
 
-  /** Sends all queued calls immediately, because all of them will be rejected. */
+  /** Runs all queued calls immediately, so that they reject. Called when the member leaves or stops. */
   end(): void {
     for (const call of this.#queued) this.#send(call)
     clearInterval(this.#sweepTimer)

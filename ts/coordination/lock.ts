@@ -22,24 +22,30 @@ import { type KeyLock, keyLockLost } from '../state/round.js'
 import { LockQueue } from './lock-queue.js'
 import type { LockObserver } from './observer.js'
 
-/** Longest key in bytes. */
+/** Maximum bytes of a lock name. */
 const KEY_BYTES_MAX = 256
 /** Default of `timeoutMs`. */
 const DEFAULT_TIMEOUT_MS = 30_000
 /** How long a call with a `timeoutMs` of 0 waits for the first answer. */
 const TRY_LOCK_TIMEOUT_MS = 5_000
-/** Locks that a member holds and waits for, at most. The addon has the same limit. */
+/** Maximum locks that a member holds or waits for. The addon has the same limit. */
 const REQUESTS_MAX = 65_536
 
-/** Prefix of the space of tasks with a leader, so that they share no keys with locks. The name of the namespace follows. */
+/**
+ * Prefix of the space of leader election locks, which separates them from ordinary locks. The namespace's
+ * name follows.
+ */
 export const LEAD_SPACE = '\0lead'
 
-/** The space of the locks that `state.update` takes. The state key follows. */
+/** Prefix of the space of the locks that `state.update` takes. The state key follows. */
 const UPDATE_SPACE = '\0update'
 
 /** Options of `lock`. */
 export interface LockOptions extends WaitOptions {
-  /** How long to wait for the lock, in milliseconds. With 0, the call rejects if the lock is taken. Default 30,000. */
+  /**
+   * How long to wait for the lock, in milliseconds. With 0, the call rejects if the lock is taken. Default
+   * 30,000.
+   */
   timeoutMs?: number | undefined
 }
 
@@ -48,8 +54,8 @@ export interface Held extends AsyncDisposable {
   /** The name of the lock. */
   readonly key: string
   /**
-   * Fencing token: increases with each grant of this lock. Send it with every write, and have your database reject lower tokens. For
-   * `cluster.state`, pass this whole object as the option `lock`.
+   * Fencing token: increases with each grant of this lock. Send it with every write, and have your database
+   * reject lower tokens. For `cluster.state`, pass this whole object as the option `lock`.
    */
   readonly token: number
   /**
@@ -58,35 +64,38 @@ export interface Held extends AsyncDisposable {
    * After a pause of the process, `aborted` is correct immediately, and the `abort` event follows.
    */
   readonly signal: AbortSignal
-  /** Whether the lease is valid at this moment, also in code that blocks the event loop. It can expire right after the check. */
+  /**
+   * Whether the lease is valid at this moment, also in code that blocks the event loop. It can expire right
+   * after the check.
+   */
   readonly valid: boolean
   /** Releases the lock. Further calls do nothing. */
   release(): Promise<void>
 }
 
-/** What locks take of their cluster. */
+/** What locks need of their cluster. */
 export interface LockHost {
   /** The running member; throws `ERR_HEARSAY_STOPPED`. */
   native(): NativeCluster
-  /** Its name. */
+  /** The name of this member. */
   name(): string
-  /** Whether this member has what earlier holders of locks have spread. */
+  /** Whether this member has the writes that earlier lock holders have replicated. */
   isWhole(): boolean
-  /** Waits until it is. Rejects as `Cluster.ready` does. */
+  /** Waits until it has them. Rejects as `Cluster.ready` does. */
   synced(timeoutMs: number, signal: AbortSignal | undefined): Promise<void>
-  /** @internal Hears of waits and losses. */
+  /** @internal Records waits and lost locks. */
   observer?: LockObserver
 }
 
 /** A lock that a member holds, as operators see it. */
 export interface HeldLock {
   readonly key: string
-  /** The name of its namespace; absent outside of namespaces. */
+  /** The name of its namespace, if it has one. */
   readonly namespace?: string
-  /** Whether its holder leads the task `key`. */
+  /** Whether this is the leader's lock of the task `key`. */
   readonly leads: boolean
   readonly token: number
-  /** For how long it has been held. */
+  /** How long the lock has been held, in milliseconds. */
   readonly heldMs: number
 }
 
@@ -100,7 +109,7 @@ interface Pending {
 
 class Holding implements Held {
   readonly key: string
-  /** Whether a function runs under the lock that gives it back when it has settled. */
+  /** Whether a callback runs under the lock, and releases it when it settles. */
   readonly hasWork: boolean
   readonly token: number
   readonly #request: number
@@ -110,7 +119,7 @@ class Holding implements Held {
   readonly #controller = new AbortController()
   readonly signal: AbortSignal = honest(this.#controller, () => this.#checkLease())
   #ended = false
-  /** For a lock of `state.update`: its round's wait for the addon. */
+  /** For a lock of `state.update`: settled when the addon advances the round. */
   step: Deferred<void> | undefined
 
   constructor(locks: Locks, { space, key, hasWork }: Pending, request: number, token: number) {
@@ -122,13 +131,13 @@ class Holding implements Held {
     this.token = token
   }
 
-  /** The number by which the addon knows `lock`, if that is one of `locks`. */
+  /** The addon's request id of `lock`, if `locks` granted it. */
   static requestOf(lock: unknown, locks: Locks): number | undefined {
     const isHolding = typeof lock === 'object' && lock !== null && #request in lock
     return isHolding && lock.#locks === locks ? lock.#request : undefined
   }
 
-  /** Whether `state.update` took it. */
+  /** Whether this is a lock of `state.update`. */
   get isInternal(): boolean {
     return this.#space.startsWith(UPDATE_SPACE)
   }
@@ -163,7 +172,7 @@ class Holding implements Held {
     if (!this.#ended && !this.#locks.holds(this.#request)) this.expire()
   }
 
-  /** The lease of the lock has expired. */
+  /** Handles the expiry of the lease. */
   expire(): void {
     if (this.#ended) return
     this.#ended = true
@@ -176,14 +185,14 @@ class Holding implements Held {
     if (!this.isInternal) this.#locks.observer?.lost(this.shown)
   }
 
-  /** The lock has ended though nobody gave it back: aborts its signal. */
+  /** Marks the lock as lost without a release, and aborts its signal. */
   lose(why: Error): void {
     this.#ended = true
     this.#controller.abort(why)
     this.step?.reject(codeOf(why.cause) === 'ERR_HEARSAY_STOPPED' ? why.cause : keyLockLost())
   }
 
-  /** The lock is to end soon: aborts its signal, though it is still held. */
+  /** Aborts the signal while the lock is still held, so that its callback can finish first. */
   warn(why: Error): void {
     this.#controller.abort(why)
   }
@@ -194,12 +203,12 @@ export class Locks {
   readonly #host: LockHost
   readonly #pending = new Map<number, Pending>()
   readonly #held = new Map<number, Holding>()
-  /** The requests of those that have a function that runs. */
+  /** The request ids of the held locks that have a running callback. */
   readonly #working = new Set<number>()
   readonly #queue = new LockQueue()
-  /** Objects that stand for a lock in the option `lock` of writes, each with that lock. */
+  /** Maps wrappers to their locks, so that the `lock` option of writes accepts them too. */
   readonly #aliases = new WeakMap<object, Held>()
-  /** Ends the wait of `stepDown`. */
+  /** Aborted to finish the wait in `stepDown`. */
   #resting: AbortController | undefined
   #attending: NodeJS.Timeout | undefined
   #ended: Error | undefined
@@ -213,7 +222,7 @@ export class Locks {
     return this.#host.observer
   }
 
-  /** See `Cluster.lock`; `space` tells keys of namespaces and of leaders apart. */
+  /** See `Cluster.lock`. `space` separates the keys of namespaces and of leader elections. */
   async lock<T>(
     space: string,
     key: string,
@@ -221,7 +230,7 @@ export class Locks {
     options?: LockOptions,
   ): Promise<Held | T> {
     if (typeof work !== 'function') {
-      // Otherwise a function that comes last, as in the Web Locks API, would never run, and nobody would give the lock back.
+      // Reject the Web Locks argument order. The callback would be ignored, and the lock never released.
       if (options !== undefined) {
         const message = `lock takes the function before the options, got ${show(work)} in its place`
         throw new HearsayError('ERR_HEARSAY_ARGUMENT', message)
@@ -230,10 +239,10 @@ export class Locks {
     }
     const held = await this.#observed(space, key, checkWait(options, 'lock'), true)
     try {
-      // Work that waits for the signal would never hear of a loss that came before it.
+      // A callback that listens for `abort` would miss a loss that happened before it started.
       held.signal.throwIfAborted()
       const result = await work(held)
-      // While this member leaves, the signal is aborted before the lock ends.
+      // Check `valid` too: a leaving member aborts the signal while the lock is still held.
       if (held.signal.aborted && !held.valid) throw lost(key, held.signal.reason)
       return result
     } catch (error) {
@@ -246,7 +255,8 @@ export class Locks {
 
   /** @internal Waits for the lock under which `state.update` changes a key, until `signal` is aborted. */
   async lockStateKey(key: string, signal: AbortSignal): Promise<KeyLock> {
-    // State keys can be longer than the names of locks, and spaces have no limit.
+    // The state key goes into the space, which has no length limit, because it can be too long for a lock
+    // name.
     const held = await this.acquire(UPDATE_SPACE + key, 'update', { timeoutMs: DELAY_MAX_MS, signal }, true)
     const request = this.requestOf(held) as number
     const advanced = async (): Promise<void> => {
@@ -258,7 +268,7 @@ export class Locks {
     return { request, advanced, release: () => held.release() }
   }
 
-  /** The number by which the addon knows a lock that was granted here; undefined for any other value. */
+  /** The addon's request id of a lock that was granted here; undefined for any other value. */
   requestOf(lock: unknown): number | undefined {
     return Holding.requestOf(this.#aliases.get(lock as object) ?? lock, this)
   }
@@ -279,14 +289,14 @@ export class Locks {
     return this.observer?.wait(space, acquire) ?? acquire()
   }
 
-  /** Whether functions run under locks. */
+  /** Whether any callback is running under a lock. */
   get haveWork(): boolean {
     return this.#working.size > 0
   }
 
   /**
-   * Prepares to leave: grants no more locks here, and aborts the signals of all held ones. Resolves when the functions that run under locks
-   * have settled, so that they do not overlap with the next holders, or after `timeoutMs`.
+   * Prepares to leave: rejects all lock requests, and aborts the signals of held locks. Resolves when their
+   * callbacks have settled, so that these do not overlap with the next holders, or after `timeoutMs`.
    */
   async stepDown(why: Error, timeoutMs: number): Promise<void> {
     this.#ended ??= why
@@ -310,10 +320,11 @@ export class Locks {
   }
 
   /**
-   * Waits for a lock. The process stays alive meanwhile, unless the call `isBackground`. With `hasWork`, a function will run under the lock and
-   * give it back when it has settled; `stepDown` waits for that.
+   * Acquires a lock. The wait keeps the process alive unless `isBackground` is set. `hasWork` means that a
+   * callback will run under the lock and release it, which `stepDown` waits for.
    *
-   * Holders read in the state what those before them wrote, so a member that joins or was cut off gets no lock before it has that.
+   * A holder must see the state that earlier holders wrote, so a member that is joining or was partitioned
+   * gets no lock until it has synced.
    */
   async acquire(
     space: string,
@@ -326,7 +337,7 @@ export class Locks {
     const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } = wait
     throwIfAborted(signal)
     if (this.#ended !== undefined) throw stoppedError(this.#ended)
-    // With the length in front, no characters of a key make it that of another space.
+    // The length prefix keeps keys of different spaces from colliding.
     const full = `${space.length}\0${space}${key}`
     if (this.#queue.size + this.#pending.size + this.#held.size >= REQUESTS_MAX) {
       const message = `too many held locks and lock requests: at most ${REQUESTS_MAX}`
@@ -343,10 +354,11 @@ export class Locks {
           deadline,
           signal,
         })
-        // It may have been out of sight of the others when it asked, and have met them since.
+        // Check again: the member may have been isolated when it sent the request, and have reconnected
+        // since.
         if (this.#ended === undefined && this.#host.isWhole()) return held
         await held.release()
-        // A listener has ended this member between the grant and now.
+        // A listener stopped this member right after the grant.
         if (this.#ended !== undefined) throw this.#ended
       }
     } finally {
@@ -354,7 +366,7 @@ export class Locks {
     }
   }
 
-  /** Asks for a lock once, and waits for it. `full` is its key with that of its space. */
+  /** Sends one lock request and waits for the grant. `full` is the key prefixed with its space. */
   async #request(
     wanted: Pick<Pending, 'space' | 'key' | 'hasWork'>,
     full: string,
@@ -384,7 +396,7 @@ export class Locks {
         }
         onAbort(signal, abort)
       })
-      // If the signal was aborted after the lock was granted, `abort` has given the lock back.
+      // If the signal was aborted just after the grant, `abort` has already released the lock.
       throwIfAborted(signal)
       return held
     } finally {
@@ -396,27 +408,27 @@ export class Locks {
     }
   }
 
-  /** What this member holds: at most `max` locks, the oldest first, and how many others. */
+  /** Lists up to `max` held locks, oldest first. `more` counts the rest. */
   list(max: number): { held: HeldLock[]; more: number } {
     const all = [...this.#held.values()].filter((holding) => !holding.isInternal)
     const held = all.slice(0, max).map((holding) => holding.shown)
     return { held, more: all.length - held.length }
   }
 
-  /** Whether the lock of this request is held now. */
+  /** Whether the lease of this request is currently valid. */
   holds(request: number): boolean {
     return this.#held.has(request) && attempt(() => this.#host.native().holdsLock(request)) === true
   }
 
-  /** Gives a lock back, or gives up waiting for it. */
+  /** Releases a lock, or cancels the request for it. */
   release(request: number): void {
     this.#pending.delete(request)
     this.#forget(request)
-    // If the member has stopped, its locks have ended with it.
+    // This fails only if the member has stopped, which has released all its locks.
     attempt(() => this.#host.native().unlock(request))
   }
 
-  /** Takes an event of the addon about a lock. */
+  /** Handles a lock event from the addon. */
   deliver(event: NativeEvent): void {
     if (event.type === 'lockLost') {
       const held = this.#held.get(event.request)
@@ -444,7 +456,10 @@ export class Locks {
     }
   }
 
-  /** Ends all locks and all waiting calls, as this member leaves or has stopped, before anybody else can get the locks. */
+  /**
+   * Marks all locks as lost and rejects all waiting calls. Called when the member leaves or stops, before
+   * other members can acquire its locks.
+   */
   end(why: Error): void {
     this.#ended ??= why
     this.#queue.end()
@@ -466,7 +481,10 @@ export class Locks {
     this.#attending = undefined
   }
 
-  /** Tells the engine as often as it wants that the event loop turns. Otherwise it gives the locks back after `locks.blockedMaxMs`. */
+  /**
+   * Starts the heartbeat that shows the addon that the event loop is running. Without it, the addon releases
+   * the locks after `locks.blockedMaxMs`.
+   */
   #attend(): void {
     if (this.#attending !== undefined) return
     const heartbeat = (): number | undefined => attempt(() => this.#host.native().attendLocks())
@@ -475,7 +493,7 @@ export class Locks {
   }
 }
 
-/** Throws unless this can be the key of a lock or a claim, or the name of a task. */
+/** Throws unless `key` is a valid name for a lock, a claim or a task. */
 export function checkKey(key: unknown, of: 'lock' | 'claim' | 'task' = 'lock'): void {
   checkText(key)
   const bytes = Buffer.byteLength(key)

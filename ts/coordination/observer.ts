@@ -4,7 +4,7 @@ import type { Telemetry } from '../common/telemetry.js'
 import { performance } from '../common/timers.js'
 import { isInternal } from '../common/tracing.js'
 
-/** Tasks that get a series of their own. Further ones are added up under the empty name. */
+/** Maximum tasks with their own metric series. Further ones are summed under the empty name. */
 const TASKS_MAX = 256
 
 /** Why a leader stepped down. */
@@ -25,18 +25,21 @@ export interface ObserverHost {
   held(): readonly Shown[]
 }
 
-/** One call of `lead`, as the observer follows it. */
+/** Records the elections and step-downs of one `lead` call. */
 export interface Candidacy {
   elected(token: number): void
   /** Does nothing unless this member was elected and has not stepped down since. */
   steppedDown(reason: StepDown): void
-  /** This member is no longer a candidate. */
+  /** Removes the candidacy from the metrics. */
   end(): void
 }
 
 /** The lock and leader election metrics in `cluster.metrics()`. */
 export interface LockMetrics {
-  /** Locks currently `held` (excluding leadership), `lock` calls that are `waiting`, and locks `lost` so far (including leadership). */
+  /**
+   * Locks currently `held` (excluding leadership), `lock` calls that are `waiting`, and locks `lost` so far
+   * (including leadership).
+   */
   locks: { held: number; waiting: number; lost: number }
   /**
    * For each task that this member is a candidate for: 1 while it leads, otherwise 0.
@@ -77,13 +80,13 @@ export class LockObserver {
     }
   }
 
-  /** A lock has expired while this member held it. */
+  /** Counts and logs a lock whose lease expired while this member held it. */
   lost(lock: Shown): void {
     this.#lost++
     this.#host.log('warn', lock, 'lock lost')
   }
 
-  /** This member becomes a candidate for a task. `leads` tells whether it leads now. */
+  /** Registers this member as a candidate for a task. `leads` returns whether it currently leads. */
   candidate(space: string, name: string, leads: () => boolean): Candidacy {
     const candidate = { task: space === '' ? name : `${space}/${name}`, leads }
     const named = space === '' ? { task: name } : { task: name, namespace: space }

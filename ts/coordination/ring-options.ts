@@ -1,6 +1,9 @@
 /** Options of a `HashRing`. */
 export interface HashRingOptions {
-  /** Points on the ring for a node of weight 1, from 1 to 65,536. Shares vary by about 1 / sqrt(virtualNodes). Default 100. */
+  /**
+   * Points on the ring for a node of weight 1, from 1 to 65,536. Shares vary by about 1 / sqrt(virtualNodes).
+   * Default 100.
+   */
   virtualNodes?: number | undefined
   /** Makes `owners` pick nodes from different zones first. Default `false`. */
   zoneAware?: boolean | undefined
@@ -20,7 +23,10 @@ export interface RingMember {
 export interface RingOptions extends HashRingOptions {
   /** Includes only members that have all these tags. Default: all live members. */
   filter?: { tags?: Readonly<Record<string, string | undefined>> | undefined } | undefined
-  /** The tag that holds a member's weight, above 0 and at most 1,000. Any other value counts as 1. Default: equal weights. */
+  /**
+   * The tag that holds a member's weight, above 0 and at most 1,000. Any other value counts as 1. Default:
+   * equal weights.
+   */
   weightTag?: string | undefined
 }
 

@@ -1,11 +1,14 @@
 import type { RingTable } from '../native.js'
 
 const utf8 = new TextEncoder()
-/** Memory for keys of usual length, as words and as bytes. Longer ones get memory of their own. */
+/** Scratch buffer for hashing keys, with a word view and a byte view. Longer keys get their own buffer. */
 const keyWords = new Uint32Array(256)
 const keyBytes = new Uint8Array(keyWords.buffer)
 
-/** Both halves of the latest hash. {@link hash} writes them here, because it would have to allocate to return two numbers. */
+/**
+ * The two halves of the latest hash. {@link hash} writes them here, because returning two numbers would
+ * allocate.
+ */
 let high = 0
 let low = 0
 
@@ -17,8 +20,8 @@ function mix(h: number): number {
 }
 
 /**
- * The first 64 bits of MurmurHash3_x86_128 with seed 0, as `key_hash` of the protocol crate computes them. `words` holds `length` bytes,
- * and then zeros up to a multiple of 16.
+ * The first 64 bits of MurmurHash3_x86_128 with seed 0, as `key_hash` of the protocol crate computes them.
+ * `words` holds `length` bytes, and then zeros up to a multiple of 16.
  */
 function hash(words: Uint32Array, length: number): void {
   let [h1, h2, h3, h4] = [0, 0, 0, 0]
@@ -39,7 +42,7 @@ function hash(words: Uint32Array, length: number): void {
       h4 ^= d
       break
     }
-    // Each of the four adds the next one as it was before this block.
+    // Mix a full block into the four lanes. Each lane adds the next one, as in the reference implementation.
     h1 = (Math.imul(((h1 << 19) | (h1 >>> 13)) + h2, 5) + 0x561ccd1b) | 0
     h2 ^= b
     h2 = (Math.imul(((h2 << 17) | (h2 >>> 15)) + h3, 5) + 0x0bcaa747) | 0
@@ -60,7 +63,7 @@ function hash(words: Uint32Array, length: number): void {
   low = (f2 + high) >>> 0
 }
 
-/** Hashes the UTF-8 of a key. */
+/** Hashes a key's UTF-8 bytes into `high` and `low`. */
 function hashKey(key: string): void {
   let [words, bytes] = [keyWords, keyBytes]
   let length = key.length
@@ -81,10 +84,13 @@ function hashKey(key: string): void {
   hash(words, length)
 }
 
-/** Finds owners of keys in the points of a ring. It is in TypeScript, because a call of the addon would take longer than a lookup. */
+/**
+ * Looks up the owners of keys in a copy of a ring's points. It is written in TypeScript, because a call into
+ * the addon costs more than the lookup.
+ */
 export class Lookup {
   readonly #table: RingTable
-  /** By how many bits the upper half of a hash is shifted to get its index in `starts`. */
+  /** Right shift that turns the upper half of a hash into an index in `starts`. */
   readonly #shift: number
 
   constructor(table: RingTable) {
@@ -98,7 +104,7 @@ export class Lookup {
     return owners.length === 0 ? undefined : names[owners[this.#first(key)] as number]
   }
 
-  /** The first `n` distinct names from the key's hash on. */
+  /** The first `n` distinct names at or after the key's hash. */
   owners(key: string, n: number): string[] {
     const { owners, names } = this.#table
     const found: string[] = []

@@ -19,7 +19,7 @@ import { binding, type NativeRing, type RingEntry } from '../native.js'
 import type { HashRingOptions, RingChange, RingMember, RingOptions } from './ring-options.js'
 import { Lookup } from './ring-table.js'
 
-/** Up to this many owners of a key are found quicker in TypeScript, more in the addon. */
+/** Lookups of up to this many owners are faster in TypeScript, and larger ones in the addon. */
 const WALK_MAX = 16
 
 const ringShape = { virtualNodes: integer(1, 65_536), zoneAware: boolean }
@@ -32,7 +32,7 @@ const ringMember = object({
   zone: (value, path) => (value === null ? null : text(value, path)),
 })
 
-/** Checks one name of a `HashRing`. */
+/** Validates one node of a `HashRing`. */
 function entryOf(member: unknown, path: string): RingEntry {
   const { name, weight = 1, zone } = ringMember(member, path)
   if (name === undefined) throw wrong(`${path}.name`, 'a string that is not empty', undefined)
@@ -43,7 +43,7 @@ function entryOf(member: unknown, path: string): RingEntry {
 class Ring {
   readonly #native: NativeRing
   readonly #zoneAware: boolean
-  /** The copy of the points; undefined after a change, until the next lookup. */
+  /** A copy of the ring's points. A change discards it, and the next lookup fetches it again. */
   #lookup: Lookup | undefined
   #version: string
 
@@ -59,7 +59,10 @@ class Ring {
     return this.#version
   }
 
-  /** @internal Adds names, changes them and removes others; false if nothing changes. */
+  /**
+   * @internal Adds or updates the nodes in `added`, and removes those in `removed`. Returns whether the ring
+   * changed.
+   */
   change(added: RingEntry[], removed: string[]): boolean {
     const changed = callAddon(this.#native, (ring) => ring.change(added, removed))
     if (changed) {
@@ -75,7 +78,10 @@ class Ring {
     return this.#points().owner(key)
   }
 
-  /** Returns up to `n` distinct nodes for a key, starting with its owner. With `zoneAware`, every zone is used before one repeats. */
+  /**
+   * Returns up to `n` distinct nodes for a key, starting with its owner. With `zoneAware`, every zone is used
+   * before one repeats.
+   */
   owners(key: string, n: number): string[] {
     if (typeof key !== 'string') throw wrongArgument('key', 'a string', key)
     if (!Number.isInteger(n) || n < 0 || n > 0xffff_ffff) throw wrongArgument('n', 'an integer >= 0', n)
@@ -92,8 +98,8 @@ class Ring {
 /**
  * A standalone consistent-hash ring (Karger et al. 1997).
  *
- * Adding or removing a node moves only that node's keys. Rings with the same nodes and options agree on every machine, regardless of the
- * order of changes.
+ * Adding or removing a node moves only that node's keys. Rings with the same nodes and options agree on every
+ * machine, regardless of the order of changes.
  *
  * @example
  * ```ts
@@ -158,8 +164,8 @@ export interface ClusterRingEvents {
 /**
  * A consistent-hash ring of the live members that match a filter, created by `cluster.ring`.
  *
- * Members with the same member list and options have the same ring. A suspect member keeps its keys. The ring stops changing after `close`
- * or when this member stops.
+ * Members with the same member list and options have the same ring. A suspect member keeps its keys. The ring
+ * stops changing after `close` or when this member stops.
  */
 export class ClusterRing extends EventEmitter<ClusterRingEvents> {
   readonly #ring: Ring
@@ -181,7 +187,10 @@ export class ClusterRing extends EventEmitter<ClusterRingEvents> {
     return this.#ring.owner(key)
   }
 
-  /** Returns up to `n` distinct members for a key, starting with its owner. With `zoneAware`, every zone is used before one repeats. */
+  /**
+   * Returns up to `n` distinct members for a key, starting with its owner. With `zoneAware`, every zone is
+   * used before one repeats.
+   */
   owners(key: string, n: number): string[] {
     return this.#ring.owners(key, n)
   }
@@ -201,7 +210,9 @@ export class ClusterRing extends EventEmitter<ClusterRingEvents> {
     this.#closed(this)
   }
 
-  /** @internal Rebuilds the ring for these members. Returns what changed; undefined if the ring is the same. */
+  /**
+   * @internal Rebuilds the ring for these members. Returns what changed; undefined if the ring is the same.
+   */
   update(members: readonly Member[]): RingChange | undefined {
     const { filter } = this.#options
     const wanted = new Map<string, RingEntry>()
@@ -218,7 +229,10 @@ export class ClusterRing extends EventEmitter<ClusterRingEvents> {
     return { added, removed, version: this.version }
   }
 
-  /** The place of a member on the ring. Only a zone-aware ring gets its zone, so that no other ring changes with it. */
+  /**
+   * Builds a member's ring entry. The zone is included only for a zone-aware ring, so that zone changes do
+   * not affect other rings.
+   */
   #entry({ name, tags, zone }: Member): RingEntry {
     const { weightTag, zoneAware } = this.#options
     const tag = weightTag === undefined ? undefined : tags[weightTag]
@@ -233,7 +247,10 @@ export class ClusterRing extends EventEmitter<ClusterRingEvents> {
 
 bindListeners(ClusterRing.prototype)
 
-/** Events that change which members are alive or suspect, or their tags. `lagged` means that some of them may have been lost. */
+/**
+ * Events that change which members are alive or suspect, or their tags. `lagged` means that some of them may
+ * have been lost.
+ */
 const VIEW_EVENTS: ReadonlySet<NativeEvent['type']> = new Set([
   'memberJoined',
   'memberDied',
@@ -254,19 +271,22 @@ export class Rings {
     this.#failed = failed
   }
 
-  /** Makes a ring that follows the members from now on. */
+  /** Creates a ring that follows the membership. */
   open(options?: RingOptions): ClusterRing {
     const ring = new ClusterRing(this.#members(), (ended) => this.#rings.delete(ended), options)
     this.#rings.add(ring)
     return ring
   }
 
-  /** Rebuilds all rings if these events change which members take part, and then emits `change`. */
+  /**
+   * Rebuilds all rings if these events affect the membership, then emits `change`. Errors that listeners
+   * throw are added to `thrown`.
+   */
   follow(events: readonly NativeEvent[], thrown: unknown[]): void {
     if (this.#rings.size === 0 || !events.some(({ type }) => VIEW_EVENTS.has(type))) return
     const changes: [ClusterRing, RingChange][] = []
     const members = attempt(this.#members)
-    // The member has ended; the rings stay as they were.
+    // The member has stopped, so the rings keep their last state.
     if (members === undefined) return
     for (const ring of this.#rings) {
       try {
@@ -286,7 +306,7 @@ export class Rings {
     }
   }
 
-  /** Leaves all rings as they are, as the cluster has ended. */
+  /** Stops updating all rings. Called when the member stops. */
   end(): void {
     this.#rings.clear()
   }

@@ -2,7 +2,10 @@ import { getOrMake } from '../common/maps.js'
 
 /** How often unanswered probes are checked. */
 const CHECK_INTERVAL_MS = 500
-/** A member is excluded after this many checks without an answer. Counting checks, not time, means that a local pause counts only once. */
+/**
+ * A member is excluded after this many checks without an answer. Counting checks, not time, means that a
+ * local pause counts only once.
+ */
 const MISSED_CHECKS_MAX = 6
 
 interface Watched {
@@ -15,8 +18,8 @@ interface Watched {
 }
 
 /**
- * Tracks live members that do not answer, usually because their event loops are blocked. Each member probes them itself, and excludes them
- * from decisions until they answer.
+ * Tracks live members that do not answer, usually because their event loops are blocked. Each member probes
+ * them itself, and excludes them from decisions until they answer.
  */
 export class SilentMembers {
   readonly #watched = new Map<string, Watched>()
@@ -26,7 +29,7 @@ export class SilentMembers {
   readonly #later: (ms: number, act: () => void) => void
   #isCheckScheduled = false
 
-  /** `later` does something after so many milliseconds, and keeps no process alive. */
+  /** `later` runs a callback after `ms` milliseconds, without keeping the process alive. */
   constructor(probe: (member: string) => Promise<boolean>, later: (ms: number, act: () => void) => void) {
     this.#probe = probe
     this.#later = later
@@ -40,7 +43,7 @@ export class SilentMembers {
     return this.#silent.has(member)
   }
 
-  /** The answer of a member to a request; rejects if the member turns out to be silent. */
+  /** Waits for a member's answer. Rejects if the member is found to be unresponsive first. */
   async until<T>(member: string, answer: Promise<T>): Promise<T> {
     const { waiting } = this.#watch(member)
     let abandon = (): void => {}

@@ -10,11 +10,17 @@ export interface Voter {
   readonly address: string | null
   /** The value of the voter's `zone` tag, or `null`. */
   readonly zone: string | null
-  /** An opaque label that is equal for the voters on one machine, or `null` without a record. It can change when the machine reboots. */
+  /**
+   * An opaque label that is equal for the voters on one machine, or `null` without a record. It can change
+   * when the machine reboots.
+   */
   readonly host: string | null
   /** Whether this voter is the coordinator, which grants the locks. */
   readonly coordinator: boolean
-  /** `dead`: the voter is unreachable, and may still be running. `exited`: its process is known to have exited. */
+  /**
+   * `dead`: the voter is unreachable, and may still be running. `exited`: its process is known to have
+   * exited.
+   */
   readonly status: 'alive' | 'dead' | 'exited'
 }
 

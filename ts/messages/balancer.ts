@@ -17,24 +17,35 @@ export interface AnyMember {
 
 /** Options of `request`. `prefer` and `idempotent` are valid only for a request by tags. */
 export interface AnyOptions extends WaitOptions {
-  /** `'near'` prefers members with this member's `zone` tag, as long as one has capacity. Default: no preference. */
+  /**
+   * `'near'` prefers members with this member's `zone` tag, as long as one has capacity. Default: no
+   * preference.
+   */
   prefer?: 'near' | undefined
   /**
-   * Retries on another member if the first is suspected, dies or leaves before it answers, so the request may run twice. Default `false`.
+   * Retries on another member if the first is suspected, dies or leaves before it answers, so the request may
+   * run twice. Default `false`.
    */
   idempotent?: boolean | undefined
 }
 
-/** How often the in-flight limits of members that were busy are raised. The step doubles until a request is rejected again. */
+/**
+ * How often the in-flight limits of members that were busy are raised. The step doubles until a request is
+ * rejected again.
+ */
 const RAMP_INTERVAL_MS = 20
 /** Range of the random backoff for a member that has no responder or is gone. */
 const ABSENT_BACKOFF_MS = [200, 400] as const
 /**
- * First and longest backoff after a request to a member timed out, perhaps because its event loop is blocked. The member is skipped unless
- * all are backing off. Afterwards one request probes it, and each failure doubles the backoff.
+ * First and longest backoff after a request to a member timed out, perhaps because its event loop is blocked.
+ * The member is skipped unless all are backing off. Afterwards one request probes it, and each failure
+ * doubles the backoff.
  */
 const TIMEOUT_BACKOFF_MS = [1_000, 30_000] as const
-/** A queued request is not sent in this last fraction of its timeout, because the answer would probably be too late. */
+/**
+ * A queued request is not sent in this last fraction of its timeout, because the answer would probably be too
+ * late.
+ */
 const DEADLINE_MARGIN = 0.1
 /** Maximum age of the cached member list. Most changes also invalidate it through an event. */
 const MEMBERS_TTL_MS = 200
@@ -43,7 +54,9 @@ const WAITING_MAX = 65_536
 /** Idle groups are evicted above this number. */
 const GROUPS_MAX = 4_096
 
-/** Errors after which a request fails over to another member, if it certainly has not run or is idempotent. */
+/**
+ * Errors after which a request fails over to another member, if it certainly has not run or is idempotent.
+ */
 const RETRYABLE: ReadonlySet<string> = new Set([
   'ERR_HEARSAY_BUSY',
   'ERR_HEARSAY_NO_ANSWER',
@@ -78,11 +91,11 @@ export interface BalancerHost {
 interface Candidate {
   name: string
   near: boolean
-  /** It gets no requests before this time, by `performance.now()`. */
+  /** The member gets no requests before this time, by `performance.now()`. */
   availableAt: number
-  /** Number of this group's requests in flight to it. */
+  /** Number of this group's requests in flight to the member. */
   inFlight: number
-  /** Limit for `inFlight`: the number that it held when it last rejected a request. */
+  /** Limit for `inFlight`: how many requests the member had when it last rejected one. */
   limit: number
   /** The next increase of `limit`. */
   growth: number
@@ -92,7 +105,7 @@ interface Candidate {
   readonly backoff: Backoff
 }
 
-/** A request that needs a member. */
+/** A request that is waiting to be assigned a member. */
 interface Wait {
   /** Its position in call order. */
   sequence: number
@@ -114,8 +127,8 @@ interface Group {
   /** The version of the member list that `candidates` was built from. */
   membersVersion: number
   /**
-   * Queued requests, in call order. Retries go first, because they are older than all requests in `waiting`. Rejections arrive in any
-   * order, so this list is sorted on insertion.
+   * Queued requests, in call order. Retries go first, because they are older than all requests in `waiting`.
+   * Rejections arrive in any order, so this list is sorted on insertion.
    */
   retries: Waiter[]
   waiting: Set<Waiter>
@@ -125,8 +138,9 @@ interface Group {
 }
 
 /**
- * Routes a request to one of the members that match a tag selector, by picking the less loaded of two random ones. A member at capacity
- * rejects immediately; the request then queues here until some member has capacity again.
+ * Routes a request to one of the members that match a tag selector, by picking the less loaded of two random
+ * ones. A member at capacity rejects immediately; the request then queues here until some member has capacity
+ * again.
  */
 export class LoadBalancer {
   readonly #host: BalancerHost
@@ -254,7 +268,7 @@ export class LoadBalancer {
     if (now > this.#membersReadAt + MEMBERS_TTL_MS) {
       this.#membersReadAt = now
       this.#membersVersion++
-      // The call fails only if this member has stopped, and then `end` follows.
+      // This fails only if the member has stopped, in which case `end` is called next.
       this.#members = attempt(() => this.#host.members()) ?? this.#members
     }
     if (group.membersVersion === this.#membersVersion) return group.candidates
@@ -293,7 +307,7 @@ export class LoadBalancer {
     const sameZone = near ? free.filter((candidate) => candidate.near) : []
     if (sameZone.length > 0) free = sameZone
     const picked = this.#lessBusy(free)
-    // Only this request probes it.
+    // Extend the backoff, so that this request is the only probe.
     if (picked !== undefined && picked.backoffMs > 0) picked.backoffUntil = now + picked.backoffMs
     return picked
   }
@@ -307,7 +321,10 @@ export class LoadBalancer {
     return this.#host.load(other.name) < this.#host.load(one.name) ? other : one
   }
 
-  /** Reserves a member for the request, queueing if none has capacity. The result is undefined if the deadline passes first. */
+  /**
+   * Reserves a member for the request, queueing if none has capacity. The result is undefined if the deadline
+   * passes first.
+   */
   #acquireMember(
     group: Group,
     { sequence, near, deadline, signal, mayHaveRun }: Wait,
@@ -377,7 +394,8 @@ export class LoadBalancer {
         candidate.growth *= 2
       }
       this.#dispatchQueued(group)
-      // Keep ramping with an empty queue too, or a member that was busy once would stay limited until the group is idle.
+      // Keep ramping with an empty queue too, or a member that was busy once would stay limited until the
+      // group is idle.
       const isLimited = group.active > 0 && group.candidates.some(({ limit }) => limit < WAITING_MAX)
       if (isLimited || group.retries.length + group.waiting.size > 0) this.#scheduleRamp(group)
     }).unref()

@@ -1,12 +1,13 @@
-// A responder's error on the wire (`O6`): its message as UTF-8, or, for callers that read it, 0xFF | length u16 | JSON [name, code] | message.
+// The wire format of a responder's error (`O6`). It is the message in UTF-8, or this for callers that support
+// it: `0xFF | length u16 | JSON [name, code] | message`.
 
 import { attempt, HearsayError, messageOf } from '../common/errors.js'
 
-/** No UTF-8 text contains this byte. */
+/** Marks the detailed format. This byte never occurs in UTF-8. */
 const MARK = 0xff
-/** Longest message that is sent, in characters. */
+/** Messages are truncated to this many characters. */
 const MESSAGE_MAX = 4_096
-/** Longest name and code that are sent, in characters. */
+/** Names and codes are truncated to this many characters. */
 const NAME_MAX = 128
 
 const asName = (value: unknown): string | undefined =>
@@ -14,7 +15,9 @@ const asName = (value: unknown): string | undefined =>
 const asCode = (value: unknown): string | number | undefined =>
   typeof value === 'number' && Number.isFinite(value) ? value : asName(value)
 
-/** Encodes what a responder threw: `plain` has only the message, `detailed` also name and code. Never throws. */
+/**
+ * Encodes what a responder threw: `plain` has only the message, `detailed` also name and code. Never throws.
+ */
 export function encodeFailure(error: unknown): { plain: Buffer; detailed: Buffer } {
   const plain = Buffer.from(messageOf(error).slice(0, MESSAGE_MAX))
   // Anything can be thrown, and getters can throw too.
@@ -24,7 +27,10 @@ export function encodeFailure(error: unknown): { plain: Buffer; detailed: Buffer
   return { plain, detailed: Buffer.concat([head, fields, plain]) }
 }
 
-/** Builds the caller's error for a responder that threw. Its `cause` has the name and code of the original, if they arrived intact. */
+/**
+ * Builds the caller's error for a responder that threw. Its `cause` has the name and code of the original, if
+ * they arrived intact.
+ */
 export function responderError(bytes: Buffer): HearsayError {
   const isDetailed = bytes.length >= 3 && bytes[0] === MARK
   const start = isDetailed ? 3 + bytes.readUInt16LE(1) : 0
@@ -33,7 +39,7 @@ export function responderError(bytes: Buffer): HearsayError {
   if (!Array.isArray(fields)) return new HearsayError('ERR_HEARSAY_RESPONDER', message, { mayHaveRun: true })
   const [name, code] = [asName(fields[0]) ?? 'Error', asCode(fields[1])]
   const cause = Object.assign(new Error(message), code === undefined ? { name } : { name, code })
-  // A stack of this process would point at the wrong code.
+  // Omit the local stack, which would point at the wrong code.
   cause.stack = `${name}: ${message}`
   return new HearsayError('ERR_HEARSAY_RESPONDER', message, { cause, mayHaveRun: true })
 }

@@ -9,22 +9,22 @@ const MESSAGE_BYTES = 500
 const OWN_TOPICS = '\0hearsay/hearsay/'
 
 /**
- * Buffers the messages that arrive before `Cluster.start` resolves. Other members can already send to this one, but the application has not
- * had a chance to subscribe.
+ * Buffers the messages that arrive before `Cluster.start` resolves. Other members can already send to this
+ * one, but the application has not had a chance to subscribe.
  */
 export class StartupBuffer {
   readonly #failed: (error: HearsayError) => void
   #buffered: Incoming[] | undefined = []
   #bytes = 0
 
-  /** `failed` reports that there are too many. */
+  /** `failed` is called once if the buffer overflows. */
   constructor(failed: (error: HearsayError) => void) {
     this.#failed = failed
   }
 
   /**
-   * Takes a message that cannot be delivered yet, and returns whether it did. A message with a subscriber is held only behind others, to
-   * preserve order.
+   * Buffers a message that cannot be delivered yet, and returns whether it did. A message that has a
+   * subscriber is buffered only behind others, to preserve order.
    */
   hold(message: Incoming, isSubscribed: boolean): boolean {
     const buffered = this.#buffered

@@ -1,13 +1,16 @@
 import { isUtf8 } from 'node:buffer'
 import type { RawMessage } from '../addon/reader.js'
 
-/** Topic of a message that is wrapped with its trace context. `crates/messages/src/context.rs` writes the envelope. */
+/**
+ * Topic of a message that is wrapped with its trace context. `crates/messages/src/context.rs` writes the
+ * envelope.
+ */
 export const CONTEXT_TOPIC = '\0hearsay/context\0'
 
-/** A message with the trace context that came with it, which is not validated yet. */
+/** A message with its trace context, which has not been validated yet. */
 export interface Incoming extends RawMessage {
   context?: string | undefined
-  /** Whether `send` sent it. */
+  /** Set for a message from `send`, as opposed to `broadcast`. */
   isDirect?: true
 }
 

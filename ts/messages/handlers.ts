@@ -12,7 +12,7 @@ export interface Sender {
 /** A subscriber or a responder. */
 export type Handler = (payload: unknown, sender: Sender) => unknown
 
-/** A handler as it is stored. With an `operation`, its run is traced. */
+/** A handler as it is stored. If `operation` is passed, the call is traced. */
 export type BoundHandler = (
   payload: unknown,
   sender: Sender,
@@ -20,7 +20,10 @@ export type BoundHandler = (
   context?: string,
 ) => unknown
 
-/** @internal Binds a handler to the current `AsyncLocalStorage` context. Tracing happens inside, so that it replaces only the trace context (`O4`). */
+/**
+ * @internal Binds a handler to the current `AsyncLocalStorage` context. Tracing happens inside, so that it
+ * replaces only the trace context (`O4`).
+ */
 export function bindHandler(handler: Handler, tracing: Tracing): BoundHandler {
   return bound<BoundHandler>((payload, sender, operation, context) =>
     operation === undefined
@@ -34,7 +37,10 @@ export function checkHandler(handler: unknown): void {
   if (typeof handler !== 'function') throw wrongArgument('the handler', 'a function', handler)
 }
 
-/** Like {@link decode}, but calls `what` only after a failure: building the description costs more than decoding a short message. */
+/**
+ * Like {@link decode}, but calls `what` only after a failure: building the description costs more than
+ * decoding a short message.
+ */
 export function decodeNamed(
   codec: Codec,
   what: () => string,

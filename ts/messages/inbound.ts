@@ -8,13 +8,15 @@ import type { Sender } from './handlers.js'
 import type { Messaging } from './messaging.js'
 import type { RespondOptions } from './responders.js'
 
-/** A namespace, as far as data arrives through it. */
+/** The methods of a namespace through which data arrives. */
 type Source = Pick<Messaging, 'subscribe' | 'respond' | 'request'> & { state: State }
 
 /**
- * @internal Validates what other members send to an integration: messages, requests, answers and values of the state. They may run another
- * version. What has an unknown shape or cannot be decoded is dropped, and counted in `metrics().malformed` under the name of the namespace.
- * Errors of handlers are not caught, because handlers run the application's listeners.
+ * @internal Validates what an integration receives from other members, which may run another version:
+ * messages, requests, answers and state values.
+ *
+ * Malformed data is dropped, and counted in `metrics().malformed` under the namespace's name. Errors of
+ * handlers are not caught, because handlers run the application's listeners.
  */
 export class Inbound {
   readonly #space: Source
@@ -31,14 +33,14 @@ export class Inbound {
     return new HearsayError('ERR_HEARSAY_CODEC', text, { mayHaveRun: true })
   }
 
-  /** Whether a value has the shape. Counts it if not. */
+  /** Returns whether a value has the shape, and counts it as malformed if not. */
   accepts<T>(value: unknown, shape: Shape<T>): value is T {
     if (shape(value)) return true
     countMalformed(this.#space)
     return false
   }
 
-  /** The result of a decoder that throws on malformed input. Counts such input, and throws `ERR_HEARSAY_CODEC`. */
+  /** Runs a decoder. If it throws, counts the input as malformed and throws `ERR_HEARSAY_CODEC`. */
   decode<T>(decoder: () => T): T {
     try {
       return decoder()
@@ -68,7 +70,9 @@ export class Inbound {
     return this.#space.respond(topic, checked, options)
   }
 
-  /** As `request` of the namespace. Rejects with `ERR_HEARSAY_CODEC` if the answer does not have the shape. */
+  /**
+   * As `request` of the namespace. Rejects with `ERR_HEARSAY_CODEC` if the answer does not have the shape.
+   */
   async request<T>(
     member: string | AnyMember,
     topic: string,
@@ -80,7 +84,7 @@ export class Inbound {
     try {
       answer = await this.#space.request(member, topic, payload, options)
     } catch (error) {
-      // Without `mayHaveRun` it is the request that could not be encoded.
+      // Without `mayHaveRun`, the error came from encoding the request, not from decoding the answer.
       if (codeOf(error) === 'ERR_HEARSAY_CODEC' && (error as HearsayError).mayHaveRun) throw this.drop()
       throw error
     }
@@ -108,7 +112,7 @@ export class Inbound {
     } catch (error) {
       if (codeOf(error) !== 'ERR_HEARSAY_CODEC') throw error
     }
-    // One value that cannot be decoded fails the whole scan.
+    // One undecodable value fails the whole scan, so read the keys one by one.
     return state.keys({ prefix }).flatMap((key): [string, T][] => {
       const value = this.get(key, shape)
       return value === undefined ? [] : [[key, value]]
@@ -116,8 +120,9 @@ export class Inbound {
   }
 
   /**
-   * Calls `listener` for each change of a key with this prefix, from now until the cluster stops. The value is undefined if it was deleted,
-   * has expired or has an unknown shape. Rejects as a loop over `state.watch` throws.
+   * Calls `listener` for each future change of a key with this prefix, until the member stops. The value is
+   * undefined if it was deleted, has expired or is malformed. Rejects with the errors of a `state.watch`
+   * loop.
    */
   async watch<T>(
     prefix: string,

@@ -29,11 +29,12 @@ export interface Messaging<S extends SchemaShape = NoSchema> {
   /**
    * Publishes a message to the topic's subscribers on all members, including this one.
    *
-   * Delivery is at most once, and in order for each sender. After a partition shorter than `broadcastRetentionMs`, members receive what
-   * they missed. A member that loses broadcasts emits `lagged`.
+   * Delivery is at most once, and in order for each sender. After a partition shorter than
+   * `broadcastRetentionMs`, members receive what they missed. A member that loses broadcasts emits `lagged`.
    *
-   * @throws `ERR_HEARSAY_TOPIC` unless the topic has 1 to 256 bytes, `ERR_HEARSAY_VALUE` if the payload exceeds `limits.valueBytesMax`
-   * (default 1 MiB), `ERR_HEARSAY_CODEC`, `ERR_HEARSAY_STORE_FULL` or `ERR_HEARSAY_STOPPED`.
+   * @throws `ERR_HEARSAY_TOPIC` unless the topic has 1 to 256 bytes, `ERR_HEARSAY_VALUE` if the payload
+   * exceeds `limits.valueBytesMax` (default 1 MiB), `ERR_HEARSAY_CODEC`, `ERR_HEARSAY_STORE_FULL` or
+   * `ERR_HEARSAY_STOPPED`.
    * @example
    * ```ts
    * const { backlogged, drained } = cluster.broadcast('user.changed', { id: 42 })
@@ -43,10 +44,11 @@ export interface Messaging<S extends SchemaShape = NoSchema> {
   broadcast<T extends TopicOf<S>>(topic: T, payload: PayloadOf<S, T>): Sent
 
   /**
-   * Subscribes to future `broadcast` and `send` messages on a topic, and returns a function that unsubscribes.
+   * Subscribes to future `broadcast` and `send` messages on a topic, and returns a function that
+   * unsubscribes.
    *
-   * As with an `EventEmitter`, an error in `handler` becomes an uncaught exception, and a rejected promise an unhandled rejection. All
-   * subscribers in a process share the payload object.
+   * As with an `EventEmitter`, an error in `handler` becomes an uncaught exception, and a rejected promise an
+   * unhandled rejection. All subscribers in a process share the payload object.
    *
    * @throws `ERR_HEARSAY_TOPIC` unless the topic has 1 to 256 bytes, or `ERR_HEARSAY_STOPPED`.
    * @example
@@ -69,10 +71,11 @@ export interface Messaging<S extends SchemaShape = NoSchema> {
   /**
    * Sends a message to the topic's subscribers on one member, and resolves when that process has received it.
    *
-   * Delivery is at most once. The call also resolves if there is no subscriber, so use `request` to confirm that a message was handled.
+   * Delivery is at most once. The call also resolves if there is no subscriber, so use `request` to confirm
+   * that a message was handled.
    *
-   * @throws `ERR_HEARSAY_TIMEOUT` after `timeoutMs` (default 5,000), `ERR_HEARSAY_UNKNOWN_MEMBER`, an `AbortError`, or the errors of
-   * `broadcast`. Check the error's `mayHaveRun` before you retry.
+   * @throws `ERR_HEARSAY_TIMEOUT` after `timeoutMs` (default 5,000), `ERR_HEARSAY_UNKNOWN_MEMBER`, an
+   * `AbortError`, or the errors of `broadcast`. Check the error's `mayHaveRun` before you retry.
    * @example
    * ```ts
    * await cluster.send('worker-3', 'jobs', { id: 7 })
@@ -85,18 +88,22 @@ export interface Messaging<S extends SchemaShape = NoSchema> {
     options?: WaitOptions,
   ): Promise<void>
 
-  /** Sends a request without a payload to all live members that match `filter`, and yields their answers as they arrive. */
+  /**
+   * Sends a request without a payload to all live members that match `filter`, and yields their answers as
+   * they arrive.
+   */
   query<T extends BareQueryOf<S>>(
     topic: T,
     payload?: undefined,
     options?: QueryOptions,
   ): Answers<AnswerOf<S, T>>
   /**
-   * Sends a request to all live members that match `filter`, including this one, and yields their answers as they arrive.
+   * Sends a request to all live members that match `filter`, including this one, and yields their answers as
+   * they arrive.
    *
-   * Members without a responder are skipped. An answer has an `error` instead of a `value` if the responder threw (`ERR_HEARSAY_RESPONDER`)
-   * or its queue is full (`ERR_HEARSAY_BUSY`). A member that dies, leaves or exceeds `timeoutMs` (default 5,000) yields
-   * `ERR_HEARSAY_NO_ANSWER`.
+   * Members without a responder are skipped. An answer has an `error` instead of a `value` if the responder
+   * threw (`ERR_HEARSAY_RESPONDER`) or its queue is full (`ERR_HEARSAY_BUSY`). A member that dies, leaves or
+   * exceeds `timeoutMs` (default 5,000) yields `ERR_HEARSAY_NO_ANSWER`.
    *
    * @throws `ERR_HEARSAY_TAGS`, or the errors of `broadcast`.
    * @example
@@ -122,15 +129,19 @@ export interface Messaging<S extends SchemaShape = NoSchema> {
   /**
    * Calls the topic's responder on one member, and resolves with its result (RPC).
    *
-   * The responder runs at most once, unless you set `idempotent`. The error's `mayHaveRun` says whether it may have run.
+   * The responder runs at most once, unless you set `idempotent`. The error's `mayHaveRun` says whether it
+   * may have run.
    *
-   * Pass `{ tags }` instead of a name to load-balance over the live members with those tags. hearsay picks two at random and uses the less
-   * busy one. It tries another member if that one is busy, is leaving or has no responder, and queues the request while all are.
+   * Pass `{ tags }` instead of a name to load-balance over the live members with those tags. hearsay picks
+   * two at random and uses the less busy one. It tries another member if that one is busy, is leaving or has
+   * no responder, and queues the request while all are.
    *
-   * @throws `ERR_HEARSAY_RESPONDER` if the responder threw; `cause` has that error's `name`, `code` and `message`.
-   * @throws `ERR_HEARSAY_NO_ANSWER` if the member has no responder, or `ERR_HEARSAY_UNKNOWN_MEMBER` if it is unknown, dies or leaves.
-   * @throws `ERR_HEARSAY_TIMEOUT` after `timeoutMs` (default 5,000), `ERR_HEARSAY_BUSY` if no member accepted the request, an `AbortError`,
-   * or the errors of `broadcast`.
+   * @throws `ERR_HEARSAY_RESPONDER` if the responder threw; `cause` has that error's `name`, `code` and
+   * `message`.
+   * @throws `ERR_HEARSAY_NO_ANSWER` if the member has no responder, or `ERR_HEARSAY_UNKNOWN_MEMBER` if it is
+   * unknown, dies or leaves.
+   * @throws `ERR_HEARSAY_TIMEOUT` after `timeoutMs` (default 5,000), `ERR_HEARSAY_BUSY` if no member accepted
+   * the request, an `AbortError`, or the errors of `broadcast`.
    * @example
    * ```ts
    * const free = await cluster.request('db-1', 'disk-free', '/var', { timeoutMs: 1_000 })
@@ -145,11 +156,13 @@ export interface Messaging<S extends SchemaShape = NoSchema> {
   ): Promise<Awaited<AnswerOf<S, T>>>
 
   /**
-   * Registers this member's responder for the requests and queries on a topic, and returns a function that removes it.
+   * Registers this member's responder for the requests and queries on a topic, and returns a function that
+   * removes it.
    *
    * Requests beyond `concurrency` and `queueMax` are rejected with `ERR_HEARSAY_BUSY`.
    *
-   * @throws `ERR_HEARSAY_ARGUMENT` if the topic already has a responder on this member, `ERR_HEARSAY_TOPIC` or `ERR_HEARSAY_STOPPED`.
+   * @throws `ERR_HEARSAY_ARGUMENT` if the topic already has a responder on this member, `ERR_HEARSAY_TOPIC`
+   * or `ERR_HEARSAY_STOPPED`.
    * @example
    * ```ts
    * import { statfs } from 'node:fs/promises'
@@ -164,7 +177,10 @@ export interface Messaging<S extends SchemaShape = NoSchema> {
   ): () => void
 }
 
-/** @internal Where the calls go: the cluster's {@link MessageRouter}, and the namespace whose topics they use. */
+/**
+ * @internal The target of messaging calls: the cluster's {@link MessageRouter}, and the namespace of their
+ * topics.
+ */
 export interface MessagingTarget {
   router: MessageRouter
   space?: Space
@@ -209,12 +225,12 @@ function withMessaging(Base: new () => object): new (target: () => MessagingTarg
       let answers: Answers | undefined
       const call = router.tracing.call(router.describe('query', topic, space), (context) => {
         const finished = deferred<void>()
-        // If the call throws, this promise is never returned.
+        // If `router.query` throws, nothing else handles this promise's rejection.
         finished.promise.catch(() => {})
         answers = router.query(topic, payload, options, space, context, finished)
         return finished.promise
       })
-      // The caller reads errors from the answers.
+      // The caller gets errors through the answers instead.
       call.catch(() => {})
       return answers as Answers
     }
@@ -239,7 +255,10 @@ function withMessaging(Base: new () => object): new (target: () => MessagingTarg
   }
 }
 
-/** A class with the calls of {@link Messaging}. Its constructor takes a function that returns a `MessagingTarget`. */
+/**
+ * A class with the calls of {@link Messaging}. Its constructor takes a function that returns a
+ * `MessagingTarget`.
+ */
 type MessagingClass<Base> = abstract new <S extends SchemaShape = NoSchema>(
   target: () => object,
 ) => Base & Messaging<S>

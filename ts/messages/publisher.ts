@@ -18,8 +18,8 @@ export interface Sent {
   /**
    * Backpressure signal: more than 4 MiB of broadcasts are queued for the slowest member.
    *
-   * Await {@link Sent.drained} before you send more. A member that falls more than 64 MiB behind loses the oldest broadcasts and emits
-   * `lagged`.
+   * Await {@link Sent.drained} before you send more. A member that falls more than 64 MiB behind loses the
+   * oldest broadcasts and emits `lagged`.
    */
   readonly backlogged: boolean
   /**
@@ -49,7 +49,9 @@ export interface PublisherHost {
   pending: PendingCalls
 }
 
-/** @internal Sends one-way messages: broadcasts, with their backpressure, and acknowledged direct messages. */
+/**
+ * @internal Sends one-way messages: broadcasts, with their backpressure, and acknowledged direct messages.
+ */
 export class Publisher {
   readonly #host: PublisherHost
   readonly #transport: MessageTransport

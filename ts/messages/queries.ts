@@ -24,7 +24,10 @@ export interface QueryOptions extends WaitOptions {
 // The methods are spelled out because `AsyncIterableIterator` has no return type before TypeScript 5.6.
 /** The answers to a query, in order of arrival. */
 export interface Answers<V = unknown> extends AsyncIterableIterator<Answer<V>> {
-  /** Resolves with the next answer. The iterator is done when all members have answered or the query times out. */
+  /**
+   * Resolves with the next answer. The iterator is done when all members have answered or the query times
+   * out.
+   */
   next(): Promise<IteratorResult<Answer<V>, undefined>>
   /** Cancels the query. */
   return(): Promise<IteratorResult<Answer<V>, undefined>>
@@ -55,7 +58,10 @@ export class Queries {
     this.#native = native
   }
 
-  /** Sends a query. `finished` settles with it, for tracing: it rejects if the query was aborted, or with the first failed answer. */
+  /**
+   * Sends a query. `finished` settles with it, for tracing: it rejects if the query was aborted, or with the
+   * first failed answer.
+   */
   start(
     topic: Topic,
     bytes: Uint8Array,
@@ -107,7 +113,10 @@ export class Queries {
     this.#open.get(id)?.push(answer)
   }
 
-  /** Finishes a query, with an error for each member that died or left (`gone`) or did not answer in time (`silent`). */
+  /**
+   * Finishes a query, with an error for each member that died or left (`gone`) or did not answer in time
+   * (`silent`).
+   */
   finish(id: number, gone: readonly string[], silent: readonly string[]): void {
     const answers = this.#open.get(id)
     this.#open.delete(id)

@@ -8,10 +8,16 @@ import { decodeNamed } from './handlers.js'
 import type { Reply } from './requests.js'
 import type { Topic } from './topic.js'
 
-/** Status of a query answer whose member left or died first. Query answers also use `QUERY_LOST`, and `ok`, `none` and `failed` of `Status`. */
+/**
+ * Status of a query answer whose member left or died first. Query answers also use `QUERY_LOST`, and `ok`,
+ * `none` and `failed` of `Status`.
+ */
 export const QUERY_GONE = 4
 
-/** The error text that signals a full responder queue to a query. The NUL distinguishes it from errors that responders throw. */
+/**
+ * The error text that signals a full responder queue to a query. The NUL distinguishes it from errors that
+ * responders throw.
+ */
 export const QUERY_BUSY = 'too many requests run here\0'
 
 /** One member's answer to a query: a `value` or an `error`. */

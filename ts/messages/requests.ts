@@ -18,8 +18,8 @@ export interface Reply {
 }
 
 /**
- * How long a reported load stays valid, or the latency of the answered request if that is longer. Without expiry, a member that was busy
- * once would get no requests while others have capacity.
+ * How long a reported load stays valid, or the latency of the answered request if that is longer. Without
+ * expiry, a member that was busy once would get no requests while others have capacity.
  */
 const LOAD_TTL_MS = 1_000
 
@@ -29,9 +29,12 @@ export interface RequestsHost {
   native(): NativeCluster
   /** The name of this member. */
   name: string
-  /** Sends a request or an answer, at the latest at the end of this turn of the event loop. */
+  /** Sends the queued request or answer, no later than the end of this event loop turn. */
   flushBatched(): void
-  /** Runs the responder of a topic. Never rejects. `ticket` is undefined for a request from this member to itself. */
+  /**
+   * Runs the responder of a topic. Never rejects. `ticket` is undefined for a request from this member to
+   * itself.
+   */
   respond(message: Incoming, ticket?: number): Promise<Reply>
   /** Logs and counts an answer that the addon rejected, and returns an error reply to send instead. */
   unsendableReply(topic: string, error: unknown): Reply
@@ -57,13 +60,13 @@ interface Peer {
   /** The load that its last answer reported, and when that report expires. */
   load: number
   loadExpiresAt: number
-  /** Whether it has died or left. The entry is then deleted with its last pending request. */
+  /** Whether the member has died or left. Its entry is then deleted with its last pending request. */
   isGone: boolean
 }
 
 /**
- * Point-to-point RPC: holds the promises of outbound requests, and passes inbound requests to responders. The addon assigns ids,
- * retransmits, times out and deduplicates, so each request runs at most once.
+ * Point-to-point RPC: holds the promises of outbound requests, and passes inbound requests to responders. The
+ * addon assigns ids, retransmits, times out and deduplicates, so each request runs at most once.
  */
 export class Requests {
   readonly #host: RequestsHost
@@ -76,8 +79,9 @@ export class Requests {
   }
 
   /**
-   * Sends a request. `bytes` must not change during this turn of the event loop. Throws or rejects with `ERR_HEARSAY_UNKNOWN_MEMBER`,
-   * `ERR_HEARSAY_BUSY`, `ERR_HEARSAY_TIMEOUT`, `ERR_HEARSAY_STOPPED` or an `AbortError`.
+   * Sends a request. `bytes` must not change during this turn of the event loop. Throws or rejects with
+   * `ERR_HEARSAY_UNKNOWN_MEMBER`, `ERR_HEARSAY_BUSY`, `ERR_HEARSAY_TIMEOUT`, `ERR_HEARSAY_STOPPED` or an
+   * `AbortError`.
    */
   send(
     member: string,
@@ -200,7 +204,7 @@ export class Requests {
       this.#host.native().answerRequest(message.ticket, status, load, bytes)
       this.#host.flushBatched()
     } catch (error) {
-      // Any other error means that this member has stopped.
+      // Replace an oversized answer by an error. Any other failure means that this member has stopped.
       if (fromNative(error).code === 'ERR_HEARSAY_VALUE') {
         this.#sendReply(message, { ...this.#host.unsendableReply(message.topic, error), load })
       }

@@ -13,7 +13,10 @@ import { QUERY_BUSY } from './replies.js'
 import type { Reply } from './requests.js'
 import type { Topic } from './topic.js'
 
-/** A request can arrive before the member record of a caller that has just started. An error reply polls for that record. */
+/**
+ * A request from a newly started member can arrive before its member record. An error reply needs that
+ * record, and polls for it this many times.
+ */
 const RECORD_TRIES = 25
 const RECORD_POLL_INTERVAL_MS = 20
 
@@ -21,7 +24,10 @@ const RECORD_POLL_INTERVAL_MS = 20
 export interface RespondOptions {
   /** Maximum number of requests that run concurrently, 1 to 65,536. Default: no limit. */
   concurrency?: number | undefined
-  /** Maximum number of further requests that wait, 0 to 65,536. More are rejected immediately. Default: `concurrency`. */
+  /**
+   * Maximum number of further requests that wait, 0 to 65,536. More are rejected immediately. Default:
+   * `concurrency`.
+   */
   queueMax?: number | undefined
 }
 
@@ -58,7 +64,7 @@ interface ResponderReply extends Reply {
 export class Responders {
   readonly #host: RespondersHost
   readonly #tracing: Tracing
-  /** By the full names of their topics. */
+  /** By full topic name. */
   readonly #responders = new Map<string, Responder>()
 
   constructor(host: RespondersHost, tracing: Tracing) {
@@ -73,7 +79,7 @@ export class Responders {
       throw new HearsayError('ERR_HEARSAY_ARGUMENT', `this member already has a responder for '${short}'`)
     }
     callAddon(this.#host.native(), (n) => n.respond(full))
-    // Tracing waits only for native promises.
+    // Convert thenables, because tracing only awaits native promises.
     const promising: Handler = (payload, sender) => {
       const answer = responder(payload, sender)
       return isThenable(answer) ? Promise.resolve(answer) : answer
@@ -88,8 +94,9 @@ export class Responders {
   }
 
   /**
-   * Runs the responder of a message's topic, within its concurrency limit. Never rejects: failures become the reply's status. `ticket` is
-   * the addon's handle for the request or query, and undefined for a request from this member to itself.
+   * Runs the responder of a message's topic, within its concurrency limit. Never rejects: failures become the
+   * reply's status. `ticket` is the addon's handle for the request or query, and undefined for a request from
+   * this member to itself.
    */
   async run(
     message: Incoming,
@@ -126,7 +133,10 @@ export class Responders {
     return readsCauses ? { ...reply, bytes: reply.detailed, plain: reply.bytes } : reply
   }
 
-  /** Whether the caller understands the name and code of an error. An older version would show them as part of the message. */
+  /**
+   * Whether the caller understands the name and code of an error. An older version would show them as part of
+   * the message.
+   */
   async #readsCauses(from: string, ticket: number, isQuery: boolean): Promise<boolean> {
     for (let tries = 0; tries < RECORD_TRIES; tries++) {
       const reads = attempt(() => this.#host.native().readsCauses(from, ticket, isQuery))
@@ -144,8 +154,8 @@ export class Responders {
   }
 
   /**
-   * Builds the reply for an answer that the addon rejected, for example as too long. The caller must not mistake that for a fault in its
-   * request.
+   * Builds the reply for an answer that the addon rejected, for example as too long. The caller must not
+   * mistake that for a fault in its request.
    */
   unsendableReply(full: string, error: unknown): Reply {
     const topic = this.#responders.get(full)?.short ?? full
@@ -159,7 +169,7 @@ export class Responders {
       try {
         this.#host.native().answer(query, status, bytes)
       } catch (error) {
-        // Name and code can take an error over `limits.valueBytesMax`.
+        // The name and code can push an error over `limits.valueBytesMax`, so retry without them.
         if (plain === undefined) throw error
         send({ status, bytes: plain })
       }
@@ -172,7 +182,7 @@ export class Responders {
     try {
       send(reply)
     } catch (error) {
-      // An error here only means that the member has stopped.
+      // Send an error instead. `native()` throws first if the failure was that the member has stopped.
       attempt(() => {
         this.#host.native()
         send(this.unsendableReply(message.topic, error))
@@ -180,7 +190,7 @@ export class Responders {
     }
   }
 
-  /** The cluster has stopped. */
+  /** Removes all responders and rejects queued requests. Called when the member stops. */
   end(): void {
     for (const { semaphore } of this.#responders.values()) semaphore.end()
     this.#responders.clear()

@@ -27,14 +27,17 @@ import {
 } from './topic.js'
 import { MessageTransport } from './transport.js'
 
-/** @internal What {@link MessageRouter} needs from its cluster. `undecodable` applies to {@link OPERATOR_TOPIC} only. */
+/**
+ * @internal What {@link MessageRouter} needs from its cluster. `undecodable` applies to
+ * {@link OPERATOR_TOPIC} only.
+ */
 export interface RouterHost extends Encoding, PublisherHost, RespondersHost, SubscriptionsHost {
   telemetry: Telemetry
 }
 
 /**
- * @internal Connects the messaging API to the addon. Outbound, it validates a call, resolves its topic and encodes its payload. Inbound, it
- * routes each message or event to the part that handles it.
+ * @internal Connects the messaging API to the addon. Outbound, it validates a call, resolves its topic and
+ * encodes its payload. Inbound, it routes each message or event to the part that handles it.
  *
  * In all calls, `space` is the caller's namespace and `context` is the encoded trace context to send.
  */
@@ -160,7 +163,7 @@ export class MessageRouter {
     }
   }
 
-  /** For `finished`, see {@link Queries.start}. */
+  /** Starts a query. For `finished`, see {@link Queries.start}. */
   query(
     name: string,
     payload: unknown,
@@ -210,7 +213,10 @@ export class MessageRouter {
     }
   }
 
-  /** Delivers the messages that arrived during `Cluster.start`. Errors that subscribers throw are added to `thrown`. */
+  /**
+   * Delivers the messages that arrived during `Cluster.start`. Errors that subscribers throw are added to
+   * `thrown`.
+   */
   deliverBuffered(thrown: unknown[]): void {
     this.#subscriptions.deliverBuffered(thrown)
   }
@@ -225,7 +231,10 @@ export class MessageRouter {
     this.transport.end()
   }
 
-  /** Takes a message out of its tracing envelope, if any. A malformed envelope keeps the envelope's topic, which has no handlers. */
+  /**
+   * Takes a message out of its tracing envelope, if any. A malformed envelope keeps the envelope's topic,
+   * which has no handlers.
+   */
   #unwrap<M extends Incoming>(message: M): M {
     if (message.topic !== CONTEXT_TOPIC) return message
     const inner = unwrap(message)

@@ -19,11 +19,16 @@ export interface SubscriptionsHost {
 
 interface Subscription extends Topic {
   handlers: Set<{ handler: BoundHandler }>
-  /** Cached copy of `handlers`. A message goes to the handlers that existed when it arrived, even if one of them changes the set. */
+  /**
+   * Cached copy of `handlers`. A message goes to the handlers that existed when it arrived, even if one of
+   * them changes the set.
+   */
   snapshot: readonly { handler: BoundHandler }[] | undefined
 }
 
-/** @internal The subscribers of this member: decodes broadcasts and direct messages, and calls their handlers. */
+/**
+ * @internal The subscribers of this member: decodes broadcasts and direct messages, and calls their handlers.
+ */
 export class Subscriptions {
   readonly #host: SubscriptionsHost
   readonly #tracing: Tracing
@@ -96,7 +101,10 @@ export class Subscriptions {
     }
   }
 
-  /** Delivers the messages that were buffered during `Cluster.start`. Errors that subscribers throw are added to `thrown`. */
+  /**
+   * Delivers the messages that were buffered during `Cluster.start`. Errors that subscribers throw are added
+   * to `thrown`.
+   */
   deliverBuffered(thrown: unknown[]): void {
     for (const message of this.#startupBuffer.release()) this.deliver(message, thrown)
   }

@@ -2,7 +2,10 @@ import { wrongArgument } from '../common/check.js'
 import { type Codec, encodePayload } from '../common/codec.js'
 import { HearsayError } from '../common/errors.js'
 
-/** The topic on which the command line and the live page reach all members. Its payloads are JSON, whatever the cluster's codec. */
+/**
+ * The topic on which the command line and the live page reach all members. Its payloads are JSON, whatever
+ * the cluster's codec.
+ */
 export const OPERATOR_TOPIC = '\0hearsay/operator'
 /** The namespace that tracing and metrics see for that topic, which marks it as internal. */
 export const OPERATOR_SPACE = 'hearsay/operator'
@@ -13,7 +16,10 @@ export const SPACE_TOPICS = '\0hearsay/'
 /** How the payloads of a topic are encoded. */
 export interface Encoding {
   codec: Codec
-  /** Called for a payload that cannot be decoded. Returns true if it counted the payload, which suppresses the `error` event. */
+  /**
+   * Called for a payload that cannot be decoded. Returns true if it counted the payload, which suppresses the
+   * `error` event.
+   */
   undecodable?: (() => boolean) | undefined
 }
 
@@ -33,7 +39,10 @@ export interface Topic extends Encoding {
   namespace: string | undefined
 }
 
-/** @internal Validates a topic name and resolves it in `space`. Without a namespace, `root` has the cluster's encoding. */
+/**
+ * @internal Validates a topic name and resolves it in `space`. Without a namespace, `root` has the cluster's
+ * encoding.
+ */
 export function resolveTopic(name: unknown, space: Space | undefined, root: Encoding): Topic {
   if (typeof name !== 'string' || !name.isWellFormed())
     throw wrongArgument('topic', 'a well-formed string', name)
@@ -57,7 +66,10 @@ export function resolveTopic(name: unknown, space: Space | undefined, root: Enco
   return { full: name, short: name, namespace: undefined, codec: root.codec }
 }
 
-/** Encodes a payload with the codec of its topic. A custom codec may reuse the returned buffer in its next call. */
+/**
+ * Encodes a payload with the codec of its topic. A custom codec may reuse the returned buffer in its next
+ * call.
+ */
 export function encodeFor(topic: Topic, payload: unknown): Uint8Array {
   return encodePayload(topic.codec, `the payload of '${topic.short}'`, payload)
 }

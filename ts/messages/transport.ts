@@ -20,8 +20,8 @@ const messageBuffer = Buffer.allocUnsafeSlow(64 << 10)
 const SHORT_BYTES = 4 << 10
 
 /**
- * Whether Node.js reads the message streams itself, which saves a thread switch per message. On Windows, in other runtimes and in worker
- * threads the addon reads them.
+ * Whether Node.js reads the message streams itself, which saves a thread switch per message. On Windows, in
+ * other runtimes and in worker threads the addon reads them.
  */
 export const READS_STREAMS: boolean =
   process.platform !== 'win32' &&
@@ -54,7 +54,10 @@ export interface TransportHost {
   native(): NativeCluster
   /** Name of this member. */
   name: string
-  /** Handles a broadcast of a topic that this member subscribes to. Errors that handlers throw are added to `thrown`. */
+  /**
+   * Handles a broadcast of a topic that this member subscribes to. Errors that handlers throw are added to
+   * `thrown`.
+   */
   onBroadcast(message: Incoming, thrown: unknown[]): void
   /** Handles a request of another member. */
   onRequest(message: RequestMessage): void
@@ -63,8 +66,8 @@ export interface TransportHost {
 }
 
 /**
- * Moves messages between JavaScript and the addon. Outbound, it batches the messages of one event loop turn. Inbound, it reads the TCP
- * streams and unpacks the addon's inbox.
+ * Moves messages between JavaScript and the addon. Outbound, it batches the messages of one event loop turn.
+ * Inbound, it reads the TCP streams and unpacks the addon's inbox.
  */
 export class MessageTransport {
   readonly #host: TransportHost
@@ -74,7 +77,7 @@ export class MessageTransport {
   #unflushed = 0
   /** Broadcasts from this member that its own subscribers get in the next turn of the event loop. */
   #local: Incoming[] = []
-  /** Sender and topic of the message that was read last. */
+  /** Sender and topic of the previous record. The addon omits them when they repeat. */
   #from = ''
   #topic = ''
   #context = ''
@@ -86,8 +89,8 @@ export class MessageTransport {
   }
 
   /**
-   * Broadcasts to all other members and, if `isSubscribed`, to local subscribers. Returns the sequence number times two, plus 1 if the
-   * broadcast is backlogged. Errors of the addon pass through.
+   * Broadcasts to all other members and, if `isSubscribed`, to local subscribers. Returns the sequence number
+   * times two, plus 1 if the broadcast is backlogged. Errors of the addon pass through.
    */
   publish(
     native: NativeCluster,
@@ -112,7 +115,10 @@ export class MessageTransport {
     nextTick(this.#flush)
   }
 
-  /** Like {@link flushSoon}, for a request or an answer. A full batch is sent immediately, so that the receiver can start working on it. */
+  /**
+   * Like {@link flushSoon}, for a request or an answer. A full batch is sent immediately, so that the
+   * receiver can start working on it.
+   */
   flushBatched(): void {
     if (++this.#unflushed >= BATCH_MAX) this.#send()
     this.flushSoon()
@@ -168,7 +174,10 @@ export class MessageTransport {
     this.#local = []
   }
 
-  /** Dispatches the messages in `messageBuffer`, of which `first` bytes are filled, and all that remain in the addon's inbox. */
+  /**
+   * Dispatches the messages in `messageBuffer`, of which `first` bytes are filled, and all that remain in the
+   * addon's inbox.
+   */
   #drainInbox(native: NativeCluster, first: number): void {
     const messages: Message[] = []
     let used = first
@@ -179,10 +188,13 @@ export class MessageTransport {
     if (messages.length > 0) this.#dispatch(messages)
   }
 
-  /** Unpacks the records in `messageBuffer` into `messages`. `crates/addon/src/inbox.rs` describes the format. */
+  /**
+   * Unpacks the records in `messageBuffer` into `messages`. `crates/addon/src/inbox.rs` describes the format.
+   */
   #unpack(native: NativeCluster, used: number, messages: Message[]): void {
     const buffer = messageBuffer
-    // One copy for all short messages, because the addon writes the next ones into the same buffer.
+    // Short payloads share one copy of the buffer. It must be a copy, because the addon overwrites the buffer
+    // on the next read.
     let copy: Buffer | undefined
     const payload = (flags: number, end: number): Buffer => {
       if ((flags & LONG) !== 0) return native.takeLong()
@@ -213,7 +225,10 @@ export class MessageTransport {
     }
   }
 
-  /** Calls the handlers. Their errors become uncaught exceptions, but only after all messages have been dispatched. */
+  /**
+   * Calls the handlers. Their errors become uncaught exceptions, but only after all messages have been
+   * dispatched.
+   */
   #dispatch(messages: readonly Message[]): void {
     const thrown: unknown[] = []
     for (const message of messages) {

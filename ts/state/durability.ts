@@ -27,7 +27,10 @@ export interface DurabilityHost {
 /** @internal Waits until writes are replicated (`state.spread`) or on disk (`state.flush`). */
 export class Durability {
   readonly #host: DurabilityHost
-  /** One for each `spread` that waits for all live members. Aborting it restarts the wait with the current membership. */
+  /**
+   * One for each `spread` that waits for all live members. Aborting it restarts the wait with the current
+   * membership.
+   */
   readonly #restarts = new Set<AbortController>()
   #lastFlushId = 0
 
@@ -35,7 +38,9 @@ export class Durability {
     this.#host = host
   }
 
-  /** Implements `State.spread`. `key` includes the namespace prefix; errors show `shortKey`, which does not. */
+  /**
+   * Implements `State.spread`. `key` includes the namespace prefix; errors show `shortKey`, which does not.
+   */
   async spread(key: string, shortKey: string, options: Spread & { timeoutMs: number }): Promise<void> {
     const { version, others, timeoutMs, signal } = options
     const acknowledged =

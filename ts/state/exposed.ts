@@ -3,7 +3,7 @@ import { getOrMake } from '../common/maps.js'
 import { perProcess } from '../common/per-process.js'
 import type { State } from './state.js'
 
-/** @internal What one member exposes, by name. */
+/** @internal The namespaces and counters that one member exposes, by name. */
 export interface Exposed {
   readonly namespaces: Map<string, State>
   readonly counters: Map<string, { entries(options: { prefix: string }): [string, number][] }>
@@ -11,7 +11,7 @@ export interface Exposed {
 
 const exposed = perProcess('exposed', () => new WeakMap<object, Exposed>())
 
-/** @internal What the member with this `cluster.state` exposes. */
+/** @internal Returns what a member exposes. `root` is its `cluster.state`. */
 export const exposedBy = (root: object): Exposed =>
   getOrMake(exposed, root, () => ({ namespaces: new Map(), counters: new Map() }))
 

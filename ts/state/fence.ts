@@ -13,8 +13,8 @@ export interface FenceOptions {
   /**
    * Fences the write with a lock that this member holds.
    *
-   * If the lock was lost or released, nothing is written and the call fails with `ERR_HEARSAY_LOCK_LOST`. The check and the write are
-   * atomic, so a pause between them does no harm.
+   * If the lock was lost or released, nothing is written and the call fails with `ERR_HEARSAY_LOCK_LOST`. The
+   * check and the write are atomic, so a pause between them does no harm.
    *
    * @example
    * ```ts
@@ -24,7 +24,7 @@ export interface FenceOptions {
   lock?: Fence | undefined
 }
 
-/** @internal A {@link Fence} with the number by which the addon knows its lock. */
+/** @internal A {@link Fence} with the addon's request id of its lock. */
 export interface CheckedFence {
   key: string
   request: number

@@ -3,16 +3,16 @@ import { sleep } from '../common/timers.js'
 import type { NativeCluster, RoundStatus } from '../native.js'
 import type { CheckedFence } from './fence.js'
 
-/** Most members that an error names. */
+/** Maximum members that an error message lists by name. */
 const NAMED_MAX = 10
 /** How often a suspended round checks whether it can resume. */
 const SUSPENDED_POLL_MS = 50
 
 /** @internal The lock of a state key, which a round holds. */
 export interface KeyLock {
-  /** The number by which the addon knows the lock. */
+  /** The addon's request id of the lock. */
   readonly request: number
-  /** Resolves with the next event `updateAdvanced` of this lock. Rejects if the lock ends first. */
+  /** Resolves at this lock's next `updateAdvanced` event. Rejects if the lock is lost or released first. */
   advanced(): Promise<void>
   release(): Promise<void>
 }
@@ -54,7 +54,10 @@ export class Rounds {
     if (fence !== undefined && !this.#host.locks.holds(fence.request)) throw notHeld(fence)
   }
 
-  /** What a call is waiting for. `round` is undefined until this member has the lock of the key. */
+  /**
+   * Describes what a call is waiting for, for its timeout error. `round` is undefined until this member holds
+   * the key's lock.
+   */
   obstacle(round: Round | undefined): { code: HearsayErrorCode; text: string } {
     const voters = attempt(() => this.#host.native().missingQuorum())
     if (typeof voters === 'string') return { code: 'ERR_HEARSAY_NO_QUORUM', text: `no quorum: ${voters}` }
@@ -63,10 +66,11 @@ export class Rounds {
 }
 
 /**
- * @internal One read and one write of a key under its lock. Its waits reject with `ERR_HEARSAY_LOCK_LOST`, `ERR_HEARSAY_STORE_FULL` or
- * `ERR_HEARSAY_STOPPED`.
+ * @internal One read and one write of a key under its lock. Its waits reject with `ERR_HEARSAY_LOCK_LOST`,
+ * `ERR_HEARSAY_STORE_FULL` or `ERR_HEARSAY_STOPPED`.
  *
- * The addon suspends a round that makes no progress, and releases its lock (`U9`). The round then waits without the lock.
+ * The addon suspends a round that makes no progress, and releases its lock (`U9`). The round then waits
+ * without the lock.
  */
 export class Round {
   readonly #host: RoundHost
@@ -88,7 +92,10 @@ export class Round {
     return this.#hasWritten
   }
 
-  /** Resolves when this member has the newest value, and a stamp above that of every earlier round (`U5`, `U6`). */
+  /**
+   * Resolves when this member has the newest value, and a stamp above that of every earlier round (`U5`,
+   * `U6`).
+   */
   async prepare(): Promise<void> {
     this.#call((native) => native.beginUpdate(this.#lock.request, this.#key))
     if (!(await this.#advanced())) await this.#resume()
@@ -102,12 +109,16 @@ export class Round {
     return bytes ?? undefined
   }
 
-  /** Writes while the lock of the key and `fence` are held (`U3`), and resolves when all live members have the write (`U4`). */
+  /**
+   * Writes while the lock of the key and `fence` are held (`U3`), and resolves when all live members have the
+   * write (`U4`).
+   */
   async commit(outcome: Outcome, fence: CheckedFence | undefined): Promise<void> {
     while (!this.#write(outcome, fence)) await this.#resume()
     this.#hasWritten = true
     while (!(await this.#advanced())) {
-      // The value is written back like any value that a round has read (`U7`), which changes nothing and so needs no fence.
+      // The value is written back like any value that a round has read (`U7`), which changes nothing and so
+      // needs no fence.
       do await this.#resume()
       while (!this.#write({ bytes: outcome.bytes, ttlMs: 'kept' }, undefined))
     }
@@ -143,7 +154,7 @@ export class Round {
     return written === 'written'
   }
 
-  /** Waits for the current stage. Resolves with false if the lock of the key ends first. */
+  /** Waits for the current stage. Resolves with false if the key's lock is lost first. */
   async #advanced(): Promise<boolean> {
     try {
       await this.#lock.advanced()
@@ -154,7 +165,10 @@ export class Round {
     }
   }
 
-  /** Gets the lock back, and resolves when the round is prepared again. Rejects unless the round was suspended and is still current (`U10`). */
+  /**
+   * Reacquires the lock, and resolves when the round is prepared again. Rejects unless the round was
+   * suspended and is still current (`U10`).
+   */
   async #resume(): Promise<void> {
     do {
       // Taking the lock before the silent members answer would stall the other callers again.
@@ -179,7 +193,7 @@ export class Round {
   }
 }
 
-/** Why a round does not advance, for an error. */
+/** Explains why a round is stuck, for an error message. */
 function describe(status: RoundStatus | undefined): string {
   const { obstacle, members = [] } = status ?? {}
   const more = members.length > NAMED_MAX ? ` and ${members.length - NAMED_MAX} more` : ''
@@ -198,7 +212,7 @@ function describe(status: RoundStatus | undefined): string {
   }
 }
 
-/** @internal The error of a round whose lock has ended. */
+/** @internal The error of a round that has lost its lock. */
 export function keyLockLost(): HearsayError {
   return new HearsayError('ERR_HEARSAY_LOCK_LOST', 'this member lost the lock of the key')
 }

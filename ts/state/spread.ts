@@ -5,11 +5,19 @@ import { type Wait, type WaitOptions, waitShape } from '../common/wait.js'
 
 /** Options of `state.spread`. Prefer {@link OthersOptions}. */
 export interface SpreadOptions extends WaitOptions {
-  /** Timeout in milliseconds. The default outlasts failure detection: twice `failureDetector.patienceMs` plus 10 s. */
+  /**
+   * Timeout in milliseconds. The default outlasts failure detection: twice `failureDetector.patienceMs` plus
+   * 10 s.
+   */
   timeoutMs?: number | undefined
-  /** The version to wait for, as returned by `set`. Default: the newest version on this member, which may be a delete. */
+  /**
+   * The version to wait for, as returned by `set`. Default: the newest version on this member, which may be a
+   * delete.
+   */
   version?: string | undefined
-  /** The same as {@link OthersOptions.others}. Unlike other `members` options, it does not count this member. */
+  /**
+   * The same as {@link OthersOptions.others}. Unlike other `members` options, it does not count this member.
+   */
   members: number
 }
 

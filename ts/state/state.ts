@@ -28,18 +28,24 @@ import { SPACES, type StateChange, type Watcher, type Watchers } from './watcher
 
 /** The result of `state.set`. */
 export interface Written {
-  /** The version of this write: an opaque string. Compare two versions of one key with `<` or `>` to find the newer one. */
+  /**
+   * The version of this write: an opaque string. Compare two versions of one key with `<` or `>` to find the
+   * newer one.
+   */
   version: string
   /**
-   * Backpressure signal: writes have exceeded `bandwidth.bytesPerSecondMax` for over a second, or the send queue is filling up.
-   * The write is valid, but replicates later.
+   * Backpressure signal: writes have exceeded `bandwidth.bytesPerSecondMax` for over a second, or the send
+   * queue is filling up. The write is valid, but replicates later.
    */
   backlogged: boolean
 }
 
-/** Changes that wait for a slow watcher. If there are more, only the newest of each key is kept. */
+/** Maximum changes queued for a slow watcher. Beyond it, only the newest change of each key is kept. */
 const WATCH_MAX = 1_024
-/** Kind of a packed entry if another one follows; of the last entry of a page if there is a next page. */
+/**
+ * The kind byte of a packed entry that is followed by another. On the last entry of a page, it means that
+ * there is a next page.
+ */
 const MORE = 1
 /** @internal The longest TTL: 1,000 years. */
 export const TTL_MAX_MS = 31_536_000_000_000
@@ -51,7 +57,8 @@ export interface WriteOptions extends FenceOptions {
   /**
    * Removes the value from all members when this member leaves, dies or restarts. Default `false`.
    *
-   * Watchers get an `expire` change, and a `set` change if the member was only partitioned and returns. Cannot be combined with `ttlMs`.
+   * Watchers get an `expire` change, and a `set` change if the member was only partitioned and returns.
+   * Cannot be combined with `ttlMs`.
    */
   ephemeral?: boolean | undefined
 }
@@ -74,18 +81,21 @@ export interface StateHost {
   /** The running member; throws `ERR_HEARSAY_STOPPED`. */
   native(): NativeCluster
   codec: Codec
-  /** Prefix of the keys of a namespace: {@link SPACES}, its name, U+0000. Empty for the state of the application. */
+  /**
+   * Prefix of the keys of a namespace: {@link SPACES}, its name, U+0000. Empty for the state of the
+   * application.
+   */
   space: string
   /** The watchers of all namespaces. */
   watchers: Watchers
-  /** Counts older values that a slow watcher will not get. */
+  /** Counts changes that a slow watcher has skipped. */
   lagged(count: number): void
-  /** Reports an error that no call can throw. */
+  /** Reports an error that has no caller to throw to. */
   failed(error: HearsayError): void
   durability: Durability
   updates: Updates
   telemetry: Telemetry
-  /** The number by which the addon knows a lock of this member; undefined for any other value. */
+  /** The addon's request id of a lock of this member; undefined for any other value. */
   requestOf(lock: unknown): number | undefined
 }
 
@@ -102,7 +112,7 @@ export const hostOf = (state: State): StateHost => hosts.get(state) as StateHost
 export class State<S extends SchemaShape = NoSchema> {
   readonly #host: StateHost
 
-  /** @internal Made by `Cluster.start`. */
+  /** @internal Created by `Cluster.start`. */
   constructor(host: StateHost) {
     this.#host = host
     hosts.set(this, host)
@@ -113,8 +123,9 @@ export class State<S extends SchemaShape = NoSchema> {
    *
    * By default a key has at most 512 bytes and an encoded value at most 1 MiB.
    *
-   * @throws `ERR_HEARSAY_KEY` or `ERR_HEARSAY_VALUE` for an invalid key or an oversized value, `ERR_HEARSAY_CODEC` if the value cannot be
-   * encoded, `ERR_HEARSAY_STORE_FULL`, `ERR_HEARSAY_QUOTA` or `ERR_HEARSAY_STOPPED`. With the `lock` option, also `ERR_HEARSAY_LOCK_LOST`.
+   * @throws `ERR_HEARSAY_KEY` or `ERR_HEARSAY_VALUE` for an invalid key or an oversized value,
+   * `ERR_HEARSAY_CODEC` if the value cannot be encoded, `ERR_HEARSAY_STORE_FULL`, `ERR_HEARSAY_QUOTA` or
+   * `ERR_HEARSAY_STOPPED`. With the `lock` option, also `ERR_HEARSAY_LOCK_LOST`.
    * @example
    * ```ts
    * cluster.state.set('flags/beta', { on: true })
@@ -126,7 +137,7 @@ export class State<S extends SchemaShape = NoSchema> {
     const { ttlMs, ephemeral, lock } = checkWrite(options)
     const fence = this.#fence(lock)
     const encoded = this.#encode(key, value)
-    /** 32 hex digits of the version, and another character if writes are backlogged. */
+    /** The version as 32 hex digits, followed by one more character if writes are backlogged. */
     const written = this.#call((native) => {
       if (fence !== undefined) {
         return (
@@ -144,8 +155,8 @@ export class State<S extends SchemaShape = NoSchema> {
   /**
    * Writes a default value, unless the key has a value on this member, and returns whether it did.
    *
-   * Any `set` or `delete` from another member overrides a default, even an older one. That makes it safe to call before the state has
-   * arrived.
+   * Any `set` or `delete` from another member overrides a default, even an older one. That makes it safe to
+   * call before the state has arrived.
    *
    * @throws The errors of {@link State.set}.
    * @example
@@ -184,7 +195,8 @@ export class State<S extends SchemaShape = NoSchema> {
   }
 
   /**
-   * Returns the milliseconds until a key expires: `Infinity` if it has no TTL or is ephemeral, and `undefined` if it has no value.
+   * Returns the milliseconds until a key expires: `Infinity` if it has no TTL or is ephemeral, and
+   * `undefined` if it has no value.
    *
    * @throws `ERR_HEARSAY_STOPPED`.
    * @example
@@ -210,7 +222,7 @@ export class State<S extends SchemaShape = NoSchema> {
    */
   delete(key: KeyOf<S>, options?: FenceOptions): boolean {
     const full = this.#full(key)
-    // As a callback of `forEach`, this gets an index in the place of the options.
+    // When this method is a `forEach` callback, `options` is an array index.
     const hasOptions = typeof options === 'object' && options !== null
     const fence = hasOptions ? this.#fence(argument(deleteOptions, options, '').lock) : undefined
     if (fence === undefined) return this.#call((native) => native.delete(full))
@@ -218,15 +230,18 @@ export class State<S extends SchemaShape = NoSchema> {
   }
 
   /**
-   * Changes a key atomically, like `INCR` or compare-and-set in Redis, and resolves with the new value once all live members have it.
+   * Changes a key atomically, like `INCR` or compare-and-set in Redis, and resolves with the new value once
+   * all live members have it.
    *
-   * `change` runs at most once, in this process, on a copy of the newest value. It returns the new value, or `undefined` to delete the key.
-   * It must not be async. If it throws, the value stays and the call rejects with that error. Updates of one key are linearizable; `set`
-   * and `delete` of that key are not ordered with them. Updates need a quorum, as locks do.
+   * `change` runs at most once, in this process, on a copy of the newest value. It returns the new value, or
+   * `undefined` to delete the key. It must not be async. If it throws, the value stays and the call rejects
+   * with that error. Updates of one key are linearizable; `set` and `delete` of that key are not ordered with
+   * them. Updates need a quorum, as locks do.
    *
-   * @throws `ERR_HEARSAY_NO_QUORUM`, `ERR_HEARSAY_TIMEOUT`, `ERR_HEARSAY_LOCK_LOST`, `ERR_HEARSAY_STOPPED` or an `AbortError`. If the
-   * error's `mayHaveRun` is false, nothing was changed; if true, the change takes effect once or not at all. Also `ERR_HEARSAY_ARGUMENT`,
-   * `ERR_HEARSAY_BUSY` above 65,536 pending calls, and the errors of `set`.
+   * @throws `ERR_HEARSAY_NO_QUORUM`, `ERR_HEARSAY_TIMEOUT`, `ERR_HEARSAY_LOCK_LOST`, `ERR_HEARSAY_STOPPED` or
+   * an `AbortError`. If the error's `mayHaveRun` is false, nothing was changed; if true, the change takes
+   * effect once or not at all. Also `ERR_HEARSAY_ARGUMENT`, `ERR_HEARSAY_BUSY` above 65,536 pending calls,
+   * and the errors of `set`.
    * @example
    * ```ts
    * const number = await cluster.state.update('orders', (n = 0) => n + 1)
@@ -243,12 +258,12 @@ export class State<S extends SchemaShape = NoSchema> {
     const fence = this.#fence(lock)
     this.#call((native) => native.checkWrite(full, 0))
     const apply = (before: Buffer | undefined): { value: unknown; bytes: Buffer | undefined } => {
-      // Both ways are copied, because the codec `bytes` would share its arrays with the caller.
+      // Copy the input and the output, because the `bytes` codec would share its arrays with the caller.
       const current = before === undefined ? undefined : this.#decode(key, Buffer.from(before))
       const value: unknown = change(current as CurrentValue<S, K>)
       checkNoPromise(value)
       const bytes = value === undefined ? undefined : Buffer.from(this.#encode(key, value))
-      // A value that is too long must fail its own call, not the whole round.
+      // Check the size here, so that an oversized value fails only its own call and not the whole round.
       this.#call((native) => native.checkWrite(full, bytes?.length ?? 0))
       return { value, bytes }
     }
@@ -297,7 +312,10 @@ export class State<S extends SchemaShape = NoSchema> {
     return entries as [KeyUnder<S, P>, ValueOf<S, KeyUnder<S, P>>][]
   }
 
-  /** The number of keys that have a value. A key that has just expired can still count. In a namespace, each read scans all its keys. */
+  /**
+   * The number of keys that have a value. A key that has just expired can still count. In a namespace, each
+   * read scans all its keys.
+   */
   get size(): number {
     if (this.#host.space !== '') return this.keys().length
     return this.#call((native) => native.length())
@@ -306,8 +324,8 @@ export class State<S extends SchemaShape = NoSchema> {
   /**
    * Iterates over future changes of the keys that start with `prefix`.
    *
-   * The changes of one key never go back to an older version. A reader that falls 1,024 changes behind gets only the latest value of each
-   * key, and the `lagged` event counts the skipped ones.
+   * The changes of one key never go back to an older version. A reader that falls 1,024 changes behind gets
+   * only the latest value of each key, and the `lagged` event counts the skipped ones.
    *
    * @throws `ERR_HEARSAY_STOPPED`. The loop throws an `AbortError` when `signal` is aborted.
    * @example
@@ -349,10 +367,12 @@ export class State<S extends SchemaShape = NoSchema> {
   /**
    * Waits for replication: until all live members, or `others` other members, have acknowledged a write.
    *
-   * It waits for `version` or a newer one. The default is the newest version on this member, which may be a delete.
+   * It waits for `version` or a newer one. The default is the newest version on this member, which may be a
+   * delete.
    *
-   * @throws `ERR_HEARSAY_TIMEOUT` after `timeoutMs`, naming the missing members. The write was applied and keeps replicating. Also
-   * `ERR_HEARSAY_KEY` if the key was never written, `ERR_HEARSAY_STOPPED` or an `AbortError`.
+   * @throws `ERR_HEARSAY_TIMEOUT` after `timeoutMs`, naming the missing members. The write was applied and
+   * keeps replicating. Also `ERR_HEARSAY_KEY` if the key was never written, `ERR_HEARSAY_STOPPED` or an
+   * `AbortError`.
    * @example
    * ```ts
    * const { version } = cluster.state.set('config', { retries: 5 })
@@ -372,8 +392,8 @@ export class State<S extends SchemaShape = NoSchema> {
   /**
    * Waits until all writes that this member has made or received are on disk and would survive a power loss.
    *
-   * @throws `ERR_HEARSAY_STORAGE` if the disk fails or the `storage` option is not set, `ERR_HEARSAY_TIMEOUT` after `timeoutMs` (default
-   * 5,000), `ERR_HEARSAY_STOPPED` or an `AbortError`.
+   * @throws `ERR_HEARSAY_STORAGE` if the disk fails or the `storage` option is not set, `ERR_HEARSAY_TIMEOUT`
+   * after `timeoutMs` (default 5,000), `ERR_HEARSAY_STOPPED` or an `AbortError`.
    */
   async flush(options?: WaitOptions): Promise<void> {
     await this.#host.durability.flush(options)
@@ -391,7 +411,8 @@ export class State<S extends SchemaShape = NoSchema> {
       return callAddon(this.#host.native(), call)
     } catch (error) {
       const { space } = this.#host
-      // The addon counts the prefix, which the caller does not see.
+      // The addon's key length includes the namespace prefix, which the caller cannot see, so explain the
+      // difference.
       if (space === '' || codeOf(error) !== 'ERR_HEARSAY_KEY' || / got 0$/.test(messageOf(error))) throw error
       const text = `${messageOf(error)}, ${Buffer.byteLength(space)} of them for the namespace`
       throw new HearsayError('ERR_HEARSAY_KEY', text)
@@ -410,11 +431,14 @@ export class State<S extends SchemaShape = NoSchema> {
     }
   }
 
-  /** Lists keys, and with `values` also their values, in packed pages that {@link readKeys} and {@link readEntries} read. */
+  /**
+   * Scans keys, and their values if `values` is set. Yields packed pages for {@link readKeys} and
+   * {@link readEntries}.
+   */
   *#pages(values: boolean, options: PrefixOptions = {}): Generator<Buffer, void> {
     const { prefix = '', after: start, limit } = argument(prefixOptions, options, '')
     const full = this.#prefix(prefix)
-    // The key is kept as bytes, because keys that other programs write need not be UTF-8.
+    // The cursor is kept as bytes, because keys that other programs write need not be UTF-8.
     let after: Buffer | undefined = start === undefined ? undefined : Buffer.from(this.#host.space + start)
     for (let left = limit ?? Number.POSITIVE_INFINITY; left > 0; ) {
       const page = this.#call((native) => native.scan(full, after, values, left))
@@ -427,7 +451,7 @@ export class State<S extends SchemaShape = NoSchema> {
     }
   }
 
-  /** A key as the addon knows it: with the prefix of its namespace. */
+  /** Validates a key and adds the namespace prefix. */
   #full(key: unknown): string {
     checkKey(key)
     const { space } = this.#host
@@ -437,12 +461,12 @@ export class State<S extends SchemaShape = NoSchema> {
     throw new HearsayError('ERR_HEARSAY_KEY', text)
   }
 
-  /** What keys that begin with `prefix` begin with as the addon knows them. */
+  /** Validates a key prefix, which may be empty, and adds the namespace prefix. */
   #prefix(prefix: string): string {
     return argument(string, prefix, 'prefix') === '' ? this.#host.space : this.#full(prefix)
   }
 
-  /** A key of the addon without the prefix of its namespace. */
+  /** Strips the namespace prefix from a key. */
   #short(full: string): string {
     return full.slice(this.#host.space.length)
   }
@@ -471,7 +495,7 @@ const watchOptions = object({
   timeoutMs: (value) => timeoutMs(value, 'watch.timeoutMs'),
 })
 const ttlMs = integer(1, TTL_MAX_MS)
-/** Only the member can tell its locks from other values, so `State` checks this option. */
+/** Accepts any value. `State` validates this option, because only the member can recognize its own locks. */
 const lock = (value: unknown): unknown => value
 const writeOptions = object({ ttlMs, ephemeral: boolean, lock })
 const deleteOptions = object({ lock })
@@ -485,7 +509,7 @@ const updateOptions = object({
 
 function checkNoPromise(value: unknown): void {
   if (typeof (value as { then?: unknown } | null | undefined)?.then !== 'function') return
-  // The caller gets the error below. Its promise has no other handler.
+  // Avoid an unhandled rejection: the caller gets the error below, and nothing else awaits this promise.
   if (types.isPromise(value)) value.catch(() => {})
   throw new HearsayError(
     'ERR_HEARSAY_ARGUMENT',

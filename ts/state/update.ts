@@ -10,14 +10,17 @@ import type { Outcome, Round, Rounds } from './round.js'
 
 /** Default of `timeoutMs`. */
 const DEFAULT_TIMEOUT_MS = 30_000
-/** Most calls of one member that have not settled. */
+/** Maximum pending calls of one member. */
 const CALLS_MAX = 65_536
-/** Most keys that one member updates concurrently. Calls for other keys are queued. */
+/** Maximum keys that one member updates concurrently. Calls for other keys are queued. */
 const KEYS_MAX = 256
 
 /** Options of `state.update`. */
 export interface UpdateOptions extends WaitOptions, FenceOptions {
-  /** TTL in milliseconds if this call creates the key, 1 to 31,536,000,000,000. For an existing key, see `keepTtl`. */
+  /**
+   * TTL in milliseconds if this call creates the key, 1 to 31,536,000,000,000. For an existing key, see
+   * `keepTtl`.
+   */
   ttlMs?: number | undefined
   /**
    * Whether an existing key keeps its expiry time. Default `true`.
@@ -29,7 +32,10 @@ export interface UpdateOptions extends WaitOptions, FenceOptions {
   timeoutMs?: number | undefined
 }
 
-/** The argument of the function passed to `state.update`: the key's value or `undefined`. Without a schema it is `any`. */
+/**
+ * The argument of the function passed to `state.update`: the key's value or `undefined`. Without a schema it
+ * is `any`.
+ */
 export type CurrentValue<S extends SchemaShape, K extends string> =
   unknown extends ValueOf<S, K> ? NoSchema : ValueOf<S, K> | undefined
 
@@ -53,13 +59,16 @@ interface Call extends Update {
   abort(): void
   resolve(value: unknown): void
   reject(error: unknown): void
-  /** What the caller's function did. It is reported only once the round is confirmed, because it may have seen an unconfirmed value. */
+  /**
+   * What the caller's function did. It is reported only once the round is confirmed, because it may have seen
+   * an unconfirmed value.
+   */
   result?: { value: unknown } | { thrown: unknown }
 }
 
 /** The calls of this member for one key. */
 interface Queue {
-  /** All that have not settled, in the order of their arrival. */
+  /** The pending calls, in order of arrival. */
   calls: Set<Call>
   /** Cancels the wait for the lock of the key. */
   locking?: AbortController | undefined
@@ -68,7 +77,9 @@ interface Queue {
   mayHaveWritten: boolean
 }
 
-/** @internal Queues the calls of `state.update` by key, and runs all that wait for a key in one round (`U2`). */
+/**
+ * @internal Queues the calls of `state.update` by key, and runs all that wait for a key in one round (`U2`).
+ */
 export class Updates {
   readonly #rounds: Rounds
   readonly #queues = new Map<string, Queue>()
@@ -203,7 +214,9 @@ export class Updates {
   }
 }
 
-/** The calls at the front of a queue that have the same fence, because one write stands for all of them. */
+/**
+ * Returns the leading calls of a queue that have the same fence, because a batch is committed as one write.
+ */
 function nextBatch(queue: Queue): Call[] {
   const batch: Call[] = []
   for (const call of queue.calls) {

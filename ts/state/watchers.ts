@@ -1,10 +1,15 @@
 import type { RawChange } from '../addon/reader.js'
 import type { Stream } from '../common/stream.js'
 
-/** What the keys of namespaces begin with. Keys of the application may begin with U+10FFFF, but not with all of this. */
+/**
+ * Prefix of all keys in namespaces. Application keys may start with U+10FFFF, but not with this whole prefix.
+ */
 export const SPACES = '\u{10ffff}\u{10ffff}hearsay/'
 
-/** A change of the local replica, from `state.watch`. `origin` is the name of the member that wrote it, if known. */
+/**
+ * A change of the local replica, from `state.watch`. `origin` is the name of the member that wrote it, if
+ * known.
+ */
 export type StateChange<K extends string = string, V = unknown> =
   | { type: 'set'; key: K; value: V; version: string; origin: string | null }
   | { type: 'delete' | 'expire'; key: K; value: undefined; version: string; origin: string | null }
@@ -13,13 +18,13 @@ export type StateChange<K extends string = string, V = unknown> =
 export type Watcher = Stream<RawChange, StateChange>
 
 /**
- * The watchers of the state and of all namespaces, by the prefixes of their keys. A change costs one look for each length of prefix and not
- * for each watcher, so that a server can have one for each of its clients.
+ * The watchers of the state and of all namespaces, indexed by key prefix. A change costs one lookup per
+ * distinct prefix length, not per watcher, so a server can afford a watcher for each client.
  */
 export class Watchers {
-  /** For each prefix its watchers, each with the number of the last change before it began to watch. */
+  /** The watchers of each prefix, each with the sequence number of the last change before it started. */
   readonly #byPrefix = new Map<string, Map<Watcher, number>>()
-  /** How many of the prefixes have this length. */
+  /** The number of watched prefixes of each length. */
   readonly #lengths = new Map<number, number>()
 
   add(prefix: string, watcher: Watcher, after: number): void {
@@ -32,7 +37,7 @@ export class Watchers {
     watchers.set(watcher, after)
   }
 
-  /** Returns false if the watcher is not there. */
+  /** Removes a watcher, and returns whether it was registered. */
   delete(prefix: string, watcher: Watcher): boolean {
     const watchers = this.#byPrefix.get(prefix)
     if (!watchers?.delete(watcher)) return false
@@ -45,12 +50,12 @@ export class Watchers {
     return true
   }
 
-  /** Gives a change to the watchers of its key. */
+  /** Delivers a change to all watchers whose prefix matches its key. */
   deliver(change: RawChange): void {
     const { key, number } = change
     for (const length of this.#lengths.keys()) {
       const prefix = key.slice(0, length)
-      // Who watches keys of the application hears nothing of namespaces.
+      // Watchers of application keys must not see keys of namespaces.
       if (length > key.length || prefix.startsWith(SPACES) !== key.startsWith(SPACES)) continue
       this.#byPrefix.get(prefix)?.forEach((after, watcher) => {
         if (number > after) watcher.push(change)
@@ -58,7 +63,7 @@ export class Watchers {
     }
   }
 
-  /** Ends all watchers. */
+  /** Finishes all watchers' iterators. */
   end(): void {
     const all = [...this.#byPrefix.values()].flatMap((watchers) => [...watchers.keys()])
     for (const watcher of all) watcher.end()
