@@ -11,7 +11,7 @@ import { logLine } from './members.js'
 import { paint } from './text.js'
 import { httpAddress, ignoredVariables, tokenIn } from './variables.js'
 
-/** A logger that prints the lines from `--log-level` on. */
+/** A logger that prints lines at or above `--log-level`. */
 function logger(args: Args, colour: boolean, output: Context['output']): Logger {
   const name = args.text('log-level') ?? 'info'
   const least = LEVELS.indexOf(name)
@@ -20,7 +20,7 @@ function logger(args: Args, colour: boolean, output: Context['output']): Logger 
     const { cluster, self, err, ...others } = args as Record<string, unknown>
     const fields = withMessages(err === undefined ? others : { ...others, error: err })
     const line = { at: Date.now(), level, message, fields }
-    // Programs that collect the lines of several agents tell them apart by these. Of the agent itself a few lines have neither.
+    // These fields let log collectors tell agents apart. A few of the agent's own lines have neither.
     const by = self === undefined ? {} : { cluster, self }
     output({ ...line, fields: { ...by, ...fields } }, logLine(line, colour))
   }
@@ -36,7 +36,7 @@ function optionsOf(args: Args, keys: string[] | undefined): ClusterOptions {
     advertise: args.text('advertise'),
     seeds: args.texts('join'),
     tags: Object.fromEntries(args.pairs('tag')),
-    // Not named without the option: health would ask for the variable that holds them.
+    // Omit `keys` instead of passing undefined, which health would report as an unset variable.
     ...(keys === undefined ? {} : { keys }),
     profile: args.text('profile') as ClusterOptions['profile'],
     ...(args.flag('manual-bootstrap') ? { locks: { bootstrap: 'manual' } } : {}),
@@ -45,16 +45,18 @@ function optionsOf(args: Args, keys: string[] | undefined): ClusterOptions {
 }
 
 /**
- * The member of an agent, which leaves at the first SIGINT or SIGTERM, and stops at once at the second, also if they come while it starts.
- * SIGHUP asks services to read their files again, and also tells that the terminal was closed: then an agent that prints there leaves, unless
- * it has a file to read.
+ * Handles an agent's signals, including those that arrive during its start. The first SIGINT or SIGTERM
+ * leaves gracefully, and the second stops immediately.
+ *
+ * SIGHUP reloads the keys file. Without one, it means that the terminal was closed, so an agent that prints
+ * to a terminal leaves.
  */
 class Leaving {
   readonly #log: Logger
   #cluster: Cluster | undefined
   #signals = 0
   #keys: KeysFollower | undefined
-  /** Whether a SIGHUP came while the member started. */
+  /** Whether a SIGHUP arrived during the start. */
   #isReloadDue = false
 
   constructor(log: Logger, keysFile: string | undefined) {
@@ -75,12 +77,12 @@ class Leaving {
     this.#act()
   }
 
-  /** Whether a signal has come. */
+  /** Whether a termination signal has arrived. */
   get began(): boolean {
     return this.#signals > 0
   }
 
-  /** The member has started. */
+  /** Called when the member has started. Acts on the signals that arrived before. */
   take(cluster: Cluster, keys: KeysFollower | undefined): void {
     this.#cluster = cluster
     this.#keys = keys
@@ -94,13 +96,13 @@ class Leaving {
   }
 }
 
-/** Resolves when the member has ended. */
+/** Resolves when the member has left, and rejects if it has failed. */
 async function untilEnded(cluster: Cluster, leaving: Leaving, log: Logger): Promise<void> {
   let failure: Error | undefined
   for await (const event of cluster.events()) {
     if (event.type === 'nameConflict')
       throw new Error(`another live member already has the name ${event.member.name}`)
-    // Only this error ends the member. After others, such as those of the storage, it goes on.
+    // Only an internal error stops the member. It survives others, such as storage errors.
     if (event.type !== 'error' || !(event.error instanceof HearsayError)) continue
     if (event.error.code === 'ERR_HEARSAY_INTERNAL') failure = event.error
   }
@@ -108,7 +110,7 @@ async function untilEnded(cluster: Cluster, leaving: Leaving, log: Logger): Prom
   if (!leaving.began) log.info?.({}, 'left the cluster on an HTTP request')
 }
 
-/** Throws the error of `listen` again. If the port is taken, its message says how to choose another one. */
+/** Rethrows an error of `listen`. If the port is taken, adds how to choose another. */
 function explain(error: unknown): never {
   const taken = error instanceof HearsayError && /EADDRINUSE/.test(error.message)
   if (!taken) throw error
@@ -153,13 +155,13 @@ const agent: Command = {
     const url = httpAddress(args)
     const http = addressOf(url.replace(/^http:\/\//, '').replace(/\/$/, ''), 'http')
     const [token, readToken] = [tokenIn('HEARSAY_TOKEN'), tokenIn('HEARSAY_READ_TOKEN')]
-    // Not named if both are unset: health would report a variable that is missing by mistake.
+    // Omit both if they are unset, because health would report an undefined token as a mistake.
     const tokens = (token ?? readToken) === undefined ? undefined : { token, readToken }
     if (token !== undefined && token === readToken)
       throw new UsageError('HEARSAY_READ_TOKEN must differ from HEARSAY_TOKEN')
     if (tokens === undefined && !isLoopbackHost(http.host))
       throw new UsageError(`other machines can reach ${http.host}: set HEARSAY_TOKEN to protect the HTTP API`)
-    // The first line of the output is to be the address of the page, so the log of the start is held back until then.
+    // The page's URL must be the first line of output, so buffer the startup log until then.
     const held: Parameters<typeof output>[] = []
     let isStarting = true
     const log = logger(args, colour, (...line) => {

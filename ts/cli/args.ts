@@ -1,16 +1,19 @@
 import { distance, nearest } from '../common/check.js'
 
-/** The command line is wrong. The exit code is 2, and the output names the help. */
+/** The command line is invalid. The exit code is 2, and the output points to the help. */
 export class UsageError extends Error {}
 
-/** Ends an error message with `; did you mean 'members'?` if `name` may be a typo of a known name; otherwise with nothing. */
+/**
+ * Returns a hint such as `; did you mean 'members'?` if `name` looks like a typo of a known name, and
+ * otherwise an empty string.
+ */
 export function didYouMean(name: string, known: readonly string[], before = ''): string {
   const near = nearest(name, known)
   const typo = near !== '' && (distance(name, near) <= Math.max(1, near.length / 3) || near.startsWith(name))
   return typo ? `; did you mean '${before}${near}'?` : ''
 }
 
-/** The command has run, but the result is no success, such as an unhealthy member. The exit code is 1. */
+/** The command ran but did not succeed, for example because the member is unhealthy. The exit code is 1. */
 export class Failed extends Error {}
 
 /** The parsed command-line options, by name. */
@@ -76,16 +79,19 @@ export function addressOf(text: string, option: string): Address {
   throw new UsageError(`--${option} must be HOST:PORT, got '${text}'`)
 }
 
-/** Milliseconds of the units in which times are given. */
+/** The duration units, in milliseconds. */
 const UNITS: Readonly<Record<string, number>> = { ms: 1, s: 1e3, m: 6e4, h: 3.6e6, d: 8.64e7 }
 
-/** A time in its longest unit that needs no fraction, such as `10m`. */
+/** Formats a duration in the largest unit that needs no fraction, such as `10m`. */
 function timeText(ms: number): string {
   const [unit, size] = Object.entries(UNITS).findLast(([, size]) => ms > 0 && ms % size === 0) ?? ['ms', 1]
   return `${ms / size}${unit}`
 }
 
-/** The milliseconds of a time such as `500ms`, `30s`, `5m`, `12h` or `7d`, in `min..max`. A number without a unit means seconds. */
+/**
+ * Parses a duration such as `500ms`, `30s`, `5m`, `12h` or `7d` to milliseconds in `min..max`. A number
+ * without a unit means seconds.
+ */
 export function durationOf(text: string, option: string, min: number, max: number): number {
   const [, number, unit = 's'] = /^(\d+(?:\.\d+)?)(ms|s|m|h|d)?$/.exec(text) ?? []
   if (number === undefined)

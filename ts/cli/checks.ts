@@ -11,7 +11,7 @@ import type { Metrics } from '../operation/metrics/metrics.js'
 import { type Address, hostPort } from './args.js'
 import type { Client } from './client.js'
 
-/** What one check of `doctor` found. */
+/** The result of one check of `doctor`. */
 export interface Finding {
   readonly state: 'ok' | 'warn' | 'fail'
   readonly found: string
@@ -23,9 +23,9 @@ export const ok = (found: string): Finding => ({ state: 'ok', found })
 const warn = (found: string, advice: string): Finding => ({ state: 'warn', found, advice })
 export const fail = (found: string, advice: string): Finding => ({ state: 'fail', found, advice })
 
-/** Longest datagram by default with the headers of IPv6 and UDP, in bytes. Every IPv6 path carries this size. */
+/** The default maximum datagram plus IPv6 and UDP headers, in bytes. Every IPv6 path carries this size. */
 const DATAGRAM_BYTES = 1_232 + 48
-/** Size of the receive buffer that a member asks the system for. */
+/** Size of the receive buffer that a member requests from the system. */
 const BUFFER_BYTES = 4 << 20
 /** How long a seed has to accept a connection. */
 const CONNECT_TIMEOUT_MS = 2_000
@@ -34,7 +34,7 @@ const codeOf = (error: unknown): string => (error as { code?: string }).code ?? 
 
 type RunningMember = Pick<Member, 'name' | 'address'> & { readonly metrics: Metrics }
 
-/** What the running member at `--http` says of itself; undefined if none answers. */
+/** Fetches the info of the running member at `--http`; undefined if none answers. */
 async function memberAt(client: Client): Promise<RunningMember | undefined> {
   try {
     return await client.request<RunningMember>('v1/info', { signal: AbortSignal.timeout(2_000) })
@@ -43,7 +43,7 @@ async function memberAt(client: Client): Promise<RunningMember | undefined> {
   }
 }
 
-/** Checks that a member can bind UDP and TCP at this address, or that the running member has it. */
+/** Checks that UDP and TCP can be bound at this address, or that the running member has bound them. */
 async function checkPort({ host, port }: Address, client: Client): Promise<Finding> {
   const family = host.includes(':') ? 'udp6' : 'udp4'
   const udp = createSocket(family)
@@ -71,7 +71,10 @@ async function checkPort({ host, port }: Address, client: Client): Promise<Findi
   }
 }
 
-/** The address from which this machine reaches another one. Connecting a UDP socket finds it and sends nothing. */
+/**
+ * The local address that this machine uses to reach a host. Connecting a UDP socket reveals it without
+ * sending anything.
+ */
 async function outward({ host, port }: Address, family: number): Promise<string> {
   const udp = createSocket(family === 6 ? 'udp6' : 'udp4')
   try {
@@ -83,7 +86,7 @@ async function outward({ host, port }: Address, family: number): Promise<string>
   }
 }
 
-/** Checks by which address others could reach a member that binds this one. */
+/** Checks which addresses other machines could use to reach a member with this `bind`. */
 async function checkAddress(bind: Address): Promise<Finding> {
   const reachable = Object.entries(networkInterfaces()).flatMap(([name, addresses]) =>
     (addresses ?? [])
@@ -106,7 +109,8 @@ async function checkAddress(bind: Address): Promise<Finding> {
 }
 
 /**
- * Warns if the host name resolves to loopback here, as on Debian and Ubuntu: in a list of seeds it would mean another machine elsewhere.
+ * Warns if the host name resolves to loopback, as on Debian and Ubuntu. As a seed, it would then resolve
+ * differently on other machines.
  */
 async function checkHostName(): Promise<Finding> {
   try {
@@ -143,7 +147,7 @@ async function checkSeed(seed: Address): Promise<Finding> {
   }
 }
 
-/** Checks that the network interfaces carry datagrams of full length in one packet. */
+/** Checks that the network interfaces carry a full-size datagram without fragmentation. */
 function checkMtu(bind: Address): Finding {
   if (isLoopbackHost(bind.host)) return ok('loopback has no relevant MTU limit')
   const sizes = Object.entries(networkInterfaces())
@@ -160,7 +164,7 @@ function checkMtu(bind: Address): Finding {
   return warn(found, advice)
 }
 
-/** Checks that the system grants the receive buffer that a member asks for. */
+/** Checks that the system grants the receive buffer that a member requests. */
 async function checkBuffers(): Promise<Finding> {
   const udp = createSocket('udp4')
   try {
@@ -168,7 +172,7 @@ async function checkBuffers(): Promise<Finding> {
     try {
       udp.setRecvBufferSize(BUFFER_BYTES)
     } catch {
-      // Some systems refuse a size that is too large. The size that they grant is read below.
+      // Some systems reject an excessive size. The granted size is read below.
     }
     // Linux doubles the size for its own bookkeeping, and reports that.
     const granted = udp.getRecvBufferSize() / (process.platform === 'linux' ? 2 : 1)
@@ -184,7 +188,7 @@ async function checkBuffers(): Promise<Finding> {
   }
 }
 
-/** Files that exist if a time service keeps the clock of the machine right. */
+/** Files that indicate a running time synchronization service. */
 const CLOCK_SIGNS = [
   '/run/systemd/timesync/synchronized',
   '/run/chrony',
@@ -193,7 +197,7 @@ const CLOCK_SIGNS = [
   '/run/openntpd.pid',
 ]
 
-/** Checks the wall clock against those of other members if one runs here; otherwise looks for a time service. */
+/** Checks the clock offset of the running member if it has peers, and otherwise looks for a time service. */
 async function checkClock(client: Client): Promise<Finding> {
   const advice = 'run chrony, systemd-timesyncd or ntpd: last-writer-wins depends on synchronized clocks'
   const running = await memberAt(client)
@@ -212,7 +216,7 @@ async function checkClock(client: Client): Promise<Finding> {
 /** A check with its name. */
 export type Check = readonly [name: string, run: () => Finding | Promise<Finding>]
 
-/** The checks for a member that is to be bound to this address and to join by these seeds. */
+/** The checks for a member with this bind address and these seeds. */
 export const checksOf = (bind: Address, seeds: readonly Address[], client: Client): Check[] => [
   ['port', () => checkPort(bind, client)],
   ['address', () => checkAddress(bind)],

@@ -15,7 +15,7 @@ export interface RequestOptions {
   readonly signal?: AbortSignal
 }
 
-/** The error with which a member answered a request. */
+/** An error response from a member. */
 export class ErrorAnswer extends Error {
   readonly status: number
   readonly code: string
@@ -27,14 +27,14 @@ export class ErrorAnswer extends Error {
   }
 }
 
-/** How often the process of a member that lets a request wait is asked whether it works, and how often in vain. */
+/** While a request is pending: how often the member is probed, and how many probes may go unanswered. */
 const ALIVE = { everyMs: 2_000, times: 5 } as const
-/** The same for a stream, on which a member says at least every 15 s that it is there. */
+/** The same limits for a stream, on which the member sends a keep-alive every 15 s. */
 const STREAM = { everyMs: 15_000, times: 3 } as const
 
 /**
- * Aborts `silent` after `times` ticks without a call of `heard`. Ticks are counted, not time: a process that has itself stood still, as after
- * Ctrl-Z, comes to its timers before it reads what has arrived meanwhile.
+ * Aborts `silent` after `times` ticks without a call of `heard`. It counts ticks, not time, because after a
+ * pause such as Ctrl-Z this process runs its timers before it reads what has arrived.
  */
 function watchSilence(
   { everyMs, times }: { readonly everyMs: number; readonly times: number },
@@ -53,17 +53,20 @@ function watchSilence(
   return { heard, end: () => clearInterval(timer) }
 }
 
-/** Talks to a running member over HTTP. */
+/** The HTTP client for a running member. */
 export class Client {
   readonly #base: URL
   readonly #token: string | undefined
   readonly #signal: () => AbortSignal
 
-  /** `address` is the value of `--http`: HOST:PORT or a URL. `signal` aborts all requests that have none of their own. */
+  /**
+   * `address` is the value of `--http`: HOST:PORT or a URL. `signal` aborts all requests that have none of
+   * their own.
+   */
   constructor(address: string, token: string | undefined, signal: () => AbortSignal) {
     this.#signal = signal
     const text = /^https?:\/\//.test(address) ? address : `http://${address}`
-    // A number alone would be an IPv4 address: 7947 is 0.0.31.11.
+    // Reject a bare number, which would parse as an IPv4 address: 7947 is 0.0.31.11.
     const isNumber = /^\d+$/.test(address)
     if (isNumber || !URL.canParse(text)) {
       const hint = isNumber ? `: the host is missing, as in '127.0.0.1:${address}'` : ''
@@ -85,8 +88,9 @@ export class Client {
   }
 
   /**
-   * Resolves when an answer begins. That may take as long as it needs while the process answers other requests. `silent` is aborted if it
-   * does not, as the system accepts connections also for a process that is stopped or blocked.
+   * Resolves when the response headers arrive. There is no timeout while the member answers health probes. If
+   * it does not, `silent` is aborted, because the system accepts connections even for a stopped or blocked
+   * process.
    */
   async #fetch(
     path: string,
@@ -94,7 +98,7 @@ export class Client {
     silent: AbortController,
     headers: Record<string, string> = {},
   ): Promise<Response> {
-    // The error of `fetch` for such a header would show the token.
+    // Validate the token here, because the error of `fetch` for an invalid header would print it.
     if (/[^\x20-\x7e]/.test(this.#token ?? ''))
       throw new UsageError('HEARSAY_TOKEN and HEARSAY_READ_TOKEN must be one line of ASCII')
     const url = new URL(path, this.#base)
@@ -133,7 +137,7 @@ export class Client {
     try {
       error = (JSON.parse(text) as { error?: { code?: string; message?: string } }).error
     } catch {
-      // The answer is not that of a member: a proxy or another server listens there.
+      // The response is not from a member, but from a proxy or another server.
     }
     const message =
       error?.message ?? `${this.#base.href} answered ${response.status}; is it a hearsay member?`
@@ -147,16 +151,17 @@ export class Client {
   }
 
   /**
-   * Resolves with the JSON of the response. Rejects with an {@link ErrorAnswer}, or with an error that explains why there was no response.
+   * Resolves with the JSON of the response. Rejects with an {@link ErrorAnswer}, or with an error that
+   * explains why there was no response.
    */
   async request<T>(path: string, options: RequestOptions = {}): Promise<T> {
-    // After a blocked event loop, a member closes an idle connection even if the next request has arrived on it. Streams must not send
-    // this header, because `fetch` then takes a broken connection for their end.
+    // After a blocked event loop, a member closes an idle connection even if the next request has arrived on
+    // it. Streams must not send this header, because `fetch` then takes a broken connection for their end.
     const response = await this.#fetch(path, options, new AbortController(), { connection: 'close' })
     return (await response.json()) as T
   }
 
-  /** Gives the server-sent events of an answer as they arrive. Ends when the member leaves. */
+  /** Yields the server-sent events of a response as they arrive. Finishes when the member leaves. */
   stream(path: string, options: RequestOptions = {}): AsyncGenerator<StreamedEvent, void, undefined> {
     return eventsIn(this.download(path, options))
   }
@@ -183,7 +188,7 @@ export class Client {
   }
 }
 
-/** The events in the text of an answer. */
+/** Parses server-sent events from a response body. */
 async function* eventsIn(body: AsyncIterable<Uint8Array>): AsyncGenerator<StreamedEvent, void, undefined> {
   const decoder = new TextDecoder()
   let text = ''
@@ -200,7 +205,8 @@ async function* eventsIn(body: AsyncIterable<Uint8Array>): AsyncGenerator<Stream
 }
 
 /**
- * A path whose last part is any text of the user, such as a key. `.` and `..` go into the query, because URLs drop such parts of a path.
+ * Builds a path whose last segment is arbitrary text, such as a key. `.` and `..` go into the query instead,
+ * because URLs drop such segments.
  */
 export function pathTo(prefix: string, text: string): string {
   const encoded = encodeURIComponent(text)

@@ -3,11 +3,11 @@ import { messageOf } from '../common/errors.js'
 import { Args, didYouMean, UsageError } from './args.js'
 import type { Client } from './client.js'
 
-/** An option of a command: how it is written, and what it does. */
+/** The syntax and help of one command-line option. */
 export interface OptionSpec {
   readonly multiple?: boolean
   readonly short?: string
-  /** Word for the value in the help, such as `FILE`. An option without it takes none. */
+  /** The value's placeholder in the help, such as `FILE`. Without it, the option is a flag. */
   readonly value?: string
   readonly help: string
 }
@@ -15,13 +15,13 @@ export interface OptionSpec {
 /** What a command gets when it runs. */
 export interface Context {
   readonly args: Args
-  /** Arguments of the command, without its name and its options. */
+  /** The positional arguments after the command's name. */
   readonly words: readonly string[]
-  /** Whether the output is to be JSON. */
+  /** Whether `--json` is set. */
   readonly json: boolean
   /** Whether the output may have colours. */
   readonly colour: boolean
-  /** Talks to a running member over HTTP. */
+  /** The HTTP client for the running member. */
   readonly client: Client
   /** Writes to stdout. */
   print(text: string): void
@@ -41,10 +41,10 @@ export interface Command {
   readonly usage?: string
   /** What the command does, for the list of all commands. */
   readonly summary: string
-  /** Text that only the help of this command has. */
+  /** Further text for this command's own help. */
   readonly details?: string
   readonly options?: Readonly<Record<string, OptionSpec>>
-  /** The command talks to no running member, so it takes no `--http`. */
+  /** Set if the command needs no running member, and so takes no `--http`. */
   readonly local?: true
   /** How many arguments the command takes; default none. */
   readonly arguments?: readonly [min: number, max: number]
@@ -58,7 +58,7 @@ export const COMMON: Readonly<Record<string, OptionSpec>> = {
   help: { short: 'h', help: 'show this help' },
 }
 
-/** Reads the arguments of a command. Throws a `UsageError`. */
+/** Parses a command's arguments. Throws a `UsageError`. */
 export function parse(command: Command, argv: readonly string[]): { given: Args; words: string[] } {
   const { name: commandName, usage = '', arguments: [min, max] = [0, 0] } = command
   const specs = { ...COMMON, ...command.options }

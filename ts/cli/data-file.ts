@@ -51,7 +51,10 @@ export type Sink = (data: string | Uint8Array) => Promise<void>
 /** Writes to stdout with backpressure. Errors are handled by the stream's listener. */
 export const stdout: Sink = (data) => new Promise((resolve) => process.stdout.write(data, () => resolve()))
 
-/** Lets `work` write a file with mode 600. The file appears, or replaces an old one, only if `work` succeeds and all is on disk. */
+/**
+ * Lets `work` write a file with mode 600. The file appears, or replaces an old one, only if `work` succeeds
+ * and all is on disk.
+ */
 export async function withSink<T>(path: string, work: (sink: Sink) => Promise<T>): Promise<T> {
   if (path === '-') return await work(stdout)
   const existing = await stat(path).catch(() => undefined)

@@ -6,18 +6,24 @@ import { readExactText } from './text-file.js'
 /** Prints a warning to stderr. */
 export const warn = (text: string): void => void process.stderr.write(`hearsay: warning: ${text}\n`)
 
-/** Whether a text that is not JSON was meant to be. Shells take the quotes out of `{"on":true}`, and damaged files have wrong commas. */
+/**
+ * Whether text that does not parse was probably meant as JSON. Shells strip the quotes from `{"on":true}`,
+ * and damaged files have stray commas.
+ */
 export const isBrokenJson = (text: string): boolean => /^\s*(?:\{.*\}|\[.*\]|[{[]\s*["{[].*)\s*$/s.test(text)
 
 const isJson = (text: string): boolean => attempt(() => JSON.parse(text)) !== undefined
 
-/** Whether a text is JSON in single quotes. cmd.exe passes those on, and the program's argument parser removes the double quotes. */
+/**
+ * Whether text is JSON in single quotes. cmd.exe keeps those, while the program's argument parser removes the
+ * double quotes.
+ */
 function isQuotedJson(text: string): boolean {
   const [, inner] = /^\s*'(.*)'\s*$/s.exec(text) ?? []
   return inner !== undefined && (isBrokenJson(inner) || isJson(inner))
 }
 
-/** Whether a text that is not JSON contains some behind a comment or a title, or in a Markdown fence. */
+/** Whether text that does not parse contains JSON after a comment or title, or in a Markdown fence. */
 function wrapsJson(text: string): boolean {
   const lines = text.split(/\r\n?|\n/).filter((line) => !/^\s*(?:\/\/|#|```|~~~)/.test(line))
   if (isJson(lines.join('\n'))) return true
@@ -25,11 +31,11 @@ function wrapsJson(text: string): boolean {
   if (first < 0) return false
   const rest = lines.slice(first).join('\n')
   const end = Math.max(rest.lastIndexOf('}'), rest.lastIndexOf(']')) + 1
-  // Words behind the bracket make it prose, such as `[ ] to do` or `[1] a footnote`.
+  // Words after the bracket indicate prose, such as `[ ] to do` or `[1] a footnote`.
   return !/^ *\w/.test(rest.slice(end)) && isJson(rest.slice(rest.search(/[{[]/), end))
 }
 
-/** The text on stdin, without the end of its last line. Bytes that are no text would be stored as other ones, so they are rejected. */
+/** Reads stdin without its final newline. Rejects invalid text, which would be corrupted when stored. */
 export function readInput(): string {
   const text = readExactText(0)
   if (text === undefined)
@@ -39,7 +45,7 @@ export function readInput(): string {
   return text.replace(/\r?\n$/, '')
 }
 
-/** Warns if a value that is taken as text was probably meant otherwise. */
+/** Warns if a value that is stored as text was probably meant as something else. */
 export function checkText(text: string, isStdin: boolean): void {
   const silence = 'Pass --string if that is intended.'
   if (isStdin && text.trim() === '')

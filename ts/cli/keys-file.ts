@@ -16,7 +16,7 @@ import { attempt, HearsayError, messageOf } from '../common/errors.js'
 import { keys as checkKeys } from '../options/check.js'
 import { readText } from './text-file.js'
 
-/** Reads the keys in a file: one in base64 on each line, of which the first encrypts. A # begins a comment. */
+/** Reads a keys file: one base64 key per line, of which the first encrypts. `#` starts a comment. */
 export function readKeys(path: string): string[] {
   let text: string
   try {
@@ -47,12 +47,16 @@ export function isOpen(path: string): boolean {
   return process.platform !== 'win32' && (statSync(path).mode & 0o077) !== 0
 }
 
-/** Errors with which a file cannot be replaced, though it may be written: it is mounted by itself, or its folder or owner is not ours. */
+/**
+ * Errors that prevent replacing a file that may still be writable: it is a mount point, or another user owns
+ * it or its directory.
+ */
 const IN_PLACE = ['EBUSY', 'EACCES', 'EPERM', 'EROFS']
 
 /**
- * Writes these keys to the file, which keeps its place behind a link, its owner and its mode. After a crash it has either the old or the new
- * ones, unless it can only be written in place. `check` is called directly before the file changes, and throws to prevent that.
+ * Writes the keys file, preserving symbolic links, its owner and its mode. The write is atomic, unless the
+ * file can only be written in place. `check` runs just before the file changes, and can throw to prevent
+ * that.
  */
 export function writeKeys(path: string, keys: readonly Uint8Array[], check: () => void = () => {}): void {
   const text = keys.map((key) => `${Buffer.from(key).toString('base64')}\n`).join('')
@@ -67,7 +71,7 @@ export function writeKeys(path: string, keys: readonly Uint8Array[], check: () =
     check()
     renameSync(temporary, file)
   } catch (error) {
-    // It has the keys as well.
+    // The temporary file contains the keys too, so remove it.
     attempt(() => rmSync(temporary, { force: true }))
     if (!IN_PLACE.includes((error as NodeJS.ErrnoException).code ?? '')) throw error
     check()

@@ -19,15 +19,16 @@ const bytesOf = (keys: readonly (string | Uint8Array)[]): Buffer[] =>
   keys.map((key) => (typeof key === 'string' ? Buffer.from(key, 'base64') : Buffer.from(key)))
 
 /**
- * Keeps an agent's keys file and its keyring equal. Any member can change the keyring, including one with a leaked key, so an operator's
- * edit of the file takes precedence: it is never overwritten before it was loaded.
+ * Keeps an agent's keys file and its keyring equal. Any member can change the keyring, including one with a
+ * leaked key, so an operator's edit of the file takes precedence: it is never overwritten before it was
+ * loaded.
  */
 export class KeysFollower {
   readonly #cluster: Cluster
   readonly #keyring: Keyring
   readonly #path: string
   readonly #log: Logger
-  /** The keys that the file had when it last agreed with the keyring. */
+  /** The file's keys when it last matched the keyring. */
   #known: Buffer[]
   #retry: NodeJS.Timeout | undefined
 
@@ -40,7 +41,7 @@ export class KeysFollower {
     this.#known = bytesOf(first)
     if (isOpen(path)) log.warn?.({ file: path }, 'other users can read the keys file: run chmod 600')
     this.#keyring.onChange = () => this.#save()
-    // A member takes part in key rotation while it still joins.
+    // A key rotation may have changed the keyring while the member was joining.
     if (!isDeepStrictEqual(this.#known, bytesOf(this.#keyring.keys))) this.#save()
   }
 
@@ -68,12 +69,16 @@ export class KeysFollower {
     if (!isBlank && !this.#fileHas(this.#known)) throw new Error(EDITED)
   }
 
-  /** Writes the keyring to the file. While that fails, `hearsay keys` reports that this member would restart with other keys. */
+  /**
+   * Writes the keyring to the file. While that fails, `hearsay keys` reports that this member would restart
+   * with other keys.
+   */
   #save(): void {
     clearTimeout(this.#retry)
     const [file, keys] = [this.#path, bytesOf(this.#keyring.keys)]
     try {
-      // The file may have them already: after a reload, if agents share it, or if it is mounted read-only and was updated outside.
+      // The file may already have these keys: after a reload, if agents share it, or if it is mounted
+      // read-only and was updated externally.
       if (!this.#fileHas(keys)) writeKeys(file, keys, () => this.#checkUnedited())
       this.#known = keys
       this.#keyring.unsaved = undefined

@@ -9,21 +9,21 @@ import { readText } from './text-file.js'
 
 const KEY = /^[A-Za-z0-9+/_-]{43}=?$/
 
-/** The key in an argument. `-` reads it from stdin, so that other users of the machine cannot see it in the list of processes. */
+/** Parses a key argument. `-` reads it from stdin, which hides it from the process list. */
 function keyOf(text: string): Buffer {
   const read = (text === '-' ? readText(0) : text).trim()
   if (!KEY.test(read)) throw new UsageError('a key is 32 bytes in base64, as hearsay keygen prints them')
   return Buffer.from(read, 'base64')
 }
 
-/** The id of the key in an argument, which is an id or a key. */
+/** Parses an argument that is a key id or a key, and returns the id. */
 function idOf(text: string): string {
   if (/^[0-9a-f]{16}$/i.test(text)) return text.toLowerCase()
   if (text === '-' || KEY.test(text)) return keyId(keyOf(text))
   throw new UsageError(`an id has 16 hex digits, as hearsay keys list prints them, got '${text}'`)
 }
 
-/** Makes a change on all members, and prints which of them have made it. `done` is printed if all have. */
+/** Applies a key change on all members, and prints the result. `done` is printed if all have applied it. */
 async function changeKeys(context: Context, body: object, done: string): Promise<void> {
   const { client } = context
   const round = await client.request<KeyRound>('v1/keys', { method: 'POST', body })
@@ -70,7 +70,7 @@ const install: Command = {
   },
 }
 
-/** The second and the third round of a change of keys. */
+/** Builds the command for the second or third round of a key rotation. */
 const round = (change: 'use' | 'remove', summary: string, done: string): Command => ({
   name: `keys ${change}`,
   usage: 'ID',

@@ -1,4 +1,4 @@
-// What the commands for the shared state have in common: the namespace option, and paging.
+// Helpers of the `kv` commands: the namespace option, and paging.
 import { plainJson } from '../common/plain.js'
 import { type Args, Failed, UsageError } from './args.js'
 import type { Context } from './command.js'
@@ -24,13 +24,13 @@ export interface Entry {
   readonly base64?: string
   readonly ttlMs?: number
   readonly ephemeral?: true
-  /** JSON has changed the value of a custom codec. */
+  /** Set if JSON could not represent a custom codec's value exactly. */
   readonly inexact?: true
   /** Why the value cannot be decoded. */
   readonly error?: { readonly message: string }
 }
 
-/** The value in an answer as JSON; bytes as base64. */
+/** Formats a value as JSON, or as base64 if it is binary. */
 export const valueText = ({ value, base64 }: Pick<Entry, 'value' | 'base64'>): string =>
   base64 === undefined ? plainJson(value) : base64
 
@@ -40,7 +40,10 @@ interface Page {
   readonly more: boolean
 }
 
-/** The keys that begin with a prefix, one page at a time. Without `hasValues`, the entries have only their keys. */
+/**
+ * The keys that begin with a prefix, one page at a time. Without `hasValues`, the entries have only their
+ * keys.
+ */
 export async function* pages(
   { client, args }: Context,
   prefix: string,

@@ -15,11 +15,11 @@ import { startCommand } from './start-command.js'
 import { paint, table } from './text.js'
 import { ignoredVariables } from './variables.js'
 
-/** When the lock is lost, the command gets SIGTERM, and after this time SIGKILL. */
+/** When the lock is lost, the command gets SIGTERM, followed by SIGKILL after this delay. */
 const KILL_DELAY_MS = 5_000
-/** Longest time to wait for the lock, in seconds. */
+/** Maximum wait for the lock, in seconds. */
 const WAIT_MAX_S = 2_147_483
-/** Shortest and longest time to join the cluster, in seconds; in between, `--wait` counts. */
+/** The timeout for joining the cluster is `--wait`, clamped to this range of seconds. */
 const JOIN_TIMEOUT_S = [5, 30] as const
 /** How many members known to the agent are used as seeds. */
 const SEEDS_MAX = 8
@@ -28,8 +28,8 @@ const SEEDS_MAX = 8
 const POLL_TIMEOUT_S = 10
 
 /**
- * Waits until the agent can be granted locks itself, for `wait` seconds at most and for one question at least. If it waits for its seeds or is
- * cut off, others may hold the lock where it does not see them.
+ * Waits up to `wait` seconds, and at least one request, until the agent itself can acquire locks. While it
+ * waits for its seeds or is partitioned, a member that it cannot see may hold the lock.
  */
 async function untilAgentLocks({ client, signal, words: [key = ''] }: Context, wait: number): Promise<void> {
   const end = Date.now() + wait * 1_000
@@ -41,7 +41,7 @@ async function untilAgentLocks({ client, signal, words: [key = ''] }: Context, w
       })
       return
     } catch (error) {
-      // Members of older releases do not know the question.
+      // Older releases do not have this route.
       if (error instanceof ErrorAnswer && error.status === 404) return
       const isShort = error instanceof ErrorAnswer && error.code === 'ERR_HEARSAY_NO_QUORUM'
       if (!isShort || signal.aborted || Date.now() >= end) throw error
@@ -51,7 +51,10 @@ async function untilAgentLocks({ client, signal, words: [key = ''] }: Context, w
   }
 }
 
-/** The seeds given by `--join`, or else members that the agent at `--http` knows, once it can be granted locks. */
+/**
+ * The seeds given by `--join`, or else members that the agent at `--http` knows, once it can be granted
+ * locks.
+ */
 async function seedsOf(context: Context, wait: number): Promise<string[]> {
   const { args, client } = context
   const seeds = args.texts('join').map((seed) => seed.trim())
@@ -61,16 +64,22 @@ async function seedsOf(context: Context, wait: number): Promise<string[]> {
   return members.slice(0, SEEDS_MAX).map(({ address }) => address)
 }
 
-/** Where a member listens that joins by these seeds: on loopback alone if they are there, and with IPv6 if one of them needs it. */
+/**
+ * Chooses a bind address for these seeds: loopback if all are on loopback, and IPv6 if any of them needs it.
+ */
 function bindFor(seeds: readonly string[]): string {
   if (seeds.every((seed) => seed.startsWith('[::1]:'))) return '[::1]:0'
   if (seeds.every((seed) => /^(?:127\.|localhost:)/.test(seed))) return '127.0.0.1:0'
   return seeds.some((seed) => seed.startsWith('[')) ? '[::]:0' : '0.0.0.0:0'
 }
 
-/** Waits for the command and returns its exit code. Ends it when the lock is lost, and passes on the signals that this process gets. */
+/**
+ * Waits for the command and returns its exit code. Forwards signals to it, and terminates it if the lock is
+ * lost.
+ */
 async function follow(child: ChildProcess, held: Held): Promise<number> {
-  // At a terminal Ctrl-C reaches the command by itself, and many programs end without their last work at a second SIGINT.
+  // At a terminal the command receives Ctrl-C directly, and many programs skip their cleanup on a second
+  // SIGINT.
   const passOn = (signal: NodeJS.Signals): void => {
     if (signal !== 'SIGINT' || !process.stdin.isTTY) child.kill(signal)
   }
@@ -146,7 +155,7 @@ const lock: Command = {
       cluster: args.text('cluster'),
       bind: args.text('bind') ?? bindFor(seeds),
       seeds,
-      // Not named without the option: health would ask for the variable that holds them.
+      // Omit `keys` instead of passing undefined, which health would report as an unset variable.
       ...(keysFile === undefined ? {} : { keys: readKeys(keysFile) }),
       tags: { role: 'lock' },
     })
@@ -168,7 +177,7 @@ const lock: Command = {
         throw new Failed(`${file} could not be started: ${messageOf(error)}`)
       })
       const code = await Promise.race([follow(child, held), failed])
-      // The machine may have slept, and the command ended before anything told of the loss.
+      // The machine may have been suspended, so that the command finished before the loss was detected.
       if (held.signal.aborted && code === 0) {
         throw new Failed(`the lock '${plain(key)}' was lost before the command finished`)
       }
@@ -177,7 +186,7 @@ const lock: Command = {
     } catch (error) {
       if (!isWaiting || !ended.signal.aborted) throw error
     } finally {
-      // Also after SIGTERM, as `timeout` sends it: the others would take this member for dead.
+      // Leave even after SIGTERM, as from `timeout`. The other members would otherwise declare this one dead.
       await cluster.leave()
     }
   },

@@ -9,7 +9,7 @@ import { GROUPS } from './groups.js'
 import { hasColour, paint } from './text.js'
 import { httpAddress } from './variables.js'
 
-/** Names that similar tools have for commands, with the name here, for hints in errors. */
+/** Maps the command names of similar tools to hearsay's, for hints in errors. */
 const FOREIGN_NAMES: Readonly<Record<string, string>> = {
   status: 'members',
   list: 'members',
@@ -89,7 +89,7 @@ async function familyHelp(word: string): Promise<string | undefined> {
   return lines.length === 0 ? undefined : `Usage:\n${lines.join('')}`
 }
 
-/** Finds the command that the arguments begin with. `rest` are the arguments behind its name. */
+/** Finds the command that the arguments start with. `rest` has the arguments after its name. */
 async function find(argv: readonly string[]): Promise<{ command: Command; rest: readonly string[] }> {
   const commands = await allCommands()
   const [first = '', second] = argv
@@ -110,14 +110,14 @@ async function find(argv: readonly string[]): Promise<{ command: Command; rest: 
   throw new UsageError(`there is no command '${typed}'${hint}`)
 }
 
-/** A signal that the first Ctrl-C aborts. Without a call of this function, the system ends the process at Ctrl-C. */
+/** Returns a signal that the first Ctrl-C aborts. Until this is called, Ctrl-C terminates the process. */
 function interrupt(): AbortSignal {
   const controller = new AbortController()
   process.once('SIGINT', () => controller.abort())
   return controller.signal
 }
 
-/** The options of every command may also stand before it, as with similar tools. */
+/** Splits off common options that come before the command, which similar tools allow too. */
 function splitLeading(argv: readonly string[]): [options: readonly string[], rest: readonly string[]] {
   const [, name = '', hasValue] = /^--(http|json)(?:$|(=))/.exec(argv[0] ?? '') ?? []
   if (name === '') return [[], argv]
@@ -168,33 +168,33 @@ async function run(args: readonly string[]): Promise<void> {
   try {
     await command.run(context)
   } catch (error) {
-    // Commands that follow something are ended by Ctrl-C, so that is no error.
+    // Ctrl-C is the normal way to stop a streaming command, so print no error.
     if (signal?.aborted) process.exitCode = 130
     else throw error
   }
 }
 
 /**
- * Ends the process without an error if nobody reads its output any more, as with `| head`. An agent goes on without its log: that
- * its reader has ended, or that its disk is full, is no reason to leave the cluster.
+ * Exits quietly when the reader of stdout has gone, as with `| head`. An agent continues without its log,
+ * because a closed pipe or a full disk is no reason to leave the cluster.
  */
 process.stdout.on('error', (error: NodeJS.ErrnoException) => {
   if (commandName === 'agent') return
   if (error.code === 'EPIPE') process.exit(0)
   process.stderr.write(`hearsay: the output cannot be written: ${error.message}\n`, () => process.exit(1))
 })
-// What cannot be told on stderr cannot be told anywhere.
+// A failure of stderr cannot be reported anywhere.
 process.stderr.on('error', () => {})
 
 function fail(error: unknown): void {
   const json = process.argv.includes('--json')
   const message = messageOf(error)
   const code = isError(error) && 'code' in error ? { code: String(error.code) } : {}
-  // The options that `Cluster.start` refuses are those of the command line.
+  // An option that `Cluster.start` rejects came from the command line, so it is a usage error.
   const usage = error instanceof UsageError || codeOf(error) === 'ERR_HEARSAY_OPTION'
   process.exitCode = usage ? 2 : 1
   if (message !== '' && json) process.stderr.write(`${plainJson({ error: { ...code, message } })}\n`)
-  // The error of a member can quote a value, whose line breaks must not begin a line here.
+  // A member's error can quote a value, so escape its line breaks too.
   else if (message !== '')
     process.stderr.write(`hearsay: ${(error instanceof ErrorAnswer ? plain : plainLines)(message)}\n`)
   if (usage && !json) {
@@ -204,7 +204,7 @@ function fail(error: unknown): void {
         : `'hearsay ${commandName} --help' shows its usage`
     process.stderr.write(`${hint}\n`)
   }
-  // Otherwise an agent that has started in part, or an open stream, would keep the process running.
+  // Exit explicitly, because a partly started agent or an open stream would keep the process alive.
   process.stdout.write('', () => process.exit())
 }
 

@@ -36,7 +36,7 @@ const FILTERS = {
   detailed: { help: 'show id, generation and incarnation' },
 } as const
 
-/** A function that tells whether a member has the tags that `--tag` asks for. */
+/** Returns a predicate for members that match `--tag`. */
 function matcher({ args }: Context): (member: Shown) => boolean {
   const tags = args.pairs('tag').map(([key, pattern]) => {
     try {
@@ -51,7 +51,7 @@ function matcher({ args }: Context): (member: Shown) => boolean {
     )
 }
 
-/** Asks the running member for the members that the options select. */
+/** Fetches the members that the options select. */
 async function selectMembers(context: Context): Promise<Shown[]> {
   const args = context.args.texts('status')
   const wrong = args.find((status) => !STATUSES.includes(status))
@@ -67,7 +67,7 @@ async function selectMembers(context: Context): Promise<Shown[]> {
 
 function render(members: readonly Shown[], { args, colour }: Context): string {
   const detailed = args.flag('detailed')
-  // Members of older versions do not say it.
+  // Older releases do not report `goneAt`.
   const dated = members.some(({ goneAt }) => goneAt !== undefined)
   const headings = [
     'NAME',
@@ -114,15 +114,19 @@ const members: Command = {
   async run(context) {
     const found = await selectMembers(context)
     context.output(found, render(found, context))
-    // Not on stdout, which may be the input of another program.
+    // Use stderr, because stdout may be piped to another program.
     if (!context.json) process.stderr.write(adviceFor(found))
   },
 }
 
-/** Lines of a screen beside those of the members: headings, how many more there are, an empty line, the time, and the cursor. */
+/**
+ * Screen lines that hold no member: the headings, the overflow count, a blank line, the time and the cursor.
+ */
 const FRAME_LINES = 5
 
-/** The members as far as the terminal has lines for them. If it is too short for all, those that are not alive come first. */
+/**
+ * Renders as many members as fit the terminal. If some must be omitted, those that are not alive come first.
+ */
 function screen(found: readonly Shown[], context: Context): string {
   const room = Math.max((process.stdout.rows || Number.POSITIVE_INFINITY) - FRAME_LINES, 1)
   const isGone = ({ liveness, replaced }: Shown): boolean => liveness !== 'alive' && !replaced
@@ -130,7 +134,7 @@ function screen(found: readonly Shown[], context: Context): string {
   const shown = found.length > room ? first : found
   const more = found.length > room ? `and ${found.length - room} more\n` : ''
   const status = paint(`${utc(Date.now())}, Ctrl-C ends`, 'soft', context.colour)
-  // Without line wrap in between: a member with many tags has one line, too.
+  // Disable line wrap for the table, so that a member with many tags still takes one line.
   return `\x1b[?7l${render(shown, context)}\x1b[?7h${more}\n${status}\n`
 }
 
@@ -235,7 +239,7 @@ const LEVEL_TONES: Readonly<Record<string, Tone>> = {
   error: 'bad',
 }
 
-/** One line of a log as text for a terminal. */
+/** Formats a log line for a terminal. */
 export function logLine(
   { at, level, message, fields }: { at: number; level: string; message: string; fields: object },
   colour: boolean,
@@ -243,7 +247,7 @@ export function logLine(
   const facts = Object.entries(fields).map(
     ([name, value]) => `${paint(`${name}=`, 'soft', colour)}${show(value)}`,
   )
-  // With the day: the lines that a member has kept may be older than today.
+  // Include the date, because replayed lines may be from an earlier day.
   const time = new Date(at).toISOString()
   return `${paint(time, 'soft', colour)} ${paint(level.padEnd(5), LEVEL_TONES[level], colour)} ${[plain(message), ...facts].join(' ')}\n`
 }

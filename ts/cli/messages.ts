@@ -8,13 +8,13 @@ import { paint, show, table } from './text.js'
 
 const TIMEOUT = { timeout: { value: 'TIME', help: 'how long to wait; default 5s' } } as const
 
-/** Longest time for which a member lets a request wait. */
+/** The maximum timeout that a member accepts. */
 const TIMEOUT_MAX_MS = 600_000
 
 const timeoutOf = (args: Context['args']): number =>
   durationOf(args.text('timeout') ?? '5s', 'timeout', 1, TIMEOUT_MAX_MS)
 
-/** The option `--tag` in the query string. */
+/** Converts `--tag` to query parameters. */
 const tagQuery = (args: Context['args']): [string, string][] =>
   args.pairs('tag').map(([key, value]) => ['tag', `${key}=${value}`])
 

@@ -5,7 +5,9 @@ const INTERVAL_MS = { terminal: 200, log: 5_000 } as const
 export const keyCount = (count: number): string =>
   `${count.toLocaleString('en-US')} key${count === 1 ? '' : 's'}`
 
-/** Shows progress on stderr: as one changing line at a terminal, and otherwise as a line every few seconds. */
+/**
+ * Shows progress on stderr: as one changing line at a terminal, and otherwise as a line every few seconds.
+ */
 export class Progress {
   readonly #isTerminal = process.stderr.isTTY === true
   readonly #isSilent: boolean

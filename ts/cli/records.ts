@@ -1,5 +1,5 @@
-// Splits a file into JSON objects without holding it in memory. Besides JSON lines it reads what editors and `jq` make of them: indented
-// objects, an array, comment lines, any line ends, and UTF-16.
+// Splits a file into JSON objects without holding it in memory. Besides JSON lines it reads what editors and
+// `jq` make of them: indented objects, an array, comment lines, any line ends, and UTF-16.
 import { messageOf } from '../common/errors.js'
 import { plain } from '../common/plain.js'
 import { Failed } from './args.js'
@@ -9,7 +9,9 @@ import type { Source } from './data-file.js'
 const RECORD_LENGTH_MAX = 24 << 20
 /** Lines between objects that carry no data: comments and Markdown fences. */
 const IGNORED = /^(?:#|\/\/|\/\*.*\*\/\s*$|```|~~~)/
-/** The characters that matter inside a string. Skipping to them is much faster than visiting each character. */
+/**
+ * The characters that matter inside a string. Skipping to them is much faster than visiting each character.
+ */
 const STRING_STOP = /["\\\r\n]/g
 
 /** One top-level object of a file. */
@@ -26,7 +28,7 @@ export const lineError = (line: number, message: string): Failed => new Failed(`
 class Splitter {
   line = 1
   #previous = ''
-  /** What the current character belongs to. `text` is a line that is no JSON. */
+  /** The parser's state. `text` is a line that is not JSON. */
   #mode: 'gap' | 'object' | 'string' | 'escape' | 'text' = 'gap'
   #depth = 0
   /** The line of the open top-level array. */
@@ -114,7 +116,10 @@ class Splitter {
   }
 }
 
-/** The encoding by the first four bytes. JSON starts with ASCII, so UTF-16 is recognisable without a byte order mark. */
+/**
+ * The encoding by the first four bytes. JSON starts with ASCII, so UTF-16 is recognisable without a byte
+ * order mark.
+ */
 function encodingOf(start: Buffer): string {
   const hex = start.toString('hex', 0, 4)
   if (hex.startsWith('1f8b'))

@@ -7,7 +7,7 @@ import { readText } from './text-file.js'
 
 const KINDS: readonly SimulationKind[] = ['rumor', 'broadcast', 'query', 'crash', 'join', 'partition']
 
-/** The figure of each scenario that is shown as a bar chart, and the title of the chart. */
+/** For each scenario, the figure to show as a bar chart, and the chart's title. */
 const CHARTS: Readonly<Record<SimulationKind, readonly [figure: string, title: string]>> = {
   rumor: ['allMs', 'a write has reached all members after'],
   broadcast: ['allMs', 'a broadcast has reached all members after'],
@@ -27,7 +27,7 @@ const wordsOf = (name: string): string =>
 const round = (value: number): string =>
   Number.isInteger(value) ? String(value) : value.toFixed(value < 10 ? 2 : 0)
 
-/** Titles and values of all figures. `prefix` begins the titles of figures within another one. */
+/** Flattens the figures to rows of title and value. `prefix` is the title of the enclosing figure. */
 function figureRows(figures: object, prefix = ''): [string, string][] {
   return Object.entries(figures).flatMap(([name, value]): [string, string][] => {
     const title = prefix + wordsOf(name)
@@ -51,7 +51,7 @@ function settings(path: string | undefined): ClusterOptions | undefined {
   }
 }
 
-/** Shows on a terminal how long the work has taken so far, until the returned function is called. */
+/** Shows the elapsed time on a terminal, until the returned function is called. */
 function progress(text: string): () => void {
   if (process.stderr.isTTY !== true) return () => {}
   const began = performance.now()

@@ -1,4 +1,5 @@
-// Starts the command of `hearsay lock`. On Windows, programs such as `npm` are batch files, which only cmd.exe can run.
+// Starts the command of `hearsay lock`. On Windows, programs such as `npm` are batch files, which only
+// cmd.exe can run.
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { statSync } from 'node:fs'
 import { win32 } from 'node:path'
@@ -29,12 +30,12 @@ export function findBatchFile(
 }
 
 /**
- * Quotes a word for cmd.exe, and for the program to which a batch file passes it. A quote is doubled, so the rest stays within quotes. No
- * escape for `%` exists there: an empty substring of `%cd%` after each one keeps it from starting a variable's name.
+ * Quotes an argument for cmd.exe, and for the program to which a batch file passes it. Quotes are doubled.
+ * `%` has no escape, so each is followed by an empty substring of `%cd%`, which prevents variable expansion.
  */
 function quoted(word: string): string {
   if (/[\r\n]/.test(word)) throw new Error('a batch file cannot receive an argument with a line break')
-  // Scripts compare plain words as they are, as in `if %1==build`.
+  // Leave plain words unquoted, because scripts compare them literally, as in `if %1==build`.
   if (/^[\w#$*+./:?@\\-]*[\w#$*+./:?@-]$/.test(word)) return word
   const escaped = word.replace(/\\+/g, (run, at) =>
     (word[at + run.length] ?? '"') === '"' ? run + run : run,
@@ -42,7 +43,10 @@ function quoted(word: string): string {
   return `"${escaped.replaceAll('"', '""').replaceAll('%', '%%cd:~,%')}"`
 }
 
-/** The arguments with which cmd.exe runs a batch file, without AutoRun commands and without expanding `!NAME!`. */
+/**
+ * The arguments with which cmd.exe runs a batch file, without AutoRun commands and without expanding
+ * `!NAME!`.
+ */
 export function batchArguments(file: string, args: readonly string[]): string[] {
   const script = `"${file.replaceAll('%', '%%cd:~,%')}"`
   return ['/d', '/e:on', '/v:off', '/s', '/c', `"${[script, ...args.map(quoted)].join(' ')}"`]
@@ -66,7 +70,7 @@ function startBatchFile(file: string, args: readonly string[], env: NodeJS.Proce
 /** Starts a command on this process's terminal. No shell interprets its arguments. */
 export function startCommand(name: string, args: readonly string[], env: NodeJS.ProcessEnv): ChildProcess {
   try {
-    // Only `process.env` itself ignores the case of names.
+    // Search with `process.env`, because copies of it are case-sensitive.
     const batch = process.platform === 'win32' ? findBatchFile(name, process.env, process.cwd()) : undefined
     return batch === undefined
       ? spawn(name, args, { stdio: 'inherit', env })

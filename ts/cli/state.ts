@@ -9,8 +9,8 @@ import { type Entry, NAMESPACE, pages, statePath, valueText } from './listing.js
 import { paint, show } from './text.js'
 
 /**
- * The value of an argument: its JSON if it is valid JSON, else the text itself. `-` reads the text from stdin. A number stays text if it
- * would be printed differently: a commit such as `12345e6`, a version such as `1.10`, an id of 17 digits.
+ * Parses a value argument as JSON, or else takes it as text. `-` reads it from stdin. A number stays text if
+ * it would print differently, such as the commit `12345e6`, the version `1.10` or an id of 17 digits.
  */
 export function readValue(text: string, args: Context['args']): unknown {
   const read = text === '-' ? readInput() : text
@@ -35,7 +35,7 @@ export function readValue(text: string, args: Context['args']): unknown {
   )
 }
 
-/** Longest lifetime of a key. */
+/** Maximum TTL of a key. */
 const TTL_MAX_MS = 31_536_000_000_000
 
 /** The option of all commands that take a value. */
@@ -54,7 +54,7 @@ const get: Command = {
     const entry = await client.request<Entry>(pathTo(statePath(args, 'state/'), key))
     const { value } = entry
     if (!args.flag('raw') || typeof value !== 'string') return output(entry, `${valueText(entry)}\n`)
-    // A script needs the exact text, which a terminal must not get.
+    // A script needs the exact text, but a terminal must get control characters escaped.
     output(entry, `${process.stdout.isTTY ? plainLines(value) : value}\n`)
   },
 }

@@ -1,4 +1,5 @@
-// Editors and shells on Windows begin a text with a byte order mark, and `>` in Windows PowerShell writes UTF-16.
+// Editors and shells on Windows begin a text with a byte order mark, and `>` in Windows PowerShell writes
+// UTF-16.
 import { readFileSync } from 'node:fs'
 import { attempt } from '../common/errors.js'
 
@@ -10,7 +11,10 @@ function decode(bytes: Buffer, fatal: boolean): string {
   return new TextDecoder(isUtf16 ? 'utf-16le' : 'utf-8', { fatal }).decode(bytes)
 }
 
-/** The text of a file, or of stdin as file 0, in UTF-8 or in UTF-16 with a byte order mark. Invalid bytes become U+FFFD. */
+/**
+ * The text of a file, or of stdin as file 0, in UTF-8 or in UTF-16 with a byte order mark. Invalid bytes
+ * become U+FFFD.
+ */
 export function readText(file: string | number): string {
   return decode(readFileSync(file), false)
 }

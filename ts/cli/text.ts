@@ -1,10 +1,10 @@
 import { stripVTControlCharacters } from 'node:util'
 import { plain } from '../common/plain.js'
 
-/** Codes of terminal colours, by what they mean. */
+/** ANSI codes by tone. */
 const COLOURS = { good: 32, warn: 33, bad: 31, soft: 2, strong: 1 } as const
 
-/** The meaning of a piece of text, such as a warning, by which its colour is chosen. */
+/** The meaning of a piece of text, such as a warning, which determines its colour. */
 export type Tone = keyof typeof COLOURS
 
 /** Whether output may have colours: it goes to a terminal, and the environment does not forbid them. */
@@ -12,7 +12,7 @@ export function hasColour(stream: { isTTY?: boolean }): boolean {
   return stream.isTTY === true && !process.env.NO_COLOR && process.env.TERM !== 'dumb'
 }
 
-/** Colours a text, if wanted. */
+/** Colours text if `colour` is set. */
 export function paint(text: string, tone: Tone | undefined, colour: boolean): string {
   return tone === undefined || !colour ? text : `\x1b[${COLOURS[tone]}m${text}\x1b[0m`
 }
@@ -27,7 +27,7 @@ export type Cell = string | readonly [text: string, tone: Tone]
 
 const textOf = (cell: Cell): string => (typeof cell === 'string' ? cell : cell[0])
 
-/** How many columns a text takes on a terminal. This is near enough for names: wide characters count twice. */
+/** Approximates the terminal columns of a text. Wide characters count twice. */
 function widthOf(text: string): number {
   let width = 0
   for (const char of stripVTControlCharacters(text)) {
@@ -78,7 +78,7 @@ export function bars(
     .join('')
 }
 
-/** A number of bytes as text with a fitting unit, such as `1.2 MB`. */
+/** Formats a byte count, such as `1.2 MB`. */
 export function bytes(count: number): string {
   if (count < 1_000) return `${count} B`
   return count < 1e6 ? `${(count / 1e3).toFixed(1)} kB` : `${(count / 1e6).toFixed(1)} MB`

@@ -57,10 +57,12 @@ const exportKeys: Command = {
 }
 
 const FIELDS: readonly string[] = ['key', 'value', 'base64', 'expiresAt', 'ttlMs']
-/** A time without a zone would depend on the machine that reads it. */
+/**
+ * An ISO 8601 time. The zone is required, because the time would otherwise depend on the importing machine.
+ */
 const ISO_TIME = /^(\d{4}-\d\d-\d\d)[T ]\d\d:\d\d(?::\d\d(?:\.\d+)?)? ?(?:Z|[+-]\d\d:?\d\d)$/i
 
-/** Milliseconds since 1970, or NaN. */
+/** Parses a time to milliseconds since the Unix epoch; NaN if it is invalid. */
 function timeOf(text: unknown): number {
   const day = typeof text === 'string' ? ISO_TIME.exec(text)?.[1] : undefined
   // `Date` reads 30 February as a day in March.

@@ -1,4 +1,5 @@
-// Sends the entries of a file to a member in two passes: the first validates all of them, and the second writes them.
+// Sends the entries of a file to a member in two passes: the first validates all of them, and the second
+// writes them.
 import { messageOf } from '../common/errors.js'
 import { Failed } from './args.js'
 import { ErrorAnswer } from './client.js'
@@ -6,15 +7,17 @@ import type { Context } from './command.js'
 import { warn } from './input.js'
 import { keyCount, withProgress } from './progress.js'
 
-/** Most entries in one request. */
+/** Maximum entries in one request. */
 const BATCH_MAX = 1_000
-/** Most bytes of a request with several entries: below the 64 KiB that a member accepts with any `limits.valueBytesMax`. */
+/**
+ * Maximum bytes of a request with several entries. A member accepts 64 KiB with any `limits.valueBytesMax`.
+ */
 const BATCH_BYTES = 60_000
 
 /** The option of the commands that call {@link upload}. */
 export const DRY_RUN = { 'dry-run': { help: 'validate the file, and write nothing' } } as const
 
-/** An entry as the member takes it, and its line in the file. */
+/** An entry in the format of the HTTP API, and its line in the file. */
 export interface Upload {
   readonly line: number
   /** Undefined if the entry has expired. */
@@ -41,11 +44,14 @@ async function* batches(uploads: AsyncIterable<Upload>, counts: Counts): AsyncGe
     batch.push(upload)
     bytes += size
   }
-  // Also if it is empty, so that a wrong address or token never looks like a success.
+  // Send even an empty batch, so that a wrong address or token never looks like a success.
   yield batch
 }
 
-/** Validates and then writes all entries that `read` returns, and prints the result. `verb` is a past tense such as `imported`. */
+/**
+ * Validates and then writes all entries that `read` returns, and prints the result. `verb` is a past tense
+ * such as `imported`.
+ */
 export async function upload(
   { client, args, json, output }: Context,
   path: string,

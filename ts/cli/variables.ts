@@ -15,7 +15,10 @@ export function tokenIn(name: 'HEARSAY_TOKEN' | 'HEARSAY_READ_TOKEN'): string | 
   throw new UsageError(`${name} must be 1..1024 visible ASCII characters without spaces`)
 }
 
-/** Variables that configure members of integrations or of the examples, with the flag that the command line takes instead. */
+/**
+ * Variables that configure members of integrations or of the examples, with the flag that the command line
+ * takes instead.
+ */
 const FLAGS: Readonly<Record<string, string>> = {
   HEARSAY_KEYS: 'keys-file',
   HEARSAY_KEY: 'keys-file',
@@ -26,7 +29,7 @@ const FLAGS: Readonly<Record<string, string>> = {
   HEARSAY_NAME: 'name',
 }
 
-/** The variables that are set, are not read, and whose flag is missing. */
+/** The variables that are set but ignored, and whose equivalent flag was not passed. */
 export function ignoredVariables(args: Args): { variable: string; flag: string }[] {
   return Object.entries(FLAGS)
     .filter(

@@ -3,8 +3,8 @@ import { type Server, Socket } from 'node:net'
 import { setImmediate } from '../common/timers.js'
 
 /**
- * The open connections of a server. `closeAllConnections` closes only those that speak HTTP: it leaves WebSockets alone, and Node.js has no
- * documented list of them. Without the undocumented one this finds none.
+ * Lists a server's open sockets, including WebSockets, which `closeAllConnections` misses. It relies on an
+ * undocumented list in Node.js, and returns none if that is unavailable.
  */
 function socketsOf(server: Server): Socket[] {
   const { _getActiveHandles: list } = process as { _getActiveHandles?: () => unknown[] }
@@ -13,7 +13,10 @@ function socketsOf(server: Server): Socket[] {
   return list?.call(process).filter(isOurs) ?? []
 }
 
-/** Whether no connection of an HTTP server speaks HTTP any more. Always false if this version of Node.js does not tell. */
+/**
+ * Whether a server has no HTTP connections left, as opposed to upgraded ones. Always false if this version of
+ * Node.js does not expose them.
+ */
 export function endedHttp(server: Server): boolean {
   const name = Object.getOwnPropertySymbols(server).find((at) => at.description === 'http.server.connections')
   if (name === undefined) return false
@@ -21,7 +24,10 @@ export function endedHttp(server: Server): boolean {
   return http?.all?.().length === 0
 }
 
-/** Closes all connections of a server that takes no new ones. Resolves when their listeners have heard of it. */
+/**
+ * Destroys all connections of a server that has stopped accepting. Resolves when their `close` listeners have
+ * run.
+ */
 export async function cutOff(server: Server): Promise<void> {
   const closed = socketsOf(server).map(async (socket) => {
     const end = once(socket, 'close').catch(() => {})
@@ -29,6 +35,6 @@ export async function cutOff(server: Server): Promise<void> {
     await end
   })
   await Promise.all(closed)
-  // What wraps a connection, such as TLS and a WebSocket over it, ends some turns of the event loop after it.
+  // Wrappers of a socket, such as TLS and WebSocket, close a few event loop turns after it.
   for (let turn = 0; turn < 10; turn++) await new Promise((resolve) => setImmediate(resolve))
 }

@@ -6,7 +6,10 @@ import { writeBuffersOf } from '../common/write-buffers.js'
 /** How long an exiting process waits for its member to leave, and before that for caches to hand over. */
 const LEAVE_TIMEOUT_MS = 500
 
-/** @internal Leaves in a process that is exiting, where promises settle no more. The member works on a thread of its own. */
+/**
+ * @internal Leaves synchronously while the process exits, when promises no longer settle. The member's native
+ * thread does the work.
+ */
 export function leaveNow(cluster: object): void {
   const nothing = new Int32Array(new SharedArrayBuffer(4))
   try {
@@ -16,11 +19,11 @@ export function leaveNow(cluster: object): void {
     native.flushMessages()
     native.leave(LEAVE_TIMEOUT_MS)
     for (let waited = 0; waited < LEAVE_TIMEOUT_MS; waited += 5) {
-      // This throws once the member has left.
+      // Poll: this call throws once the member has left.
       native.length()
       Atomics.wait(nothing, 0, 0, 5)
     }
   } catch {
-    // The process may end now.
+    // The member has stopped, so the process can exit.
   }
 }

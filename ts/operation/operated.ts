@@ -10,7 +10,7 @@ import type { Messaging } from '../messages/messaging.js'
 import type { State } from '../state/state.js'
 import type { Metrics } from './metrics/metrics.js'
 
-/** What HTTP, operators and `shutdown` use of a `Cluster`, which has the same calls. */
+/** The methods of `Cluster` that the HTTP API, operator requests and `shutdown` use. */
 export interface Operated extends Messaging, Pick<EventEmitter<ClusterEvents>, 'on' | 'off'> {
   readonly self: Member
   readonly size: number

@@ -10,8 +10,8 @@ import type { Operated } from './operated.js'
 /**
  * A server that `cluster.shutdown` can close: anything whose `close` takes a callback or returns a promise.
  *
- * Examples are a `node:http` server, `app.server` of Fastify, `app.getHttpServer()` of NestJS, Socket.IO's `io` and a `WebSocketServer` of
- * `ws`.
+ * Examples are a `node:http` server, `app.server` of Fastify, `app.getHttpServer()` of NestJS, Socket.IO's
+ * `io` and a `WebSocketServer` of `ws`.
  */
 export interface ClosableServer
   extends Partial<Pick<HttpServer, 'closeIdleConnections' | 'closeAllConnections'>> {
@@ -25,9 +25,15 @@ export interface ClosableServer
 export interface ShutdownOptions {
   /** The servers to drain. Without one, the member only waits for `delayMs` and leaves. */
   server?: ClosableServer | readonly ClosableServer[] | undefined
-  /** How long to keep accepting requests after the readiness probe starts failing, in milliseconds: at most 600,000. Default 5,000. */
+  /**
+   * How long to keep accepting requests after the readiness probe starts failing, in milliseconds: at most
+   * 600,000. Default 5,000.
+   */
   delayMs?: number | undefined
-  /** How long in-flight requests then have before their connections are closed, in milliseconds: at most 3,600,000. Default 10,000. */
+  /**
+   * How long in-flight requests then have before their connections are closed, in milliseconds: at most
+   * 3,600,000. Default 10,000.
+   */
   timeoutMs?: number | undefined
 }
 
@@ -41,30 +47,42 @@ const servers: Check<ClosableServer[]> = (value, path) => {
 
 const check = object({ server: servers, delayMs: integer(0, 600_000), timeoutMs: integer(0, 3_600_000) })
 
-/** With this code a WebSocket tells a client that the server ends (RFC 6455, section 7.4.1). */
+/** The WebSocket close code for a server that is shutting down (RFC 6455, section 7.4.1). */
 const GOING_AWAY = 1001
 
-/** How long servers may take to close their WebSockets. Some wait for the HTTP server, which those sockets keep open. */
+/**
+ * How long servers may take to close their WebSockets. Some wait for the HTTP server, which those sockets
+ * keep open.
+ */
 const WEBSOCKET_CLOSE_TIMEOUT_MS = 1_000
 
 /** How often the idle connections of a closed server are dropped. */
 const IDLE_SWEEP_INTERVAL_MS = 100
 
-/** Sets `ready` to false once the shutdown has begun, so that load balancers send no more requests to this member. */
+/**
+ * Sets `ready` to false once the shutdown has begun, so that load balancers send no more requests to this
+ * member.
+ */
 export function withShutdownReadiness(cluster: object, health: Health): Health {
   return internalsOf(cluster).shutdown === undefined ? health : { ...health, ready: false }
 }
 
-/** Ends each connection with its next answer, so that no request is on its way when the server is closed. */
+/**
+ * Disables keep-alive, so that each connection closes after its next response and no request is in transit
+ * when the server closes.
+ */
 function endKeepAlive(server: ClosableServer): void {
   if (!(server instanceof NetServer)) return
-  // The listener is added before all others, so that it runs before the application answers.
+  // Prepend the listener, so that it runs before the application responds.
   server.prependListener('request', (_request: IncomingMessage, response: ServerResponse) => {
     response.shouldKeepAlive = false
   })
 }
 
-/** The connections of a `WebSocketServer` of `ws`, which `close` leaves open. Elsewhere `clients` may be anything. */
+/**
+ * The connections of a `WebSocketServer` of `ws`, which its `close` leaves open. On other servers `clients`
+ * may be anything.
+ */
 function webSocketsOf({ clients }: ClosableServer): { close(code: number): void; terminate(): void }[] {
   const list: unknown[] = clients instanceof Set ? [...clients] : []
   return list.filter(
@@ -74,8 +92,9 @@ function webSocketsOf({ clients }: ClosableServer): { close(code: number): void;
 }
 
 /**
- * Closes a server. Resolves after its last answer, or when connections that were still open after `timeoutMs` have been closed. WebSockets
- * are closed after the last answer, but not before `goodbye` has settled, which is for servers that can tell their clients.
+ * Closes a server. Resolves after its last response, or after force-closing the connections that remain at
+ * `timeoutMs`. WebSockets are destroyed after the last response, but not before `goodbye` settles, so that
+ * other servers can close them gracefully.
  */
 async function close(server: ClosableServer, timeoutMs: number, goodbye: Promise<unknown>): Promise<void> {
   let mayCut = false
@@ -88,7 +107,7 @@ async function close(server: ClosableServer, timeoutMs: number, goodbye: Promise
   }
   await new Promise<void>((resolve) => {
     const closeIdle = (): void => {
-      // A request that had begun before `endKeepAlive` leaves its connection open.
+      // A request that started before `endKeepAlive` leaves its connection open.
       server.closeIdleConnections?.()
       if (!mayCut || !(server instanceof NetServer && endedHttp(server))) return
       mayCut = false
@@ -106,7 +125,7 @@ async function close(server: ClosableServer, timeoutMs: number, goodbye: Promise
       cut()
       done()
     })
-    // An error means that the server was closed already. Then the member leaves as well.
+    // An error means that the server was already closed, which must not keep the member from leaving.
     try {
       const closing = server.close(done)
       if (closing instanceof Promise) closing.then(done, done)
@@ -115,7 +134,8 @@ async function close(server: ClosableServer, timeoutMs: number, goodbye: Promise
       done()
     }
   })
-  // The server hears of the end of a connection before the listeners of a WebSocket do, and these may still use the cluster.
+  // The server reports a closed connection before the WebSocket's listeners run. Wait for those, because they
+  // may still use the cluster.
   cut()
   await Promise.all(cuts)
 }

@@ -5,7 +5,10 @@ import type { Audit } from './audit.js'
 import { isCrossOrigin, isFormPost, namesOtherSite, proxyHeader } from './origin.js'
 import { HttpError } from './reply.js'
 
-/** Access control for the HTTP API. Without `token`, `readToken` or `authorize`, only local callers are served. */
+/**
+ * Access control for the HTTP API. Without `token`, `readToken` or `authorize`, only local callers are
+ * served.
+ */
 export interface AccessOptions {
   /**
    * The bearer token that allows every request: 1 to 1,024 visible ASCII characters, with a warning below 16.
@@ -16,7 +19,8 @@ export interface AccessOptions {
   /**
    * A bearer token that allows only `GET` and `HEAD`, for Prometheus and the live page.
    *
-   * It can read the shared state, and must differ from `token`. Without `token` or `authorize`, the API is then read-only.
+   * It can read the shared state, and must differ from `token`. Without `token` or `authorize`, the API is
+   * then read-only.
    */
   readToken?: string | undefined
   /**
@@ -26,14 +30,15 @@ export interface AccessOptions {
    */
   authorize?: ((request: IncomingMessage) => boolean | Promise<boolean>) | undefined
   /**
-   * Origins whose pages may make changes, such as `https://admin.example.com`. Default: only the handler's own origin.
+   * Origins whose pages may make changes, such as `https://admin.example.com`. Default: only the handler's
+   * own origin.
    *
    * The handler sets no CORS headers.
    */
   allowedOrigins?: readonly string[] | undefined
 }
 
-/** What admitted a request: an option, or `local` if there is none. */
+/** The option that authorized a request, or `local` if none is configured. */
 export type Credential = 'token' | 'readToken' | 'authorize' | 'local'
 
 const digest = (text: string): Buffer => createHash('sha256').update(text).digest()
@@ -51,7 +56,7 @@ function hostOf(request: IncomingMessage): string {
   return (request.headers.host ?? '').replace(/:\d*$/, '')
 }
 
-/** Whether the options name no way to authenticate a caller. */
+/** Whether the options configure no authentication. */
 export const isUnprotected = ({ token, readToken, authorize }: AccessOptions): boolean =>
   token === undefined && readToken === undefined && authorize === undefined
 
@@ -72,7 +77,7 @@ export class Access {
     this.#readToken = options.readToken === undefined ? undefined : digest(options.readToken)
   }
 
-  /** Resolves with what admits the request. Rejects with an {@link HttpError} if nothing does. */
+  /** Resolves with the request's credential. Rejects with an {@link HttpError} if it is not allowed. */
   async check(request: IncomingMessage): Promise<Credential> {
     const credential = await this.#authenticate(request)
     if (!isChange(request)) return credential
@@ -87,7 +92,7 @@ export class Access {
   async #authenticate(request: IncomingMessage): Promise<Credential> {
     if (isUnprotected(this.#options)) return this.#checkLocal(request)
     const presented = /^Bearer +(\S+) *$/i.exec(request.headers.authorization ?? '')?.[1]
-    // Digests are equally long, so the time of the comparison tells nothing of the token.
+    // Compare digests, which have equal lengths, so that the timing reveals nothing about the token.
     const matches = (wanted: Buffer | undefined): boolean =>
       presented !== undefined && wanted !== undefined && timingSafeEqual(digest(presented), wanted)
     if (matches(this.#readToken)) return 'readToken'
@@ -104,7 +109,7 @@ export class Access {
       result = await authorize?.(request)
     } catch (error) {
       this.#audit.authorizeFailed(error)
-      // The caller is not authenticated, and the error may describe the application's database.
+      // Hide the error: the caller is not authenticated, and it may describe the application's database.
       throw new Error('the request could not be authorized')
     }
     if (typeof result !== 'boolean') this.#audit.authorizeReturned(result)
@@ -117,8 +122,8 @@ export class Access {
   }
 
   /**
-   * Without a token only this machine is served. Requests that a proxy forwards may come from elsewhere. A page of another site could make
-   * a browser on this machine send requests, or let the site's name resolve to this machine.
+   * Admits only callers on this machine. It also rejects proxied requests, which may come from anywhere, and
+   * requests that another site makes through a local browser, directly or by DNS rebinding.
    */
   #checkLocal(request: IncomingMessage): Credential {
     const { remoteAddress } = request.socket

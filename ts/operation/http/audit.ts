@@ -4,9 +4,9 @@ import { performance } from '../../common/timers.js'
 import { internalsOf } from '../../internals.js'
 import { describeError } from './reply.js'
 
-/** Lines that unauthenticated callers can cause are written at most this often, per message. */
+/** Minimum interval between repeats of a log line that unauthenticated callers can trigger. */
 const THROTTLE_INTERVAL_MS = 60_000
-/** Longest text of a request in a log line, in characters. It fits every state key. */
+/** Request text in a log line is truncated to this many characters, which fits every state key. */
 const TEXT_MAX = 512
 
 const requestFields = (request: IncomingMessage): object => {
@@ -19,7 +19,10 @@ const requestFields = (request: IncomingMessage): object => {
   }
 }
 
-/** Writes the log lines of one HTTP handler. They never contain a value, a payload, a token or an encryption key. */
+/**
+ * Writes the log lines of one HTTP handler. They never contain a value, a payload, a token or an encryption
+ * key.
+ */
 export class Audit {
   readonly #log: Log | undefined
   readonly #repeats = new Map<string, { nextAt: number; count: number }>()
@@ -30,8 +33,8 @@ export class Audit {
   }
 
   /**
-   * Runs a change and logs it. The line is written first, so that it also exists if the change stops the member or never finishes. `target`
-   * is the state key, topic or member name in the path.
+   * Runs a change and logs it. The line is written first, so that it also exists if the change stops the
+   * member or never finishes. `target` is the state key, topic or member name in the path.
    */
   async change(
     request: IncomingMessage,

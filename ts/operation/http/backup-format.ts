@@ -9,7 +9,7 @@ export interface BackupHeader {
   readonly member: string
   /** ISO 8601. */
   readonly takenAt: string
-  /** Health problems with which that member may have lacked writes. */
+  /** Health problems that may have kept writes from reaching that member. */
   readonly warnings: readonly string[]
 }
 
@@ -18,6 +18,6 @@ export interface BackupEntry {
   readonly key: string
   /** The value as it is stored, whatever its codec. */
   readonly base64: string
-  /** Milliseconds since 1970. */
+  /** Milliseconds since the Unix epoch. */
   readonly expiresAt?: number
 }

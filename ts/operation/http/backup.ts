@@ -18,7 +18,7 @@ import { describeError, HEADERS, HttpError } from './reply.js'
 
 /** A client that reads nothing for this long is disconnected, because its snapshot holds memory. */
 const STALL_TIMEOUT_MS = 60_000
-/** Problems with which this member may lack writes of other members. */
+/** Health problems that can keep other members' writes from reaching this one. */
 const DOUBTS: ReadonlySet<string> = new Set(['isolated', 'member-dead', 'state-differs', 'clock-off'])
 
 function checkSynced(native: NativeCluster): void {
@@ -29,7 +29,10 @@ function checkSynced(native: NativeCluster): void {
   )
 }
 
-/** Writes this member's buffered counter additions, so that the snapshot has them. Returns a warning for each buffer that fails. */
+/**
+ * Writes this member's buffered counter additions, so that the snapshot has them. Returns a warning for each
+ * buffer that fails.
+ */
 function flushBuffers(cluster: object): string[] {
   return writeBuffersOf(cluster).flatMap((buffer) => {
     try {
@@ -50,7 +53,10 @@ function readEntry(reader: Reader): BackupEntry {
   return { ...name, base64: bytes.toString('base64'), ...(expiresAt === 0 ? {} : { expiresAt }) }
 }
 
-/** Resolves when the client has room for more, or is gone. Always yields to the event loop. */
+/**
+ * Writes to the response, and resolves when it has drained or the client has disconnected. Always yields to
+ * the event loop.
+ */
 function send(response: ServerResponse, lines: string): Promise<void> {
   return new Promise((resolve) => {
     if (response.destroyed || response.write(lines)) return void setImmediate(resolve)
@@ -133,11 +139,14 @@ function restoredWrite(entry: unknown): Write {
   }
 }
 
-/** Writes entries of a backup as new versions. `stored` tells the caller whether the cluster is empty. */
+/**
+ * Writes the entries of a backup as new versions. `stored` in the result lets the caller check whether the
+ * cluster is empty.
+ */
 export async function restore(call: Call): Promise<object> {
   const { cluster, state } = call
   checkSynced(hostOf(state).native())
-  // The backed-up cluster has accepted these entries, as it accepts those from other members.
+  // Bypass quotas: the original cluster accepted these entries, and replicated entries are exempt too.
   const counts = await writeBatch(call, restoredWrite, (write) => beyondQuota(cluster, write))
   return { ...counts, stored: cluster.metrics().store.keys }
 }

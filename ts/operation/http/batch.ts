@@ -7,21 +7,21 @@ import type { Call } from './call.js'
 import { HttpError } from './reply.js'
 import { bodyValue } from './values.js'
 
-/** Most entries in one request, because the event loop is blocked while they are written. */
+/** Maximum entries in one request, because writing them blocks the event loop. */
 const ENTRIES_MAX = 1_000
 /** How long a response waits for replication that has fallen behind. */
 const BACKPRESSURE_MS = 5_000
 
 /** One validated entry. */
 export interface Write {
-  /** With the prefix of its namespace. */
+  /** The key, including its namespace prefix. */
   readonly key: string
   readonly bytes: Uint8Array
   /** Zero or less if the entry has expired. */
   readonly ttlMs: number | undefined
 }
 
-/** Names the entry in the error of a step, so that the command line can name its line. */
+/** Runs a step, and adds the entry's index to its error, so that the command line can report the line. */
 function forEntry<T>(index: number, step: () => T): T {
   try {
     return step()
@@ -32,7 +32,10 @@ function forEntry<T>(index: number, step: () => T): T {
   }
 }
 
-/** Validates all entries of a request, and writes them unless it is a dry run. `within` runs the synchronous writes. */
+/**
+ * Validates all entries of a request, and writes them unless it is a dry run. `within` runs the synchronous
+ * writes.
+ */
 export async function writeBatch(
   { state, body: { entries, dryRun = false } }: Call,
   read: (entry: unknown) => Write,
@@ -82,7 +85,7 @@ export function importKeys(call: Call): Promise<object> {
   return writeBatch(call, (entry) => {
     const { key: given, ttlMs, ...value } = argument(imported, entry, 'entry')
     const key = argument(text, given, 'key')
-    // Throws for a key that would reach into a namespace.
+    // `has` throws for a key with the reserved namespace prefix.
     call.state.has(key)
     return { key: space + key, bytes: encodeBytes(codec, `the value of '${key}'`, bodyValue(value)), ttlMs }
   })

@@ -1,14 +1,15 @@
-// Parsing JSON takes up to forty times the memory of its text, so a body that cannot hold a valid value is rejected unparsed.
+// Parsing JSON takes up to forty times the memory of its text, so a body that cannot hold a valid value is
+// rejected unparsed.
 import { HearsayError } from '../../common/errors.js'
 
-/** Room for the other fields of a body, and for bodies without a value. */
+/** Allowance for the other fields of a body, and for bodies without a value. */
 const OTHER_BYTES = 64 << 10
-/** JSON encoders write up to this many bytes for one, such as `\u003c` for `<`. */
+/** Worst-case expansion of one byte in JSON, such as `\u003c` for `<`. */
 const ESCAPE_BYTES = 6
 
 const [QUOTE, BACKSLASH, COMMA, BRACKET, BRACE] = Buffer.from('"\\,[{')
 
-/** Longest body that is kept in memory, in bytes. */
+/** Maximum bytes of a body that are kept in memory. */
 export const bodyBytesMax = (valueBytesMax: number): number => ESCAPE_BYTES * valueBytesMax + OTHER_BYTES
 
 /** The error for a body whose value must exceed the limit. */
@@ -17,7 +18,7 @@ export function bodyTooLarge(bytes: number, valueBytesMax: number): HearsayError
   return new HearsayError('ERR_HEARSAY_VALUE', text)
 }
 
-/** Whether a JSON text has more elements than a value may have bytes. */
+/** Whether a JSON text has more elements than a value may have bytes, and so must be too large. */
 export function hasTooManyElements(json: Uint8Array, valueBytesMax: number): boolean {
   let left = valueBytesMax + OTHER_BYTES
   if (json.length <= left) return false

@@ -13,7 +13,7 @@ export interface Call {
   readonly request: MountedRequest
   readonly response: ServerResponse
   readonly query: URLSearchParams
-  /** The part of the path behind that of the route, decoded: a key, a topic or a name. */
+  /** The decoded remainder of the path after the route: a key, a topic or a name. */
   readonly rest: string
   /** The fields of the body, if the route takes any. */
   readonly body: Readonly<Record<string, unknown>>

@@ -9,21 +9,21 @@ import { showMembers } from './members.js'
 import { type EventStream, HttpError } from './reply.js'
 import { showError } from './values.js'
 
-/** Clients that follow the events of one member at the same time. */
+/** Maximum concurrent clients of one member's event stream. */
 const CLIENTS_MAX = 100
-/** Latest lines of the log that are kept for new clients. */
+/** Number of recent log lines that are replayed to new clients. */
 const LINES_MAX = 200
 /** Time between two samples of this member. */
 const SAMPLE_INTERVAL_MS = 1_000
-/** Time between two rounds in which all members are asked for their view. In large clusters it is longer, by the number of members. */
+/** Interval between queries for all members' reports. It grows with the number of members. */
 const REPORT_INTERVAL_MS = 2_000
 const REPORT_INTERVAL_PER_MEMBER_MS = 20
 
 /** What a client of `/v1/events` wants in addition to events. */
 export interface FeedOptions {
-  /** Each second phi of the watched members and the figures of this one, and every few seconds what all members report. */
+  /** Sends this member's figures and phi values every second, and all members' reports every few seconds. */
   samples: boolean
-  /** Lines of the log: the latest {@link LINES_MAX}, and then each new one. */
+  /** Sends log lines: the latest {@link LINES_MAX}, then each new one. */
   log: boolean
 }
 
@@ -35,7 +35,7 @@ function showEvent(event: ClusterEvent): object {
   return 'error' in event ? { ...event, error: showError(event.error) } : event
 }
 
-/** Sends what happens to the clients of `/v1/events`: first a snapshot to each new client, then events. */
+/** Streams a snapshot, followed by cluster events, to each client of `/v1/events`. */
 export class Feed {
   readonly #cluster: Operated
   readonly #clients = new Set<Client>()
@@ -49,7 +49,7 @@ export class Feed {
     this.#cluster = cluster
   }
 
-  /** Passes on these events of the cluster, and the lines of its log. Resolves when the events have ended. */
+  /** Forwards the cluster's events and log lines to the clients. Resolves when `events` has finished. */
   async run(events: AsyncIterable<ClusterEvent>): Promise<void> {
     const endLog = internalsOf(this.#cluster).log?.follow((line) => {
       this.#lines.push(line)
@@ -58,7 +58,7 @@ export class Feed {
     })
     for await (const event of events) {
       this.#send(event.type, showEvent(event))
-      // The view of other members may change as well, so the next sample asks them.
+      // Other members' views may have changed too, so query them with the next sample.
       if (event.type.startsWith('member')) this.#collectedAt = Number.NEGATIVE_INFINITY
     }
     endLog?.()
@@ -101,7 +101,7 @@ export class Feed {
     for (const client of this.#clients) if (to(client)) client.stream.send(event, data)
   }
 
-  /** Begins or ends the samples, which are taken only while a client wants them. */
+  /** Starts or stops sampling, which runs only while a client wants it. */
   #review(): void {
     if (![...this.#clients].some((client) => client.samples)) {
       clearInterval(this.#sampling)
@@ -115,7 +115,7 @@ export class Feed {
   #sample(): void {
     const cluster = this.#cluster
     const members = attempt(() => cluster.members({ liveness: ['alive', 'suspect', 'dead'] }))
-    // The member has stopped: the end of the events follows.
+    // The member has stopped, and `run` is about to close the streams.
     if (members === undefined) return
     const phi = new Map<string, number>()
     const health = cluster.health()
@@ -153,7 +153,7 @@ export class Feed {
       }
       this.#send('reported', { at }, ({ samples }) => samples)
     } catch {
-      // The member has stopped, or too many queries run: the next sample asks again.
+      // The member has stopped, or too many queries are running. A later sample retries.
     } finally {
       this.#isCollecting = false
     }

@@ -12,10 +12,14 @@ import { checkNames } from './values.js'
 
 /** Options of `cluster.requestHandler`. */
 export interface HandlerOptions extends AccessOptions {
-  /** The path prefix to serve, such as `/cluster`. Other requests go to `next`, or get a 404. Default: no prefix. */
+  /**
+   * The path prefix to serve, such as `/cluster`. Other requests go to `next`, or get a 404. Default: no
+   * prefix.
+   */
   path?: string | undefined
   /**
-   * Enables `hearsay backup` and `hearsay restore`, which read and write all namespaces, including session IDs. Default `false`.
+   * Enables `hearsay backup` and `hearsay restore`, which read and write all namespaces, including session
+   * IDs. Default `false`.
    *
    * Both need full access: `readToken` is not enough.
    */
@@ -35,14 +39,16 @@ export interface WrappedReply {
   hijack(): unknown
 }
 
-/** A request handler for `node:http`, Express, Connect, NestJS or Fastify. It also works after a body parser. */
+/**
+ * A request handler for `node:http`, Express, Connect, NestJS or Fastify. It also works after a body parser.
+ */
 export type RequestHandler = (
   request: IncomingMessage | WrappedRequest,
   response: ServerResponse | WrappedReply,
   next?: (error?: unknown) => void,
 ) => void
 
-/** Paths that need no token, because their answers only tell whether the member works. */
+/** Paths that need no token, because they reveal no cluster data. */
 const OPEN: ReadonlySet<string> = new Set(['', '/healthz', '/readyz'])
 
 function decodePart(text: string, what: string): string {
@@ -53,27 +59,30 @@ function decodePart(text: string, what: string): string {
   }
 }
 
-/** Takes the namespace out of a path. It is no query parameter, because older members may ignore one and write to `cluster.state`. */
+/**
+ * Extracts the namespace from a path. It is not a query parameter, because an older member might ignore that
+ * and write to `cluster.state`.
+ */
 function splitNamespace(path: string): { namespace?: string; path: string } {
   const [, name, rest] = /^\/v1\/namespaces\/([^/]+)(\/.*)$/.exec(path) ?? []
   return name === undefined ? { path } : { namespace: decodePart(name, 'path'), path: `/v1${rest}` }
 }
 
-/** Answers the HTTP requests to one member: the live page, probes, metrics and all below `/v1/`. */
+/** Serves one member's HTTP routes: the live page, probes, metrics and everything under `/v1/`. */
 export class HttpHandler {
   readonly #cluster: Operated
   readonly #access: Access
   readonly #audit: Audit
   readonly #path: string
-  /** Whether requests may have parameters that no route knows, because the function `authorize` may read them. */
+  /** Whether unknown query parameters are allowed, because a custom `authorize` may read them. */
   readonly #takesOthers: boolean
   readonly #allowsBackup: boolean
   readonly #feed: Feed
   readonly #events: AsyncIterableIterator<ClusterEvent>
-  /** Resolves when the cluster or this handler has ended. */
+  /** Resolves when the member has stopped or {@link end} has been called. */
   readonly ended: Promise<void>
 
-  /** Throws `ERR_HEARSAY_STOPPED` if the cluster has ended. */
+  /** Throws `ERR_HEARSAY_STOPPED` if the member has stopped. */
   constructor(cluster: Operated, options: HandlerOptions) {
     this.#cluster = cluster
     this.#audit = new Audit(cluster)
@@ -86,7 +95,7 @@ export class HttpHandler {
     this.ended = this.#feed.run(this.#events)
   }
 
-  /** Follows the events and the log of the cluster no more. */
+  /** Stops following the cluster's events and log. */
   end(): void {
     void this.#events.return?.()
   }
@@ -102,7 +111,7 @@ export class HttpHandler {
 
   #take(request: IncomingMessage, response: ServerResponse, next?: (error?: unknown) => void): void {
     const text = request.url ?? '/'
-    // `new URL` throws for paths such as `//`, and here that would be an uncaught exception.
+    // `new URL` throws for paths such as `//`, which would be an uncaught exception here.
     const url = URL.canParse(text, 'http://localhost') ? new URL(text, 'http://localhost') : undefined
     if (url?.pathname === this.#path || url?.pathname.startsWith(`${this.#path}/`)) {
       const path = url.pathname.slice(this.#path.length).replace(/^\/$/, '')
@@ -114,9 +123,9 @@ export class HttpHandler {
 
   #checkQuery(request: IncomingMessage, query: URLSearchParams, known: readonly string[]): void {
     const text = /\?(.*)/.exec(request.url ?? '')?.[1] ?? ''
-    // A percent sign without digits stands for itself, as `URLSearchParams` reads it.
+    // Treat a percent sign without hex digits as literal, as `URLSearchParams` does.
     decodePart(text.replace(/%(?![\da-f]{2})/gi, '%25'), 'query string')
-    // Clients add parameters such as `_=1` so that nothing between them and the member answers from a cache.
+    // Ignore cache-busting parameters such as `_=1`.
     const names = [...query.keys()].filter((name) => !name.startsWith('_'))
     if (!this.#takesOthers) checkNames(names, known, 'parameter')
   }

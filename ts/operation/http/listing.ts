@@ -7,22 +7,25 @@ import { performance, setImmediate } from '../../common/timers.js'
 import { SPACES } from '../../state/watchers.js'
 import type { Operated } from '../operated.js'
 
-/** How long keys are read at a time. In between, the event loop belongs to the application. */
+/** How long a scan runs before it yields to the event loop. */
 const TIME_SLICE_MS = 5
-/** Counts from this size on are cached. Smaller ones cost no more than a page. */
+/** Minimum count that is cached. Smaller counts cost no more than reading a page. */
 const CACHED_FROM = 10_000
-/** How long the following pages of a listing reuse a count although the state has changed. */
+/** How long the later pages of a listing reuse a count, even if the state has changed. */
 const COUNT_TTL_MS = 60_000
-/** Prefixes per cluster whose count is cached. */
+/** Maximum prefixes per cluster whose count is cached. */
 const CACHED_MAX = 64
 
-/** The keys that begin with `prefix`, in the namespace whose keys begin with `space`. That is empty for `cluster.state`. */
+/**
+ * The keys that start with `prefix` in one namespace. `space` is the namespace's key prefix, or empty for
+ * `cluster.state`.
+ */
 export interface KeyRange {
   readonly space: string
   readonly prefix: string
 }
 
-/** The keys of a range behind `after`, in order, some at a time. */
+/** Yields the keys of a range that sort after `after`, in ordered batches. */
 async function* scan(
   cluster: Operated,
   { space, prefix }: KeyRange,
@@ -41,7 +44,7 @@ async function* scan(
   for (;;) {
     const found = readKeys(native.scan(space + prefix, last, false))
     const next = Buffer.from(found.at(-1) ?? '')
-    // A key that is no UTF-8 is read as another text. This must not lead back to keys that were listed before.
+    // A key that is not valid UTF-8 decodes to different text. Stop if that would move the cursor backwards.
     if (found.length === 0 || (last !== undefined && Buffer.compare(next, last) <= 0)) return
     yield space === '' ? found : found.map((key) => key.slice(space.length))
     last = next
@@ -51,7 +54,10 @@ async function* scan(
   }
 }
 
-/** Up to `count` keys behind `after`, in order. Throws `ERR_HEARSAY_KEY` for the prefix of a namespace. */
+/**
+ * Returns up to `count` keys that sort after `after`. Throws `ERR_HEARSAY_KEY` for the reserved namespace
+ * prefix.
+ */
 export async function keysAfter(
   cluster: Operated,
   range: KeyRange,
@@ -75,7 +81,10 @@ interface Counted {
 
 const counts = new WeakMap<object, Map<string, Counted>>()
 
-/** How many keys a range has, up to `max`. A page that `continues` a listing may get the count of an earlier page. */
+/**
+ * Counts the keys of a range, up to `max`. A page that `continues` a listing may reuse an earlier page's
+ * count.
+ */
 export async function countKeys(
   cluster: Operated,
   range: KeyRange,
@@ -83,10 +92,10 @@ export async function countKeys(
   continues: boolean,
 ): Promise<number> {
   const cached = getOrMake(counts, cluster, () => new Map<string, Counted>())
-  // Ephemeral keys of a dead member disappear before the root changes.
+  // Include the size, because a dead member's ephemeral keys disappear before the root changes.
   const state = `${cluster.root()} ${cluster.state.size}`
   const at = performance.now()
-  // The lengths differ for a namespace and a prefix that imitates it.
+  // The length distinguishes a namespace from a prefix that imitates it.
   const id = `${range.space.length} ${range.space}${range.prefix}`
   const known = cached.get(id)
   if (known !== undefined && at - known.at < COUNT_TTL_MS && (continues || known.state === state)) {

@@ -9,11 +9,11 @@ const DEAD_NAMED_MAX = 64
 export interface ShownMember extends Member {
   /** Null if it is not measured, and for dead members. */
   readonly phi: number | null
-  /** Present for a dead member in whose place another one has started. */
+  /** Set for a dead member that another member has replaced. */
   readonly replaced?: true
 }
 
-/** Adds what operators need to know to each member. */
+/** Adds `phi` and `replaced` to each member. */
 export function showMembers(cluster: Operated, members: readonly Member[], known?: Health): ShownMember[] {
   const health = members.some(({ liveness }) => liveness === 'dead') ? (known ?? cluster.health()) : undefined
   const problems = health?.problems ?? []

@@ -1,7 +1,9 @@
-// What the headers of a request say about where it comes from: a page of another site, or a proxy.
+// Detects from its headers whether a request comes from another site or through a proxy.
 import type { IncomingMessage } from 'node:http'
 
-/** Headers that proxies, load balancers, tunnels and CDNs add. A proxy that adds none cannot be recognised. */
+/**
+ * Headers that proxies, load balancers, tunnels and CDNs add. A proxy that adds none cannot be recognised.
+ */
 const PROXY_HEADER = new RegExp(
   `^(?:${[
     'via',
@@ -36,12 +38,16 @@ export function isCrossOrigin({ headers }: IncomingMessage): boolean {
   const { origin, host, 'sec-fetch-site': site } = headers
   if (site === 'same-origin') return false
   if (site !== undefined && site !== 'none') return true
-  // Browsers omit Sec-Fetch-Site over plain HTTP. A page cannot set X-Forwarded-Host on a cross-origin request without a preflight.
+  // Browsers omit Sec-Fetch-Site over plain HTTP. A page cannot set X-Forwarded-Host on a cross-origin
+  // request without a preflight.
   const forwarded = headers['x-forwarded-host']?.toString().split(',')[0]?.trim()
   return origin !== undefined && !isOriginOf(origin, host) && !isOriginOf(origin, forwarded ?? host)
 }
 
-/** Whether a browser sent a POST with a body that is not declared as JSON. Forms can send those, and no preflight precedes them. */
+/**
+ * Whether a browser sent a POST with a body that is not declared as JSON. Forms can send those, and no
+ * preflight precedes them.
+ */
 export function isFormPost({ method, headers }: IncomingMessage): boolean {
   if (method !== 'POST' || (headers.origin === undefined && headers['sec-fetch-site'] === undefined))
     return false

@@ -11,7 +11,10 @@ interface Page {
 
 let page: Page | undefined
 
-/** Reads the page. Its security policy names the hashes of the styles and the script in it, so that browsers run no others. */
+/**
+ * Reads the page, and builds a Content Security Policy that allows only its own styles and script, by their
+ * hashes.
+ */
 function load(): Page {
   let html: Buffer
   try {
@@ -45,7 +48,7 @@ function load(): Page {
   return { html, policy: policy.join('; ') }
 }
 
-/** Sends the page. The page uses relative paths, so a URL without a slash at its end is redirected to one with it. */
+/** Sends the page. It uses relative paths, so a URL without a trailing slash is redirected. */
 export function sendPage(url: string, response: ServerResponse): void {
   const path = url.replace(/[?#].*$/s, '')
   if (!path.endsWith('/')) {

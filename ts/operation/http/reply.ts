@@ -5,10 +5,10 @@ import { clearInterval, setInterval, setTimeout } from '../../common/timers.js'
 import { bodyBytesMax, bodyTooLarge, hasTooManyElements } from './body-limit.js'
 import { inexactNumber } from './numbers.js'
 
-/** Longest body of a request: a value of the largest size that `limits.valueBytesMax` admits, as JSON with base64. */
+/** Maximum bytes of a request body: enough for the largest `limits.valueBytesMax`, in JSON as base64. */
 const BODY_BYTES_MAX = 24 << 20
 
-/** Headers of every answer. */
+/** Headers of every response. */
 export const HEADERS: Readonly<Record<string, string>> = {
   'cache-control': 'no-store',
   'x-content-type-options': 'nosniff',
@@ -31,7 +31,7 @@ const STATUS: Readonly<Record<string, number>> = {
   ERR_HEARSAY_STORE_FULL: 507,
 }
 
-/** An error that is answered with its own HTTP status. */
+/** An error with an explicit HTTP status. */
 export class HttpError extends Error {
   readonly status: number
   readonly headers: Readonly<Record<string, string>>
@@ -43,7 +43,7 @@ export class HttpError extends Error {
   }
 }
 
-/** Answers with text. */
+/** Sends a text response. */
 export function sendText(
   response: ServerResponse,
   status: number,
@@ -60,7 +60,7 @@ export function sendText(
   response.end(response.req.method === 'HEAD' ? undefined : bytes)
 }
 
-/** Answers with JSON, in which Infinity becomes null. */
+/** Sends a JSON response. `Infinity` becomes null. */
 export function sendJson(
   response: ServerResponse,
   status: number,
@@ -71,7 +71,7 @@ export function sendJson(
   sendText(response, status, `${JSON.stringify(value)}\n`, { ...type, ...headers })
 }
 
-/** The HTTP status, code and message with which an error is answered. */
+/** Maps an error to its HTTP status, code and message. */
 export function describeError(error: unknown): { status: number; code: string; message: string } {
   const message = messageOf(error)
   if (error instanceof HttpError) return { status: error.status, code: `HTTP_${error.status}`, message }
@@ -79,7 +79,7 @@ export function describeError(error: unknown): { status: number; code: string; m
   return { status: STATUS[code] ?? 500, code, message }
 }
 
-/** Answers with an error as `{ error: { code, message } }`, and with the HTTP status that fits it. */
+/** Sends an error as `{ error: { code, message } }`, with the matching HTTP status. */
 export function sendError(response: ServerResponse, error: unknown): void {
   if (response.headersSent) {
     response.destroy()
@@ -89,7 +89,7 @@ export function sendError(response: ServerResponse, error: unknown): void {
   sendJson(response, status, { error: { code, message } }, error instanceof HttpError ? error.headers : {})
 }
 
-/** A request whose body a parser of the application may have read already, as `express.json()` does. */
+/** A request whose body may already have been read by the application's parser, such as `express.json()`. */
 export interface MountedRequest extends IncomingMessage {
   body?: unknown
   /** Set by Express and Connect, which take the mount path off `url`. */
@@ -133,7 +133,10 @@ function parsed(text: string): unknown {
 
 const UTF8 = new TextDecoder('utf-8', { fatal: true })
 
-/** The text of a body. JSON is UTF-8 (RFC 8259, section 8.1); a body in another encoding is refused, unless all of it is ASCII. */
+/**
+ * Decodes a body as UTF-8, which JSON requires (RFC 8259, section 8.1). Another charset is rejected, unless
+ * the body is pure ASCII.
+ */
 function decoded(bytes: Buffer, request: IncomingMessage): string {
   const [, charset = 'utf-8'] = /;\s*charset="?([^";\s]+)/i.exec(request.headers['content-type'] ?? '') ?? []
   if (!/^utf-?8$/i.test(charset) && !isAscii(bytes)) {
@@ -156,7 +159,8 @@ async function readBytes(request: IncomingMessage, valueBytesMax: number): Promi
     if (length > BODY_BYTES_MAX) {
       throw new HttpError(413, `the body is over ${BODY_BYTES_MAX} bytes`, { connection: 'close' })
     }
-    // The rest is read and dropped, because a client that is still sending would see a reset instead of the answer.
+    // Read and discard the excess, because a client that is still sending would get a reset instead of the
+    // response.
     if (length <= bodyBytesMax(valueBytesMax)) chunks.push(chunk)
   }
   if (length > bodyBytesMax(valueBytesMax)) throw bodyTooLarge(length, valueBytesMax)
@@ -165,7 +169,7 @@ async function readBytes(request: IncomingMessage, valueBytesMax: number): Promi
 
 /** Sends server-sent events to one client. The connection is closed if the client reads too slowly. */
 export class EventStream {
-  /** Bytes that may wait to be sent to a client. */
+  /** Maximum bytes buffered for one client. */
   static readonly behindMax: number = 4 << 20
   readonly #response: ServerResponse
   readonly #keepAlive: NodeJS.Timeout
@@ -197,7 +201,7 @@ export class EventStream {
     this.#write(`event: ${event}\ndata: ${JSON.stringify(data)}\n\n`)
   }
 
-  /** Ends the stream. Resolves when everything has been sent, and after a second at the latest. */
+  /** Closes the stream. Resolves when everything has been sent, or after one second. */
   async end(): Promise<void> {
     await new Promise<void>((resolve) => {
       setTimeout(resolve, 1_000).unref()

@@ -33,21 +33,24 @@ import { bodyValue, checkNames, flagOf, numberOf, showError, showValue, tagsOf }
 
 interface Route {
   readonly method: 'GET' | 'PUT' | 'POST' | 'DELETE'
-  /** The path of the route. One with a slash at its end also stands for all paths that begin with it. */
+  /** The route's path. With a trailing slash, it matches all paths below it. */
   readonly at: string
-  /** Names of the parameters that it takes in the query string, or `any` if others do not matter; default none. */
+  /** The allowed query parameters, or `any`. Default: none. */
   readonly query?: readonly string[] | 'any'
-  /** Names of the fields that its body may have; default none. */
+  /** The allowed fields of the body. Default: none. */
   readonly body?: readonly string[]
   /** The route reaches hidden namespaces, so it needs the option `allowBackup`. */
   readonly isBackup?: true
-  /** Fields for the log line of a change, beside its path. The body is not validated yet, and may contain secrets. */
+  /**
+   * Fields for the log line of a change, beside its path. The body is not validated yet, and may contain
+   * secrets.
+   */
   logged?(call: Call): object
-  /** Returns what to send as JSON; undefined if it has answered itself. */
+  /** Returns the JSON response, or undefined if it has written the response itself. */
   answer(call: Call): unknown
 }
 
-/** Longest wait that a request may ask for. */
+/** Maximum `timeoutMs` of a request. */
 const TIMEOUT_MAX_MS = 600_000
 
 const timeoutOf = (query: URLSearchParams): number => numberOf(query, 'timeoutMs', 5_000, 1, TIMEOUT_MAX_MS)
@@ -58,15 +61,20 @@ function textOf(body: Readonly<Record<string, unknown>>, name: string): string {
   throw new HttpError(400, `the body must have "${name}", a string`)
 }
 
-/** Tells whether the process works. Missing other members do not matter, as a partition must not restart all processes of a cluster. */
+/**
+ * The liveness probe. It ignores unreachable members, because a partition must not restart every process of
+ * the cluster.
+ */
 function healthz({ cluster, response }: Call): void {
   const { live } = cluster.health()
   sendText(response, live ? 200 : 503, live ? 'ok\n' : 'not working\n')
 }
 
-/** Tells whether the member is in the cluster, has its whole state, and sees at least `members` members. */
+/**
+ * The readiness probe: this member has joined, has received the state, and sees at least `members` members.
+ */
 function readyz({ cluster, response, query }: Call): void {
-  // A probe may carry what its platform adds, but not a condition that would be ignored.
+  // Allow parameters that a platform adds, but reject a misspelt `members`, which would silently be ignored.
   const misspelt = [...query.keys()].filter((name) => distance(name, 'members') <= 2)
   checkNames(misspelt, ['members'], 'parameter')
   const members = numberOf(query, 'members', 1, 1, 65_535)
@@ -123,8 +131,9 @@ function ring({ cluster, query, rest }: Call): object {
 }
 
 /**
- * Answers once this member can be granted locks. Before, somebody who joins through it alone would see nobody else, and the two would grant
- * locks beside those of a cluster that this member has not found yet. The lock that it takes to find out is apart from all others.
+ * Responds once this member can acquire locks, which it tests with a private lock. A process that joined
+ * through it earlier might see no other member, and the two could grant locks independently of a cluster that
+ * this one has not found yet.
  */
 async function locksReady({ cluster, query, rest }: Call): Promise<object> {
   const held = await internalsOf(cluster).locks?.acquire('\0ready', rest, { timeoutMs: timeoutOf(query) })
@@ -146,7 +155,10 @@ async function changeKeyring({ cluster, body }: Call): Promise<object> {
   return await changeKeys(cluster, { change, id: textOf(body, 'id'), force })
 }
 
-/** Names the key by its id. An `id` of another form may be a key that was pasted by mistake. */
+/**
+ * The log fields of a key change. An `id` in another format is omitted, because it may be a key that was
+ * pasted by mistake.
+ */
 function loggedKeyChange({ body: { change, key, id, force } }: Call): object {
   const [installed] = attempt(() => keys([key], 'key')) ?? []
   const named = change === 'install' ? installed && keyId(installed) : id
@@ -157,7 +169,10 @@ function loggedKeyChange({ body: { change, key, id, force } }: Call): object {
   }
 }
 
-/** Messages on the operator topic change encryption keys. They would bypass the guards of `/v1/keys`, its log line and `authorize`. */
+/**
+ * Messages on the operator topic change encryption keys. They would bypass the guards of `/v1/keys`, its log
+ * line and `authorize`.
+ */
 function checkTopic(topic: string): void {
   if (topic === OPERATOR_TOPIC)
     throw new HearsayError('ERR_HEARSAY_TOPIC', 'this topic is internal to hearsay')
@@ -170,7 +185,7 @@ async function broadcast({ cluster, body, query, rest }: Call): Promise<object> 
   return { topic: rest, backlogged: sent.backlogged, reached: await sent.reached({ timeoutMs }) }
 }
 
-/** The answer of one member, in the form in which `query` gives those of all. */
+/** Requests one member's answer, and yields it in the same form as `query`. */
 async function* requestOne(
   cluster: Operated,
   from: string,
@@ -191,7 +206,7 @@ async function streamAnswers({ cluster, body, response, query, rest }: Call): Pr
   checkTopic(rest)
   const [timeoutMs, tags, payload] = [timeoutOf(query), tagsOf(query), bodyValue(body)]
   const member = query.get('member')
-  // This comes before the stream begins, so that errors that `query` throws are answered with their HTTP status.
+  // Start the query before the stream, so that its errors get a proper HTTP status.
   const all = member === null ? cluster.query(rest, payload, { timeoutMs, filter: { tags } }) : undefined
   const stream = new EventStream(response)
   const { signal } = stream
@@ -233,15 +248,15 @@ async function bootstrapLocks({ cluster, query }: Call): Promise<object> {
 
 async function leave({ cluster, response }: Call): Promise<void> {
   const { name } = cluster.self
-  // The HTTP server ends with the cluster, so the answer is sent first.
+  // Respond first, because leaving closes the HTTP server.
   response.writeHead(202, { 'content-type': 'application/json; charset=utf-8', connection: 'close' })
   response.end(`${JSON.stringify({ name, leaving: true })}\n`, () => void cluster.leave())
 }
 
-/** What the body of a request has that brings a value. */
+/** The body fields that carry a value. */
 const VALUE = ['value', 'base64']
 
-/** What routes that write many keys have in common. */
+/** Shared settings of the routes that write many keys. */
 const BATCH = {
   body: ['entries', 'dryRun'],
   logged: ({ body: { entries, dryRun } }: Call): object => ({
@@ -267,7 +282,7 @@ export const stateRoutes: readonly Route[] = [
   { method: 'GET', at: '/v1/watch/', answer: watchKeys },
 ]
 
-/** All routes. The one with the longest matching path answers. */
+/** All routes. The longest matching path wins. */
 export const routes: readonly Route[] = [
   {
     method: 'GET',

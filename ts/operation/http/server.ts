@@ -13,7 +13,10 @@ import { type HandlerOptions, HttpHandler, type RequestHandler } from './handler
 export interface ListenOptions extends HandlerOptions {
   /** The TCP port, or 0 for a free one. Default 7947. */
   port?: number | undefined
-  /** The address to listen on. A non-loopback address requires `token`, `readToken` or `authorize`. Default `127.0.0.1`. */
+  /**
+   * The address to listen on. A non-loopback address requires `token`, `readToken` or `authorize`. Default
+   * `127.0.0.1`.
+   */
   host?: string | undefined
 }
 
@@ -29,7 +32,7 @@ export interface Listening {
   [Symbol.asyncDispose](): Promise<void>
 }
 
-/** Checks a text. The error for a wrong one never shows it, as it may be a token. */
+/** Validates a string against a pattern. The error never shows the value, which may be a token. */
 const matching =
   (pattern: RegExp, must: string): Check<string> =>
   (value, path) => {
@@ -38,10 +41,10 @@ const matching =
   }
 
 const visible = matching(/^[\x21-\x7e]{1,1024}$/, '1..1024 visible ASCII characters without spaces')
-/** Files and secrets often end with a line end. */
+/** Validates a token, trimming the newline that files and secrets often end with. */
 const token: Check<string> = (value, path) => visible(typeof value === 'string' ? value.trim() : value, path)
 
-/** Checks a list of origins, and returns them as browsers write them. */
+/** Validates a list of origins, and normalizes them as browsers do. */
 const origins: Check<string[]> = (value, path) => {
   if (!Array.isArray(value)) throw wrong(path, 'an array of origins', value)
   return value.map((text: unknown, at) => {
@@ -83,7 +86,7 @@ function warnOfShortTokens(cluster: Operated, options: HandlerOptions): void {
   }
 }
 
-/** The option that a program names although it is undefined, typically because a variable is not set. */
+/** The authentication option that was passed as undefined, typically because of an unset variable. */
 const unsetOption = (unchecked: HandlerOptions): string | undefined =>
   ['token', 'readToken', 'authorize'].find((name) => name in unchecked)
 
@@ -112,12 +115,12 @@ export async function listen(cluster: Operated, unchecked: ListenOptions = {}): 
   } catch (cause) {
     http.end()
     const message = `cannot serve HTTP on ${host}:${port}: ${messageOf(cause)}`
-    // Without a free file descriptor no other address would help.
+    // Running out of file descriptors is not a bind error: no other address would help.
     const { code } = cause as NodeJS.ErrnoException
     const isFull = code === 'EMFILE' || code === 'ENFILE'
     throw new HearsayError(isFull ? 'ERR_HEARSAY_SYSTEM' : 'ERR_HEARSAY_BIND', message, { cause })
   }
-  // Whether the process keeps running is decided by the cluster, see `Cluster.unref`.
+  // Only the cluster keeps the process alive; see `Cluster.unref`.
   server.unref()
   warnOfShortTokens(cluster, options)
   const unset = isUnprotected(options) ? unsetOption(unchecked) : undefined

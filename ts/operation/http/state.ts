@@ -9,11 +9,11 @@ import { countKeys, keysAfter } from './listing.js'
 import { EventStream, HttpError } from './reply.js'
 import { bodyValue, flagOf, numberOf, showError, showValue } from './values.js'
 
-/** Most keys in one answer. */
+/** Maximum keys in one response. */
 const PAGE_MAX = 10_000
-/** A page with values ends with the entry by which its JSON reaches this length. */
+/** A page with values is complete once its JSON reaches this length. */
 const PAGE_LENGTH = 1 << 20
-/** Largest `countMax`, which ends the count of the keys that begin with a prefix. */
+/** Maximum of `countMax`, the parameter that caps the count of keys with a prefix. */
 const COUNT_MAX = 1_000_000
 
 /** The same error for a hidden name and an unknown one, so that callers cannot probe for names. */
@@ -103,14 +103,17 @@ export function setKey({ state, body, rest }: Call): object {
 
 export const deleteKey = ({ state, rest }: Call): object => ({ key: rest, deleted: state.delete(rest) })
 
-/** This is no option of {@link setKey}, because members of older releases would ignore the option and replace the value. */
+/**
+ * A separate route, not an option of {@link setKey}, because older releases would ignore the option and
+ * overwrite the value.
+ */
 export const setDefault = ({ state, body, rest }: Call): object => ({
   key: rest,
   written: state.setDefault(rest, bodyValue(body)),
 })
 
 export async function watchKeys({ state, response, rest }: Call): Promise<void> {
-  // Before the stream begins, so that a wrong prefix is answered with its HTTP status.
+  // Start watching before the stream, so that an invalid prefix gets a proper HTTP status.
   const changes = state.watch(rest)
   const stream = new EventStream(response)
   stream.signal.addEventListener('abort', () => void changes.return?.())

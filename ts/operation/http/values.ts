@@ -1,9 +1,9 @@
 import { HttpError } from './reply.js'
 
-/** A value in a JSON answer. Bytes, which JSON does not know, are in `base64`. */
+/** A value in a JSON response. Binary values are sent as `base64`. */
 export type ShownValue = { readonly value: unknown } | { readonly base64: string }
 
-/** Makes the part of a JSON answer that has a value or payload. */
+/** Converts a value or payload for a JSON response. */
 export function showValue(value: unknown): ShownValue {
   return value instanceof Uint8Array ? { base64: Buffer.from(value).toString('base64') } : { value }
 }
@@ -21,22 +21,25 @@ export function bodyValue(body: Readonly<Record<string, unknown>>): unknown {
   return new Uint8Array(Buffer.from(text, 'base64'))
 }
 
-/** Whether text is base64, with or without padding. One pattern with a repeated group would overflow the stack on megabytes of text. */
+/**
+ * Whether text is base64, with or without padding. One pattern with a repeated group would overflow the stack
+ * on megabytes of text.
+ */
 function isBase64(text: string): boolean {
   const padding = text.endsWith('==') ? 2 : Number(text.endsWith('='))
   const digits = text.slice(0, text.length - padding)
-  // A rest of one character has less than a byte, and a whole group needs no padding.
+  // One leftover character cannot encode a byte, and a complete group must not be padded.
   const rest = digits.length % 4
   return (rest >= 2 || (rest === 0 && padding === 0)) && !/[^A-Za-z0-9+/]/.test(digits)
 }
 
-/** An error in a JSON answer. */
+/** Converts an error for a JSON response. */
 export function showError(error: Error): { code: string; message: string } {
   const code = 'code' in error ? String(error.code) : error.name
   return { code, message: error.message }
 }
 
-/** A whole number from the query string; `fallback` if it is missing. */
+/** Reads an integer from the query string; `fallback` if it is missing. */
 export function numberOf(
   query: URLSearchParams,
   name: string,
@@ -51,7 +54,10 @@ export function numberOf(
   throw new HttpError(400, `${name} must be a whole number in ${min}..${max}`)
 }
 
-/** Whether an option is on: `zoneAware`, `zoneAware=true` and `zoneAware=1` say so, and `zoneAware=false` and `zoneAware=0` that it is off. */
+/**
+ * Reads a boolean from the query string. `name`, `name=true` and `name=1` are true; `name=false`, `name=0`
+ * and its absence are false.
+ */
 export function flagOf(query: URLSearchParams, name: string): boolean {
   const text = query.get(name) ?? 'false'
   if (['', 'true', '1'].includes(text)) return true
@@ -59,7 +65,7 @@ export function flagOf(query: URLSearchParams, name: string): boolean {
   throw new HttpError(400, `${name} must be true or false`)
 }
 
-/** Throws if a request has a field or parameter that is not known, as it may be a misspelt one. */
+/** Throws for an unknown field or parameter, which may be a typo. */
 export function checkNames(names: Iterable<string>, known: readonly string[], what: string): void {
   for (const name of names) {
     if (known.includes(name)) continue
@@ -75,7 +81,7 @@ export function tagsOf(query: URLSearchParams): Record<string, string> {
     const at = pair.indexOf('=')
     if (at < 1) throw new HttpError(400, `tag must be KEY=VALUE, got ${JSON.stringify(pair)}`)
     const [name, value] = [pair.slice(0, at), pair.slice(at + 1)]
-    // Otherwise one of the two would be left out without a word.
+    // Reject conflicting values, because one would silently be ignored.
     if (tags.has(name) && tags.get(name) !== value) {
       const text = `a member has one value for each tag, got ${JSON.stringify(tags.get(name))} and ${JSON.stringify(value)} for ${JSON.stringify(name)}`
       throw new HttpError(400, text)

@@ -6,11 +6,11 @@ import type { Metrics } from './metrics.js'
 export interface Sample {
   readonly labels: Readonly<Record<string, string>>
   readonly value: number
-  /** What the series of a histogram add to the name of their family. */
+  /** The suffix that a histogram's series adds to the family name. */
   readonly suffix?: '_bucket' | '_sum' | '_count'
 }
 
-/** A metric family of Prometheus: a name, what it means, and its values. */
+/** A Prometheus metric family: its name, help text and samples. */
 export interface Family {
   readonly name: string
   readonly help: string
@@ -20,10 +20,13 @@ export interface Family {
   readonly samples: readonly Sample[]
 }
 
-/** Names that prom-client has for ways to combine values. */
+/** The aggregation methods of prom-client. */
 export type Aggregator = 'sum' | 'first' | 'min' | 'max' | 'average'
 
-/** Parts of {@link Metrics} that have families of their own. Counters of every other part are values of `hearsay_events_total`. */
+/**
+ * Parts of {@link Metrics} that have their own families. The counters of all other parts go into
+ * `hearsay_events_total`.
+ */
 const OWN_FAMILIES: ReadonlySet<string> = new Set([
   'members',
   'traffic',
@@ -42,7 +45,7 @@ const OWN_FAMILIES: ReadonlySet<string> = new Set([
   'messagesReceived',
 ])
 
-/** Labels of parts whose names in {@link Metrics} say too little. */
+/** Clearer label values for parts whose names in {@link Metrics} are vague. */
 const PART_LABELS: Readonly<Record<string, string>> = { talk: 'messaging', messages: 'message_streams' }
 
 const snake = (name: string): string => name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)
@@ -51,7 +54,7 @@ function labelled(label: string, values: Readonly<Record<string, number>> | unde
   return Object.entries(values ?? {}).map(([name, value]) => ({ labels: { [label]: snake(name) }, value }))
 }
 
-/** The values of a metric; a number is the only value of one without labels. */
+/** A metric's samples, or a plain number for a metric without labels. */
 type Values = Sample[] | number | undefined
 
 const samplesOf = (values: Values): Sample[] =>
@@ -83,7 +86,9 @@ function otherCounters(metrics: Metrics): Sample[] {
   return samples
 }
 
-/** Samples of each cache: one for each entry of `numbers`, which `label` tells apart. */
+/**
+ * Builds one sample for each cache and each entry of `numbers`. The entry's key becomes the value of `label`.
+ */
 function ofCaches(
   { caches }: Metrics,
   numbers: Readonly<Record<string, keyof CacheMetrics>>,
@@ -98,14 +103,15 @@ function ofCaches(
 }
 
 /**
- * The metrics of one member as Prometheus families, by the rules of Prometheus: base units, `_total` at the end of counters, few values per
- * label.
+ * Converts a member's metrics to Prometheus families, following its conventions: base units, a `_total`
+ * suffix for counters, and low label cardinality.
  */
 export function families(metrics: Metrics, version: string): Family[] {
   const { members, traffic, detector, rumors, socket, messages, store, clock, events, js } = metrics
   const { hot = 0, backlogAgeMs = 0 } = rumors
   const { receiveBufferBytes = 0, sendBufferBytes = 0 } = socket
-  // Each worker process of a machine is a member. What all of them see alike, such as the number of members, must not be added up.
+  // Each worker process is a member, so gauges that all of them share, such as the cluster size, must not be
+  // summed.
   const gauge = (name: string, aggregator: Aggregator, help: string, values: Values): Family => {
     return { name: `hearsay_${name}`, help, type: 'gauge', aggregator, samples: samplesOf(values) }
   }
@@ -207,7 +213,7 @@ export function families(metrics: Metrics, version: string): Family[] {
       'failures',
       'Errors thrown by a leader or responder, by task or topic.',
       Object.entries(metrics.failures ?? {}).flatMap(([kind, names]) =>
-        // A counter that is there from the start lets alerts see its first steps.
+        // Always export a series at 0, so that alerts see the first increase.
         Object.entries({ '': 0, ...names }).map(([name, value]) => ({ labels: { kind, name }, value })),
       ),
     ),

@@ -2,7 +2,9 @@ import { BUCKETS, type Series } from '../../common/latencies.js'
 import type { Telemetry } from '../../common/telemetry.js'
 import type { Family, Sample } from './families.js'
 
-/** A latency histogram: where its durations are, and the label that has their names. */
+/**
+ * Describes a latency histogram. `of` names its field in `Telemetry`, and `label` distinguishes its series.
+ */
 interface Histogram {
   readonly of: 'requests' | 'lockWaits'
   readonly name: string

@@ -38,7 +38,10 @@ export interface Metrics extends LockMetrics {
   socket: Counters['socket'] & Record<string, number>
   /** Events that are queued for JavaScript, and events dropped because it was too slow. */
   events: { waiting: number; dropped: number }
-  /** Total milliseconds for which the event loop was blocked since the first start in this thread. Blocks up to 100 ms are not counted. */
+  /**
+   * Total milliseconds for which the event loop was blocked since the first start in this thread. Blocks up
+   * to 100 ms are not counted.
+   */
   js: { blockedMs: number }
   /** The caches of `hearsay/cache` in this process, by name. */
   caches: Record<string, CacheMetrics>
@@ -49,12 +52,16 @@ export interface Metrics extends LockMetrics {
    */
   failures: { leader: Record<string, number>; responder: Record<string, number> }
   /**
-   * Messages, requests, answers and state values from other members that an integration dropped as invalid, by namespace.
+   * Messages, requests, answers and state values from other members that an integration dropped as invalid,
+   * by namespace.
    *
    * A state value counts each time it is read.
    */
   malformed: Record<string, number>
-  /** Received trace contexts dropped as `malformed`, and outgoing ones that were trimmed or omitted as `oversized` (over 16 KiB). */
+  /**
+   * Received trace contexts dropped as `malformed`, and outgoing ones that were trimmed or omitted as
+   * `oversized` (over 16 KiB).
+   */
   tracing: { malformed: number; oversized: number }
   /** 1 if this member is healthy, otherwise 0. `health()` has the reasons. */
   healthy: number

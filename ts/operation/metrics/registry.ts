@@ -23,10 +23,13 @@ interface Source {
   families(): readonly Family[]
 }
 
-/** A sample as prom-client takes it. `metricName` is that of a histogram's series. */
+/** A sample in prom-client's format. `metricName` is set for a histogram's series. */
 type Value = Omit<Sample, 'suffix'> & { metricName?: string }
 
-/** The part of a metric that prom-client uses. It changes the name for the OpenMetrics format. */
+/**
+ * The part of a metric that prom-client uses. `name` is mutable, because prom-client changes it for the
+ * OpenMetrics format.
+ */
 interface RegisteredMetric {
   name: string
   readonly help: string
@@ -39,8 +42,8 @@ interface RegisteredMetric {
 const sources = perProcess('metric sources', () => new WeakMap<MetricRegistry, Source[]>())
 
 /**
- * The families of a member. A member that ended before its last values could be kept has none, so that the application's other metrics
- * still work.
+ * A member's families. A member that stopped without saving its last values has none, so that the
+ * application's other metrics still work.
  */
 function familiesOf(source: Source): readonly Family[] {
   try {
@@ -76,8 +79,9 @@ function metricOf(
 }
 
 /**
- * Adds the metrics of a member to a registry of prom-client; returns a function that takes them out again. Each read of the registry gets
- * the present values. Throws `ERR_HEARSAY_ARGUMENT` for anything but a registry, and for labels that another member has in it.
+ * Adds a member's metrics to a prom-client registry, and returns a function that removes them. Each scrape
+ * reads the current values. Throws `ERR_HEARSAY_ARGUMENT` for an invalid registry, or if another member in it
+ * has the same labels.
  */
 export function register(
   registry: MetricRegistry,
@@ -97,7 +101,7 @@ export function register(
   let snapshot: readonly Family[] | undefined
   const source: Source = {
     labels,
-    // The registry asks for each family by itself, and all of one read should come from one snapshot.
+    // The registry collects each family separately, so cache one snapshot for the whole scrape.
     families: () => {
       if (snapshot === undefined) {
         snapshot = read()

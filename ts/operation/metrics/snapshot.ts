@@ -7,9 +7,9 @@ import type { Health } from '../../health/health.js'
 import type { NativeCluster } from '../../native.js'
 import type { Metrics } from './metrics.js'
 
-/** The metrics that the parts of a cluster count in JavaScript. */
+/** The metrics that are counted in JavaScript instead of the addon. */
 export interface Counted extends Pick<Metrics, 'failures' | 'malformed' | 'locks' | 'leaders'> {
-  /** Broadcasts of this member that its own subscribers got. The addon does not see these. */
+  /** This member's broadcasts that were delivered to its own subscribers, which bypasses the addon. */
   ownDelivered: number
 }
 

@@ -6,7 +6,7 @@ export const EXPOSITION_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 const escapeHelp = (text: string): string => text.replace(/\\/g, '\\\\').replace(/\n/g, '\\n')
 const escapeLabel = (text: string): string => escapeHelp(text).replace(/"/g, '\\"')
 
-/** Writes families in the text format of Prometheus. Those without values are left out. */
+/** Formats families in the Prometheus text format, omitting those without samples. */
 export function exposition(families: readonly Family[]): string {
   let text = ''
   for (const { name, help, type, samples } of families) {

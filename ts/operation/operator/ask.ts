@@ -6,18 +6,21 @@ import { OPERATOR_TOPIC } from '../../messages/topic.js'
 import type { Operated } from '../operated.js'
 import { type Answers, isAnswer, type Request } from './shapes.js'
 
-/** What one member answered to a {@link Request}, or why it did not. */
+/** One member's answer to a {@link Request}, or the reason why there is none. */
 export type OperatorAnswer<T> = { readonly from: string } & (
   | { readonly value: T; readonly afterMs: number }
   | { readonly problem: string }
 )
 
-/** The problem of members that do not answer at all, because their version has no responder for these requests. */
+/** The problem of a member that a query skips, because its version has no responder for operator requests. */
 const TOO_OLD = 'does not answer operators: its version is older'
 const NOT_ASKED = 'counts as dead and was not queried; if it is only unreachable, it may hold locks'
 const MALFORMED = 'sent an answer that this version does not understand'
 
-/** Queries every live member, including this one. Yields answers as they arrive, and finally the members that did not answer. */
+/**
+ * Queries every live member, including this one. Yields answers as they arrive, and finally the members that
+ * did not answer.
+ */
 export async function* queryAll<R extends Request>(
   cluster: Operated,
   request: R,
@@ -37,7 +40,7 @@ export async function* queryAll<R extends Request>(
       continue
     }
     if (codeOf(error) === 'ERR_HEARSAY_CODEC') countMalformed(cluster)
-    // The name stands before the problem wherever it is shown, and some messages begin with it too.
+    // Strip the member's name from the message, because every display already puts it first.
     const { message } = error
     yield { from, problem: message.startsWith(`${from} `) ? message.slice(from.length + 1) : message }
   }
@@ -49,15 +52,18 @@ export interface ClusterLock extends HeldLock {
   readonly holder: string
 }
 
-/** The names of dead members that no other member has replaced. They may be running on the other side of a partition. */
+/**
+ * The names of dead members that no other member has replaced. They may be running on the other side of a
+ * partition.
+ */
 export function lostMembers(cluster: Operated): string[] {
   const lost = cluster.health().problems.filter(({ code }) => code === 'member-dead')
   return lost.flatMap(({ member }) => member ?? []).sort()
 }
 
 /**
- * Lists the locks that are held in the cluster, by key. `more` is the number of those left out. `silent` are the members whose locks are
- * unknown: those without an answer, and dead ones.
+ * Lists the locks that are held in the cluster, sorted by key. `more` counts those omitted. `silent` lists
+ * the members whose locks are unknown, because they are dead or did not answer.
  */
 export async function queryLocks(
   cluster: Operated,

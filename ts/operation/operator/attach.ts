@@ -4,7 +4,8 @@ import { OPERATOR_TOPIC } from '../../messages/topic.js'
 import type { Operated } from '../operated.js'
 
 /**
- * Answers the requests of operators. The code for it is loaded at the first one. `failed` is called with errors that no answer can carry.
+ * Registers the handlers for operator requests, whose code is loaded on first use. `failed` receives errors
+ * that cannot be sent in an answer.
  */
 export function serveOperators(
   cluster: Operated,

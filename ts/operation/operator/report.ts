@@ -3,36 +3,39 @@ import type { HeldLock } from '../../coordination/lock.js'
 import { internalsOf } from '../../internals.js'
 import type { Operated } from '../operated.js'
 
-/** In clusters with up to this many living members a report lists them. In larger ones it only lists those that are suspect or dead. */
+/**
+ * A report lists the alive members only if there are at most this many. Suspect and dead members are always
+ * listed.
+ */
 const SEES_MAX = 64
-/** Most names in the lists of suspect and of dead members. */
+/** Maximum names in the lists of suspect and dead members. */
 const NAMES_MAX = 64
 
-/** Most locks in a report, which is asked for every few seconds. */
+/** Maximum locks in a report. It is small, because reports are requested every few seconds. */
 const LOCKS_MAX = 16
 
-/** Locks that a member holds, the oldest first. `more`: how many others it holds. */
+/** The locks that a member holds, oldest first. `more` counts those omitted. */
 export interface HeldLocks {
   readonly held: HeldLock[]
   readonly more: number
 }
 
-/** What a member tells operators of itself, and of how it sees the others. */
+/** A member's status and its view of the cluster, for operators. */
 export interface Report {
   readonly version: string
   readonly node: string
-  /** How many members it holds alive or suspect. */
+  /** The number of live members in its view. */
   readonly size: number
   /** Merkle root of its replica. */
   readonly root: string
-  /** Names of the members that it holds alive; undefined in large clusters. */
+  /** Names of the members that are alive in its view; undefined in large clusters. */
   readonly sees?: string[]
   readonly suspects: string[]
   readonly dead: string[]
   readonly locks: HeldLocks
 }
 
-/** Lists the locks that this member holds, `max` of them at most. */
+/** Lists up to `max` of the locks that this member holds. */
 export function heldLocks(cluster: Operated, max: number): HeldLocks {
   return internalsOf(cluster).locks?.list(max) ?? { held: [], more: 0 }
 }

@@ -9,7 +9,7 @@ import type { Request } from './shapes.js'
 
 /** How long a member has to answer. */
 const QUERY_TIMEOUT_MS = 5_000
-/** To how many members a new key is sent at the same time. */
+/** Maximum members to which a new key is sent concurrently. */
 const SENDS_MAX = 64
 
 /** A key, and how many members use it. */
@@ -22,27 +22,29 @@ export interface KeyInUse {
   readonly sealing: number
 }
 
-/** The keys that the members of a cluster have, after a change if one was asked for. */
+/** The keys that the members have, after the requested change, if any. */
 export interface KeyRound {
-  /** Whether every living member has answered and has made the change. */
+  /** Whether every live member has answered and has made the change. */
   readonly complete: boolean
-  /** How many living members there are. */
+  /** The number of live members. */
   readonly of: number
   readonly keys: readonly KeyInUse[]
-  /** The members that did not answer or did not make the change, or would lose it when they restart, and why. */
+  /**
+   * The members that did not answer or did not make the change, or would lose it when they restart, and why.
+   */
   readonly missing: readonly { readonly name: string; readonly reason: string }[]
-  /** Dead members, if there are any: nobody could ask them, so they have their old keys if they come back. */
+  /** Dead members, if any. They could not be reached, so they will have their old keys if they return. */
   readonly dead?: readonly string[]
 }
 
-/** A change that all members are to make to their keys. */
+/** A change to apply to the keys of all members. */
 export type KeyChange =
   | { readonly change: 'install'; readonly key: Uint8Array }
   | { readonly change: 'use' | 'remove'; readonly id: string; readonly force?: boolean | undefined }
 
 /**
- * Queries all members for their keys, after applying the request's change, if any. A member for which `hasChanged` is false is listed in
- * `missing` with `reason`.
+ * Queries all members for their keys, after applying the request's change, if any. A member for which
+ * `hasChanged` is false is listed in `missing` with `reason`.
  */
 async function queryKeys(
   cluster: Operated,
@@ -76,14 +78,15 @@ async function queryKeys(
   }
 }
 
-/** Asks all members for their keys. */
+/** Queries all members for their keys. */
 export function listKeys(cluster: Operated): Promise<KeyRound> {
   return queryKeys(cluster, { ask: 'keys' }, () => true, '')
 }
 
 /**
- * Lets all members make a change to their keys. A new key takes three such rounds: install it, use it, and remove the old one. If a member
- * missed the round before and this one would cut it off, the change is refused with `ERR_HEARSAY_KEYS`, unless `force` is set.
+ * Applies a key change on all members. A rotation takes three rounds: install the new key, use it, and remove
+ * the old one. Throws `ERR_HEARSAY_KEYS` if the change would lock out a member that missed the previous
+ * round, unless `force` is set.
  */
 export async function changeKeys(cluster: Operated, request: KeyChange): Promise<KeyRound> {
   if (keyringOf(cluster).keys.length === 0) {
@@ -122,8 +125,8 @@ function check({ keys, of, missing }: KeyRound, change: 'use' | 'remove', id: st
 }
 
 /**
- * Gives all members a new key to decrypt with, and asks them for their keys afterwards. The key is sent to each member by itself, because
- * only such a message travels over a stream alone, with forward secrecy (`H4`).
+ * Sends a new decryption key to all members, then queries their keys. It uses a direct message for each
+ * member, because only those always travel over a stream, with forward secrecy (`H4`).
  */
 async function install(cluster: Operated, key: Uint8Array): Promise<KeyRound> {
   installKey(cluster, key)
@@ -138,7 +141,7 @@ async function install(cluster: Operated, key: Uint8Array): Promise<KeyRound> {
     const sends = others
       .slice(at, at + SENDS_MAX)
       .map((name) => cluster.send(name, OPERATOR_TOPIC, payload, { timeoutMs: QUERY_TIMEOUT_MS }))
-    // A failure needs no handling here: the members that lack the key are found below.
+    // Ignore failures: the query below finds the members that lack the key.
     await Promise.allSettled(sends)
   }
   const id = keyId(key)

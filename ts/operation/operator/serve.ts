@@ -8,10 +8,10 @@ import { installProof, keyId } from './key-id.js'
 import { heldLocks, report } from './report.js'
 import { type Answers, isRequest } from './shapes.js'
 
-/** Most locks of one member in an answer. */
+/** Maximum locks in one member's answer. */
 const LOCKS_MAX = 1_000
 
-/** Answers a request of another member, or of this one. One that this version does not understand is counted and rejected. */
+/** Answers an operator request. An unsupported one is counted as malformed and rejected. */
 export function answer(cluster: Operated, request: unknown): Answers[keyof Answers] {
   if (!isRequest(request)) {
     countMalformed(cluster)
@@ -33,7 +33,7 @@ export function answer(cluster: Operated, request: unknown): Answers[keyof Answe
 function changeKeys(cluster: Operated, change: 'use' | 'remove', id: string): void {
   const keyring = keyringOf(cluster)
   const chosen = keyring.keys.find((key) => keyId(key) === id)
-  // By id, because the list can have a key twice.
+  // Filter by id, because the list can contain a key twice.
   const others = keyring.keys.filter((key) => keyId(key) !== id)
   const isUsed = chosen === keyring.keys[0]
   if (change === 'use') {
@@ -46,7 +46,7 @@ function changeKeys(cluster: Operated, change: 'use' | 'remove', id: string): vo
   }
 }
 
-/** Handles a message that a member sends for an operator: it holds a new key. */
+/** Handles the direct message that installs a new key. */
 export function receive(cluster: Operated, payload: unknown): void {
   const { install, proof } = (payload ?? {}) as { install?: unknown; proof?: unknown }
   const [key] = attempt(() => keys([install], 'install')) ?? []
@@ -54,7 +54,10 @@ export function receive(cluster: Operated, payload: unknown): void {
   else if (mayInstall(cluster, key, proof)) installKey(cluster, key)
 }
 
-/** Older members send no proof, so it is required only while the message could be from the holder of a removed key. */
+/**
+ * Older members send no proof, so it is required only while the message could be from the holder of a removed
+ * key.
+ */
 function mayInstall(cluster: Operated, key: Uint8Array, proof: unknown): boolean {
   const keyring = keyringOf(cluster)
   if (!keyring.needsProof) return true

@@ -1,4 +1,5 @@
-// The messages of the operator topic, and checks of what other members send. Unknown fields pass, so that later versions can add some.
+// The messages of the operator topic, and their validators. Unknown fields pass, so that later versions can
+// add some.
 import {
   isBoolean,
   isCount,
@@ -13,7 +14,7 @@ import type { HeldLock } from '../../coordination/lock.js'
 import { isKeyId } from './key-id.js'
 import type { HeldLocks, Report } from './report.js'
 
-/** What a member asks all others when an operator uses the command line or the live page. */
+/** A query that a member sends to all others on behalf of the command line or the live page. */
 export type Request =
   | { ask: 'report' }
   | { ask: 'locks' }
