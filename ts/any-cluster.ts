@@ -11,13 +11,20 @@ import type { State } from './state/state.js'
 export type AnyCluster = Pick<Cluster, 'member' | 'members' | 'namespace' | 'ring' | 'self'> &
   Pick<EventEmitter<ClusterEvents>, 'on' | 'off'>
 
-/** A running cluster, or a function that an integration calls at its first use to get one, such as the result of `lazyCluster`. */
+/**
+ * A running cluster, or a function that an integration calls at its first use to get one, such as the result
+ * of `lazyCluster`.
+ */
 export type ClusterSource<C = AnyCluster> = C | (() => C | Promise<C>)
 
 /** Maximum wait of {@link spreadToAll}. */
 const SPREAD_TIMEOUT_MS = 500
 
-/** @internal Resolves when all members that are alive have this version of a key, by default the newest one here, as the next request may go to any. A late one gets it later. */
+/**
+ * @internal Waits until all alive members have a version of a key, by default the newest local one, because
+ * the client's next request may go to any of them. Never rejects: after the timeout, replication continues in
+ * the background.
+ */
 export async function spreadToAll(
   cluster: Pick<AnyCluster, 'members'>,
   state: State,
@@ -28,7 +35,10 @@ export async function spreadToAll(
   if (others > 0) await state.spread(key, { version, others, timeoutMs: SPREAD_TIMEOUT_MS }).catch(() => {})
 }
 
-/** @internal Resolves when the member is in the cluster and has its state, however long that takes. Rejects if it ends before. */
+/**
+ * @internal Waits without a timeout until the member has joined and received the state. Rejects if it stops
+ * first.
+ */
 export async function untilReady(cluster: Pick<Cluster, 'ready'>): Promise<void> {
   for (;;) {
     try {
@@ -39,27 +49,30 @@ export async function untilReady(cluster: Pick<Cluster, 'ready'>): Promise<void>
   }
 }
 
-/** Maximum wait of {@link untilWhole}. A member that is still incomplete then, because its store is too small, serves what it has. */
+/**
+ * Maximum wait of {@link untilWhole}. After it, a member that is still incomplete, for example because its
+ * store is too small, serves what it has.
+ */
 const SYNC_TIMEOUT_MS = 30_000
 
 /**
- * @internal While a member joins, values that it does not have yet would look as if they had been deleted. Returns a promise that resolves
- * when the member is ready, or undefined if there is nothing to wait for.
+ * @internal Returns a promise that resolves when a joining member has received the state, or undefined if
+ * there is nothing to wait for. Until then, values that have not arrived would look deleted.
  */
 export function untilWhole(cluster: AnyCluster): Promise<void> | undefined {
   const internals = internalsOf(cluster)
   if (internals.syncWait !== undefined) return internals.syncWait ?? undefined
-  // Every cluster has these, though the type does not ask for them.
+  // Every cluster has `size` and `ready`, although `AnyCluster` does not require them.
   const full = cluster as Cluster
   try {
     const { size } = full
     if (internals.native?.isReady()) {
-      // A member that is alone may still join others.
+      // Do not cache the result for a lone member, which may still join others.
       if (size > 1) internals.syncWait = null
       return undefined
     }
   } catch {
-    // It has ended, as the caller will notice.
+    // The member has stopped, which the caller's next call will report.
     return undefined
   }
   internals.syncWait = full
@@ -77,7 +90,10 @@ export function untilWhole(cluster: AnyCluster): Promise<void> | undefined {
   return internals.syncWait
 }
 
-/** Returns the cluster. Throws `ERR_HEARSAY_ARGUMENT` if it is none, for example because `Cluster.start` was not awaited. */
+/**
+ * Returns its argument if it is a cluster. Otherwise throws `ERR_HEARSAY_ARGUMENT`, for example if
+ * `Cluster.start` was not awaited.
+ */
 export function checkedCluster<C extends Pick<Cluster, 'namespace'>>(cluster: C): C {
   if (typeof (cluster as C | null | undefined)?.namespace === 'function') return cluster
   const got = types.isPromise(cluster) ? 'a promise: await Cluster.start()' : show(cluster)

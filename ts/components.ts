@@ -33,7 +33,9 @@ import { Rounds } from './state/round.js'
 import { Updates } from './state/update.js'
 import { Watchers } from './state/watchers.js'
 
-/** The stages of a member's life. A graceful exit passes through `leaving`, an abrupt one through `stopping`. */
+/**
+ * The stages of a member's life. A graceful exit passes through `leaving`, an abrupt one through `stopping`.
+ */
 export type Phase = 'starting' | 'running' | 'leaving' | 'stopping' | 'stopped'
 
 /** What the components need of the member's lifecycle. */

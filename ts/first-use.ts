@@ -8,26 +8,35 @@ import { getOrMake } from './common/maps.js'
 import { perProcess } from './common/per-process.js'
 import { after, type Timer } from './common/timers.js'
 
-/** Calls that can wait for a start, for each integration. Further calls reject with `ERR_HEARSAY_BUSY`. */
+/** Maximum calls per integration that wait for the start. Further calls reject with `ERR_HEARSAY_BUSY`. */
 const WAITING_MAX = 10_000
-/** Delay before a failed start is retried for the sake of subscribers, which make no further calls. */
+/**
+ * Delay before a failed start is retried. Subscribers need this, because they make no calls that would
+ * trigger a retry.
+ */
 const RETRY_DELAY_MS = 5_000
 
-/** Whether this process belongs to `next build`, which loads the application's modules and renders its static pages. */
+/**
+ * Whether this process belongs to `next build`, which loads the application's modules and renders its static
+ * pages.
+ */
 export const isBuild = (): boolean => process.env.NEXT_PHASE === 'phase-production-build'
 
-/** Starts the cluster of a function, for all integrations that got that function. */
+/** Starts a cluster through a function. All integrations that were given that function share one starter. */
 export interface Starter<C> {
   start(): Promise<C>
-  /** Calls `listener` once, as soon as the cluster runs. Does not start it. */
+  /** Calls `listener` once, as soon as the cluster is running. Does not start it. */
   whenStarted(listener: (cluster: C) => void): void
-  /** Calls `listener` for each later start, until the returned function is called. Only for a cluster that can be replaced. */
+  /**
+   * Calls `listener` for each later start, until the returned function is called. Only for a cluster that can
+   * be replaced.
+   */
   follow?(listener: (cluster: C) => void): () => void
 }
 
 export const starters: WeakMap<object, Starter<unknown>> = perProcess('starters', () => new WeakMap())
 
-/** Calls an application's function once, and again only after it has failed. */
+/** Builds a starter that calls an application's function once, and again only after a failure. */
 function starterOf<C extends Pick<Cluster, 'namespace'>>(source: () => C | Promise<C>): Starter<C> {
   const listeners: ((cluster: C) => void)[] = []
   let starting: Promise<C> | undefined
@@ -52,13 +61,15 @@ function starterOf<C extends Pick<Cluster, 'namespace'>>(source: () => C | Promi
 interface Listener<T> {
   attach(opened: T): () => void
   detach?: (() => void) | undefined
-  /** Whether the cluster is started for this listener. */
+  /** Whether this listener triggers the start of the cluster. */
   starts: boolean
 }
 
 /**
- * The part of an integration that needs a running cluster. With a cluster it is opened immediately. With a function it is opened at the
- * first call that needs it, or as soon as the cluster starts for another reason: other servers then expect this one to answer.
+ * Holds the part of an integration that needs a running cluster.
+ *
+ * Given a cluster, it opens the part immediately. Given a function, it opens it at the first call that needs
+ * it, or when the cluster starts for another reason, because other servers then expect this one to answer.
  */
 export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = AnyCluster> {
   readonly #open: (cluster: C) => T
@@ -72,14 +83,15 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
 
   /** Throws `ERR_HEARSAY_ARGUMENT` if `source` is neither a cluster nor a function. */
   constructor(source: ClusterSource<C>, open: (cluster: C) => T) {
-    // The start runs in the context of the request that happens to be first. Nothing else may inherit its trace or its storage.
+    // Bind to the constructor's context. The start runs in that of whichever request comes first, whose trace
+    // and storage must not leak into the part.
     this.#open = bound(open)
     if (typeof source !== 'function') {
       this.#adopt(checkedCluster(source))
       return
     }
     this.#starter = getOrMake(starters, source, () => starterOf(source)) as Starter<C>
-    // If opening fails, the first call tries again and gets the error.
+    // If opening fails here, the first call retries and gets the error.
     this.#starter.whenStarted((cluster) => attempt(() => this.#adopt(cluster)))
   }
 
@@ -88,7 +100,10 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
     return this.#current?.opened
   }
 
-  /** The opened part, unless a call has to wait. `lazyCluster` can replace a member that has stopped. */
+  /**
+   * The opened part if a call can use it immediately, and otherwise undefined. `lazyCluster` can replace a
+   * member that has stopped.
+   */
   get running(): T | undefined {
     return this.#isOpen && this.#waiting.length === 0 ? this.opened : undefined
   }
@@ -97,7 +112,10 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
     return this.#current !== undefined && (this.#starter === undefined || isRunning(this.#current.cluster))
   }
 
-  /** Runs `work` synchronously if the cluster runs, and otherwise after its start, in the order of the calls. Rejects if the start fails. */
+  /**
+   * Runs `work` synchronously if the cluster is running, and otherwise after its start, in call order.
+   * Rejects if the start fails.
+   */
   use<R>(work: (opened: T) => R | PromiseLike<R>): Promise<R> {
     return new Promise((resolve, reject) => {
       const { running } = this
@@ -111,20 +129,27 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
     })
   }
 
-  /** As {@link use}, for a caller that cannot wait. `work` throws if the cluster runs; a later failure is a process warning. */
+  /**
+   * As {@link use}, for a caller that cannot wait. If `work` runs immediately, its error is thrown; a later
+   * failure becomes a process warning.
+   */
   send(work: (opened: T) => void): void {
     const { running } = this
     if (running !== undefined) work(running)
     else this.use(work).catch((error) => warn('a message was not sent to other servers', error))
   }
 
-  /** Calls `attach` when the cluster runs, and starts the cluster unless `starts` is false. The returned function detaches or cancels. */
+  /**
+   * Calls `attach` when the cluster is running, and starts the cluster unless `starts` is false. The returned
+   * function detaches or cancels.
+   */
   listen(attach: (opened: T) => () => void, starts = true): () => void {
     const listener: Listener<T> = { attach: this.#starter === undefined ? attach : bound(attach), starts }
     const isOpen = this.#isOpen
     if (isOpen) listener.detach = attach(this.opened as T)
     this.#listeners.add(listener)
-    // Listeners make no calls, so they would otherwise stay on a member that has left.
+    // Follow restarts: listeners make no calls, so they would otherwise stay attached to a member that has
+    // left.
     this.#unfollow ??= this.#starter?.follow?.((cluster) => attempt(() => this.#adopt(cluster)))
     if (!isOpen && starts) void this.#start()
     return () => {
@@ -141,7 +166,7 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
     this.#retry?.cancel()
     try {
       const opened = this.#adopt(await this.#starter.start())
-      // Calls that are made meanwhile queue up behind the others.
+      // Calls that are made during this loop are appended to the queue, and run in order.
       for (const { run, reject } of this.#waiting) {
         try {
           run(opened)

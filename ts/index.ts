@@ -1,5 +1,6 @@
 /**
- * hearsay: clustering for Node.js, with gossip membership, replicated state, pub/sub, RPC, distributed locks and leader election.
+ * hearsay: clustering for Node.js, with gossip membership, replicated state, pub/sub, RPC, distributed locks
+ * and leader election.
  *
  * @packageDocumentation
  */

@@ -13,7 +13,8 @@ import type { Keyring } from './operation/operator/keyring.js'
 /**
  * The internal interface of one cluster: what other modules need beyond its public methods.
  *
- * These are not private fields of `Cluster`, because a framework can bundle several copies of hearsay that share one cluster, and one copy cannot read the private fields of another.
+ * These are not private fields of `Cluster`, because a framework can bundle several copies of hearsay that
+ * share one cluster, and one copy cannot read the private fields of another.
  */
 export interface ClusterInternals {
   // Set when the cluster is constructed.
@@ -47,19 +48,26 @@ export interface ClusterInternals {
   syncWait?: Promise<void> | null
 }
 
-/** A cache of `hearsay/cache`, as its cluster sees it. The main entry does not load the code of caches. */
+/**
+ * An open cache, as its cluster sees it. This interface keeps the cache's code out of the main entry point.
+ */
 export interface Attached {
   readonly name: string
   metrics(): CacheMetrics
-  /** Gives values that only this member has to others before it leaves, for `timeoutMs` at most. Never rejects. */
+  /**
+   * Transfers this member's values to other members before it leaves, for at most `timeoutMs`. Never rejects.
+   */
   handOver(timeoutMs: number): Promise<void>
-  /** As `handOver`, while the process exits and promises settle no more: the values are sent, and nobody waits for an answer. */
+  /**
+   * As `handOver`, while the process exits and promises no longer settle. It sends the values without waiting
+   * for replies.
+   */
   handOverNow?(timeoutMs: number): void
-  /** Called when the cluster has ended. */
+  /** Called when the member has stopped. */
   close(): void
 }
 
-/** Hands something over to other members before this one leaves, for `timeoutMs` at most. Never rejects. */
+/** Transfers local data to other members before this one leaves, for at most `timeoutMs`. Never rejects. */
 export type HandOver = (timeoutMs: number) => Promise<void>
 
 /** A module that batches its writes to the shared state, and caches what it reads there. */
@@ -91,7 +99,7 @@ export function findInternals(cluster: object): ClusterInternals | undefined {
   return records.get(cluster)
 }
 
-/** The keys of a cluster. */
+/** Returns a cluster's encryption keys. Throws `ERR_HEARSAY_ARGUMENT` for anything but a cluster. */
 export function keyringOf(cluster: object): Keyring {
   const keyring = findInternals(cluster)?.keyring
   if (keyring === undefined) throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'not a running cluster')

@@ -10,7 +10,10 @@ import { leaveNow } from './operation/leave-now.js'
 import { environmentOptions, nameVariable } from './options/environment.js'
 import type { ClusterOptions } from './options/options.js'
 
-/** A function that resolves with this process's member, and starts it at the first call. Every integration accepts it as its cluster. */
+/**
+ * A function that resolves with this process's member, and starts it at the first call. Every integration
+ * accepts it as its cluster.
+ */
 export interface LazyCluster<S extends SchemaShape = NoSchema> {
   /**
    * Resolves with the member. After a failed start, the next call tries again.
@@ -26,16 +29,19 @@ interface Start {
   started: Promise<Cluster>
   /** Undefined for a cluster that the application started itself. */
   options: ClusterOptions | undefined
-  /** A standalone member that only integrations without a configured cluster use. A configured member replaces it. */
+  /**
+   * A standalone member that only integrations without a configured cluster use. A configured member replaces
+   * it.
+   */
   isProvisional: boolean
   cluster?: Cluster
 }
 
 interface Slot {
-  /** The options that `lazyCluster` got last. */
+  /** The options of the latest call of `lazyCluster`. */
   options?: ClusterOptions
   start?: Start | undefined
-  /** The leave of the previous member, which still has the port and the name. */
+  /** Settles when the previous member has left. Until then it holds the port and the name. */
   leaving?: Promise<unknown>
   listeners: ((cluster: Cluster) => void)[]
   followers: Set<(cluster: Cluster) => void>
@@ -46,7 +52,10 @@ const slot = perProcess<Slot>('member', () => ({ listeners: [], followers: new S
 /** The options that decide which cluster a member joins. */
 const IDENTITY = ['bind', 'advertise', 'seeds', 'keys', 'cluster', 'name'] as const
 
-/** @internal The options of this process's member, from `lazyCluster` or the environment; undefined if there are none. */
+/**
+ * @internal The options of this process's member, from `lazyCluster` or the environment; undefined if there
+ * are none.
+ */
 export const configuredOptions = (): ClusterOptions | undefined => slot.options ?? environmentOptions()
 
 function announcedMember(): Cluster | undefined {
@@ -54,7 +63,10 @@ function announcedMember(): Cluster | undefined {
   return cluster !== undefined && !isProvisional && isRunning(cluster) ? cluster : undefined
 }
 
-/** @internal This process's member once a pending start has finished; undefined if none runs. Does not start it. */
+/**
+ * @internal This process's member once a pending start has finished; undefined if none runs. Does not start
+ * it.
+ */
 export async function currentMember(): Promise<Cluster | undefined> {
   await slot.start?.started.catch(() => {})
   return announcedMember()
@@ -112,7 +124,10 @@ async function leave(): Promise<void> {
   await (left ?? leaving)
 }
 
-/** @internal This process's member. Without any configuration it is standalone, until a configured one replaces it. */
+/**
+ * @internal This process's member. Without any configuration it is standalone, until a configured one
+ * replaces it.
+ */
 export function processMember(): Promise<Cluster> {
   if (isBuild()) {
     const text = `no member starts during next build: render this page at request time, for example with await connection() from next/server`
@@ -129,7 +144,10 @@ export function runningMember(): Promise<Cluster> {
   return processMember()
 }
 
-/** @internal Makes a cluster that the application started this process's member, unless another one is running. */
+/**
+ * @internal Adopts a cluster that the application has started as this process's member, unless another one is
+ * running.
+ */
 export function adoptMember(cluster: Cluster): void {
   const { start } = slot
   if (start?.cluster === cluster) return
@@ -152,10 +170,12 @@ function warnIfIgnored(options: ClusterOptions): void {
 }
 
 /**
- * Describes this process's member without starting it, for frameworks that load your modules during a build or more than once.
+ * Describes this process's member without starting it, for frameworks that load your modules during a build
+ * or more than once.
  *
- * All calls in a process share one member, also across bundles and hot reloads. Without `options` it is configured by `HEARSAY_SEEDS` and
- * the other environment variables. It does not keep the process alive, and leaves the cluster when the process exits.
+ * All calls in a process share one member, also across bundles and hot reloads. Without `options` it is
+ * configured by `HEARSAY_SEEDS` and the other environment variables. It does not keep the process alive, and
+ * leaves the cluster when the process exits.
  *
  * @example
  * ```ts

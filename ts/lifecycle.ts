@@ -49,7 +49,8 @@ export class Lifecycle implements ComponentHost {
   /** The join through the option `seeds`; undefined if that is empty or a function. */
   #firstJoin: Promise<void> | undefined
   /**
-   * The first phase of `leave`, which all its calls share. Settles when caches and rate limits have been handed over to other members, and functions that hold locks have returned.
+   * The first phase of `leave`, which all its calls share. Settles when caches and rate limits have been
+   * handed over to other members, and functions that hold locks have returned.
    */
   #handingOver: Promise<unknown> | undefined
   #self: Member | undefined
@@ -89,7 +90,9 @@ export class Lifecycle implements ComponentHost {
     return this.#lifetime.keepAlive
   }
 
-  /** Whether the addon accepts calls. It still does while the member leaves, so that responders can finish. */
+  /**
+   * Whether the addon accepts calls. It still does while the member leaves, so that responders can finish.
+   */
   get #isActive(): boolean {
     return this.#phase === 'running' || this.#phase === 'leaving'
   }
@@ -158,7 +161,9 @@ export class Lifecycle implements ComponentHost {
     setImmediate(this.#deliverBuffered)
   }
 
-  /** Leaves gracefully, and resolves when the member has stopped. `timeoutMs` limits each of the two phases. */
+  /**
+   * Leaves gracefully, and resolves when the member has stopped. `timeoutMs` limits each of the two phases.
+   */
   async leave(timeoutMs: number): Promise<void> {
     const { claiming, joining, locks, waiters } = this.components
     const handOvers = handOversOf(this.#cluster)
@@ -214,7 +219,10 @@ export class Lifecycle implements ComponentHost {
     this.stop(new AbortError(this.#options.signal?.reason))
   }
 
-  /** Delivers what arrived during `start`, after its caller has had a turn of the event loop to add listeners and subscribers. */
+  /**
+   * Delivers what arrived during `start`, after its caller has had a turn of the event loop to add listeners
+   * and subscribers.
+   */
   readonly #deliverBuffered = (): void => {
     const { announcer, router } = this.components
     announcer.release()
@@ -231,7 +239,10 @@ export class Lifecycle implements ComponentHost {
     if (this.#isActive) this.components.router.transport.drain(this.native)
   }
 
-  /** Updates the components first, then emits the public events, so that listeners see the result of the whole batch. */
+  /**
+   * Updates the components first, then emits the public events, so that listeners see the result of the whole
+   * batch.
+   */
   #dispatchBatch(events: NativeEvent[]): void {
     const { announcer, durability, log, pending, rings, router, waiters, watchers } = this.components
     const isMuted = this.#isStopping
@@ -310,7 +321,8 @@ export class Lifecycle implements ComponentHost {
       const { bind, seeds } = this.#options
       // Record the port here rather than in `start`: a name conflict can follow in the same batch.
       this.#portSharing.started(bind, this.native.localAddress())
-      // The join's timeout starts here, because opening the store and resolving names may take longer than it.
+      // The join's timeout starts here, because opening the store and resolving names may take longer than
+      // it.
       if (Array.isArray(seeds) && seeds.length > 0) this.#firstJoin = this.components.joining.wait()
     }
     this.#starting?.resolve()

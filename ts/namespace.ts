@@ -23,20 +23,24 @@ export const quota: Check<Quota> = object({
 })
 const namespaceOptions = object({ codec, expose: boolean, quota, shortTombstones: boolean })
 
-/** Longest name of a namespace in bytes. */
+/** Maximum bytes of a namespace's name. */
 const NAME_BYTES_MAX = 64
-/** The names of namespaces that hearsay itself uses begin with this. */
+/** Prefix of the namespaces that hearsay itself uses. */
 const RESERVED = 'hearsay/'
-/** The namespace in which leaders announce themselves. It opens with its first use, which must not fail. */
+/**
+ * The namespace in which leaders announce themselves. It opens lazily, and is exempt from the limit because
+ * that must not fail.
+ */
 const LEADERS = 'leaders'
-/** Namespaces of one cluster at most. */
+/** Maximum namespaces of one cluster. */
 const NAMESPACES_MAX = 1_024
 
 /**
- * Limits the state and the claims of a namespace. A local write or claim that would exceed it throws `ERR_HEARSAY_QUOTA`.
+ * Limits the state and the claims of a namespace. A local write or claim that would exceed it throws
+ * `ERR_HEARSAY_QUOTA`.
  *
- * Deletes, writes that do not grow the namespace, and entries from other members or from disk are always accepted. Set the same quota on
- * all members.
+ * Deletes, writes that do not grow the namespace, and entries from other members or from disk are always
+ * accepted. Set the same quota on all members.
  */
 export interface Quota {
   /** Maximum number of keys that have a value, plus unexpired claims. Default: no limit. */
@@ -44,28 +48,37 @@ export interface Quota {
   /**
    * Maximum stored size of keys and values, in bytes. Default: no limit.
    *
-   * A deleted or expired key counts, without its value, until its tombstone expires: after a day, or sooner with `shortTombstones`.
+   * A deleted or expired key counts, without its value, until its tombstone expires: after a day, or sooner
+   * with `shortTombstones`.
    */
   bytesMax?: number | undefined
 }
 
 /** Options of `cluster.namespace`. */
 export interface NamespaceOptions {
-  /** The encoding of the namespace's values and payloads, which must be the same on all members. Default: the cluster's codec. */
+  /**
+   * The encoding of the namespace's values and payloads, which must be the same on all members. Default: the
+   * cluster's codec.
+   */
   codec?: Codec | undefined
   /**
-   * Lets this member's HTTP API and the command line read and write the namespace's state, like `cluster.state`. Default: unchanged, and
-   * initially hidden.
+   * Lets this member's HTTP API and the command line read and write the namespace's state, like
+   * `cluster.state`. Default: unchanged, and initially hidden.
    */
   expose?: boolean | undefined
-  /** Replaces the namespace's quota on this member; `{}` removes it. Default: unchanged, and initially no quota. */
+  /**
+   * Replaces the namespace's quota on this member; `{}` removes it. Default: unchanged, and initially no
+   * quota.
+   */
   quota?: Quota | undefined
   /**
-   * Forgets a key that was `set` with `ttlMs` soon after it expires, instead of keeping its tombstone for a day. Use it for many
-   * short-lived keys, such as nonces, and set it on all members. It cannot be turned off again. Default: unchanged, and initially `false`.
+   * Forgets a key that was `set` with `ttlMs` soon after it expires, instead of keeping its tombstone for a
+   * day. Use it for many short-lived keys, such as nonces, and set it on all members. It cannot be turned off
+   * again. Default: unchanged, and initially `false`.
    *
-   * Give a key the same TTL on every write. If a partition outlasts the newest write of a key, an older write with a longer TTL from the
-   * other side survives. `update` and writes without a TTL still leave tombstones for a day.
+   * Give a key the same TTL on every write. If a partition outlasts the newest write of a key, an older write
+   * with a longer TTL from the other side survives. `update` and writes without a TTL still leave tombstones
+   * for a day.
    *
    * @example
    * ```ts
@@ -108,7 +121,8 @@ export class Namespace<S extends SchemaShape = NoSchema> extends MessagingObject
   /**
    * Claims the right to run a job once, like `cluster.claim`, with a key in this namespace.
    *
-   * @throws The errors of `cluster.claim`, and `ERR_HEARSAY_QUOTA`: a claim counts towards the namespace's quota until it expires.
+   * @throws The errors of `cluster.claim`, and `ERR_HEARSAY_QUOTA`: a claim counts towards the namespace's
+   * quota until it expires.
    */
   claim(key: string, options?: ClaimOptions): Promise<boolean> {
     return this.#cluster.claim(this.name, key, options)
@@ -161,7 +175,7 @@ export class Namespaces {
   readonly #shortened = new Set<string>()
   /** The state of the application. */
   readonly root: State
-  /** Who leads the tasks of the application and of all namespaces. */
+  /** Tracks the leaders of the application's tasks and of those in all namespaces. */
   readonly leaders: Leaders
 
   constructor(host: StatesHost, router: MessageRouter, cluster: Coordination) {
@@ -172,7 +186,7 @@ export class Namespaces {
     this.leaders = new Leaders(cluster.members, () => this.reserved(LEADERS))
   }
 
-  /** The namespace of this name; made at the first call. */
+  /** Returns the namespace with this name, and creates it at the first call. */
   open(name: string, options?: NamespaceOptions): Namespace {
     checkName(name)
     if (name.startsWith(RESERVED)) {
@@ -242,9 +256,9 @@ function checkName(name: unknown): asserts name is string {
 }
 
 /**
- * The codec by which the values of a namespace with the codec `own` are stored. Versions without namespaces took these for values of the
- * application and decoded them with the codec of the cluster. So the bytes of `own` are stored as a value of that codec; in JSON this is
- * their base64.
+ * Returns the codec that stores the values of a namespace whose codec is `own`. The bytes of `own` are
+ * wrapped as a value of the cluster's codec, which is base64 for JSON, because versions without namespaces
+ * decoded all values with that codec.
  */
 function storageCodec(own: Codec, cluster: Codec): Codec {
   if (own === cluster || cluster === 'bytes') return own
@@ -265,7 +279,7 @@ function storageCodec(own: Codec, cluster: Codec): Codec {
   }
 }
 
-/** Whether a codec of the user's decodes bytes to the same bytes. */
+/** Whether bytes survive a round trip through a custom codec. */
 function keepsBytes(codec: Exclude<Codec, string>): boolean {
   const bytes = Uint8Array.of(0, 255, 34)
   const back = attempt(() => codec.decode(codec.encode(bytes)))

@@ -55,10 +55,13 @@ function load(): typeof Binding {
   throw new HearsayError('ERR_HEARSAY_ADDON', text)
 }
 
-/** Whether this file still lies in the package, one folder below its root. A bundler copies the code elsewhere. */
+/**
+ * Whether this file is still in the package, one directory below its root. A bundler copies the code
+ * elsewhere.
+ */
 function isPackaged(): boolean {
   const manifest = attempt(() => {
-    // The file is read and not required, because a bundler would copy a required one into the bundle.
+    // Use `readFileSync`, because a bundler would copy a required file into the bundle.
     const root = dirname(dirname(fileURLToPath(import.meta.url)))
     return JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as { name?: string }
   })
@@ -66,11 +69,12 @@ function isPackaged(): boolean {
 }
 
 /**
- * For bundled code: the path of a file in `dist` of the installed package, which is searched from the bundle, from the main script and from
- * the working directory.
+ * For bundled code: finds a file in `dist` of the installed package. It searches from the bundle, the main
+ * script and the working directory.
  */
 function unbundled(): string {
-  // `__filename` is that of the bundle. For `import.meta.url`, bundlers write the path of the source file.
+  // Prefer `__filename`, which is the bundle's path. Bundlers replace `import.meta.url` with the source
+  // file's path.
   const bundle = typeof __filename === 'undefined' ? import.meta.url : __filename
   let cause: unknown
   for (const from of [bundle, process.argv[1], join(process.cwd(), 'bundle.js')]) {
@@ -85,8 +89,8 @@ function unbundled(): string {
 }
 
 /**
- * Loads the addon for musl, if it is installed and this Node.js needs it. The generated loader asks the system for its C library, which is
- * wrong for a Node.js that is linked against musl on a system with glibc.
+ * Loads the musl addon if this Node.js needs it and it is installed. The generated loader detects the
+ * system's C library instead, which is wrong for a musl build of Node.js on a glibc system.
  */
 function loadMusl(require: NodeJS.Require, libc: Libc | null): typeof Binding | undefined {
   if (libc !== 'musl' || process.env.NAPI_RS_NATIVE_LIBRARY_PATH) return undefined
@@ -102,7 +106,7 @@ function loadMusl(require: NodeJS.Require, libc: Libc | null): typeof Binding | 
   return undefined
 }
 
-/** The C library that this Node.js is linked against; null if that cannot be told. */
+/** The C library that this Node.js is linked against; null if it cannot be determined. */
 function executableLibc(): Libc | null {
   const head = Buffer.alloc(4096)
   let length = 0
@@ -114,14 +118,14 @@ function executableLibc(): Libc | null {
       closeSync(file)
     }
   } catch {
-    // The file cannot be read, but the report may tell.
+    // The executable is unreadable, so fall back to the diagnostic report.
   }
   const libc = libcOfExecutable(process.execPath, head.toString('latin1', 0, length))
   return libc ?? libcOfReport(report())
 }
 
 function report(): LibcReport {
-  // Otherwise the report looks up the host name at the other end of each socket, which can take long.
+  // Without `excludeNetwork`, the report does a reverse DNS lookup for each socket, which can be slow.
   const report = process.report as typeof process.report & { excludeNetwork?: boolean }
   const before = report.excludeNetwork
   report.excludeNetwork = true

@@ -16,9 +16,9 @@ import type { WriteBuffer } from './internals.js'
 import type { NativeCluster } from './native.js'
 import type { ClusterOptions } from './options/options.js'
 
-/** Members of one test cluster at most. */
+/** Maximum members of one test cluster. */
 const MEMBERS_MAX = 1_000
-/** Members started at the same time. */
+/** Maximum members that start concurrently. */
 const START_MAX = 16
 /** How often `converged` compares the members. */
 const POLL_INTERVAL_MS = 25
@@ -69,7 +69,7 @@ export function faults<S extends SchemaShape>(cluster: Cluster<S>): Faults {
   }
 }
 
-/** The `bind` option of a restarted member: a port that the system would choose becomes that of its previous address. */
+/** The `bind` option of a restarted member: port 0 is replaced by its previous port. */
 function withPortOf(address: string, bind = '127.0.0.1:0'): string {
   return bind.replace(/:0$/, address.slice(address.lastIndexOf(':')))
 }
@@ -77,7 +77,10 @@ function withPortOf(address: string, bind = '127.0.0.1:0'): string {
 /** The `Cluster.start` options for every test member, or a function from a member's index to its options. */
 export type TestOptions = ClusterOptions | ((index: number) => ClusterOptions)
 
-/** Several members in this process, with fault injection. Methods identify a member by its index in start order. */
+/**
+ * Several members in this process, with fault injection. Methods identify a member by its index in start
+ * order.
+ */
 export class TestCluster<S extends SchemaShape = NoSchema> {
   /** All members by index, including killed ones. */
   readonly clusters: Cluster<S>[] = []
@@ -91,13 +94,16 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
     this.#options = typeof options === 'function' ? options : () => options ?? {}
   }
 
-  /** Starts one more member, which joins through the first running one. `options` override those of the test cluster. */
+  /**
+   * Starts one more member, which joins through the first running one. `options` override those of the test
+   * cluster.
+   */
   async add(options?: ClusterOptions): Promise<Cluster<S>> {
     const [cluster] = await this.#launch(1, options)
     return cluster as Cluster<S>
   }
 
-  /** @internal Starts `count` members: the first one alone, the others in groups. */
+  /** @internal Starts `count` members: the first one alone, then the others in batches. */
   async begin(count: number): Promise<void> {
     await this.#launch(1)
     while (this.clusters.length < count) await this.#launch(Math.min(START_MAX, count - this.clusters.length))
@@ -133,12 +139,14 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
   }
 
   /**
-   * Replaces a member with a new process instance that has the same index, name, address and options. `options` override the latter.
+   * Replaces a member with a new process instance that has the same index, name, address and options.
+   * `options` override the latter.
    *
-   * A member that is still running is killed first. For a graceful restart, await its `leave()` before. The new member has no faults of its
-   * own, and gets another port if its previous one has been taken.
+   * A member that is still running is killed first. For a graceful restart, await its `leave()` before. The
+   * new member has no faults of its own, and gets another port if its previous one has been taken.
    *
-   * @throws `ERR_HEARSAY_ARGUMENT` for an unknown index, or the errors of `Cluster.start`. The member then stays stopped.
+   * @throws `ERR_HEARSAY_ARGUMENT` for an unknown index, or the errors of `Cluster.start`. The member then
+   * stays stopped.
    * @example
    * ```ts
    * import { createTestCluster } from 'hearsay/testing'
@@ -209,7 +217,8 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
    *
    * The replicas include all additions to counters that were made before the call.
    *
-   * @throws `ERR_HEARSAY_TIMEOUT` after `timeoutMs` (default 10,000). The message names a member that differs.
+   * @throws `ERR_HEARSAY_TIMEOUT` after `timeoutMs` (default 10,000). The message names a member that
+   * differs.
    */
   async converged(options?: { timeoutMs?: number; signal?: AbortSignal }): Promise<void> {
     const { timeoutMs = 10_000, signal } = checkWait(options, 'converged')
@@ -253,19 +262,22 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
     throw new HearsayError('ERR_HEARSAY_ARGUMENT', `no member has the index ${show(index)}`)
   }
 
-  /** Injects a fault into the members that run. */
+  /** Injects a fault into those of the members that are running. */
   #inject(members: readonly Cluster<S>[], fault: (native: NativeCluster) => void): void {
     for (const member of members) {
       try {
         if (isRunning(member)) inject(member, fault)
       } catch (error) {
-        // The member is stopping just now, so it needs no fault.
+        // The member is stopping, so the fault is irrelevant.
         if (codeOf(error) !== 'ERR_HEARSAY_STOPPED') throw error
       }
     }
   }
 
-  /** Flushes each buffer once, because flushing at every poll could keep the replicas different. Describes a failure. */
+  /**
+   * Flushes each write buffer once, because flushing at every poll could keep the replicas different. Returns
+   * a description of a failure, if any.
+   */
   #flush(flushed: Set<WriteBuffer>): string | undefined {
     for (const cluster of this.running) {
       try {
@@ -306,7 +318,8 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
 /**
  * Starts `count` members in this process on loopback, and resolves when all know each other.
  *
- * They are named `m0`, `m1` and so on, and use the `local` profile by default. Stop them with `stopAll` or `await using`.
+ * They are named `m0`, `m1` and so on, and use the `local` profile by default. Stop them with `stopAll` or
+ * `await using`.
  *
  * @example
  * ```ts

@@ -2,20 +2,26 @@ import { performance } from '../common/timers.js'
 import type { NativeCluster } from '../native.js'
 import { type NativeEvent, readEvents } from './packed.js'
 
-/** Most events that one turn of the event loop handles; the others wait for the next turn. */
+/** Maximum events per event loop turn. The rest wait for the next turn. */
 const TURN_EVENTS_MAX = 256
 
-/** The addon copies events into this buffer. They are read before anything else runs, so all clusters of a thread share it. */
+/**
+ * The addon copies events into this buffer. They are read before anything else runs, so all clusters of a
+ * thread share it.
+ */
 let buffer = Buffer.allocUnsafeSlow(64 << 10)
 
-/** Reads the events that the addon has queued, for about a millisecond. If `more` is true, some may be left for the next turn. */
+/**
+ * Reads the events that the addon has queued, for about a millisecond. If `more` is true, some may be left
+ * for the next turn.
+ */
 export function drain(native: NativeCluster): { events: NativeEvent[]; more: boolean } {
   const events: NativeEvent[] = []
   let until: number | undefined
   for (;;) {
     const length = native.drain(buffer)
     if (length === 0) return { events, more: false }
-    // Most turns have a single batch, and do not read the clock.
+    // Start timing only at the second batch, so that most turns never read the clock.
     if (events.length > 0) until ??= performance.now() + 1
     if (length < 0) {
       const small = buffer

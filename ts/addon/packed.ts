@@ -5,7 +5,7 @@ import { type Finding, Reader, readCount } from './reader.js'
 /** One event that the addon reports. */
 export type NativeEvent = MemberEvent | PlainEvent
 
-/** An event about a member. The member is decoded only if somebody asks, since most of these events have no listener. */
+/** An event about a member. The member is decoded lazily, because most of these events have no listener. */
 export class MemberEvent {
   readonly type: MemberEventName
   readonly #reader: Reader
@@ -22,7 +22,7 @@ export class MemberEvent {
   }
 }
 
-/** Reads what the addon says about the health of its member. */
+/** Decodes the addon's health report. */
 export function readHealth(buffer: Buffer): { live: boolean; joined: boolean; findings: Finding[] } {
   const reader = new Reader(buffer)
   const [live, joined] = [reader.flag(), reader.flag()]
@@ -31,7 +31,7 @@ export function readHealth(buffer: Buffer): { live: boolean; joined: boolean; fi
 
 /** Appends the events in the first `length` bytes of the buffer to `events`. */
 export function readEvents(buffer: Buffer, length: number, events: NativeEvent[]): void {
-  // Members are decoded later, and by then the buffer holds other events.
+  // Member events are decoded later, when the buffer has been overwritten, so they need a copy.
   let copy: Buffer | undefined
   let at = 0
   while (at < length) {
@@ -50,7 +50,7 @@ export function readEvents(buffer: Buffer, length: number, events: NativeEvent[]
   }
 }
 
-/** A reader for each record of a packed page, behind its length and its kind. */
+/** Yields a reader for each record of a packed page, positioned after the record's length and kind. */
 function* records(buffer: Buffer): Generator<Reader, void> {
   let at = 0
   while (at < buffer.length) {
@@ -64,7 +64,7 @@ export function readMembers(buffer: Buffer): Member[] {
   return Array.from(records(buffer), (reader) => reader.member())
 }
 
-/** The member in a packed page that has one; undefined if the addon knows none. */
+/** Decodes a page with a single member; undefined if the addon returned none. */
 export function readMember(buffer: Buffer | null): Member | undefined {
   return buffer === null ? undefined : new Reader(buffer, 5).member()
 }

@@ -31,12 +31,15 @@ type Completion = Extract<NativeEvent, { type: 'mailEnded' | 'confirmed' | 'drai
 type CallKey = `${'send' | 'confirm' | 'drain' | 'flush'} ${number}`
 
 interface PendingCall {
-  /** True for `send`: if the call fails, the receiver's subscribers may still have got the message. */
+  /** True for `send`, whose message may have been delivered even if the call fails. */
   mayHaveRun: boolean
   settle(outcome: Completion | Error): void
 }
 
-/** Promises of the calls that an event of the addon completes: `send`, `reached`, `drained`, `spread` and `flush`. */
+/**
+ * Promises of the calls that an event of the addon completes: `send`, `reached`, `drained`, `spread` and
+ * `flush`.
+ */
 export class PendingCalls {
   readonly #native: () => NativeCluster
   readonly #calls = new Map<CallKey, PendingCall>()
@@ -46,7 +49,10 @@ export class PendingCalls {
     this.#native = native
   }
 
-  /** Waits for the event that completes the call `key`. Aborting the signal rejects the promise and calls `cancel`. */
+  /**
+   * Waits for the event that completes the call `key`. Aborting the signal rejects the promise and calls
+   * `cancel`.
+   */
   wait(key: CallKey, signal?: AbortSignal, cancel?: (native: NativeCluster) => void): Promise<Completion> {
     const completion = new Promise<Completion>((resolve, reject) => {
       const mayHaveRun = key.startsWith('send')
@@ -67,7 +73,10 @@ export class PendingCalls {
     return traced(completion)
   }
 
-  /** Waits for the acknowledgements of a broadcast or a write. `start` makes the addon collect them, and returns the id of that wait. */
+  /**
+   * Waits for the acknowledgements of a broadcast or a write. `start` makes the addon collect them, and
+   * returns the id of that wait.
+   */
   async waitForAcks(
     start: (native: NativeCluster) => number,
     signal: AbortSignal | undefined,

@@ -1,6 +1,6 @@
 import { isError } from '../common/errors.js'
 
-/** The C library a Node.js on Linux is linked against. */
+/** The C library that Node.js is linked against on Linux. */
 export type Libc = 'glibc' | 'musl'
 
 /** The platform of this process, for which the addon needs a binary. */
@@ -9,19 +9,19 @@ export interface Platform {
   readonly os: string
   /** The value of `process.arch`. */
   readonly arch: string
-  /** Null if it is unknown, and on other systems than Linux. */
+  /** Null if it is unknown, or the system is not Linux. */
   readonly libc: Libc | null
   /** Version of the running glibc; null without glibc. */
   readonly glibc: string | null
 }
 
-/** The part of `process.report.getReport()` that tells the C library. */
+/** The part of `process.report.getReport()` that identifies the C library. */
 export interface LibcReport {
   readonly header?: { readonly glibcVersionRuntime?: string }
   readonly sharedObjects?: readonly string[]
 }
 
-/** Platforms for which there is a binary, each in a package of its own: see {@link packageOf}. */
+/** The platforms with a prebuilt binary. Each has its own package: see {@link packageOf}. */
 export const BINARIES: readonly string[] = [
   'linux-x64-gnu',
   'linux-arm64-gnu',
@@ -34,37 +34,47 @@ export const BINARIES: readonly string[] = [
 ]
 
 /**
- * The C library of the running executable: its first bytes, `head`, name the loader. If the process was started through its loader by hand,
- * `path` is that of the loader. Null if neither tells.
+ * Detects the C library from the dynamic loader that is named in `head`, the executable's first bytes. If the
+ * process was started through the loader explicitly, `path` is the loader itself. Null if neither identifies
+ * it.
  */
 export function libcOfExecutable(path: string, head: string): Libc | null {
   if (path.includes('ld-musl-') || head.includes('/ld-musl-')) return 'musl'
   return head.includes('/ld-linux') ? 'glibc' : null
 }
 
-/** The C library according to the diagnostic report of Node.js; null if it does not tell. */
+/** Detects the C library from the diagnostic report of Node.js; null if it is inconclusive. */
 export function libcOfReport(report: LibcReport): Libc | null {
   if (report.header?.glibcVersionRuntime !== undefined) return 'glibc'
   const musl = (path: string): boolean => path.includes('libc.musl-') || path.includes('ld-musl-')
   return report.sharedObjects?.some(musl) ? 'musl' : null
 }
 
-/** Suffix of the package with the binary for a platform, such as `linux-x64-musl`. There may be no such package. */
+/**
+ * Suffix of the package with the binary for a platform, such as `linux-x64-musl`. There may be no such
+ * package.
+ */
 export function suffixOf({ os, arch, libc }: Platform): string {
   if (os === 'linux') return `${os}-${arch}-${libc === 'musl' ? 'musl' : 'gnu'}`
   return os === 'win32' ? `${os}-${arch}-msvc` : `${os}-${arch}`
 }
 
-/** The npm package with the binary for this suffix. It has a scope, because npm's spam filter rejects new unscoped names of this form. */
+/**
+ * The npm package with the binary for this suffix. It has a scope, because npm's spam filter rejects new
+ * unscoped names of this form.
+ */
 export const packageOf = (suffix: string): string => `@hearsay-gossip/hearsay-${suffix}`
 
-/** A platform in words: `linux-x64 (glibc 2.36)`. */
+/** Formats a platform, as in `linux-x64 (glibc 2.36)`. */
 export function platformName({ os, arch, libc, glibc }: Platform): string {
   if (libc === null) return `${os}-${arch}`
   return `${os}-${arch} (${glibc === null ? libc : `${libc} ${glibc}`})`
 }
 
-/** The messages of an error and its causes, the deepest cause first, each once and on one line. Those about WebAssembly are left out. */
+/**
+ * The distinct first lines of an error's message and of its causes, root cause first. Messages about
+ * WebAssembly are omitted.
+ */
 export function causes(error: unknown): string[] {
   const found: string[] = []
   for (let at = error; isError(at) && found.length < 16; at = at.cause) {
@@ -74,7 +84,7 @@ export function causes(error: unknown): string[] {
   return found.reverse()
 }
 
-/** Why the addon could not be loaded, and what helps. */
+/** Explains why the addon could not be loaded, and how to fix that. */
 export function explain(platform: Platform, error: unknown): string {
   const suffix = suffixOf(platform)
   const why = causes(error)
@@ -92,7 +102,7 @@ export function explain(platform: Platform, error: unknown): string {
     : `${begin}the binary ${packageOf(suffix)} is installed but does not load${tried}`
 }
 
-/** Why code that a bundler copied into `bundle` has no addon, and what helps. */
+/** Explains why hearsay cannot load its addon from inside `bundle`, and how to fix that. */
 export function explainBundled(bundle: string | undefined): string {
   const where = bundle === undefined ? 'a bundle' : bundle
   return `the native addon cannot be loaded: hearsay was bundled into ${where}, and a bundle cannot hold a native addon. Leave hearsay out of the bundle (esbuild --external:hearsay; webpack externals: { hearsay: 'commonjs hearsay' }; Rollup and Vite external: ['hearsay']; Next.js serverExternalPackages: ['hearsay']; Nitro 3 traceDeps: ['hearsay']) and install it where the program runs`

@@ -17,7 +17,7 @@ export interface PartitionHealed {
 
 /** A change of the state whose value is not decoded yet. */
 export interface RawChange {
-  /** Number of this change of the replica; each further change has a higher one. */
+  /** The sequence number of this change on the local replica. */
   number: number
   type: 'set' | 'delete' | 'expire'
   key: string
@@ -40,10 +40,10 @@ export interface RawAnswer {
   bytes: Buffer
 }
 
-/** A problem that the addon has found. Texts that are missing are empty. */
+/** A health problem that the addon has detected. Missing text fields are empty. */
 export interface Finding {
   code: string
-  /** Whether the problem hinders this member. */
+  /** Whether the problem makes this member unhealthy. */
   own: boolean
   member: string
   address: string
@@ -55,13 +55,16 @@ const LIVENESS: readonly Liveness[] = ['alive', 'alive', 'suspect', 'dead', 'lef
 const LOG_LEVELS: readonly LogLevel[] = ['debug', 'info', 'warn']
 const CHANGES: readonly RawChange['type'][] = ['set', 'delete', 'expire']
 
-/** The little-endian u32 at this offset. `readUInt32LE` validates its argument, which is slow until V8 has optimised the caller. */
+/**
+ * The little-endian u32 at this offset. `readUInt32LE` validates its argument, which is slow until V8 has
+ * optimised the caller.
+ */
 export function readCount(buffer: Buffer, at: number): number {
   const low = (buffer[at] ?? 0) | ((buffer[at + 1] ?? 0) << 8) | ((buffer[at + 2] ?? 0) << 16)
   return low + (buffer[at + 3] ?? 0) * 0x100_0000
 }
 
-/** Reads little-endian fields one after another; strings and byte strings have a u32 length before them. */
+/** Reads little-endian fields in sequence. Strings and byte strings have a u32 length prefix. */
 export class Reader {
   readonly #buffer: Buffer
   at: number
@@ -111,7 +114,7 @@ export class Reader {
     const incarnation = this.number()
     const address = this.text()
     const liveness = LIVENESS[this.byte()] ?? 'alive'
-    // Assigning one property after the other would go wrong if another member has a tag named `__proto__`.
+    // Use `Object.fromEntries`, because an assignment would not add a tag named `__proto__`.
     const tags = Object.fromEntries(this.#many(() => [this.text(), this.text()] as const))
     const zone = Object.hasOwn(tags, 'zone') ? (tags.zone ?? null) : null
     return { id, name, generation, incarnation, address, tags, liveness, zone }

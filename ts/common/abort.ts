@@ -1,9 +1,9 @@
-/** For each signal the callbacks to call when it is aborted, and the one listener that calls them. */
+/** For each signal, its callbacks and the single listener that calls them. */
 const aborts = new WeakMap<AbortSignal, { callbacks: Set<() => void>; listener: () => void }>()
 
 /**
- * Calls `callback` once when the signal is aborted, unless {@link offAbort} comes before. However many calls share a signal, it gets one
- * listener, because Node.js takes more than ten for a leak.
+ * Calls `callback` once when the signal is aborted, unless {@link offAbort} removes it first. All callbacks
+ * of a signal share one listener, because Node.js warns of a leak above ten.
  */
 export function onAbort(signal: AbortSignal | undefined, callback: () => void): void {
   if (signal === undefined) return
@@ -30,8 +30,8 @@ export function offAbort(signal: AbortSignal | undefined, callback: () => void):
 }
 
 /**
- * Returns a controller that is also aborted by `signal`, until `unlink` is called. `AbortSignal.any` would leak memory for each controller
- * while the signal lives.
+ * Returns a controller that is also aborted by `signal`, until `unlink` is called. `AbortSignal.any` would
+ * leak memory for each controller while the signal lives.
  */
 export function linkedTo(signal: AbortSignal | undefined): {
   controller: AbortController

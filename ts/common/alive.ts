@@ -1,12 +1,12 @@
 import { DELAY_MAX_MS, setInterval } from './timers.js'
 
-// A cluster that was `unref`ed lets the process end. Calls that wait keep it running all the same, because Node.js would otherwise end it in
-// the middle of an `await`, without an error.
+// An `unref`ed cluster lets the process exit. Pending calls still keep it alive, because Node.js would
+// otherwise exit silently in the middle of an `await`.
 
 let waiting = 0
 let timer: NodeJS.Timeout | undefined
 
-/** Keeps the process running until {@link endWait} is called as often. */
+/** Keeps the process alive until the matching {@link endWait}. */
 export function beginWait(): void {
   if (waiting++ > 0) return
   if (timer === undefined) timer = setInterval(() => {}, DELAY_MAX_MS)

@@ -1,7 +1,9 @@
 import { EventEmitter } from 'node:events'
 import { type Attached, type HandOver, internalsOf } from '../internals.js'
 
-/** @internal Adds a cache to a cluster until the returned function is called. Names are unique in a cluster. */
+/**
+ * @internal Adds a cache to a cluster until the returned function is called. Names are unique in a cluster.
+ */
 export function attach(cluster: object, part: Attached): () => void {
   const parts = internalsOf(cluster).caches
   parts.set(part.name, part)
@@ -11,23 +13,28 @@ export function attach(cluster: object, part: Attached): () => void {
   }
 }
 
-/** Raises the limit from which on Node.js takes the listeners of an event for a leak, because each cache listens to its cluster. */
+/**
+ * Adjusts the cluster's listener limit. Each cache adds listeners, which would otherwise trigger the leak
+ * warning of Node.js.
+ */
 function expectListeners(cluster: object, more: number): void {
   if (!(cluster instanceof EventEmitter)) return
   const limit = cluster.getMaxListeners()
-  // 0 means any number.
+  // 0 means unlimited.
   if (limit > 0) cluster.setMaxListeners(limit + more)
 }
 
 /** @internal The caches of a cluster. */
 export const attachedTo = (cluster: object): Attached[] => [...internalsOf(cluster).caches.values()]
 
-/** @internal Has `leave` call a function first. */
+/** @internal Registers a callback that `leave` awaits before the member leaves. */
 export function beforeLeaving(cluster: object, handOver: HandOver): void {
   internalsOf(cluster).handOvers.push(handOver)
 }
 
-/** @internal What `leave` has to call before the member leaves: for its caches, and for what {@link beforeLeaving} has added. */
+/**
+ * @internal The callbacks that `leave` awaits: those of the caches, then those from {@link beforeLeaving}.
+ */
 export const handOversOf = (cluster: object): HandOver[] => [
   ...attachedTo(cluster).map((part) => part.handOver.bind(part)),
   ...internalsOf(cluster).handOvers,

@@ -1,6 +1,6 @@
 /** Options of a {@link BoundedMap}. */
 export interface BoundedOptions<K, V> {
-  /** What an entry counts towards `max`, such as its bytes. Default 1. */
+  /** The weight that an entry counts towards `max`, such as its bytes. Default 1. */
   weigh?: (value: V, key: K) => number
   /** Called after an entry was evicted to make room. Not called by `delete`, `deleteWhile` or `clear`. */
   evicted?: (value: V, key: K) => void
@@ -15,10 +15,12 @@ interface Link<K, V> {
 }
 
 /**
- * A map that evicts its least recently written entries beyond a maximum weight, in constant time for each entry.
+ * A map that evicts its least recently written entries beyond a maximum weight, in constant time for each
+ * entry.
  *
- * A plain `Map` cannot do this: V8 leaves a hole for each deleted entry, and a new iterator walks over all holes at the front. An iterator
- * that is kept instead retains every table that the map has outgrown. So a linked list holds the order.
+ * A plain `Map` cannot do this: V8 leaves a hole for each deleted entry, and a new iterator walks over all
+ * holes at the front. An iterator that is kept instead retains every table that the map has outgrown. So a
+ * linked list holds the order.
  */
 export class BoundedMap<K, V> {
   /** The maximum total weight. A change takes effect at the next `set`. */
@@ -57,7 +59,10 @@ export class BoundedMap<K, V> {
     return this.#oldest && [this.#oldest.key, this.#oldest.value]
   }
 
-  /** Writes an entry and makes it the newest. An entry that is heavier than `max` evicts all others and then itself. */
+  /**
+   * Writes an entry and makes it the newest. An entry that is heavier than `max` evicts all others and then
+   * itself.
+   */
   set(key: K, value: V): this {
     const weight = this.#options.weigh?.(value, key) ?? 1
     let link = this.#links.get(key)
@@ -99,7 +104,10 @@ export class BoundedMap<K, V> {
     this.#weight = 0
   }
 
-  /** Iterates as a `Map` does: in order of insertion, which overwriting does not change. Use `oldest` to find the next entry to evict. */
+  /**
+   * Iterates as a `Map` does: in order of insertion, which overwriting does not change. Use `oldest` to find
+   * the next entry to evict.
+   */
   keys(): IterableIterator<K> {
     return this.#links.keys()
   }

@@ -1,7 +1,10 @@
 /** Trace context as the string pairs that propagators write, such as `traceparent` of W3C Trace Context. */
 export type Carrier = Record<string, string>
 
-/** Longest encoded carrier in bytes, with room for the 8,192 of W3C Baggage. `crates/messages/src/context.rs` has the same limit. */
+/**
+ * Maximum bytes of an encoded carrier, enough for the 8,192 of W3C Baggage. `crates/messages/src/context.rs`
+ * has the same limit.
+ */
 const BYTES_MAX = 16_384
 const KEY = /^[\w.-]+$/
 const VALUE = /^[\t -~]*$/
@@ -10,12 +13,13 @@ const ENCODED = /^(?:[\w.-]+:[\t -~]*\n)+$/
 const BAGGAGE = /^(?:baggage$|ot-baggage-|uberctx-)/i
 
 /**
- * Encodes a carrier as lines of `key:value`, skipping pairs that could not be HTTP headers. Over 16 KiB it calls `oversized` and drops the
- * baggage. Returns undefined if nothing is left, or if the rest is still too long.
+ * Encodes a carrier as lines of `key:value`, skipping pairs that could not be HTTP headers. Over 16 KiB it
+ * calls `oversized` and drops the baggage. Returns undefined if nothing is left, or if the rest is still too
+ * long.
  */
 export function encodeCarrier(carrier: Readonly<Carrier>, oversized: () => void): string | undefined {
   const rest = lines(carrier, false)
-  // The baggage comes last, because a context is cut off for older members and for large payloads (`O1`).
+  // Put the baggage last, because the context is truncated for older members and for large payloads (`O1`).
   const whole = rest + lines(carrier, true)
   if (whole.length <= BYTES_MAX) return whole || undefined
   oversized()

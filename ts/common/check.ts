@@ -1,12 +1,15 @@
 import { inspect } from 'node:util'
 import { HearsayError, messageOf } from './errors.js'
 
-// Checks of single values, from which those of options and arguments are made.
+// Validators for single values, from which those for options and arguments are composed.
 
-/** Checks a value and returns it, possibly converted. The error for a wrong one names its `path`, such as `gossip.fanout`. */
+/**
+ * Validates a value and returns it, possibly converted. The error for an invalid value names its `path`, such
+ * as `gossip.fanout`.
+ */
 export type Check<T> = (value: unknown, path: string) => T
 
-/** A value as text that is short enough for an error message. */
+/** Formats a value for an error message, truncated to 120 characters. */
 export function show(value: unknown): string {
   const text = inspect(value, {
     depth: 1,
@@ -17,7 +20,10 @@ export function show(value: unknown): string {
   return text.length > 120 ? `${text.slice(0, 117)}...` : text
 }
 
-/** The error for a wrong option: `path` must be `must`, but is `value`. For a secret, `shown` stands in its place. */
+/**
+ * Builds the error for an invalid option: "`path` must be `must`, got `value`". Pass `shown` to avoid
+ * printing a secret.
+ */
 export function wrong(path: string, must: string, value: unknown, shown: string = show(value)): HearsayError {
   return new HearsayError('ERR_HEARSAY_OPTION', `${path} must be ${must}, got ${shown}`)
 }
@@ -27,7 +33,7 @@ export function wrongArgument(name: string, must: string, value: unknown): Hears
   return new HearsayError('ERR_HEARSAY_ARGUMENT', wrong(name, must, value).message)
 }
 
-/** Checks an argument of a call: the error for a wrong one has the code `ERR_HEARSAY_ARGUMENT`. */
+/** Validates an argument of a call, and throws `ERR_HEARSAY_ARGUMENT` if it is invalid. */
 export function argument<T>(check: Check<T>, value: unknown, name: string): T {
   try {
     return check(value, name)
@@ -36,16 +42,16 @@ export function argument<T>(check: Check<T>, value: unknown, name: string): T {
   }
 }
 
-/** Whether this is a string whose UTF-8 has at most so many bytes. */
+/** Whether this is a well-formed string of at most `bytesMax` bytes in UTF-8. */
 export const fitsUtf8 = (value: unknown, bytesMax: number): value is string =>
   typeof value === 'string' && value.isWellFormed() && Buffer.byteLength(value) <= bytesMax
 
-/** Throws unless this is a string that has a UTF-8 form. */
+/** Throws unless `key` is a string that can be encoded as UTF-8. */
 export function checkKey(key: unknown): asserts key is string {
   if (typeof key !== 'string' || !key.isWellFormed()) throw wrongArgument('key', 'a well-formed string', key)
 }
 
-/** Throws unless this can be the name of a member. */
+/** Throws unless a member name is a string. */
 export function checkName(name: unknown): asserts name is string {
   if (typeof name === 'string') return
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', `a member name must be a string, got ${show(name)}`)
@@ -60,13 +66,16 @@ export function warnOnce(subject: string, text: () => string): void {
   process.emitWarning(text(), 'HearsayWarning')
 }
 
-/** Warns once if a call that takes no options has been given some. The call leaves them out: an error would end programs that run with them. */
+/**
+ * Warns once if options are passed to a call that takes none. They are ignored, because an error would break
+ * programs that already pass them.
+ */
 export function noOptions(call: string, options: unknown): void {
   if (typeof options !== 'object' || options === null) return
   warnOnce(call, () => `${call} takes no options, and ignores ${show(options)}`)
 }
 
-/** Takes only the values that `accepts` returns true for. The error for another one says what it `must` be. */
+/** Builds a validator from a predicate. `must` describes the valid values in the error message. */
 export function only<T>(must: string, accepts: (value: unknown) => boolean): Check<T> {
   return (value, path) => {
     if (!accepts(value)) throw wrong(path, must, value)
@@ -74,11 +83,11 @@ export function only<T>(must: string, accepts: (value: unknown) => boolean): Che
   }
 }
 
-/** Takes only numbers that `accepts` returns true for. */
+/** Builds a validator for numbers from a predicate. */
 export const number = (must: string, accepts: (value: number) => boolean): Check<number> =>
   only(must, (value) => typeof value === 'number' && accepts(value))
 
-/** A finite number over `min`. */
+/** A finite number greater than `min`. */
 export const above = (min: number): Check<number> =>
   number(`> ${min}`, (value) => Number.isFinite(value) && value > min)
 
@@ -86,7 +95,7 @@ export const above = (min: number): Check<number> =>
 export const atLeast = (min: number): Check<number> =>
   number(`>= ${min}`, (value) => Number.isFinite(value) && value >= min)
 
-/** A whole number in `min..max`. */
+/** An integer in `min..max`, inclusive. */
 export const integer =
   (min: number, max: number = Number.MAX_SAFE_INTEGER): Check<number> =>
   (value, path) => {
@@ -96,7 +105,7 @@ export const integer =
     throw wrong(path, hasMax ? `an integer in ${min}..${max}` : `an integer >= ${min}`, value)
   }
 
-/** Whole seconds in milliseconds, in `min..max`. */
+/** A duration in milliseconds that is a whole number of seconds, in `min..max`. */
 export const wholeSeconds = (min: number, max: number): Check<number> =>
   number(`whole seconds in ${min}..${max}`, (value) => value % 1_000 === 0 && value >= min && value <= max)
 
@@ -122,7 +131,7 @@ export const callable: Check<(...args: never[]) => unknown> = only(
   (value) => typeof value === 'function',
 )
 
-/** The Levenshtein distance of two words, whatever their case. */
+/** The case-insensitive Levenshtein distance of two words. */
 export function distance(a: string, b: string): number {
   const [x, y] = [a.toLowerCase(), b.toLowerCase()]
   let row = Array.from({ length: y.length + 1 }, (_, i) => i)
@@ -145,10 +154,10 @@ export function nearest(name: string, known: readonly string[]): string {
   )
 }
 
-/** Of so many options all are listed where none resembles the name that was given. */
+/** If no known option resembles an unknown one, the error lists them all, unless there are more than this. */
 const LISTED_MAX = 10
 
-/** What to write in place of an unknown option. `prefix` comes before the known names. */
+/** Suggests a replacement for an unknown option. `prefix` is the path before the known names. */
 function instead(name: string, known: readonly string[], prefix: string): string {
   const best = nearest(name, known)
   const [typed, near] = [name.toLowerCase(), best.toLowerCase()]
@@ -164,8 +173,9 @@ type Shape = Readonly<Record<string, Check<unknown>>>
 type Checked<T extends Shape> = { [K in keyof T]?: ReturnType<T[K]> }
 
 /**
- * Checks an object of optional fields. The error for an unknown one suggests what `meant` has for it, or else a similar name, or lists all.
- * The fields of `ignored` are accepted with one warning, and never suggested.
+ * Builds a validator for an object of optional fields. The error for an unknown field gives its hint in
+ * `meant`, or else a similar name or a list of all. Fields in `ignored` are accepted with one warning, and
+ * never suggested.
  */
 export function object<T extends Shape>(
   shape: T,

@@ -23,14 +23,15 @@ export interface ValueCodec {
 /** The encoding of values and payloads: JSON (the default), raw `Uint8Array` bytes, or a custom codec. */
 export type Codec = 'json' | 'bytes' | ValueCodec
 
-/** Whether a class has getters. The root of all objects, which has one too, is none. */
+/** Whether a class has getters. `Object.prototype` does not count, although `__proto__` is one. */
 function hasGetters(prototype: object): boolean {
   if (Object.getPrototypeOf(prototype) === null) return false
   return Object.values(Object.getOwnPropertyDescriptors(prototype)).some(({ get }) => get !== undefined)
 }
 
 /**
- * Whether a class, or one that it extends, has private fields. Only its source tells. Compilers for old targets make something else of them.
+ * Whether a class or one of its bases has private fields. Only the source text reveals them, so this misses
+ * fields that a compiler has downleveled.
  */
 function hasPrivateFields(prototype: object): boolean {
   for (let own: object | null = prototype; own !== null; own = Object.getPrototypeOf(own)) {
@@ -40,12 +41,13 @@ function hasPrivateFields(prototype: object): boolean {
   return false
 }
 
-/** Code that reads or writes a private field. A private method is called. */
+/** Matches an access to a private field, but not a call of a private method. */
 const PRIVATE_FIELD = /\.#[\p{ID_Start}$_][\p{ID_Continue}$]*(?![\p{ID_Continue}$]|\s*\()/u
 
 /**
- * The type of an object whose content JSON would drop or change; undefined for others. `Map`, `Headers`, `Blob` and the like, and classes with
- * private fields, have their content where JSON does not look: nothing is left of them. Of bytes it makes an object of numbers.
+ * Returns the type name of an object whose content JSON would drop or change, and otherwise undefined. `Map`,
+ * `Headers`, `Blob` and classes with private fields would become `{}`, and a typed array an object of
+ * numbers.
  */
 function typeJsonLoses(value: object): string | undefined {
   const prototype: object | null = Object.getPrototypeOf(value)
@@ -65,15 +67,15 @@ const join = (at: string, rest: string): string =>
   rest === '' || rest.startsWith('[') ? at + rest : `${at}.${rest}`
 
 /**
- * Searches a value for the first thing that JSON would silently drop or replace, and returns what that is and the path to it. The value
- * holds no cycle, as `JSON.stringify` has accepted it.
+ * Finds the first part of a value that JSON would silently drop or replace, and returns its type and path.
+ * Call it after `JSON.stringify` has succeeded, which rules out cycles.
  */
 function findLoss(value: unknown): { what: string; path: string } | undefined {
   if (typeof value === 'string' || typeof value === 'boolean' || value === null) return undefined
   if (typeof value === 'number') {
     return Number.isFinite(value) ? undefined : { what: String(value), path: '' }
   }
-  // JSON throws for a bigint, unless the application has given all of them a `toJSON`.
+  // JSON throws for a bigint, unless the application has defined `BigInt.prototype.toJSON`.
   if (typeof value === 'bigint' && 'toJSON' in Object(value)) return undefined
   if (typeof value !== 'object') return { what: typeof value, path: '' }
   if ('toJSON' in value && typeof value.toJSON === 'function') {
@@ -103,12 +105,12 @@ function findLoss(value: unknown): { what: string; path: string } | undefined {
   return undefined
 }
 
-/** Where the bigint is for which `JSON.stringify` threw this error; undefined if it threw it for another reason. */
+/** Locates the bigint that made `JSON.stringify` throw; undefined if the error has another cause. */
 function findBigint(value: unknown, error: unknown): ReturnType<typeof findLoss> {
   try {
     return /BigInt/.test(messageOf(error)) ? findLoss(value) : undefined
   } catch {
-    // The value also holds a cycle.
+    // The value also contains a cycle.
     return undefined
   }
 }
@@ -156,8 +158,8 @@ export function encodeBytes(codec: Codec, what: string, value: unknown): Uint8Ar
 }
 
 /**
- * As {@link encodeBytes}, for a payload that may be left out. With the codec `json` it then arrives as `null`, with `bytes` as an empty
- * array, and a codec of the user's encodes `undefined`.
+ * As {@link encodeBytes}, for an optional payload. A missing one arrives as `null` with the codec `json`, and
+ * as an empty array with `bytes`. A custom codec receives `undefined`.
  */
 export function encodePayload(codec: Codec, what: string, payload: unknown): Uint8Array {
   if (payload === undefined && codec === 'json') return Buffer.from('null')
@@ -165,15 +167,19 @@ export function encodePayload(codec: Codec, what: string, payload: unknown): Uin
 }
 
 /**
- * As the codec `bytes`, for parts of hearsay that read what they get at once: it is not copied for them, and may share its `ArrayBuffer` with
- * other messages. It is one object per process, because namespaces compare codecs by identity.
+ * A zero-copy variant of the codec `bytes`, for internal consumers that read a payload immediately. The
+ * payload may share its `ArrayBuffer` with other messages. It is one object per process, because namespaces
+ * compare codecs by identity.
  */
 export const VIEWS: Codec = perProcess<ValueCodec>('views codec', () => ({
   encode: (bytes) => bytes as Uint8Array,
   decode: (bytes) => bytes,
 }))
 
-/** The bytes in an `ArrayBuffer` of their own, copied if need be, because short buffers of Node.js share one. */
+/**
+ * Returns the bytes in their own `ArrayBuffer`, copying if necessary, because short Node.js buffers share a
+ * pool.
+ */
 function unshared(bytes: Buffer): Uint8Array {
   return bytes.byteLength === bytes.buffer.byteLength ? new Uint8Array(bytes.buffer) : new Uint8Array(bytes)
 }

@@ -5,31 +5,36 @@ import { outsideTrace } from './untraced.js'
 type Listener = (...args: unknown[]) => unknown
 
 /**
- * Wraps a callback so that it runs in the `AsyncLocalStorage` context in which `bound` is called. Without this, callbacks for events of the
- * addon would run in the context in which the cluster was started, which may be that of an unrelated HTTP request.
+ * Wraps a callback so that it runs in the `AsyncLocalStorage` context in which `bound` is called. Without
+ * this, callbacks for events of the addon would run in the context in which the cluster was started, which
+ * may be that of an unrelated HTTP request.
  */
 export function bound<F extends (...args: never[]) => unknown>(callback: F): F {
   const scope = new AsyncResource('hearsay')
-  // `AsyncResource.bind` does the same in ten times the time.
+  // `AsyncResource.bind` does the same, but is ten times slower.
   const inScope = function (this: unknown, ...args: never[]): unknown {
     return scope.runInAsyncScope(callback as never, this, ...args)
   }
   return inScope as F
 }
 
-/** For `once`, Node.js adds a wrapper of the listener and later removes that wrapper: this maps each to its bound form. */
+/**
+ * Maps the wrappers that `once` creates to their bound forms, because Node.js removes such a listener by its
+ * wrapper.
+ */
 const boundWrappers = new WeakMap<Listener, Listener>()
 
 /**
- * Lets the listeners of a class of emitters run in the context in which they were added, but outside its trace. `off` and `listeners` still
- * take and return the user's own functions. `check` throws for a name that no event has.
+ * Patches an emitter class, so that each listener runs in the async context in which it was added, but
+ * outside its trace. `off` and `listeners` still take and return the user's own functions. `check` throws for
+ * an invalid event name.
  */
 export function bindListeners(prototype: EventEmitter, check: (name: unknown) => void = () => {}): void {
   const { on, prependListener, removeListener } = prototype
   const binding = (add: typeof on) =>
     function (this: EventEmitter, name: string | symbol, listener: Listener & { listener?: Listener }) {
       check(name)
-      // Node.js throws its own error for it.
+      // Let Node.js throw its own error.
       if (typeof listener !== 'function') return add.call(this, name, listener)
       const inContext = bound(function (this: unknown, ...args: unknown[]) {
         return outsideTrace(() => listener.apply(this, args))

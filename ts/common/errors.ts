@@ -108,9 +108,9 @@ export class HearsayError extends Error {
   /**
    * Whether the failed call may have taken effect anyway, for example because only its answer was lost.
    *
-   * After `request`, `query` or `send`, `false` means that the remote handler has not run and never will, so a retry is safe. After
-   * `state.update`, it says whether the change may still take effect. It is `true` for a timeout of `state.spread`, and `false` for all
-   * other errors.
+   * After `request`, `query` or `send`, `false` means that the remote handler has not run and never will, so
+   * a retry is safe. After `state.update`, it says whether the change may still take effect. It is `true` for
+   * a timeout of `state.spread`, and `false` for all other errors.
    */
   get mayHaveRun(): boolean {
     return this.#mayHaveRun
@@ -140,8 +140,8 @@ brandAcrossCopies(HearsayError, 'HearsayError')
 brandAcrossCopies(AbortError, 'AbortError')
 
 /**
- * Whether this is an error, of whatever realm: test runners that give each file a `vm` context have other globals there than the
- * addon, whose errors are then no `instanceof Error`.
+ * Whether this is an error from any realm. Test runners that give each file a `vm` context have different
+ * globals from the addon, whose errors then fail `instanceof Error`.
  */
 export function isError(value: unknown): value is Error {
   return types.isNativeError(value) || value instanceof Error
@@ -157,10 +157,13 @@ export function messageOf(thrown: unknown): string {
   }
 }
 
-/** The code of a {@link HearsayError}; empty for any other. */
+/** The code of a {@link HearsayError}; empty for any other value. */
 export const codeOf = (error: unknown): string => (error instanceof HearsayError ? error.code : '')
 
-/** Turns an error of the addon into a {@link HearsayError} with the same `code`. One without a known code is `ERR_HEARSAY_INTERNAL`. */
+/**
+ * Converts an addon error to a {@link HearsayError} with the same `code`. An unknown code becomes
+ * `ERR_HEARSAY_INTERNAL`.
+ */
 export function fromNative(error: unknown): HearsayError {
   if (error instanceof HearsayError) return error
   const code = isError(error) && 'code' in error ? String(error.code) : ''
@@ -170,7 +173,7 @@ export function fromNative(error: unknown): HearsayError {
     : new HearsayError('ERR_HEARSAY_INTERNAL', message, { cause: error })
 }
 
-/** Calls the addon. What it throws becomes a {@link HearsayError}. */
+/** Calls the addon, and converts its errors to {@link HearsayError}s. */
 export function callAddon<N, T>(native: N, act: (native: N) => T): T {
   try {
     return act(native)
@@ -179,7 +182,10 @@ export function callAddon<N, T>(native: N, act: (native: N) => T): T {
   }
 }
 
-/** Returns the result of `call`, or undefined if it throws. Calls on a cluster or its addon throw once it has stopped. */
+/**
+ * Returns the result of `call`, or undefined if it throws. Calls on a cluster or its addon throw once it has
+ * stopped.
+ */
 export function attempt<T>(call: () => T): T | undefined {
   try {
     return call()
@@ -188,14 +194,20 @@ export function attempt<T>(call: () => T): T | undefined {
   }
 }
 
-/** Rethrows an error of user code as an uncaught exception, as Node.js does for listeners, without interrupting the caller. */
+/**
+ * Rethrows an error of user code as an uncaught exception, as Node.js does for listeners, without
+ * interrupting the caller.
+ */
 export function throwLater(error: unknown): void {
   queueMicrotask(() => {
     throw error
   })
 }
 
-/** The error of calls on a stopped cluster. `why` is the cause if the cluster did not end by `leave` or `stop`. */
+/**
+ * Builds the error for calls on a stopped cluster. `why` becomes its cause, unless the member was stopped by
+ * `leave` or `stop`.
+ */
 export function stoppedError(why?: Error, mayHaveRun = false): HearsayError {
   const text = 'the cluster is stopped'
   if (why === undefined || codeOf(why) === 'ERR_HEARSAY_STOPPED') {
@@ -210,8 +222,8 @@ export function throwIfAborted(signal: AbortSignal | undefined): void {
 }
 
 /**
- * Copies an error with the current stack. An error created in a timer or event has no user frames; recreated after an `await`, it has the
- * whole async call chain.
+ * Copies an error with the current stack. An error created in a timer or event has no user frames; recreated
+ * after an `await`, it has the whole async call chain.
  */
 export function retraced(error: unknown): unknown {
   let same: Error
@@ -249,7 +261,10 @@ export function deferred<T>(): Deferred<T> {
   return { promise, ...(settle as Omit<Deferred<T>, 'promise'>) }
 }
 
-/** Awaits `promise` for at most `ms` milliseconds, then rejects with `ERR_HEARSAY_TIMEOUT`. The underlying work continues. */
+/**
+ * Awaits `promise` for at most `ms` milliseconds, then rejects with `ERR_HEARSAY_TIMEOUT`. The underlying
+ * work continues.
+ */
 export async function within<T>(promise: Promise<T>, ms: number | undefined, missing: string): Promise<T> {
   if (ms === undefined) return promise
   const settled = new AbortController()
@@ -263,7 +278,10 @@ export async function within<T>(promise: Promise<T>, ms: number | undefined, mis
   }
 }
 
-/** Awaits `promise`, or rejects with an {@link AbortError} if the signal is aborted first. The underlying work continues. */
+/**
+ * Awaits `promise`, or rejects with an {@link AbortError} if the signal is aborted first. The underlying work
+ * continues.
+ */
 export async function untilAborted<T>(promise: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
   if (signal === undefined) return promise
   let abort = (): void => {}

@@ -4,7 +4,7 @@ import { performance } from './timers.js'
 export const BUCKETS: readonly number[] = [
   0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30,
 ]
-/** Names that get series of their own. Later ones share the empty name. */
+/** Maximum names with their own series. Further ones share the empty name. */
 const NAMES_MAX = 32
 
 /** Whether a call resolved or rejected. */
@@ -14,7 +14,7 @@ export type Outcome = 'ok' | 'error'
 export interface Series {
   readonly name: string
   readonly outcome: Outcome
-  /** Calls in each of {@link BUCKETS}, not cumulative, and then those that took longer. */
+  /** The non-cumulative count of each of {@link BUCKETS}, followed by the count of slower calls. */
   readonly counts: number[]
   /** Total duration in seconds. */
   sum: number
@@ -22,7 +22,7 @@ export interface Series {
 
 /** A latency histogram with a bounded number of series. */
 export class Latencies {
-  /** Also receives each duration. OpenTelemetry has no histogram that reads buckets. */
+  /** Also receives each duration, because OpenTelemetry histograms cannot import bucket counts. */
   listener: ((seconds: number, series: Series) => void) | undefined
   /** The empty name exists from the start, so that alerts see the first calls. */
   readonly #unnamed = pair('')

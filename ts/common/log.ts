@@ -17,12 +17,12 @@ export interface Logger {
 
 export type LogLevel = 'debug' | 'info' | 'warn' | 'error'
 
-/** Levels of a log, least important first. */
+/** The log levels, least severe first. */
 export const LEVELS: readonly string[] = ['debug', 'info', 'warn', 'error']
 
 /** One line of the log. */
 export interface LogLine {
-  /** Milliseconds since 1970. */
+  /** Milliseconds since the Unix epoch. */
   readonly at: number
   readonly level: LogLevel
   readonly message: string
@@ -34,11 +34,14 @@ const debug = debuglog('hearsay')
 
 type Follower = (line: LogLine) => void
 
-/** Writes the log of one cluster to the user's logger, to stderr if `NODE_DEBUG` asks for it, and to those who follow it over HTTP. */
+/**
+ * Writes one cluster's log to the user's logger, to HTTP clients that follow it, and to stderr if
+ * `NODE_DEBUG` is set.
+ */
 export class Log {
   readonly #logger: Logger
   readonly #hasLogger: boolean
-  /** The member that writes the log, and its cluster. Every line has both. */
+  /** The names of the cluster and of this member, which every line includes. */
   readonly #about: { cluster: string; self: string }
   readonly #followers = new Set<Follower>()
   #setWanted: (wanted: boolean) => void = () => {}
@@ -49,13 +52,16 @@ export class Log {
     this.#about = { cluster: common.cluster, self: common.name }
   }
 
-  /** Calls `setWanted` now, and whenever somebody begins to read the log or nobody does any more. */
+  /**
+   * Calls `setWanted` with whether the log has any consumer: immediately, and whenever a follower is added or
+   * removed.
+   */
   onWanted(setWanted: (wanted: boolean) => void): void {
     this.#setWanted = setWanted
     this.#review()
   }
 
-  /** Whether anybody gets lines of this level. */
+  /** Whether lines of this level have any consumer. */
   isWanted(level: LogLevel): boolean {
     return this.#followers.size > 0 || debug.enabled || this.#logger[level] !== undefined
   }
@@ -64,7 +70,7 @@ export class Log {
     this.#setWanted(LEVELS.some((level) => this.isWanted(level as LogLevel)))
   }
 
-  /** Calls `follower` with each line from now on, until the returned function is called. */
+  /** Calls `follower` with each future line, until the returned function is called. */
   follow(follower: Follower): () => void {
     this.#followers.add(follower)
     this.#review()
@@ -73,7 +79,10 @@ export class Log {
     }
   }
 
-  /** Writes one line. An error that the user's logger throws becomes an uncaught exception, so that the caller can go on. */
+  /**
+   * Writes one line. If the user's logger throws, the error becomes an uncaught exception and the caller
+   * continues.
+   */
   write(level: LogLevel, fields: object, message: string): void {
     if (debug.enabled)
       debug('%s', plain(format('%s %s %j', level, message, withMessages({ ...this.#about, ...fields }))))
@@ -81,7 +90,8 @@ export class Log {
       follower({ at: epochMs(), level, message, fields: withMessages(fields) })
     }
     try {
-      // Messages of errors can quote another member's payload, and pretty printers do not escape them.
+      // Escape the message: an error can quote another member's payload, and pretty printers print it
+      // verbatim.
       this.#logger[level]?.(this.#forLogger(fields), plain(message))
     } catch (error) {
       throwLater(error)
@@ -89,8 +99,8 @@ export class Log {
   }
 
   /**
-   * The fields of a line as loggers take them: the whole of an error is only printed if it is called `err`, and `name` is the logger's own.
-   * Loggers written for hearsay may read both under their other names, `error` and `name`, which no logger prints.
+   * Adapts the fields to pino's conventions, which serialize an error only under `err` and reserve `name` for
+   * the logger. `error` and `name` remain as non-enumerable properties, for loggers written for hearsay.
    */
   #forLogger(fields: { error?: unknown }): object {
     const { error, ...others } = fields
@@ -99,11 +109,11 @@ export class Log {
     return 'error' in fields ? Object.defineProperty(line, 'error', { value: error }) : line
   }
 
-  /** Prints a problem that hinders this member to stderr, but only without a logger: nobody would hear of the problem otherwise. */
+  /** Prints a serious problem to stderr if there is no logger, because it would otherwise go unnoticed. */
   alarm(message: string, remedy: string): void {
     if (this.#hasLogger || debug.enabled) return
     const line = `hearsay: ${this.#about.self}: ${message}. ${remedy}`
-    // Names come from other members, and a line break in one must not begin a line of its own.
+    // Names come from other members, so replace control characters that could forge a log line.
     print(`${plain(line.replaceAll(/\p{Cc}/gu, ' '))}\n`)
   }
 
@@ -117,7 +127,7 @@ export class Log {
 const ignore = (): void => {}
 let printing = 0
 
-/** Writes to stderr. If nobody reads it any more, as after the end of a program behind a pipe, the error would otherwise end the process. */
+/** Writes to stderr and ignores write errors. A closed pipe would otherwise crash the process. */
 function print(text: string): void {
   const { stderr } = process
   if (printing++ === 0) stderr.on('error', ignore)
@@ -128,7 +138,7 @@ function print(text: string): void {
   })
 }
 
-/** The fields with errors replaced by their messages, because JSON shows nothing of an error. */
+/** Replaces errors in the fields by their messages, because JSON serializes an error as `{}`. */
 export function withMessages(fields: object): object {
   const shown = Object.entries(fields).map(([name, value]) => {
     return [name, value instanceof Error ? value.message : value]

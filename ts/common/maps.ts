@@ -1,4 +1,4 @@
-/** What a map holds under a key. If that is nothing, `make` makes it at this first call. */
+/** Returns the value of a key, first inserting the result of `make` if there is none. */
 export function getOrMake<K, V>(
   map: { get(key: K): V | undefined; set(key: K, value: V): unknown },
   key: K,

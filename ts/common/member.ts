@@ -23,7 +23,8 @@ export interface Member {
   /** The value of the `zone` tag, or `null`. */
   readonly zone: string | null
   /**
-   * When this process learned that the member died or left, in milliseconds since the Unix epoch. Set only by `member()` and `members()`.
+   * When this process learned that the member died or left, in milliseconds since the Unix epoch. Set only by
+   * `member()` and `members()`.
    */
   readonly goneAt?: number
 }
@@ -36,10 +37,13 @@ export interface MemberFilter {
   tags?: Readonly<Record<string, string | undefined>> | undefined
 }
 
-/** Largest size of a member's tags in bytes, once encoded. */
+/** Maximum encoded size of a member's tags, in bytes. */
 const TAGS_BYTES_MAX = 512
 
-/** Checks tags. Names and values have at most 255 bytes each, and all together 512 once encoded. Tags that are undefined are left out. */
+/**
+ * Validates tags: at most 255 bytes for each name and value, and 512 in total once encoded. Undefined values
+ * are omitted.
+ */
 export const tags: Check<Record<string, string>> = (value, path) => {
   if (typeof value !== 'object' || value === null || Array.isArray(value))
     throw wrong(path, 'an object of strings', value)
@@ -55,7 +59,7 @@ export const tags: Check<Record<string, string>> = (value, path) => {
     const text = `${path} must have at most ${TAGS_BYTES_MAX} bytes encoded, got ${bytes}`
     throw new HearsayError('ERR_HEARSAY_TAGS', text)
   }
-  // Assigning one property after the other would go wrong for a tag named `__proto__`.
+  // Use `Object.fromEntries`, because an assignment would not add a tag named `__proto__`.
   return Object.fromEntries(defined) as Record<string, string>
 }
 
@@ -69,7 +73,7 @@ const liveness: Check<readonly Liveness[]> = (value, path) => {
 
 const memberFilter = object({ liveness, tags })
 
-/** Checks the filter of `members()`. Without one, members are alive or suspect and may have any tags. */
+/** Validates the filter of `members()`. The default matches alive and suspect members with any tags. */
 export function checkMembers(filter: unknown): {
   liveness: ReadonlySet<Liveness>
   tags?: Record<string, string>

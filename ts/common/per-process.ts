@@ -3,8 +3,8 @@ import { version } from './version.js'
 const symbolOf = (name: string): symbol => Symbol.for(`hearsay ${version()} ${name}`)
 
 /**
- * Returns one value for all copies of this version of hearsay in a thread. A framework can put a copy into each of its bundles, and load
- * them again after a hot reload.
+ * Returns one value for all copies of this version of hearsay in a thread. A framework can put a copy into
+ * each of its bundles, and load them again after a hot reload.
  */
 export function perProcess<T extends object>(name: string, make: () => T): T {
   const globals = globalThis as Record<symbol, T | undefined>
@@ -13,7 +13,10 @@ export function perProcess<T extends object>(name: string, make: () => T): T {
   return globals[key]
 }
 
-/** Makes `instanceof` also accept the instances of this class from other copies of this version. Subclasses keep the ordinary check. */
+/**
+ * Makes `instanceof` also accept the instances of this class from other copies of this version. Subclasses
+ * keep the ordinary check.
+ */
 export function brandAcrossCopies(type: { readonly prototype: object }, name: string): void {
   const brand = symbolOf(`class ${name}`)
   Object.defineProperty(type.prototype, brand, { value: true })

@@ -58,7 +58,10 @@ export type KeyOf<S extends SchemaShape> = Extract<keyof StateOf<S>, string>
 /** The value type of a state key. */
 export type ValueOf<S extends SchemaShape, K extends string> = Under<StateOf<S>, K>
 
-/** Whether a key of this type can start with a prefix. Anything can follow a placeholder, as in `flags/${string}`. */
+/**
+ * Whether a key of this type can start with a prefix. Anything can follow a placeholder, as in
+ * `flags/${string}`.
+ */
 type CanBegin<K extends string, P extends string> = P extends `${infer A}${infer PRest}`
   ? K extends `${infer B}${infer KRest}`
     ? Record<never, never> extends Record<A | B, 1>

@@ -21,7 +21,10 @@ export class Semaphore {
     return this.#running + this.#queue.size
   }
 
-  /** Takes a permit, synchronously if one is free. The result is false if the queue is full, or if {@link end} is called first. */
+  /**
+   * Takes a permit, synchronously if one is free. The result is false if the queue is full, or if {@link end}
+   * is called first.
+   */
   acquire(): boolean | Promise<boolean> {
     if (this.#running < this.#concurrency) {
       this.#running++
@@ -42,7 +45,7 @@ export class Semaphore {
     }
   }
 
-  /** Turns away all queued tasks. */
+  /** Rejects all queued tasks: their `acquire` resolves with false. */
   end(): void {
     for (const resolve of this.#queue) resolve(false)
     this.#queue.clear()

@@ -1,4 +1,7 @@
-/** A type guard for data from another member. It never throws. Extra fields and elements pass, so that later versions can add some. */
+/**
+ * A type guard for data from another member. It never throws. Extra fields and elements pass, so that later
+ * versions can add some.
+ */
 export type Shape<T> = (value: unknown) => value is T
 
 /** For payloads that are ignored, or that belong to the application. */
@@ -42,7 +45,9 @@ export const tupleOf =
   (value): value is T =>
     Array.isArray(value) && shapes.every((shape, index) => shape(value[index]))
 
-/** An object whose fields have these shapes. `T` may have further fields, which the receiver must not rely on. */
+/**
+ * An object whose fields have these shapes. `T` may have further fields, which the receiver must not rely on.
+ */
 export function recordOf<T extends object>(shapes: { [K in keyof T]?: Shape<T[K] | undefined> }): Shape<T> {
   const fields = Object.entries(shapes) as [string, Shape<unknown>][]
   return (value): value is T => isRecord(value) && fields.every(([name, shape]) => shape(value[name]))

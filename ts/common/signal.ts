@@ -1,7 +1,7 @@
 /**
- * The signal of `controller`, which finds out whether it must be aborted whenever somebody asks. After a process has stood still, code that
- * waited for a timer may run before any event, and would otherwise go on for a while with what it no longer has. `refresh` aborts the controller
- * if that is due.
+ * Returns the controller's signal, patched so that each read of `aborted` first calls `refresh`, which may
+ * abort it. After a process pause, timers can run before any event arrives, and their code would otherwise
+ * still see a lost lock as held.
  */
 export function honest(controller: AbortController, refresh: () => void): AbortSignal {
   const { signal } = controller

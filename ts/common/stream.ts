@@ -5,25 +5,28 @@ import { after, type Timer } from './timers.js'
 
 /** Options of a {@link Stream}. */
 export interface StreamOptions<In, Out> {
-  /** How many items can wait for the reader. */
+  /** Maximum queued items. */
   max: number
-  /** Turns an item into what the reader gets, just before it is read. Undefined skips the item. */
+  /** Converts an item just before it is read. Returning undefined skips the item. */
   map(item: In): Out | undefined
   /**
-   * If given, a full stream keeps the newest item of each key and drops older ones, so it holds at most one more item for each key.
-   * Otherwise a full stream drops its oldest item.
+   * If set, a full stream keeps the newest item of each key, so it exceeds `max` by at most one item per key.
+   * Otherwise it drops its oldest item.
    */
   keyOf?: (item: In) => string
-  /** Called with the number of items that the reader will not get. */
+  /** Called with the number of items that were dropped. */
   onDropped(count: number): void
-  /** If given, the reader gets this in the place of items that were dropped, with their number. */
+  /** If set, builds the marker that the reader gets in place of `count` dropped items. */
   gap?: (count: number) => Out
-  /** Called once when the reader has gone or the stream has ended; by the constructor if the signal is aborted already. */
+  /**
+   * Called once when the reader quits or the stream finishes. If the signal is already aborted, the
+   * constructor calls it.
+   */
   onClosed(stream: Stream<In, Out>): void
   signal?: AbortSignal | undefined
-  /** The stream ends after this time, in milliseconds. It does not keep the process alive until then. */
+  /** Finishes the stream after this many milliseconds. The timer does not keep the process alive. */
   timeoutMs?: number | undefined
-  /** `mayHaveRun` of the error of an aborted signal; default false. */
+  /** Returns `mayHaveRun` for the `AbortError`. Default false. */
   mayHaveRun?: () => boolean
 }
 
@@ -33,18 +36,21 @@ interface PendingRead<T> {
   reject(error: unknown): void
 }
 
-/** A bounded queue that is read as an async iterator. It takes items from its construction on, not only from the first `next`. */
+/**
+ * A bounded queue that is read as an async iterator. It buffers items from its construction, even before the
+ * first `next`.
+ */
 export class Stream<In, Out> implements AsyncIterableIterator<Out> {
   readonly #options: StreamOptions<In, Out>
   #items: In[] = []
-  /** Index of the first item that was not read yet. */
+  /** Index of the first unread item. */
   #head = 0
   /** The newest item of each key, once the stream is full. */
   readonly #newest = new BoundedMap<string, In>(Number.POSITIVE_INFINITY)
   readonly #readers: PendingRead<Out>[] = []
   #closed = false
   #limit: Timer | undefined
-  /** Items that were dropped since the reader was last told; 0 without the option `gap`. */
+  /** Items dropped since the last gap marker; always 0 without the option `gap`. */
   #missed = 0
   /** What the next call of `next` throws. */
   #failure: { error: unknown } | undefined
@@ -60,7 +66,7 @@ export class Stream<In, Out> implements AsyncIterableIterator<Out> {
     if (timeoutMs !== undefined) this.#limit = after(timeoutMs, () => this.end()).unref()
   }
 
-  /** Whether items were dropped of which the reader has not been told yet. */
+  /** Whether the reader has a gap marker pending. */
   get hasGap(): boolean {
     return this.#missed > 0
   }
@@ -71,7 +77,7 @@ export class Stream<In, Out> implements AsyncIterableIterator<Out> {
     this.end()
   }
 
-  /** Queues an item, or gives it to a waiting reader. */
+  /** Queues an item, or passes it to a waiting reader. */
   push(item: In): void {
     if (this.#closed) return
     if (this.#readers.length > 0) {
@@ -90,13 +96,13 @@ export class Stream<In, Out> implements AsyncIterableIterator<Out> {
       this.#shift()
       if (gap !== undefined) this.#missed++
       onDropped(1)
-      // The callback may have ended the stream.
+      // The callback may have closed the stream.
       if (this.#closed) return
     }
     this.#items.push(item)
   }
 
-  /** Takes no more items. The reader gets those that wait, and then the end. */
+  /** Closes the stream. The reader still gets the queued items. */
   end(): void {
     if (this.#closed) return
     this.#closed = true

@@ -3,10 +3,10 @@ import { createRequire } from 'node:module'
 import { dirname, join } from 'node:path'
 import { HearsayError } from './errors.js'
 
-/** The versions of a library that an entry works with: from the first, below the second. */
+/** A range of supported versions: `from` inclusive, `below` exclusive. */
 export type Supported = readonly [from: string, below: string]
 
-/** A library that an entry of hearsay is for. */
+/** A library that one of hearsay's entry points integrates with. */
 export interface Host {
   /** The import path, without `hearsay/`. */
   readonly entry: string
@@ -35,25 +35,31 @@ const TABLE = {
   '@opentelemetry/api': { entry: 'opentelemetry', versions: ['1.9.0', '2.0.0'] },
 } as const
 
-/** The supported versions of all hosts. The run-time check, the table in docs/toolchains.md and `test:package -- hosts` follow it. */
+/**
+ * The supported versions of all hosts. The run-time check, the table in docs/toolchains.md and
+ * `test:package -- hosts` follow it.
+ */
 export const HOSTS: Readonly<Record<keyof typeof TABLE, Host>> = TABLE
 
-/** The version of an installed library as `require` finds it from a file; undefined if it is not there, or inside a bundle. */
+/**
+ * The version of a library as `require` resolves it from `file`; undefined if it is not installed, or is
+ * bundled.
+ */
 export function versionFrom(file: string, library: string): string | undefined {
   try {
-    // Does not resolve the library's package.json, as many libraries do not export it.
+    // Search upwards from the entry file, because many libraries do not export their package.json.
     let directory = dirname(createRequire(file).resolve(library))
     while (directory !== dirname(directory)) {
       try {
         const { name, version } = JSON.parse(readFileSync(join(directory, 'package.json'), 'utf8'))
         if (name === library) return String(version)
       } catch {
-        // The file lies further up.
+        // No readable package.json here, so try the parent directory.
       }
       directory = dirname(directory)
     }
   } catch {
-    // Not installed, or only for `import`.
+    // The library is not installed, or can only be loaded with `import`.
   }
   return undefined
 }
@@ -68,13 +74,14 @@ const isBelow = (version: string, other: string): boolean =>
   numbers(version).localeCompare(numbers(other), 'en', { numeric: true }) < 0
 
 /**
- * Checks the version of the library that an entry serves. npm lets every version in, so that the rest of hearsay installs beside it. Throws
- * `ERR_HEARSAY_VERSION` for one that is too old, and warns of one that is newer than those known to work.
+ * Checks the installed version of an integration's library. The peer dependency allows any version, so that
+ * the rest of hearsay always installs. Throws `ERR_HEARSAY_VERSION` if it is too old, and warns if it is
+ * newer than those known to work.
  */
 export function checkVersion(library: keyof typeof HOSTS): void {
   if (checked.has(library)) return
   const { entry, versions } = HOSTS[library]
-  // The application may use another copy of the library than hearsay finds from its own folder: one supported copy is enough.
+  // The application may resolve a different copy than hearsay does. One supported copy is enough.
   const origins = [import.meta.url, join(process.cwd(), 'package.json')]
   const found = origins.map((file) => versionFrom(file, library)).filter((version) => version !== undefined)
   const warning = judge(entry, library, versions, found)
@@ -83,7 +90,10 @@ export function checkVersion(library: keyof typeof HOSTS): void {
     process.emitWarning(warning, { type: 'HearsayWarning', code: 'ERR_HEARSAY_VERSION' })
 }
 
-/** The warning about the versions that were found; undefined if one is supported. Throws `ERR_HEARSAY_VERSION` if all are too old. */
+/**
+ * Returns the warning for the versions found; undefined if one is supported or there are none. Throws
+ * `ERR_HEARSAY_VERSION` if all are too old.
+ */
 export function judge(
   entry: string,
   library: string,

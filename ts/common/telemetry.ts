@@ -5,10 +5,10 @@ import { Tracing } from './tracing.js'
 /** @internal The telemetry of each cluster, for `hearsay/opentelemetry`. */
 export const telemetryOf: WeakMap<object, Telemetry> = perProcess('telemetry', () => new WeakMap())
 
-/** @internal What the parts of one cluster record about the user's calls. */
+/** @internal The traces and latency histograms of one cluster's public calls. */
 export class Telemetry {
   readonly tracing: Tracing = new Tracing()
-  /** Duration of `request`, by topic; in a namespace by the name of the namespace. */
+  /** Duration of `request`, by topic, or by namespace for a request in one. */
   readonly requests: Latencies = new Latencies()
   /** Time that `lock` waited, by namespace. */
   readonly lockWaits: Latencies = new Latencies()
@@ -19,7 +19,7 @@ export class Telemetry {
     this.#name = name
   }
 
-  /** Traces a call that sends no message of the user's. `space` is the name of its namespace, or empty. */
+  /** Traces a call that sends no application message. `space` is the name of its namespace, or empty. */
   trace<T>(operation: 'lock' | 'update', space: string, act: () => T): T {
     if (!this.tracing.tracesCalls) return act()
     const [self, namespace] = [this.#name(), space || undefined]

@@ -1,5 +1,5 @@
-// Timers and clocks as they were when the library was loaded. Test runners replace the global ones with fake ones that stand still. With
-// these a member would do nothing on time, and others would take it for dead. All files but those of the command line use the timers below.
+// Timers and clocks captured when the library was loaded. Test runners replace the globals with fake timers,
+// which would stall a member until the others declare it dead. All code except the command line uses these.
 
 import type { performance as nodePerformance } from 'node:perf_hooks'
 import { setTimeout as wait } from 'node:timers/promises'
@@ -7,7 +7,10 @@ import { outsideTrace } from './untraced.js'
 
 type SetTimer = (act: (_: undefined) => void, ms: number) => NodeJS.Timeout
 
-/** A timer's callback is background work, and has no trace. Code that awaits a timer continues in its own trace. */
+/**
+ * A timer's callback is background work, and has no trace. Code that awaits a timer continues in its own
+ * trace.
+ */
 const untraced =
   (set: SetTimer): SetTimer =>
   (act, ms) =>
@@ -21,31 +24,36 @@ export const setImmediate: typeof globalThis.setImmediate = globalThis.setImmedi
 export const queueMicrotask: typeof globalThis.queueMicrotask = globalThis.queueMicrotask
 export const nextTick: typeof process.nextTick = process.nextTick.bind(process)
 
-/** The parts of the global `performance` that the library uses. Runtimes other than Node.js may lack `eventLoopUtilization`. */
+/**
+ * The parts of the global `performance` that the library uses. Runtimes other than Node.js may lack
+ * `eventLoopUtilization`.
+ */
 interface Clock {
   now(): number
   eventLoopUtilization?: typeof nodePerformance.eventLoopUtilization
 }
 
-// The type is named, because a program that also has the types of browsers takes theirs for the global object.
+// The explicit type matters in programs that also load the DOM types, whose `performance` would be inferred
+// instead.
 const clock: Clock = globalThis.performance
 
-/** The {@link Clock} of the time at which the library was loaded. */
+/** The {@link Clock} as captured when the library was loaded. */
 export const performance: Clock = {
   now: clock.now.bind(clock),
   ...(clock.eventLoopUtilization && { eventLoopUtilization: clock.eventLoopUtilization.bind(clock) }),
 }
 
-/** Longest delay of a Node.js timer: longer ones become 1 ms. */
+/** Maximum delay of a Node.js timer. Longer delays fire after 1 ms. */
 export const DELAY_MAX_MS = 2_147_483_647
 
-/** Milliseconds since 1970. */
+/** Milliseconds since the Unix epoch. */
 export const epochMs: () => number = Date.now
 
 const originalWait = wait
 
 /**
- * Resolves after `ms` milliseconds, 24 days at most, or rejects when `signal` is aborted. With `ref: false` the process may exit before.
+ * Resolves after `ms` milliseconds, capped at 24 days, or rejects when `signal` is aborted. With `ref: false`
+ * it does not keep the process alive.
  */
 export const sleep = (ms: number, options?: { ref?: boolean; signal?: AbortSignal }): Promise<void> =>
   originalWait(Math.min(ms, DELAY_MAX_MS), undefined, options)
@@ -58,7 +66,10 @@ export interface Timer {
   unref(): this
 }
 
-/** Calls `act` once after `ms` milliseconds, also if a timer of Node.js cannot wait that long. */
+/**
+ * Calls `act` once after `ms` milliseconds. Unlike `setTimeout`, it supports delays above
+ * {@link DELAY_MAX_MS}.
+ */
 export function after(ms: number, act: () => void): Timer {
   let keepsProcess = true
   let timer: NodeJS.Timeout

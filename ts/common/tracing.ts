@@ -18,7 +18,10 @@ export interface Operation {
 
 /** The message that subscribers of the tracing channels `hearsay:call` and `hearsay:handle` receive. */
 export interface TraceEvent extends Operation {
-  /** The trace context. Add pairs on `start` of a call to send them with its message. For a handler, it has the received pairs. */
+  /**
+   * The trace context. Add pairs on `start` of a call to send them with its message. For a handler, it has
+   * the received pairs.
+   */
   readonly carrier: Carrier
   /** The return value, once the call or handler has finished. */
   result?: unknown
@@ -28,7 +31,7 @@ export interface TraceEvent extends Operation {
 
 /** @internal The tracing of one operation by a {@link Tracer}. */
 export interface Scope {
-  /** What a call sends with its message. Not changed once it was returned. */
+  /** The context that a call sends with its message. It must not change once returned. */
   readonly carrier?: Readonly<Carrier> | undefined
   /** Runs the operation in its trace context. */
   run<T>(act: () => T): T
@@ -50,7 +53,7 @@ const INTERNAL = 'hearsay/'
 /** @internal Whether a namespace is one that hearsay uses itself. */
 export const isInternal = (namespace: string | undefined): boolean => namespace?.startsWith(INTERNAL) === true
 
-/** The two channels. Node.js 20 holds channels weakly, so they are kept here. */
+/** The tracing channels. Node.js 20 holds channels weakly, so these references keep them alive. */
 const calls = /* @__PURE__ */ tracingChannel<unknown, TraceEvent>('hearsay:call')
 const handlers = /* @__PURE__ */ tracingChannel<unknown, TraceEvent>('hearsay:handle')
 
@@ -64,12 +67,17 @@ const hasSubscribers = ({ start, end, asyncStart, asyncEnd, error }: Channels): 
   asyncEnd.hasSubscribers ||
   error.hasSubscribers
 
-/** @internal The one place through which the calls and handlers of a cluster reach its tracer and the tracing channels (`O4`, `O5`). */
+/**
+ * @internal Connects a cluster's calls and handlers to its tracer and to the tracing channels (`O4`, `O5`).
+ */
 export class Tracing {
   tracer: Tracer | undefined
-  /** Contexts from the network that were dropped, and own ones that were over the limit. */
+  /** Inbound contexts that were malformed, and outbound ones that exceeded the size limit. */
   readonly counts: { malformed: number; oversized: number } = { malformed: 0, oversized: 0 }
-  /** The last carrier of the tracer with its encoding, and the last valid context that arrived. Messages of one trace come in bursts. */
+  /**
+   * Caches of the last outbound carrier, its encoding, and the last valid inbound context. Messages of one
+   * trace come in bursts.
+   */
   #carrier: Readonly<Carrier> | undefined
   #encoded: string | undefined
   #valid: string | undefined
@@ -84,7 +92,7 @@ export class Tracing {
     return this.tracer !== undefined || hasSubscribers(handlers)
   }
 
-  /** Traces a call, which lasts until the promise settles if `act` returns one. `act` gets the context to send. */
+  /** Traces a call, until its promise settles if `act` returns one. `act` receives the context to send. */
   call<T>(operation: Operation, act: (context: string | undefined) => T): T {
     if (isInternal(operation.namespace)) return act(undefined)
     const scope = this.tracer?.call(operation)
@@ -98,7 +106,7 @@ export class Tracing {
     return scope === undefined ? published() : within(scope, published)
   }
 
-  /** The context of a message from the network; undefined if it has none or a malformed one. */
+  /** Validates the context of an inbound message. Returns undefined if it is missing or malformed. */
   accept(context: string | undefined): string | undefined {
     if (context === undefined || context === this.#valid) return context
     if (isCarrier(context)) {
@@ -109,7 +117,7 @@ export class Tracing {
     return undefined
   }
 
-  /** Traces the run of a handler. `context` is from {@link accept}. */
+  /** Traces one invocation of a handler. `context` comes from {@link accept}. */
   handle<T>(operation: Operation, context: string | undefined, act: () => T): T {
     if (isInternal(operation.namespace)) return act()
     let run = act
@@ -149,7 +157,10 @@ function within<T>(scope: Scope, act: () => T): T {
   return result
 }
 
-/** Publishes the events of `traceSync`, and those of `tracePromise` if `act` returns a promise. A handler may do either. */
+/**
+ * Publishes the events of `traceSync`, and those of `tracePromise` if `act` returns a promise. A handler may
+ * do either.
+ */
 function publish<T>(channels: Channels, event: TraceEvent, act: () => T): T {
   const failed = (error: unknown): void => {
     event.error = error
@@ -177,7 +188,10 @@ function publish<T>(channels: Channels, event: TraceEvent, act: () => T): T {
   return channels.start.runStores(event, run) as T
 }
 
-/** Calls `finished` when a promise settles. The returned promise settles alike, so a rejection that no caller handles stays unhandled. */
+/**
+ * Calls `finished` when a promise settles. The returned promise settles the same way, so an unhandled
+ * rejection stays unhandled.
+ */
 async function settled(
   promise: Promise<unknown>,
   finished: (failure: { error: unknown } | undefined, value?: unknown) => void,

@@ -1,5 +1,6 @@
-// Timers, listeners and loops inherit the `AsyncLocalStorage` context of the request that happened to start them. Without this file, their
-// later calls would add spans to that request's trace for as long as the process runs (`O7`).
+// Timers, listeners and loops inherit the `AsyncLocalStorage` context of the request that happened to start
+// them. Without this file, their later calls would add spans to that request's trace for as long as the
+// process runs (`O7`).
 import { perProcess } from './per-process.js'
 
 /** Runs a function outside any trace, and leaves other `AsyncLocalStorage` stores as they are. */
@@ -7,7 +8,10 @@ type LeaveTrace = <T>(act: () => T) => T
 
 const tracer = perProcess<{ leave?: LeaveTrace }>('leave trace', () => ({}))
 
-/** Installs the tracer's way to leave a trace. It applies to the whole process, as the tracer's context does. */
+/**
+ * Installs the tracer's function for leaving a trace. Like the tracer's context, it applies to the whole
+ * process.
+ */
 export function setLeaveTrace(leave: LeaveTrace): void {
   tracer.leave = leave
 }

@@ -1,6 +1,8 @@
 import { createRequire } from 'node:module'
 
-/** The build puts the version in here. It is undefined if the sources run as they are, which then read `package.json`. */
+/**
+ * Replaced by the build. It is undefined when the sources run directly, and `package.json` is read instead.
+ */
 declare const HEARSAY_VERSION: string | undefined
 
 /** The version of this package. */

@@ -11,7 +11,7 @@ export interface WaitOptions {
 /** Checks an `AbortSignal`. */
 export const signal: Check<AbortSignal> = only('an AbortSignal', (value) => value instanceof AbortSignal)
 
-/** Checks how long to wait. */
+/** Validates a timeout in milliseconds. */
 export const timeoutMs: Check<number> = integer(0, 2_147_483_647)
 
 /** @internal The options of the calls that wait for a number of members. */
@@ -22,21 +22,24 @@ const wait = object({ timeoutMs, signal }, {}, { members: waitShape.members })
 
 /** Duration and cancellation of a loop over changes or events. */
 export interface LoopOptions {
-  /** Finishes the loop without an error after this many milliseconds. Default: the loop runs until the member stops. */
+  /**
+   * Finishes the loop without an error after this many milliseconds. Default: the loop runs until the member
+   * stops.
+   */
   timeoutMs?: number | undefined
   /** Aborting this signal makes the loop throw an `AbortError`. */
   signal?: AbortSignal | undefined
 }
 
-/** How long a call waits. */
+/** Validated {@link WaitOptions}. */
 export interface Wait {
   timeoutMs?: number
   signal?: AbortSignal
 }
 
 /**
- * Checks the options of a call that waits. `members` only causes a warning, because programs may pass one object to several calls. Other
- * options are refused.
+ * Validates the options of a call that waits. `members` only causes a warning, because programs may pass one
+ * object to several calls. Any other unknown option throws.
  */
 export function checkWait(options: unknown, call: string): Wait {
   return wait(options ?? {}, call)

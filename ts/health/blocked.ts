@@ -1,8 +1,9 @@
 import { type IntervalHistogram, monitorEventLoopDelay } from 'node:perf_hooks'
 import { clearTimeout, performance, setTimeout } from '../common/timers.js'
 
-// Measures for how long the event loop of this thread is blocked. While the loop is busy, a JavaScript timer shows it by firing late. While
-// it is idle, `monitorEventLoopDelay` of Node.js does the same with a native timer, which costs a fifth.
+// Measures how long this thread's event loop is blocked. While the loop is busy, a JavaScript timer detects
+// blocking by firing late. While it is idle, the native timer of `monitorEventLoopDelay` does so at a fifth
+// of the cost.
 
 /** The event loop counts as blocked if a timer fires more than this late. */
 const BLOCKED_THRESHOLD_MS = 100
@@ -12,32 +13,34 @@ const BUSY_INTERVAL_MS = 250
 const IDLE_RESOLUTION_MS = 1_000
 /** Time between two calls of `measure` while the loop is idle. */
 const IDLE_INTERVAL_MS = 10_000
-/** The loop is idle if it runs code for a smaller share of the time. */
+/** The loop counts as idle if its utilization is below this fraction. */
 const IDLE_SHARE = 0.1
 
-/** Clusters that want the measurement. */
+/** Number of clusters that use the measurement. */
 let watchers = 0
 let timer: NodeJS.Timeout | undefined
 /** Intervals of the native timer, in nanoseconds. */
 let intervals: IntervalHistogram | undefined
 let isIdle = false
-/** When `measure` was called last, and for how long the loop had run code by then. */
+/** When `measure` last ran, and the loop's total active time at that point. */
 let measuredAt = 0
 let activeBefore = 0
-/** All time for which the loop was blocked, in milliseconds. */
+/** Total time that the loop was blocked, in milliseconds. */
 let blocked = 0
 
-/** The longest interval of the native timer since the last reset, if it shows that the loop was blocked; else 0. */
+/**
+ * The longest interval of the native timer since the last reset if it indicates blocking, and otherwise 0.
+ */
 function longestIntervalMs(): number {
   const longest = (intervals?.max ?? 0) / 1e6
   return longest > IDLE_RESOLUTION_MS + BLOCKED_THRESHOLD_MS ? longest : 0
 }
 
-/** Adds the time for which the loop was blocked since the last call, and chooses when to measure next. */
+/** Adds the time that the loop was blocked since the last call, and schedules the next call. */
 function measure(): void {
   const now = performance.now()
   const passed = now - measuredAt
-  // Runtimes without `eventLoopUtilization` count as busy all the time.
+  // On runtimes without `eventLoopUtilization`, the loop always counts as busy.
   const active = performance.eventLoopUtilization?.().active ?? 0
   const worked = active - activeBefore
   const longest = longestIntervalMs()
@@ -47,7 +50,8 @@ function measure(): void {
     intervals?.reset()
     isIdle = false
   }
-  // The histogram lacks the first interval after the start and after a reset, and the loop is only taken for idle once it has one.
+  // The histogram misses the first interval after a start or reset, so switch to idle mode only once it has a
+  // sample.
   if (passed >= BUSY_INTERVAL_MS)
     isIdle = (intervals?.count ?? 0) > 0 && active > 0 && worked < passed * IDLE_SHARE
   measuredAt = now
@@ -56,7 +60,9 @@ function measure(): void {
   timer = setTimeout(measure, isIdle ? IDLE_INTERVAL_MS : BUSY_INTERVAL_MS).unref()
 }
 
-/** Watches the event loop of this thread until the returned function is called. It never keeps the process running. */
+/**
+ * Monitors this thread's event loop until the returned function is called. Does not keep the process alive.
+ */
 export function watchLoop(): () => void {
   if (watchers++ === 0) begin()
   let released = false
@@ -72,7 +78,7 @@ function begin(): void {
     intervals ??= monitorEventLoopDelay({ resolution: IDLE_RESOLUTION_MS })
     intervals.enable()
   } catch {
-    // Some runtimes do not have it.
+    // Some runtimes lack `monitorEventLoopDelay`.
   }
   isIdle = false
   measuredAt = performance.now()
@@ -84,9 +90,10 @@ function end(): void {
   intervals?.disable()
 }
 
-/** Milliseconds for which the event loop of this thread was blocked while it was watched. */
+/** Total milliseconds that this thread's event loop was blocked while it was monitored. */
 export function blockedMs(): number {
-  // While the loop is idle, a measurement before the native timer has fired late would lose the present block.
+  // In idle mode, measure only once the native timer has recorded the delay. An earlier measurement would
+  // lose the current block.
   if (watchers > 0 && isIdle && longestIntervalMs() > 0) measure()
   return Math.round(blocked)
 }

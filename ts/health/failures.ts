@@ -1,43 +1,52 @@
 import { messageOf } from '../common/errors.js'
 import { epochMs, performance } from '../common/timers.js'
 
-/** Most names that are told apart for each kind. Beyond that, failures of the one that failed longest ago count under the empty name. */
+/**
+ * Maximum names that are counted separately for each kind. Beyond it, the least recently failed name is
+ * merged into the empty name.
+ */
 const NAMES_MAX = 256
-/** Longest text of an error that is kept, in characters. */
+/** Error messages are truncated to this many characters. */
 const TEXT_MAX = 200
 /** The window that `recent` covers. */
 const WINDOW_MS = 300_000
-/** Minimum time between two samples of the counts, so that there are never more than 31. */
+/** Minimum time between two samples of the counts, which limits the history to 31 samples. */
 const SAMPLE_INTERVAL_MS = 10_000
-/** From so many failures within that time on, a function fails again and again. A responder also throws to refuse a wrong request. */
+/**
+ * Failures per window at which a callback is reported as unhealthy. Responders get more, because they also
+ * throw to reject invalid requests.
+ */
 const LEAST = { leader: 3, responder: 30 } as const
 
-/** `leader`: the work of `lead`, by the name of the task. `responder`: by its topic. */
+/**
+ * The kind of callback: a task of `lead`, identified by its name, or a responder, identified by its topic.
+ */
 export type FailureKind = 'leader' | 'responder'
 
-/** How often one function has failed. */
+/** The failure count of one callback. */
 export interface Failure {
   readonly kind: FailureKind
-  /** The task or the topic; empty for all that are no longer told apart. */
+  /** The task or topic; empty for the merged overflow entry. */
   readonly name: string
   readonly count: number
-  /** When it failed last, in milliseconds since 1970. */
+  /** Time of the last failure, in milliseconds since the Unix epoch. */
   readonly lastAt: number
   /** The message of its last error. */
   readonly lastError: string
 }
 
-/** Failures of one kind by name, in the order of the last ones. */
+/** Failures of one kind by name, least recently failed first. */
 type ByName = Map<string, Failure>
 
 const keyOf = ({ kind, name }: Failure): string => `${kind} ${name}`
 
 /**
- * Counts errors thrown by leader tasks and responders. The cluster calls them again, so one that always fails would otherwise go unnoticed.
+ * Counts errors thrown by leader tasks and responders. The cluster calls them again, so one that always fails
+ * would otherwise go unnoticed.
  */
 export class Failures {
   readonly #names: Readonly<Record<FailureKind, ByName>> = { leader: new Map(), responder: new Map() }
-  /** How often each had failed at earlier times, the oldest first. */
+  /** Earlier samples of the counts, oldest first. */
   readonly #before: { at: number; counts: ReadonlyMap<string, number> }[] = []
 
   /** Counts a failure. */
@@ -53,7 +62,7 @@ export class Failures {
     }
   }
 
-  /** What has failed since the start, the one that failed last at the end. */
+  /** All callbacks that have failed since the start, least recently failed first. */
   all(): Failure[] {
     const { leader, responder } = this.#names
     return [...leader.values(), ...responder.values()].sort((a, b) => a.lastAt - b.lastAt)
@@ -61,15 +70,15 @@ export class Failures {
 
   /** How often each leader and responder has failed since the start. */
   byName(): Record<FailureKind, Record<string, number>> {
-    // Names are the user's, so one may be `__proto__`, which an assignment would not add.
+    // Use `Object.fromEntries`, because a user's name may be `__proto__`, which an assignment would not add.
     const counts = (names: ByName): Record<string, number> =>
       Object.fromEntries([...names].map(([name, { count }]) => [name, count]))
     return { leader: counts(this.#names.leader), responder: counts(this.#names.responder) }
   }
 
   /**
-   * What fails again and again, the latest failure first, each with the number of its failures within the last minutes. To be called every
-   * {@link SAMPLE_INTERVAL_MS} at least, so that earlier counts are known.
+   * Returns the callbacks that fail repeatedly, most recent first, each with its failure count in the window.
+   * Call it at least every {@link SAMPLE_INTERVAL_MS}, because it also takes the samples.
    */
   recent(): (Failure & { lately: number })[] {
     const at = performance.now()
@@ -77,7 +86,7 @@ export class Failures {
     const last = this.#before.at(-1)
     if (last === undefined ? all.length > 0 : at - last.at >= SAMPLE_INTERVAL_MS)
       this.#before.push({ at, counts: new Map(all.map((one) => [keyOf(one), one.count])) })
-    // The newest count from before the period, or the oldest one within it.
+    // The baseline is the newest sample from before the window, or else the oldest one within it.
     while (this.#before.length > 1 && at - (this.#before[1]?.at ?? at) >= WINDOW_MS) this.#before.shift()
     const first = this.#before[0]
     const isOld = first !== undefined && at - first.at >= WINDOW_MS

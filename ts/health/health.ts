@@ -15,14 +15,16 @@ export interface SeedTrouble {
   code: 'seeds-failing' | 'seeds-empty'
   /** Why the function failed; empty if it returned no seeds. */
   detail: string
-  /** Whether this member knows nobody else, so that it needs the function. */
+  /** Whether this member knows no other member, and so depends on the function. */
   alone: boolean
 }
 
-/** Most failing leaders and responders that are named. */
+/** Maximum failing leaders and responders that are reported. */
 const FAILING_MAX = 8
 
-/** How often the addon is polled for problems. It reports them itself, except when its own thread is stuck. */
+/**
+ * How often the addon is polled for problems. It reports them itself, except when its own thread is stuck.
+ */
 const POLL_INTERVAL_MS = 10_000
 /** Delay of the check that follows a failure in user code or a pause of the process. */
 const RECHECK_DELAY_MS = 1_000
@@ -77,7 +79,10 @@ export type ProblemCode =
 export interface Problem {
   /** The kind of problem. Match on the code, because messages can change. */
   code: ProblemCode
-  /** `error` if the problem makes this member unhealthy. `warning` if it concerns another member or an unknown sender. */
+  /**
+   * `error` if the problem makes this member unhealthy. `warning` if it concerns another member or an unknown
+   * sender.
+   */
   severity: 'error' | 'warning'
   /** A description of the problem. */
   message: string
@@ -99,7 +104,10 @@ export interface Health {
   reasons: string[]
   /** For a liveness probe: `false` if only a restart helps. Unreachable members do not affect it. */
   live: boolean
-  /** For a readiness probe: whether this member should receive traffic (docs/health.md#readiness). A partition does not affect it. */
+  /**
+   * For a readiness probe: whether this member should receive traffic (docs/health.md#readiness). A partition
+   * does not affect it.
+   */
   ready: boolean
   /** All current problems, including warnings. */
   problems: Problem[]
@@ -118,12 +126,15 @@ const megabytes = (bytes: number | undefined): string => `${Math.round((bytes ??
 const usage = ({ detail, facts }: Finding): string =>
   `the namespace ${show(detail)} holds ${facts.entries} keys and ${facts.tombstones} deleted keys in ${facts.bytes} bytes`
 
-/** How far a clock is from another one, such as "3 s ahead of" or "3 s behind". */
+/** Describes a clock offset, such as "3 s ahead of" or "3 s behind". */
 function ahead(ms: number | undefined): string {
   return `${seconds(Math.abs(ms ?? 0))} ${(ms ?? 0) < 0 ? 'behind' : 'ahead of'}`
 }
 
-/** What a member does that is alone and none of its own seeds. */
+/**
+ * The part of a message that says what waits for a seed. It applies to a lone member that is not one of its
+ * own seeds.
+ */
 const waiting = (waits: number | undefined): string =>
   waits === undefined
     ? ''
@@ -136,7 +147,10 @@ const clockOff = (own: boolean, member: string, aheadMs: number | undefined): Te
   'Synchronize the clock of that machine with NTP. Conflicting writes are resolved by timestamp.',
 ]
 
-/** Message and remedy of each problem. `own` means that the problem hinders this member, for example because it concerns its only seed. */
+/**
+ * Message and remedy of each problem. `own` means that the problem makes this member unhealthy, for example
+ * because it concerns its only seed.
+ */
 const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
   'not-running': ({ detail }) => [`the member is ${detail}`, 'Start a new member.'],
   stuck: ({ facts }) => [
@@ -324,7 +338,7 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
   ],
 }
 
-/** Turns a problem that the addon has found into one for users. */
+/** Converts a finding to a public problem, with its message and remedy. */
 function problem(found: Finding): Problem {
   const code = found.code as ProblemCode
   const [message, remedy] = TEXTS[code](found)
@@ -340,21 +354,21 @@ function problem(found: Finding): Problem {
   }
 }
 
-/** The finding of a problem that does not hinder this member, to be filled in. */
+/** Default fields of a finding, which make it a warning. */
 const NOTHING = { own: false, member: '', address: '', detail: '', facts: {} } as const
 
-/** A problem that hinders this member and that the TypeScript layer knows of, not the addon. */
+/** Builds a problem of severity `error` that was detected in TypeScript, not by the addon. */
 const ownProblem = (code: ProblemCode, detail: string): Problem =>
   problem({ ...NOTHING, code, own: true, detail })
 
-/** The health of a member that leaves or has ended. */
+/** The health of a member that is leaving or has stopped. */
 function notRunning(phase: string): Health {
   const problems = [ownProblem('not-running', phase)]
   const reasons = problems.map(({ message }) => message)
   return { healthy: false, reasons, live: phase === 'leaving', ready: false, problems }
 }
 
-/** Identifies a problem, so that one that lasts is reported once, whatever its figures are. */
+/** Identifies a problem regardless of its measurements, so that an ongoing one is reported only once. */
 const keyOf = ({ code, severity, member, evidence }: Problem): string =>
   [
     code,
@@ -366,14 +380,17 @@ const keyOf = ({ code, severity, member, evidence }: Problem): string =>
 
 /** What {@link HealthWatch} needs of its cluster. */
 export interface HealthHost {
-  /** The running member; undefined if it does not run. */
+  /** The addon's handle; undefined unless the member is running. */
   native(): NativeCluster | undefined
-  /** What the member does if it does not run, such as `leaving` or `stopped`. */
+  /** The member's phase, such as `leaving` or `stopped`. */
   phase(): string
-  /** Why nothing can be saved to disk; empty if it can. */
+  /** Why writes to disk currently fail; empty if they succeed. */
   storageFailure(): string
   seedTrouble(): SeedTrouble | undefined
-  /** The address that others reach without keys, though the program names `keys`; undefined if all is well. */
+  /**
+   * The member's address if other machines can reach it and `keys` was passed as undefined; otherwise
+   * undefined.
+   */
   openAddress(): string | undefined
   /** Emits the event `problem`. */
   began(problem: Problem): void
@@ -381,7 +398,7 @@ export interface HealthHost {
   ended(problem: Problem): void
 }
 
-/** Finds out what is wrong with a member, and reports once when a problem begins and once when it ends. */
+/** Evaluates a member's health, and emits one event when a problem begins and one when it is resolved. */
 export class HealthWatch {
   readonly #host: HealthHost
   readonly #failures: Failures
@@ -401,7 +418,8 @@ export class HealthWatch {
     this.#timer = setInterval(() => {
       const late = performance.now() - due
       due = performance.now() + POLL_INTERVAL_MS
-      // After a pause of the machine or by Ctrl-Z the native thread has to run and to hear others first, or it would seem stuck and cut off.
+      // After a pause, such as a suspend or Ctrl-Z, give the native thread time to catch up. It would
+      // otherwise appear stuck and isolated.
       if (late > PAUSE_THRESHOLD_MS) this.checkSoon()
       else this.update()
     }, POLL_INTERVAL_MS).unref()
@@ -410,11 +428,11 @@ export class HealthWatch {
   now(): Health {
     const native = this.#host.native()
     if (native === undefined) return notRunning(this.#host.phase())
-    // The member may have ended by itself, and the event that says so has not come yet.
+    // The driver may have exited before its `stopped` event has arrived.
     return attempt(() => this.#evaluate(native)) ?? notRunning('stopped')
   }
 
-  /** Throws if the member has ended by itself. */
+  /** Throws if the driver has exited. */
   #evaluate(native: NativeCluster): Health {
     const { live, joined, findings } = readHealth(native.health())
     const problems = [...findings, ...probed(this.#cluster)].map(problem)
@@ -443,7 +461,7 @@ export class HealthWatch {
     return { healthy: reasons.length === 0, reasons, live, ready: live && joined, problems }
   }
 
-  /** Looks what is wrong in a moment: the addon does not know that a function of the user's has failed. */
+  /** Schedules a check for changes that the addon does not report, such as a failed callback. */
   checkSoon(): void {
     this.#soon ??= after(RECHECK_DELAY_MS, () => {
       this.#soon = undefined
@@ -451,30 +469,31 @@ export class HealthWatch {
     }).unref()
   }
 
-  /** Ends the regular checks. */
+  /** Stops the periodic checks. */
   end(): void {
     clearInterval(this.#timer)
     this.#soon?.cancel()
   }
 
-  /** Reports the problems that have begun or ended since the last call. */
+  /** Emits the problems that have begun or been resolved since the last call. */
   update(): void {
     const native = this.#host.native()
     if (native === undefined) return
     const health = attempt(() => this.#evaluate(native))
-    // The member is stopping just now.
+    // The member is stopping.
     if (health === undefined) return
     const before = this.#known
     this.#known = new Map()
     const begun: Problem[] = []
     for (const problem of health.problems) {
-      // The addon still looks for the reason, which may turn this into another problem.
+      // The addon is still diagnosing the cause, and may yet report a more specific problem.
       if (problem.code === 'seed-silent' && problem.evidence.detail === undefined) continue
       const key = keyOf(problem)
       if (!before.delete(key) && !this.#known.has(key)) begun.push(problem)
       this.#known.set(key, problem)
     }
-    // Before those that begin: of a warning that has become an error, whoever keeps problems by their code has to forget the warning only.
+    // Emit resolutions first. When a warning turns into an error, a listener that tracks problems by code
+    // would otherwise drop the error.
     for (const problem of before.values()) this.#host.ended(problem)
     for (const problem of begun) this.#host.began(problem)
   }

@@ -1,4 +1,4 @@
-// Texts of the problems whose remedy depends on what takes the room: values or tombstones.
+// Texts of the problems whose remedy depends on whether values or tombstones fill the store.
 import type { Finding } from '../addon/reader.js'
 
 /** Message and remedy of `store-filling`. */

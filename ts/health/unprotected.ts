@@ -1,6 +1,6 @@
 /** The HTTP handlers of one cluster that authenticate no caller. */
 export class UnprotectedHandlers {
-  /** `unset` is the option that the program names although it is undefined. */
+  /** `unset` names the option that was passed as undefined, if any. */
   readonly all: Set<{ readonly unset: string | undefined }> = new Set()
   onChange: () => void = () => {}
 

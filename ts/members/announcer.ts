@@ -9,16 +9,16 @@ import type { LoopOptions } from '../common/wait.js'
 import type { Problem, ProblemCode } from '../health/health.js'
 import { type ClusterEvent, type ClusterEvents, EVENTS, type Lagged, toClusterEvent } from './events.js'
 
-/** Events that wait for the reader of an iterator at most. */
+/** Maximum events queued for one iterator. */
 const EVENTS_MAX = 1_024
 
 /**
- * An unresponsive seed is reported on stderr only after this time. When a whole service starts, the first members are alone for a few
- * seconds. A lone member becomes ready after the same time.
+ * An unresponsive seed is reported on stderr only after this time. When a whole service starts, the first
+ * members are alone for a few seconds. A lone member becomes ready after the same time.
  */
 const SEED_WARNING_DELAY_MS = 10_000
 
-/** Warnings that are printed to stderr too: without a logger nobody else would say them. */
+/** Warnings that are also printed to stderr, because they would go unnoticed without a logger. */
 const PRINTED: ReadonlySet<ProblemCode> = new Set([
   'no-keys',
   'http-unprotected',
@@ -29,21 +29,23 @@ const PRINTED: ReadonlySet<ProblemCode> = new Set([
   'work-failing',
 ])
 
-/** An event for users. One about a member is still packed, and is decoded only if somebody gets it. */
+/** A public event. Member events stay packed, and are decoded only if they have a consumer. */
 export type Published = ClusterEvent | MemberEvent
 
-/** Gives events to users: to the listeners of a cluster, its `events()` iterators and its logger. */
+/** Delivers public events to a cluster's listeners, `events()` iterators and logger. */
 export class Announcer {
   readonly #emitter: EventEmitter<ClusterEvents>
   readonly #log: Log
   readonly #streams = new Set<Stream<ClusterEvent, ClusterEvent>>()
-  /** Events that wait until the caller of `Cluster.start` has had a turn to add listeners; undefined from then on. */
+  /**
+   * Buffers events until the caller of `Cluster.start` has had a turn to add listeners; undefined afterwards.
+   */
   #held: Published[] | undefined = []
-  /** What slow readers have missed since the last event `lagged`, by source. */
+  /** Items that slow readers have missed since the last `lagged` event, by source. */
   readonly #lag = { events: 0, watch: 0, broadcasts: 0 }
   /** Codes of errors that were printed to stderr. */
   readonly #printed = new Set<string>()
-  /** Print that a seed is silent, or does not resolve. */
+  /** Timers that print a warning about an unresponsive or unresolvable seed, by problem code. */
   readonly #seedAlarms = new Map<string, Timer>()
 
   constructor(emitter: EventEmitter<ClusterEvents>, log: Log) {
@@ -51,7 +53,7 @@ export class Announcer {
     this.#log = log
   }
 
-  /** An iterator over the events from now on, those that are still held back included. */
+  /** Returns an iterator over future events, including those still buffered from the start. */
   stream({ signal, timeoutMs }: LoopOptions): Stream<ClusterEvent, ClusterEvent> {
     const stream: Stream<ClusterEvent, ClusterEvent> = new Stream({
       max: EVENTS_MAX,
@@ -66,7 +68,10 @@ export class Announcer {
     return stream
   }
 
-  /** Gives events to listeners and iterators. Errors of listeners become uncaught exceptions, but only after all have been called. */
+  /**
+   * Delivers events to listeners and iterators. Errors of listeners become uncaught exceptions, but only
+   * after all listeners have run.
+   */
   publish(batch: Published[], thrown: unknown[] = []): void {
     if (this.#lag.events + this.#lag.watch + this.#lag.broadcasts > 0) {
       for (const source of ['events', 'watch', 'broadcasts'] as const) {
@@ -79,30 +84,33 @@ export class Announcer {
     for (const error of thrown) throwLater(error)
   }
 
-  /** Publishes the events that were held back since the start. From now on events are published at once. */
+  /** Delivers the events that were buffered during the start, and stops buffering. */
   readonly release = (): void => {
     const held = this.#held ?? []
     this.#held = undefined
     this.publish(held)
   }
 
-  /** Publishes an error as the event `error`. */
+  /** Emits an `error` event. */
   report(error: Error): void {
     this.publish([{ type: 'error', error }])
   }
 
-  /** Counts what a slow reader will not get. The event `lagged` follows with the next batch, at the latest in the next turn of the loop. */
+  /**
+   * Counts items that a slow reader has missed. The `lagged` event follows with the next batch, or in the
+   * next event loop turn at the latest.
+   */
   lagged(source: 'events' | 'watch', count: number): void {
     if (this.#lag.events + this.#lag.watch === 0) setImmediate(() => this.publish([]))
     this.#lag[source] += count
   }
 
-  /** Counts what the addon dropped, for an event `lagged` in the batch that is being handled. */
+  /** Counts items that the addon has dropped. The `lagged` event follows with the current batch. */
   dropped(source: Lagged['source'], count: number): void {
     this.#lag[source] += count
   }
 
-  /** Ends the iterators. */
+  /** Finishes the iterators and cancels pending warnings. */
   end(): void {
     for (const alarm of this.#seedAlarms.values()) alarm.cancel()
     for (const stream of [...this.#streams]) stream.end()
@@ -113,7 +121,8 @@ export class Announcer {
     const event = published instanceof MemberEvent ? toClusterEvent(published) : published
     if (event === undefined) return
     for (const stream of this.#streams) {
-      // A slow reader is told in the place of the gap. Here the event would take the place of another one, and so cause the next `lagged`.
+      // A lagging iterator yields its own `lagged` at the gap. Queueing this one too would evict another
+      // event, and so cause the next `lagged`.
       if (!(event.type === 'lagged' && event.source === 'events' && stream.hasGap)) stream.push(event)
     }
     try {
@@ -123,11 +132,11 @@ export class Announcer {
     }
   }
 
-  /** Whether anybody gets events of this type. */
+  /** Whether events of this type have any consumer. */
   #isAwaited(type: MemberEventName): boolean {
     if (this.#streams.size > 0 || this.#emitter.listenerCount(type) > 0 || this.#log.isWanted('debug'))
       return true
-    // Tools that trace all events put their own `emit` in its place.
+    // Tools that trace all events replace `emit`, and count as consumers.
     return this.#emitter.emit !== EventEmitter.prototype.emit
   }
 
@@ -158,15 +167,18 @@ export class Announcer {
     } else {
       this.#log.write('error', { error: event.error }, event.error.message)
       this.#print(event.error)
-      // For listeners of `errorMonitor`, which Node.js calls only if an error also has a listener of its own or is thrown.
+      // Notify `errorMonitor` listeners directly, because emitting `error` without a listener would throw.
       ;(emitter as EventEmitter).emit(errorMonitor, event.error)
     }
   }
 
-  /** Prints the first error of each code, which without a logger nobody would see. There may be one for each message that arrives. */
+  /**
+   * Prints an error to stderr if there is no logger. Only the first of each code is printed, because every
+   * inbound message can cause one.
+   */
   #print(error: Error): void {
     const code = error instanceof HearsayError ? error.code : ''
-    // The disk is a problem too, which is printed as such.
+    // Storage failures are already printed as health problems.
     if (code === 'ERR_HEARSAY_STORAGE' || this.#printed.has(code)) return
     this.#printed.add(code)
     this.#log.alarm(

@@ -17,20 +17,25 @@ export interface SeedFailed {
 /** The argument of the `lagged` event: what this process missed by falling behind. */
 export interface Lagged {
   /**
-   * What was missed: cluster `events`, state changes for `watch`, or `broadcasts`, which includes messages from `send`.
+   * What was missed: cluster `events`, state changes for `watch`, or `broadcasts`, which includes messages
+   * from `send`.
    *
    * Iterators miss events when they are slow, and listeners only after a long block of the event loop.
    */
   source: 'events' | 'watch' | 'broadcasts'
-  /** How many were missed. `watch` never misses the latest value of a key. `broadcasts` includes those that never arrived. */
+  /**
+   * How many were missed. `watch` never misses the latest value of a key. `broadcasts` includes those that
+   * never arrived.
+   */
   dropped: number
 }
 
 /**
  * The argument of the `rejoined` event.
  *
- * This member was unreachable for over 12 hours, half of a tombstone's TTL, so its old entries could have restored deleted keys. It
- * dropped them, took a new generation and is fetching the cluster's state. Watchers see a delete for each dropped key that does not return.
+ * This member was unreachable for over 12 hours, half of a tombstone's TTL, so its old entries could have
+ * restored deleted keys. It dropped them, took a new generation and is fetching the cluster's state. Watchers
+ * see a delete for each dropped key that does not return.
  */
 export interface Rejoined {
   /** The number of dropped keys: those that had a value and were last written over 12 hours ago. */
@@ -47,8 +52,8 @@ export type ClusterEvents = {
   /** A suspected member has responded and is alive again. */
   memberRefuted: [member: Member]
   /**
-   * A member's process has exited, or a suspect did not respond within `failureDetector.patienceMs`. If it restarts, `memberJoined`
-   * follows.
+   * A member's process has exited, or a suspect did not respond within `failureDetector.patienceMs`. If it
+   * restarts, `memberJoined` follows.
    */
   memberDied: [member: Member]
   /** A member has left gracefully with `leave()`. */
@@ -69,15 +74,20 @@ export type ClusterEvents = {
   seedFailed: [failure: SeedFailed]
   /** Another live member has this name, so this member stops. */
   nameConflict: [other: Member]
-  /** This member was unreachable for over 12 hours. It has dropped its old keys and is fetching the cluster's state. */
+  /**
+   * This member was unreachable for over 12 hours. It has dropped its old keys and is fetching the cluster's
+   * state.
+   */
   rejoined: [rejoined: Rejoined]
-  /** This member was too slow or unreachable for too long, and has missed events, state changes or broadcasts. */
+  /**
+   * This member was too slow or unreachable for too long, and has missed events, state changes or broadcasts.
+   */
   lagged: [lagged: Lagged]
   /** A background operation has failed (docs/errors.md#where-errors-arrive). */
   error: [error: Error]
 }
 
-/** The level at which each event is logged. `none`: the log has it from elsewhere, with more evidence. */
+/** The log level of each event. `none` means that the addon logs it, with more detail. */
 export const EVENTS: Readonly<Record<keyof ClusterEvents, LogLevel | 'none'>> = {
   memberJoined: 'debug',
   memberSuspected: 'none',
@@ -111,7 +121,10 @@ export type ClusterEvent = {
   [K in keyof ClusterEvents]: { type: K } & Fields<ClusterEvents[K][0]>
 }[keyof ClusterEvents]
 
-/** Throws if this is a misspelt event, whose listener would never be called. Programs may use other names for events of their own. */
+/**
+ * Throws for a likely misspelling of an event name, whose listener would never be called. Other unknown names
+ * are allowed, for the application's own events.
+ */
 export function checkEventName(name: unknown): void {
   if (typeof name !== 'string' || Object.hasOwn(EVENTS, name)) return
   const meant = nearest(name, Object.keys(EVENTS))
@@ -122,7 +135,7 @@ export function checkEventName(name: unknown): void {
   }
 }
 
-/** Turns an event of the addon into one for users; undefined if only the cluster itself needs it. */
+/** Converts an addon event to a public one; undefined if the event is internal. */
 export function toClusterEvent(event: NativeEvent): ClusterEvent | undefined {
   switch (event.type) {
     case 'partitionHealed':

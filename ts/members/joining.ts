@@ -5,48 +5,61 @@ import type { SeedTrouble } from '../health/health.js'
 import { SEEDS_MAX, type SeedFunction, seed, seedList } from '../options/check.js'
 import type { SeedFailed } from './events.js'
 
-/** While this member is alone, the pause between two calls of the seed function doubles from the first value to the second. */
+/**
+ * While this member is alone, the interval between calls of the seed function doubles from the minimum to the
+ * maximum.
+ */
 const ALONE_INTERVAL_MIN_MS = 1_000
 const ALONE_INTERVAL_MAX_MS = 30_000
 /**
- * Pause between two calls while there are other members. In large clusters it is longer, so that all together make four calls a second at
- * most.
+ * Interval between calls once there are other members. It grows with the cluster, so that all members
+ * together make at most four calls per second.
  */
 const DISCOVERY_INTERVAL_MS = 10_000
 const INTERVAL_PER_MEMBER_MS = 250
-/** Minimum time between a member's departure and the next call of the function. */
+/** Minimum delay between a member's departure and the resulting call of the seed function. */
 const REDISCOVERY_DELAY_MS = 1_000
-/** If the function has not answered after this time, it is called once more. Its first answer is still used. */
+/**
+ * If a call of the seed function is still pending after this time, another is made. A late result of the
+ * first can still be used.
+ */
 const DISCOVERY_TIMEOUT_MS = 60_000
-/** While the function keeps failing, `seedFailed` is emitted at the first failure and again after this time, which doubles each time. */
+/**
+ * While the seed function keeps failing, `seedFailed` is emitted immediately and again after this delay,
+ * which then doubles.
+ */
 const REPORT_BACKOFF_MS = 30_000
 
 /** What {@link Joining} needs of its cluster. */
 export interface JoinHost {
   /**
-   * Begins a join through `seeds`. The addon also keeps trying `retained`, without waiting for them. Throws once the cluster has stopped.
+   * Begins a join through `seeds`. The addon also keeps trying `retained`, without waiting for them. Throws
+   * once the cluster has stopped.
    */
   begin(seeds: string[], retained: string[]): void
   /** Throws once the cluster is leaving or stopping. */
   check(): void
-  /** Number of living members, this one included; undefined if this one does not run. */
+  /** The number of live members, including this one; undefined unless this member is running. */
   size(): number | undefined
   /** Emits the event `seedFailed`. */
   failed(failure: SeedFailed): void
-  /** Called when {@link Joining.trouble} begins or ends. */
+  /** Called when the result of {@link Joining.trouble} changes. */
   troubled(): void
   joinTimeoutMs: number
   /** The option `seeds`; empty if that is a function. */
   seeds: readonly string[]
 }
 
-/** How late the addon may report the end of a join. On a busy machine the report is delayed, and failures are reported before it. */
+/**
+ * Extra time for the addon to report the end of a join. On a busy machine that report is late, and seed
+ * failures must arrive before it.
+ */
 const JOIN_GRACE_MS = 5_000
 
-/** Runs the joins of a member one after another, and calls the seed function if the option `seeds` is one. */
+/** Serializes a member's joins, and polls the seed function if the option `seeds` is one. */
 export class Joining {
   readonly #host: JoinHost
-  /** Calls that wait until a join ends. */
+  /** One controller for each pending {@link wait}, oldest first. */
   #waiting: AbortController[] = []
   #lastJoin: Promise<void> = Promise.resolve()
   #seedFunction: SeedFunction | undefined
@@ -58,13 +71,13 @@ export class Joining {
   #optionSeeds: readonly string[]
   /** Seeds of the latest call of `Cluster.join`. */
   #joinSeeds: readonly string[] = []
-  /** Whether the addon has been told which seeds there are, or that there are none. */
+  /** Whether the addon has received a seed list, even an empty one. */
   #begun = false
-  /** The latest seeds that the seed function returned, as one text. */
+  /** The seed function's latest result, joined into one string for comparison. */
   #lastAnswer = ''
   /** How often the seed function has been called. */
   #calls = 0
-  /** Number of the latest call of the seed function that has answered or failed, counted from 1. */
+  /** Sequence number of the latest settled call of the seed function, starting at 1. */
   #answered = 0
   /** When the seed function was called last. */
   #calledAt = 0
@@ -78,19 +91,22 @@ export class Joining {
     this.#optionSeeds = host.seeds
   }
 
-  /** Ends the wait for a join. Called when the addon says that one has ended. */
+  /** Resolves the oldest wait. Called when the addon reports that a join has finished. */
   ended(): void {
     this.#waiting.shift()?.abort()
   }
 
-  /** Ends all waits, and calls the seed function no more. */
+  /** Resolves all waits, and stops polling the seed function. */
   end(): void {
     this.#seedFunction = undefined
     clearTimeout(this.#timer)
     for (const end of this.#waiting) end.abort()
   }
 
-  /** Resolves when a join ends, and some time after `joinTimeoutMs` at the latest, should the member not say that it has ended. */
+  /**
+   * Resolves when the addon reports that a join has finished, or at the latest after `joinTimeoutMs` plus a
+   * grace period.
+   */
   async wait(): Promise<void> {
     const end = new AbortController()
     this.#waiting.push(end)
@@ -98,7 +114,10 @@ export class Joining {
     this.#waiting = this.#waiting.filter((other) => other !== end)
   }
 
-  /** Joins through these seeds, after all earlier joins. They replace the seeds of an earlier call, but not those of the option `seeds`. */
+  /**
+   * Joins through these seeds, after all earlier joins. They replace the seeds of an earlier call, but not
+   * those of the option `seeds`.
+   */
   async join(seeds: string[]): Promise<void> {
     if (seeds.length === 0) return
     await this.#inTurn(() => {
@@ -125,8 +144,9 @@ export class Joining {
   }
 
   /**
-   * Calls the user's seed function and joins through the result. With no seeds, this member bootstraps the cluster. A failed call is
-   * retried soon. Resolves within `joinTimeoutMs`, but a later result is still used.
+   * Calls the user's seed function and joins through the result. With no seeds, this member bootstraps the
+   * cluster. A failed call is retried soon. Resolves within `joinTimeoutMs`, but a later result is still
+   * used.
    */
   async discover(seeds: SeedFunction): Promise<void> {
     const { joinTimeoutMs } = this.#host
@@ -134,18 +154,18 @@ export class Joining {
     this.#calledAt = performance.now()
     const answered = new AbortController()
     const used = this.#use(seeds, call, () => answered.abort())
-    // If the cluster stops while a late answer is used, nobody waits for the error any more.
+    // If the member stops while a late result is being used, nothing awaits this promise.
     used.catch(() => {})
     try {
       await sleep(joinTimeoutMs, { ref: false, signal: answered.signal })
       this.#failed(new Error(`no answer in ${joinTimeoutMs} ms`))
     } catch {
-      // The function has answered in time.
+      // The sleep was aborted, so the function has settled in time.
       await used
     }
   }
 
-  /** Calls the function and joins by its answer, unless a later call has answered before. */
+  /** Calls the seed function and joins through its result, unless a later call has settled first. */
   async #use(seeds: SeedFunction, call: number, answered: () => void): Promise<void> {
     let list: string[]
     const before = this.#lastAnswer
@@ -162,20 +182,21 @@ export class Joining {
     }
     this.#lastAnswer = list.join()
     const size = this.#host.size()
-    // The addon goes on contacting seeds that it has been told before.
+    // The addon keeps retrying known seeds, so an unchanged list needs no new join unless this member is
+    // alone.
     const isNew = this.#lastAnswer !== before
     const mustJoin = list.length > 0 ? size === 1 || isNew : !this.#begun
     if (size === undefined || !mustJoin) return
     await this.#inTurn(() => {
       this.#optionSeeds = list
-      // The failure of the same seeds is not reported at each call of the function.
+      // Pass unchanged seeds as retained, so that their failures are not reported again on every poll.
       return isNew ? this.#join(list, this.#joinSeeds) : this.#join([], [...list, ...this.#joinSeeds])
     })
   }
 
   /**
-   * The seeds in an answer of the function. Empty entries, as a blank line of a file leaves them, are skipped. Wrong ones are skipped too,
-   * but reported as a failure.
+   * Validates the seed function's result. Empty entries, such as blank lines of a file, are skipped. Invalid
+   * ones are skipped too, but reported as a failure.
    */
   #read(answer: unknown): string[] {
     if (!Array.isArray(answer) || answer.length > SEEDS_MAX) return seedList(answer, 'seeds()')
@@ -200,7 +221,10 @@ export class Joining {
     return list
   }
 
-  /** What is wrong with the seed function at present. That it returns no seeds is only a problem while this member is alone. */
+  /**
+   * The seed function's current problem, if any. An empty result is a problem only while this member is
+   * alone.
+   */
   trouble(): SeedTrouble | undefined {
     const alone = this.#host.size() === 1
     if (this.#trouble === undefined || (this.#trouble.code === 'seeds-empty' && !alone)) return undefined
@@ -223,19 +247,19 @@ export class Joining {
     this.#host.failed({ seed: 'seeds()', error })
   }
 
-  /** Goes on calling the function while this member runs, to find members at new addresses. */
+  /** Keeps polling the seed function while this member runs, to find members at new addresses. */
   follow(seeds: SeedFunction): void {
     this.#seedFunction = seeds
     this.#schedule(this.#pause())
   }
 
-  /** Calls the function soon after a member has died or left, as its successor may have another address. */
+  /** Polls soon after a member has died or left, because its replacement may have another address. */
   departed(): void {
     if (this.#seedFunction !== undefined)
       this.#schedule(REDISCOVERY_DELAY_MS + (Math.random() * this.#pause()) / 4)
   }
 
-  /** Milliseconds until the next regular call of the function. */
+  /** Milliseconds until the next regular poll. */
   #pause(): number {
     const size = this.#host.size() ?? 1
     if (size === 1) return this.#aloneBackoff.delayMs
@@ -243,7 +267,7 @@ export class Joining {
     return Math.max(DISCOVERY_INTERVAL_MS, size * INTERVAL_PER_MEMBER_MS) * (0.9 + Math.random() / 5)
   }
 
-  /** Calls the function after `afterMs`, unless a call is due sooner. */
+  /** Schedules a poll after `afterMs`, unless one is due sooner. */
   #schedule(afterMs: number): void {
     const due = performance.now() + afterMs
     if (due >= this.#due) return

@@ -4,9 +4,11 @@ import { after, clearInterval, DELAY_MAX_MS, setInterval, type Timer } from '../
 import { watchLoop } from '../health/blocked.js'
 import type { PortSharing } from './port-sharing.js'
 
-/** How long a stopping cluster waits for the native driver to confirm. After that it counts as stopped anyway. */
+/**
+ * How long a stopping cluster waits for the native driver to confirm. After that it counts as stopped anyway.
+ */
 const STOP_TIMEOUT_MS = 5_000
-/** Replaces `STOP_TIMEOUT_MS` with the option `storage`, because the driver then flushes to disk for up to 30 s. */
+/** Replaces `STOP_TIMEOUT_MS` if `storage` is set, because the driver then flushes to disk for up to 30 s. */
 const SAVE_TIMEOUT_MS = 35_000
 
 /** @internal The timers that a member holds from its start until it has stopped. */

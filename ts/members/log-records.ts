@@ -2,10 +2,13 @@ import type { NativeEvent } from '../addon/packed.js'
 import type { Log } from '../common/log.js'
 import { after } from '../common/timers.js'
 
-/** Processes that start together can be separate clusters for a moment. They have merged within this time. */
+/** Processes that start together can briefly form separate clusters. They merge within this time. */
 const MERGE_GRACE_MS = 5_000
 
-/** Writes the events of the addon that concern only the log. Ignores all others. `isApart`: no live member has this address. */
+/**
+ * Logs the addon events that exist only for the log, and ignores all others. `isApart` returns whether no
+ * live member has an address.
+ */
 export function logEvent(log: Log, event: NativeEvent, isApart: (address: string) => boolean): void {
   switch (event.type) {
     case 'otherCluster': {

@@ -1,7 +1,9 @@
 import { attempt, callAddon } from '../common/errors.js'
 import type { NativeCluster } from '../native.js'
 
-/** Reference counts for `cluster.observe`: heartbeats with a member stop when its last observer is removed. */
+/**
+ * Reference counts for `cluster.observe`: heartbeats with a member stop when its last observer is removed.
+ */
 export class Observers {
   readonly #native: () => NativeCluster
   readonly #counts = new Map<string, number>()

@@ -6,36 +6,44 @@ import { codeOf, type HearsayError } from '../common/errors.js'
 import { perProcess } from '../common/per-process.js'
 import type { Waiters } from './ready.js'
 
-/** Names that one start tries at most, the given one included. */
+/** Maximum names that one start tries, including the configured one. */
 const NAMES_MAX = 4
-/** If another member has the port, this one joins through it, and learns within this time whether its name is free. */
+/**
+ * If another member has the port, this one joins through it. This is how long it waits to learn whether its
+ * name is free.
+ */
 const SETTLE_TIMEOUT_MS = 10_000
-/** Longest name to which a dash and eight digits can be added. */
+/** Maximum bytes of a name before a dash and eight digits are appended. */
 const STEM_BYTES_MAX = 119
 
-/** Name conflicts after which a start tries another name, because the other process has the same configuration. */
+/**
+ * The name conflict errors that a new name can resolve, because the other process has the same configuration.
+ */
 const resolvable = new WeakSet<object>()
 
-/** The option `bind` of each running member of this thread that has a fixed port. */
+/** The `bind` option of each running member in this thread that has a fixed port. */
 const binds = perProcess('binds', () => new Map<PortSharing, string>())
 
 /** One attempt to start a member. */
 interface Start<T> {
   begun: Promise<T>
-  /** Resolves when the sockets and files of a failed attempt are free again. */
+  /** Resolves when a failed attempt has freed its sockets and files. */
   ended: Promise<void>
-  /** Why the attempt failed; undefined until it has ended. */
+  /** Why the attempt failed; undefined until its member has stopped. */
   why(): Error | undefined
 }
 
-/** Starts a member under `name`. If another process with the same configuration has that name, eight random digits are added. */
+/**
+ * Starts a member under `name`. If another process with the same configuration has that name, retries with
+ * eight random hex digits appended.
+ */
 export async function startNamed<T>(name: string, start: (name: string) => Start<T>): Promise<T> {
   for (let tries = 1, candidate = name; ; tries++) {
     const { begun, ended, why } = start(candidate)
     try {
       return await begun
     } catch (error) {
-      // The start may fail just before the event comes that has the reason.
+      // The start can fail just before the event with the real reason arrives, so wait for it.
       if (codeOf(error) === 'ERR_HEARSAY_STOPPED') await ended
       const reason = why() ?? error
       if (tries >= NAMES_MAX || !resolvable.has(reason as object)) throw reason
@@ -45,12 +53,18 @@ export async function startNamed<T>(name: string, start: (name: string) => Start
   }
 }
 
-/** Lets several processes of one machine start with one configuration, although it gives all of them the same port and the same name. */
+/**
+ * Lets several processes on one machine start with the same configuration, and therefore the same port and
+ * name.
+ */
 export class PortSharing {
-  /** Whether another member of this machine had the port of the configuration, so that this one took another. */
+  /**
+   * Whether the configured port was taken by another member on this machine, so that this one bound a
+   * different port.
+   */
   #hasOtherPort = false
 
-  /** Compares the address `bind` of the options with `local`, which the member has bound. */
+  /** Records whether the bound address `local` has the port of the option `bind`. */
   started(bind: string, local: string): void {
     this.#hasOtherPort = portOf(bind) !== '0' && portOf(bind) !== portOf(local)
     if (this.#hasOtherPort && [...binds.values()].includes(bind)) {
@@ -60,14 +74,14 @@ export class PortSharing {
     if (portOf(bind) !== '0') binds.set(this, bind)
   }
 
-  /** The member has stopped, or has failed to start. */
+  /** Called when the member has stopped or has failed to start. */
   stopped(): void {
     binds.delete(this)
   }
 
   /**
-   * If another member has the port of `bind`, waits until that member has let this one in or refused its name, and then for its state, as
-   * with a seed.
+   * If another member has the configured port, treats it like a seed: waits until it accepts this member or
+   * rejects its name, then waits for its state.
    */
   async settle(waits: Waiters, joinTimeoutMs: number): Promise<void> {
     if (!this.#hasOtherPort) return
@@ -76,11 +90,14 @@ export class PortSharing {
       await waits.until(goal)
       await waits.until({ ...goal, ready: true, timeoutMs: joinTimeoutMs })
     } catch {
-      // The start goes on without the neighbours, or has failed for another reason.
+      // Continue without the other member. The caller detects if this one has stopped.
     }
   }
 
-  /** Marks a name conflict so that `startNamed` tries another name, if the member at `address` seems to have the same configuration. */
+  /**
+   * Marks a name conflict so that `startNamed` tries another name, if the member at `address` seems to have
+   * the same configuration.
+   */
   markConflict(conflict: HearsayError, address: string): HearsayError {
     if (this.#hasOtherPort || hasSameManager(address)) resolvable.add(conflict)
     return conflict
@@ -90,9 +107,11 @@ export class PortSharing {
 /** The port of `host:port`. */
 const portOf = (address: string): string => address.slice(address.lastIndexOf(':') + 1)
 
-/** Whether a process manager starts several processes like this one, and the member at `other` runs on this machine too. */
+/**
+ * Whether a process manager runs several copies of this process, and the address `other` is on this machine.
+ */
 function hasSameManager(other: string): boolean {
-  // Loaded here, because few processes need it, and it takes memory.
+  // Loaded lazily, because it costs memory and few processes need it.
   const { isWorker } = process.getBuiltinModule('node:cluster') as unknown as typeof cluster
   if (!isWorker && process.env.NODE_APP_INSTANCE === undefined) return false
   const host = other.slice(0, other.lastIndexOf(':')).replace(/^\[|\]$/g, '')
@@ -100,7 +119,7 @@ function hasSameManager(other: string): boolean {
   return isIP(host) !== 0 && addresses.some((address) => address?.address === host)
 }
 
-/** The name, shortened if need be, with a dash and eight random digits. */
+/** Appends a dash and eight random hex digits to a name, truncating the name if necessary. */
 function withDigits(name: string): string {
   let stem = name
   while (Buffer.byteLength(stem) > STEM_BYTES_MAX) stem = Array.from(stem).slice(0, -1).join('')

@@ -1,47 +1,58 @@
 import { type Deferred, deferred, HearsayError, untilAborted } from '../common/errors.js'
 import { after, clearInterval, setInterval } from '../common/timers.js'
 
-/** How often waits check their condition. Events cover most changes, but none reports that a member is ready again. */
+/**
+ * How often waiters poll their condition. Events cover most changes, but none reports that a member has
+ * become ready again.
+ */
 const POLL_INTERVAL_MS = 250
 
-/** What {@link Waiters} need of their cluster. */
+/** What {@link Waiters} needs of its cluster. */
 export interface WaitHost {
-  /** How many members are alive or suspect, this one included; 0 if this one does not run. */
+  /** The number of live members, including this one; 0 unless this member is running. */
   size(): number
-  /** Whether this member is in the cluster and has its whole state. */
+  /** Whether this member has joined and received the state. */
   ready(): boolean
-  /** Whether this member has what earlier holders of locks have spread, as far as its clock and its store let it take that. */
+  /**
+   * Whether this member has the writes that earlier lock holders have replicated, except those that its clock
+   * or a full store makes it reject.
+   */
   synced(): boolean
-  /** What is known to hinder this member, as sentences. */
+  /** Descriptions of this member's known problems, for timeout errors. */
   hindrances(): readonly string[]
 }
 
 /** What a call of `waitFor` or `ready` waits for. */
 export interface Goal {
-  /** How many members must be alive or suspect, this one included. */
+  /** Minimum number of live members, including this one. */
   members: number
-  /** Whether this member must also be in the cluster and have its whole state; `synced`: or all that there is for it. */
+  /** `true` also requires {@link WaitHost.ready}. `synced` requires only {@link WaitHost.synced}. */
   ready: boolean | 'synced'
   timeoutMs: number
   signal: AbortSignal | undefined
 }
 
-/** What a member needs before it gets a lock. Reached also by one that does not run. */
+/** The goal that a member must reach before it gets a lock. A stopped member reaches it too. */
 export const SYNCED = { members: 0, ready: 'synced' } as const
 
-/** The calls of `waitFor` and `ready` that wait, and locks of a member that joins. */
+/** The pending calls of `waitFor` and `ready`, and the lock requests of a member that is still syncing. */
 export class Waiters {
   readonly #host: WaitHost
   readonly #waiters = new Set<Deferred<void> & { readonly goal: Goal }>()
   #checks: NodeJS.Timeout | undefined
-  /** What this member had reached when it began to leave, and why it reaches no more. */
+  /**
+   * The member's size and readiness when it began to leave, and the error for goals that these do not meet.
+   */
   #last: { size: number; ready: boolean; why: Error } | undefined
 
   constructor(host: WaitHost) {
     this.#host = host
   }
 
-  /** Resolves once the goal is reached. Rejects with `ERR_HEARSAY_TIMEOUT`, an `AbortError`, or what {@link Waiters.end} is given. */
+  /**
+   * Resolves once the goal is reached. Rejects with `ERR_HEARSAY_TIMEOUT`, an `AbortError`, or the error
+   * passed to {@link Waiters.end}.
+   */
   async until(goal: Goal): Promise<void> {
     if (this.reached(goal)) return
     if (this.#last !== undefined) throw this.#last.why
@@ -70,14 +81,17 @@ export class Waiters {
     for (const { reject } of this.#waiters) reject(why)
   }
 
-  /** Must come before this member leaves. From now on nothing waits: a goal is reached if it is so now, and otherwise rejects with `why`. */
+  /**
+   * Call this before the member leaves. It freezes the current state: goals that are already met resolve, and
+   * all others reject with `why`.
+   */
   leave(why: Error): void {
     this.#last = { size: this.#host.size(), ready: this.#host.ready(), why }
     this.check()
     this.end(why)
   }
 
-  /** Whether the goal is reached now. */
+  /** Whether the goal is currently met. */
   reached({ members, ready }: Pick<Goal, 'members' | 'ready'>): boolean {
     if (ready === 'synced') return this.#host.synced()
     const last = this.#last

@@ -24,7 +24,7 @@ import { signal } from '../common/wait.js'
 import type { NativeCluster, StartOptions } from '../native.js'
 import type { ClusterOptions, PhiModel } from './options.js'
 
-/** For names of options that other libraries have or that users guess, the end of the message that suggests the right one. */
+/** Hints for option names that users guess or know from other libraries. Each completes "did you mean". */
 const SUGGESTIONS: Readonly<Record<string, string>> = {
   port: "bind? It holds host and port, as in '0.0.0.0:7946'",
   host: "bind? It holds host and port, as in '0.0.0.0:7946'",
@@ -36,7 +36,7 @@ const SUGGESTIONS: Readonly<Record<string, string>> = {
   secret: 'keys?',
 }
 
-/** Characters that do not print: control characters, separators of lines, unpaired surrogates. */
+/** Unprintable characters: controls, line separators and unpaired surrogates. */
 const UNPRINTABLE = /[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/u
 
 const name = only<string>(
@@ -48,7 +48,7 @@ const label = only<string>('a string of at most 255 bytes', (value) => fitsUtf8(
 
 const ADDRESS = /^(?:\[[0-9a-fA-F:.%]+\]|[^\s:/[\]]+):(\d{1,5})$/
 
-/** What to change in a text that is no address; empty if that is not known. */
+/** A hint on how to fix an invalid address; empty if there is none. */
 function addressHint(text: string): string {
   const [, url] = /^[a-z][a-z0-9+.-]*:\/\/([^/]*)/i.exec(text) ?? []
   if (url !== undefined) return `: use only '${url}'`
@@ -58,7 +58,8 @@ function addressHint(text: string): string {
   const bare = text.replace(/^\[(.*)\]$/, '$1')
   const end = bare.lastIndexOf(':')
   const [host, port] = [bare.slice(0, end), bare.slice(end + 1)]
-  // `::1:7950` is an address of IPv6 by itself. Its last group is hardly meant if the rest is one too.
+  // `::1:7950` is itself a valid IPv6 address. If it is still valid without its last group, that group was
+  // probably meant as a port.
   if (isIP(host) === 6 && /^\d{4,5}$/.test(port) && text === bare)
     return `: an IPv6 address needs brackets, as in '[${host}]:${port}'`
   if (isIP(bare) === 6)
@@ -91,11 +92,14 @@ const advertised: Check<string> = (value, path) => {
   }
 }
 
-/** Checks the address of a seed. Lists that are split from a variable or file have white space around their items. */
+/**
+ * Validates a seed address. It trims white space, which lists that are split from a variable or file often
+ * have.
+ */
 export const seed: Check<string> = (value, path) =>
   address(1)(typeof value === 'string' ? value.trim() : value, path)
 
-/** Most seeds in a list. */
+/** Maximum seeds in a list. */
 export const SEEDS_MAX = 1_024
 
 /** Checks a list of seeds: the option, the argument of `join`, or the answer of a seed function. */
@@ -118,14 +122,17 @@ const KEYS_MAX = 16
 const BASE64 = /^[A-Za-z0-9+/_-]+={0,2}$/
 const HEX = /^[0-9a-fA-F]{64}$/
 
-/** The bytes of a key; or, for a wrong one, the end of an error message that does not reveal it. */
+/**
+ * Decodes an encryption key. For an invalid key, returns a description for the error message that does not
+ * reveal it.
+ */
 function keyBytes(key: unknown): Uint8Array | string {
   if (key === undefined || key === null) return `${key}: is its environment variable or file set?`
   if (types.isUint8Array(key) && key.length === 32) return Uint8Array.from(key)
   if (typeof key === 'object' && !types.isUint8Array(key)) return 'an object'
   if (typeof key !== 'string' && !types.isUint8Array(key)) return `a ${typeof key}`
-  // Files and secrets often end with a newline, and editors put a byte order mark before the text; `trim` removes both. A file that was
-  // read without an encoding gives bytes.
+  // Trim the trailing newline and byte order mark that files and secrets often have. A file that was read
+  // without an encoding arrives as bytes.
   const text = (typeof key === 'string' ? key : Buffer.from(key).toString('utf8')).trim()
   if (text === '') return 'an empty string: is its environment variable or file set?'
   if (HEX.test(text)) return "64 hexadecimal digits: pass Buffer.from(text, 'hex')"
@@ -162,7 +169,8 @@ const rumor: Check<'adaptive' | Required<ReturnType<typeof demers>>> = (value, p
 }
 
 const logger: Check<Logger> = (value, path) => {
-  // Some loggers are functions with these methods. A mere function, such as console.log, would never be called.
+  // Some loggers are functions with these methods. Reject a plain function, such as `console.log`, which
+  // would never be called.
   const isOne =
     typeof value === 'function' ? LEVELS.some((level) => level in value) : typeof value === 'object'
   if (!isOne || value === null) {
@@ -267,7 +275,10 @@ const cluster = object(
 
 type Filled = 'name' | 'cluster' | 'bind' | 'seeds' | 'tags' | 'keys' | 'profile' | 'codec' | 'joinTimeoutMs'
 
-/** Options of `Cluster.start` after the check. Those in `Filled` have their defaults; the addon has the defaults of all others. */
+/**
+ * The validated options of `Cluster.start`. Those in `Filled` have their defaults applied; the addon applies
+ * all others.
+ */
 export interface CheckedOptions extends Omit<ClusterOptions, Filled> {
   name: string
   cluster: string
@@ -278,7 +289,7 @@ export interface CheckedOptions extends Omit<ClusterOptions, Filled> {
   profile: 'local' | 'lan' | 'wan'
   codec: Codec
   joinTimeoutMs: number
-  /** Whether the program names `keys`, but gives undefined: the variable that should hold them is probably not set. */
+  /** Whether `keys` was passed as undefined, which suggests an unset environment variable. */
   lacksKeys: boolean
   /** Whether `storage.path` started with `~` before it was made absolute. */
   hasTildePath: boolean
@@ -289,7 +300,10 @@ function defaultName(): string {
   return `${host}-${crypto.randomUUID().slice(0, 8)}`
 }
 
-/** Checks all options of `Cluster.start` before anything starts. `path` is that of the object that has them; empty for an argument. */
+/**
+ * Validates all options of `Cluster.start`. `path` prefixes option names in errors, if the options are nested
+ * in another object.
+ */
 export function checkClusterOptions(options: ClusterOptions | undefined, path: string = ''): CheckedOptions {
   const checked = cluster(options === undefined ? {} : options, path)
   return {
@@ -308,7 +322,10 @@ export function checkClusterOptions(options: ClusterOptions | undefined, path: s
   }
 }
 
-/** The error for a start that failed in the addon. The message begins with the option that is the cause, if there is one. */
+/**
+ * Builds the error for a start that failed in the addon. The message begins with the responsible option, if
+ * there is one.
+ */
 export function startFailure(
   { code, message }: { code: string; message: string },
   { advertise }: CheckedOptions,
@@ -324,12 +341,13 @@ export function isLoopback(bind: string): boolean {
   return /^(?:127\.\d+\.\d+\.\d+|localhost|\[::1\]):\d+$/.test(bind)
 }
 
-/** What the log says of a member that others reach, and whose program does not name `keys`. */
+/** The log message for a member that other machines can reach and whose options omit `keys`. */
 export const OPEN = 'bound to a network address without encryption keys: any host that can reach it can join'
 
 /**
- * The bound address of a member that others reach and that has no keys, if its program names `keys` (`named`) or does not; otherwise
- * undefined. Who names them and gives undefined has probably forgotten to set a variable.
+ * Returns the bound address if other machines can reach it and the member has no keys, and otherwise
+ * undefined. `named` selects the case: `keys` was passed as undefined, which suggests an unset variable, or
+ * it was omitted.
  */
 export function openAddress(
   { keys, lacksKeys }: CheckedOptions,
@@ -341,7 +359,7 @@ export function openAddress(
   return isLoopback(bound) ? undefined : bound
 }
 
-/** An option as text, for `Config::set` of Rust. */
+/** Formats an option's value for `Config::set` in Rust. */
 const textOf = (value: unknown): string =>
   typeof value === 'object' && value !== null ? Object.values(value).join(' ') : String(value)
 
@@ -349,7 +367,7 @@ const textOf = (value: unknown): string =>
 export function nativeOptions(options: CheckedOptions): StartOptions {
   const { name, cluster, bind, advertise, profile, seeds, tags, keys, storage, ...others } = options
   const { codec, logger, signal, lacksKeys, hasTildePath, ...settings } = others
-  // A limit for all that a member sends is also the default limit for its messages.
+  // `bytesPerSecondMax`, if set, is also the default limit for messages.
   const messageBytesPerSecondMax = settings.bandwidth?.bytesPerSecondMax
   if (messageBytesPerSecondMax !== undefined)
     settings.bandwidth = { messageBytesPerSecondMax, ...settings.bandwidth }

@@ -1,7 +1,10 @@
 import { codeOf, HearsayError, messageOf } from '../common/errors.js'
 import type { ClusterOptions } from './options.js'
 
-/** A variable without the white space around it, such as the line end of a secret or a `.env` file; undefined if nothing remains. */
+/**
+ * Reads an environment variable and trims it, because secrets and `.env` files often add a newline. Undefined
+ * if it is unset or empty.
+ */
 export const variable = (name: string, env: NodeJS.ProcessEnv = process.env): string | undefined =>
   env[name]?.trim() || undefined
 
@@ -9,9 +12,11 @@ const list = (text: string | undefined): string[] =>
   (text ?? '').split(/[\s,]+/).filter((part) => part !== '')
 
 /**
- * The options of a cluster that `HEARSAY_SEEDS`, `HEARSAY_KEYS`, `HEARSAY_BIND`, `HEARSAY_ADVERTISE`, `HEARSAY_CLUSTER` and
- * `HEARSAY_NAME` hold; undefined if there is neither a seed nor an address to bind. Without `HEARSAY_KEYS` the option `keys` is named and
- * undefined, so `health()` warns if others reach the member. `none` says that no encryption is wanted.
+ * Reads cluster options from `HEARSAY_SEEDS`, `HEARSAY_KEYS`, `HEARSAY_BIND`, `HEARSAY_ADVERTISE`,
+ * `HEARSAY_CLUSTER` and `HEARSAY_NAME`. Returns undefined if neither seeds nor a bind address are set.
+ *
+ * Without `HEARSAY_KEYS`, `keys` is explicitly undefined, so `health()` warns if other machines can reach the
+ * member. `HEARSAY_KEYS=none` opts out of encryption.
  */
 export function environmentOptions(env: NodeJS.ProcessEnv = process.env): ClusterOptions | undefined {
   const [seeds, keys] = [list(env.HEARSAY_SEEDS), list(env.HEARSAY_KEYS)]
@@ -29,7 +34,10 @@ export function environmentOptions(env: NodeJS.ProcessEnv = process.env): Cluste
   }
 }
 
-/** Rethrows the error of a start with {@link environmentOptions}. The error for a wrong option then names its variable. */
+/**
+ * Rethrows the error of a start with {@link environmentOptions}, adding the name of the variable behind an
+ * invalid option.
+ */
 export function nameVariable(error: unknown): never {
   const [option] = /^(?:seeds|keys|bind|advertise|cluster|name)\b/.exec(messageOf(error)) ?? []
   if (option === undefined || codeOf(error) !== 'ERR_HEARSAY_OPTION') throw error

@@ -1,7 +1,10 @@
 import type { Log } from '../common/log.js'
 import type { CheckedOptions } from './check.js'
 
-/** Warns of valid options that are probably mistakes. Correcting them would split a running cluster or move its store. */
+/**
+ * Warns of valid options that are probably mistakes. Correcting them would split a running cluster or move
+ * its store.
+ */
 export function warnOfMistakes({ cluster, storage, hasTildePath }: CheckedOptions, log: Log): void {
   if (cluster !== cluster.trim() || /[\r\n]/.test(cluster)) {
     log.advise(

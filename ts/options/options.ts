@@ -1,14 +1,20 @@
 import type { Codec } from '../common/codec.js'
 import type { Logger } from '../common/log.js'
 
-/** The assumed distribution of heartbeat intervals: normal as in the phi accrual paper, exponential as in Cassandra, or as in Pekko. */
+/**
+ * The assumed distribution of heartbeat intervals: normal as in the phi accrual paper, exponential as in
+ * Cassandra, or as in Pekko.
+ */
 export type PhiModel = 'normal' | 'exponential' | 'pekko'
 
 /** When a member stops gossiping an update, following Demers et al. 1987. */
 export interface RumorInterest {
   /** Whether only contacts with members that already had the update count. */
   feedback: boolean
-  /** `coin` stops with probability 1/k at each counted round. `counter` stops after k such rounds, consecutive if `feedback` is set. */
+  /**
+   * `coin` stops with probability 1/k at each counted round. `counter` stops after k such rounds, consecutive
+   * if `feedback` is set.
+   */
   loss: 'coin' | 'counter'
   /** The parameter of `loss`, 1 to 255. */
   k: number
@@ -17,39 +23,47 @@ export interface RumorInterest {
 /** Options of `Cluster.start`. All are optional, and durations are in milliseconds. */
 export interface ClusterOptions {
   /**
-   * This member's unique name: 1 to 128 bytes of printable UTF-8. Processes on one machine can share a configured name
-   * (docs/networking.md#several-processes-on-one-machine). Default `<host>-<random>`.
+   * This member's unique name: 1 to 128 bytes of printable UTF-8. Processes on one machine can share a
+   * configured name (docs/networking.md#several-processes-on-one-machine). Default `<host>-<random>`.
    */
   name?: string | undefined
-  /** A label of at most 255 bytes that separates clusters. Packets with another label are dropped and counted. Default `''`. */
+  /**
+   * A label of at most 255 bytes that separates clusters. Packets with another label are dropped and counted.
+   * Default `''`.
+   */
   cluster?: string | undefined
   /**
-   * The `host:port` to listen on, for UDP and TCP. Use `'0.0.0.0:7946'` to reach other machines. A free port is chosen for port 0, or if a
-   * member of the same cluster has the port. Default `'127.0.0.1:0'`.
+   * The `host:port` to listen on, for UDP and TCP. Use `'0.0.0.0:7946'` to reach other machines. A free port
+   * is chosen for port 0, or if a member of the same cluster has the port. Default `'127.0.0.1:0'`.
    */
   bind?: string | undefined
   /**
-   * The address at which other members reach this one: `host:port`, an IP address, an interface name, or a network such as `10.0.0.0/8`
-   * (docs/networking.md#addresses). If it is unset, the bound address is used, or for a wildcard the address that other members see.
-   * Default automatic.
+   * The address at which other members reach this one: `host:port`, an IP address, an interface name, or a
+   * network such as `10.0.0.0/8` (docs/networking.md#addresses). If it is unset, the bound address is used,
+   * or for a wildcard the address that other members see. Default automatic.
    */
   advertise?: string | undefined
   /**
-   * The `host:port` addresses to join through, or a function that returns them, possibly async. List every member that may start first,
-   * because the others wait for a seed (docs/networking.md#seeds). Default `[]`.
+   * The `host:port` addresses to join through, or a function that returns them, possibly async. List every
+   * member that may start first, because the others wait for a seed (docs/networking.md#seeds). Default `[]`.
    */
   seeds?: readonly string[] | (() => readonly string[] | Promise<readonly string[]>) | undefined
   /**
-   * Key-value metadata that other members can see and filter by. Each name and value has at most 255 bytes, and the total is at most 512,
-   * including 2 bytes per tag. Undefined values are omitted. Hash rings and lock voters use the `zone` tag. Default `{}`.
+   * Key-value metadata that other members can see and filter by. Each name and value has at most 255 bytes,
+   * and the total is at most 512, including 2 bytes per tag. Undefined values are omitted. Hash rings and
+   * lock voters use the `zone` tag. Default `{}`.
    */
   tags?: Readonly<Record<string, string | undefined>> | undefined
   /**
-   * 1 to 16 encryption keys of 32 bytes, as `Uint8Array` or base64; surrounding whitespace is ignored. The first key encrypts, and all keys
-   * decrypt (SECURITY.md). Without keys, traffic is neither encrypted nor authenticated. Default none.
+   * 1 to 16 encryption keys of 32 bytes, as `Uint8Array` or base64; surrounding whitespace is ignored. The
+   * first key encrypts, and all keys decrypt (SECURITY.md). Without keys, traffic is neither encrypted nor
+   * authenticated. Default none.
    */
   keys?: readonly (Uint8Array | string)[] | undefined
-  /** A preset of defaults: `'local'` for one machine, `'lan'` for one data center, `'wan'` for several regions. Default `'lan'`. */
+  /**
+   * A preset of defaults: `'local'` for one machine, `'lan'` for one data center, `'wan'` for several
+   * regions. Default `'lan'`.
+   */
   profile?: 'local' | 'lan' | 'wan' | undefined
   /** How updates are gossiped. */
   gossip?:
@@ -150,21 +164,24 @@ export interface ClusterOptions {
       }
     | undefined
   /**
-   * The encoding of values and payloads: `'json'`, `'bytes'` (`Uint8Array`) or `{ encode, decode }`. It must be the same on all members. A
-   * namespace can have its own (docs/namespaces.md). Default `'json'`.
+   * The encoding of values and payloads: `'json'`, `'bytes'` (`Uint8Array`) or `{ encode, decode }`. It must
+   * be the same on all members. A namespace can have its own (docs/namespaces.md). Default `'json'`.
    */
   codec?: Codec | undefined
   /**
-   * A pino-compatible logger (docs/observability.md#logs). Each line has this member's name in `self`, and any error in `err`. Without a
-   * logger, only serious problems are printed to stderr. Default none.
+   * A pino-compatible logger (docs/observability.md#logs). Each line has this member's name in `self`, and
+   * any error in `err`. Without a logger, only serious problems are printed to stderr. Default none.
    */
   logger?: Logger | undefined
-  /** Persists the state and the addresses of other members, so that a restarted member can rejoin without seeds. */
+  /**
+   * Persists the state and the addresses of other members, so that a restarted member can rejoin without
+   * seeds.
+   */
   storage?:
     | {
         /**
-         * The directory in which the state survives restarts (docs/storage.md). It is created if missing, and only one running member can
-         * use it. Default none.
+         * The directory in which the state survives restarts (docs/storage.md). It is created if missing, and
+         * only one running member can use it. Default none.
          */
         path: string
       }

@@ -5,8 +5,8 @@ import { binding, type NativeMerkle } from '../native.js'
 /**
  * A map with a Merkle root, for comparing two maps quickly.
  *
- * Equal maps have equal roots, regardless of the order of changes. It stores keys and BLAKE3 hashes of values, not the values. Strings are
- * hashed as UTF-8.
+ * Equal maps have equal roots, regardless of the order of changes. It stores keys and BLAKE3 hashes of
+ * values, not the values. Strings are hashed as UTF-8.
  *
  * @example
  * ```ts
@@ -59,7 +59,10 @@ export class MerkleTree {
     return this.#native.root()
   }
 
-  /** Lists the keys that are in only one tree or have different values, sorted. The cost grows with the number of differences. */
+  /**
+   * Lists the keys that are in only one tree or have different values, sorted. The cost grows with the number
+   * of differences.
+   */
   diff(other: MerkleTree): string[] {
     if (typeof other !== 'object' || other === null || !(#native in other))
       throw wrongArgument('other', 'a MerkleTree', other)

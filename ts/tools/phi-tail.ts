@@ -1,15 +1,22 @@
-// phi in TypeScript, because a call of the addon takes longer than to compute one. crates/proto/src/phi explains it and cites the literature, and
-// a test compares the results of both.
+// Computes phi in TypeScript, because a call into the addon costs more than the computation.
+// crates/proto/src/phi explains the method and cites the literature, and a test compares both
+// implementations.
 import type { PhiModel } from '../options/options.js'
 
-/** Range of the table in deviations from the mean, its cells per deviation, and the terms of the series in each cell. */
+/**
+ * The lookup table: its range in standard deviations from the mean, its cells per deviation, and the Taylor
+ * terms per cell.
+ */
 const [FROM, TO, CELLS, TERMS] = [-9, 39, 8, 9] as const
-/** Terms by which the hazard of one cell leads to that of the next. */
+/** Taylor terms used to step the hazard from one cell to the next. */
 const STEP_TERMS = 18
-/** The least mean and deviation that phi divides by, ms. */
+/** Lower bound for the mean and deviation when phi divides by them. */
 const MIN_DIVISOR_MS = 1e-3
 
-/** Places in the array `fit`: the last heartbeat, the mean with the accepted pause, and the deviation, which has a minimum; all in ms. */
+/**
+ * Indexes into `fit`, whose values are in milliseconds: the last heartbeat, the mean plus the acceptable
+ * pause, and the clamped deviation.
+ */
 export const LAST = 0
 const [MEAN, DEVIATION] = [1, 2] as const
 
@@ -18,16 +25,16 @@ let isFilled = false
 
 const density = (y: number): number => Math.exp(-0.5 * y * y) / Math.sqrt(2 * Math.PI)
 
-/** The hazard, density / tail, at least some deviations above the mean, by Laplace's continued fraction. */
+/** The hazard (density / tail) far above the mean, by Laplace's continued fraction. */
 const farHazard = (y: number): number => y + 1 / (y + 2 / (y + 3 / (y + 4 / (y + 5 / y))))
 
-/** phi where the hazard is `h`. */
+/** phi at `y`, given the hazard `h` there. */
 const phiAt = (y: number, h: number): number =>
   0.5 * Math.LOG10E * y * y + Math.log10(Math.sqrt(2 * Math.PI) * h)
 
 /**
- * Fills the cell around `y` with the Taylor series of phi there, and returns that of the hazard `h`. As phi' = h log10 e and h' = h^2 - y h, all
- * terms follow from the first ones.
+ * Fills the cell around `y` with the Taylor series of phi, and returns the series of the hazard `h`. All
+ * terms follow from the first, because phi' = h log10 e and h' = h^2 - y h.
  */
 function fillCell(y: number, phi: number, h: number): Float64Array {
   const hazard = Float64Array.of(h, ...new Float64Array(STEP_TERMS - 1))
@@ -43,12 +50,15 @@ function fillCell(y: number, phi: number, h: number): Float64Array {
   return hazard
 }
 
-/** Fills the table from its upper end down, as errors of the hazard shrink on this way. The error is below 1e-14. */
+/**
+ * Fills the table from the top down, the direction in which errors of the hazard shrink. The error is below
+ * 1e-14.
+ */
 function fillTable(): void {
   let h = farHazard(TO - 0.5 / CELLS)
   for (let y = TO - 0.5 / CELLS; y > 0; y -= 1 / CELLS) {
     const hazard = fillCell(y, phiAt(y, h), h)
-    // At -y the probability is 1 less what it is here.
+    // By symmetry, the tail at -y is 1 minus the tail at y.
     const tail = density(y) / h
     if (-y > FROM) fillCell(-y, -Math.log1p(-tail) * Math.LOG10E, density(y) / (1 - tail))
     h = hazard.reduceRight((sum, term) => term - sum / CELLS, 0)
@@ -56,7 +66,10 @@ function fillTable(): void {
   isFilled = true
 }
 
-/** -log10 of the probability that a normally distributed number is over `y` deviations above its mean. 9 below the mean and less it is 0. */
+/**
+ * -log10 of the probability that a normal variable is more than `y` deviations above its mean. It is 0 below
+ * -9.
+ */
 export function normalTail(y: number): number {
   if (y >= TO) return Math.min(phiAt(y, farHazard(y)), Number.MAX_VALUE)
   // The negation also catches NaN.
@@ -86,13 +99,13 @@ export function logisticTail(y: number): number {
   return Math.min(phi, Number.MAX_VALUE)
 }
 
-/** phi of a detector at a time that is not before its last heartbeat. */
+/** A detector's phi at `nowMs`, which must not be before its last heartbeat. */
 export function phiOf(model: PhiModel, fit: Float64Array, nowMs: number): number {
   const silence = nowMs - (fit[LAST] as number)
   const mean = fit[MEAN] as number
   if (model === 'exponential') {
     const phi = (silence * Math.LOG10E) / Math.max(mean, MIN_DIVISOR_MS)
-    // Before two heartbeats the mean is infinite.
+    // The mean is infinite until the second heartbeat.
     return phi > 0 ? Math.min(phi, Number.MAX_VALUE) : 0
   }
   const y = (silence - mean) / Math.max(fit[DEVIATION] as number, MIN_DIVISOR_MS)

@@ -22,7 +22,10 @@ export interface PhiOptions {
   threshold?: number | undefined
   /** The number of heartbeat intervals in the sliding window, 1 to 65,536. Default 1,000. */
   windowSize?: number | undefined
-  /** A lower bound for the standard deviation, so that very regular heartbeats do not make phi oversensitive. Default 100. */
+  /**
+   * A lower bound for the standard deviation, so that very regular heartbeats do not make phi oversensitive.
+   * Default 100.
+   */
   minStdDevMs?: number | undefined
   /** Added to the mean interval, so that a pause of this length raises no suspicion. Default 0. */
   acceptablePauseMs?: number | undefined
@@ -30,15 +33,22 @@ export interface PhiOptions {
   firstHeartbeatEstimateMs?: number | undefined
 }
 
-/** Heartbeats that a detector collects before it calls the addon, as a call costs as much as recording a dozen of them. */
+/**
+ * Heartbeats are passed to the addon in batches of this size, because one call costs as much as recording a
+ * dozen.
+ */
 const WAITING_MAX = 32
-/** Memory shared with the addon, which reads heartbeats from it, and writes the new mean and deviation into it. */
+/**
+ * Memory shared with the addon, which reads heartbeats from it, and writes the new mean and deviation into
+ * it.
+ */
 const exchanged = new Float64Array(WAITING_MAX)
 
 /**
  * A standalone phi accrual failure detector (Hayashibara et al. 2004) for any source of heartbeats.
  *
- * Phi is -log10 of the probability that the next heartbeat is still to come. Pass all times in milliseconds, from one monotonic clock.
+ * Phi is -log10 of the probability that the next heartbeat is still to come. Pass all times in milliseconds,
+ * from one monotonic clock.
  *
  * @example
  * ```ts
@@ -83,7 +93,7 @@ export class PhiAccrualDetector {
     if (this.#count === WAITING_MAX) this.#record()
   }
 
-  /** Gives the collected heartbeats to the addon, and takes the new mean and deviation from it. */
+  /** Passes the batched heartbeats to the addon, and reads back the new mean and deviation. */
   #record(): void {
     const count = this.#count
     if (count === 0) return
@@ -106,9 +116,11 @@ export class PhiAccrualDetector {
   }
 
   /**
-   * Returns the phi of many detectors, faster than one call for each. The results go into `into`, or into a new array.
+   * Returns the phi of many detectors, faster than one call for each. The results go into `into`, or into a
+   * new array.
    *
-   * @throws `ERR_HEARSAY_TIME` as for {@link phi}, or `ERR_HEARSAY_ARGUMENT` if `into` is shorter than `detectors`.
+   * @throws `ERR_HEARSAY_TIME` as for {@link phi}, or `ERR_HEARSAY_ARGUMENT` if `into` is shorter than
+   * `detectors`.
    */
   static phiAll(detectors: readonly PhiAccrualDetector[], nowMs: number, into?: Float64Array): Float64Array {
     if (!Array.isArray(detectors)) throw wrongArgument('detectors', 'an array', detectors)
@@ -136,7 +148,10 @@ export class PhiAccrualDetector {
     return this.phi(nowMs) < this.#threshold
   }
 
-  /** The mean interval in the window, in milliseconds and without `acceptablePauseMs`; 0 if the window is empty. */
+  /**
+   * The mean interval in the window, in milliseconds and without `acceptablePauseMs`; 0 if the window is
+   * empty.
+   */
   get mean(): number {
     this.#record()
     return this.#native.mean
@@ -154,7 +169,7 @@ export class PhiAccrualDetector {
     return this.#native.samples
   }
 
-  /** Throws the error with which the addon refuses a time. */
+  /** Throws the addon's error for an invalid time. */
   #refuse(nowMs: number): never {
     if (typeof nowMs !== 'number') throw wrongArgument('nowMs', 'a number of milliseconds', nowMs)
     this.#record()

@@ -70,7 +70,10 @@ export interface SimulateOptions<K extends SimulationKind = SimulationKind> {
   signal?: AbortSignal | undefined
 }
 
-/** Statistics of durations in milliseconds, or `null` without samples. With fewer than 100 samples, `p99` is the maximum. */
+/**
+ * Statistics of durations in milliseconds, or `null` without samples. With fewer than 100 samples, `p99` is
+ * the maximum.
+ */
 export interface SimulatedTimes {
   count: number
   median: number | null
@@ -136,7 +139,10 @@ export interface SimulationFigures {
     idle: SimulatedLoad
   }
   join: {
-    /** Time from the first start until all members knew each other; `null` if they did not within a minute of the last start. */
+    /**
+     * Time from the first start until all members knew each other; `null` if they did not within a minute of
+     * the last start.
+     */
     fullViewsMs: number | null
     /** Time from the first start until all replicas were equal; `null` if they never were. */
     equalRootsMs: number | null
@@ -183,7 +189,8 @@ export interface Simulation<K extends SimulationKind = SimulationKind> {
 /**
  * Runs the real protocol on a simulated network in virtual time, on a separate thread.
  *
- * The result is plain JSON and depends only on the options. 1,000 members take seconds and a few hundred megabytes.
+ * The result is plain JSON and depends only on the options. 1,000 members take seconds and a few hundred
+ * megabytes.
  *
  * @throws `ERR_HEARSAY_OPTION` for an invalid option or `config`, or an `AbortError`.
  * @example
@@ -206,7 +213,7 @@ export async function simulate<K extends SimulationKind>(
     if (typeof figures === 'string') return JSON.parse(figures) as Simulation<K>
     throw new HearsayError('ERR_HEARSAY_INTERNAL', 'the simulation has failed')
   } finally {
-    // This reference also keeps a simulation that runs from being collected as garbage.
+    // This reference also keeps a running simulation from being garbage collected.
     native.stop()
   }
 }

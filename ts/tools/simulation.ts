@@ -4,7 +4,7 @@ import type { SimulationSettings, StartOptions } from '../native.js'
 import { checkClusterOptions, nativeOptions } from '../options/check.js'
 import type { ClusterOptions } from '../options/options.js'
 
-// Checks of the options of `simulate`.
+// Validation of the options of `simulate`.
 
 const numberUpTo = (max: number): Check<number> =>
   number(`a number in 0..${max}`, (value) => value >= 0 && value <= max)
@@ -26,7 +26,7 @@ const scenarios = {
 
 type Scenario = Pick<SimulationSettings, 'kind' | 'count' | 'bytes' | 'lastsMs' | 'share'>
 
-/** Checks a scenario, and gives its options the names that the addon has for all kinds. */
+/** Validates a scenario, and maps its options to the addon's generic names. */
 const scenario: Check<Scenario> = (value, path) => {
   if (typeof value !== 'object' || value === null) throw wrong(path, 'an object with a kind', value)
   const name = kind((value as { kind?: unknown }).kind, `${path}.kind`)
@@ -54,7 +54,10 @@ const simulation = object({
   signal,
 })
 
-/** Checks the options of `simulate`. Those in `config` are checked as by `Cluster.start`, with `config` before the path in errors. */
+/**
+ * Validates the options of `simulate`. `config` is validated as by `Cluster.start`, with `config.` prefixed
+ * to paths in errors.
+ */
 export function checkSimulation(options: unknown): {
   start: StartOptions
   settings: SimulationSettings
