@@ -116,7 +116,7 @@ export class Components {
       size: () => host.callOr(0, (addon) => addon.living()),
       ready: () => host.callOr(false, (addon) => addon.isReady()),
       synced: () => host.callOr(true, (addon) => addon.mayLock()),
-      hindrances: () => cluster.health().reasons,
+      problems: () => cluster.health().reasons,
     })
 
     this.lockObserver = new LockObserver({

@@ -28,7 +28,13 @@ import { binding, type NativeCluster } from './native.js'
 import type { Metrics } from './operation/metrics/metrics.js'
 import type { Operated } from './operation/operated.js'
 import { serveOperators } from './operation/operator/attach.js'
-import { type CheckedOptions, nativeOptions, OPEN, openAddress, startFailure } from './options/check.js'
+import {
+  type CheckedOptions,
+  nativeOptions,
+  openAddress,
+  startFailure,
+  UNENCRYPTED_WARNING,
+} from './options/check.js'
 import { warnOfMistakes } from './options/mistakes.js'
 
 /** Starts and stops one member, and dispatches the addon's events to its components in between. */
@@ -146,7 +152,7 @@ export class Lifecycle implements ComponentHost {
       log.onWanted((wanted) => this.callOr(undefined, (native) => native.setNotes(wanted)))
       const joined = deferred<void>()
       this.#starting = joined
-      if (openAddress(this.#options, this.native, false)) log.write('warn', { bind }, OPEN)
+      if (openAddress(this.#options, this.native, false)) log.write('warn', { bind }, UNENCRYPTED_WARNING)
       warnOfMistakes(this.#options, log)
       warnOfReadableStore(this.#options.storage?.path, log)
       health.update()

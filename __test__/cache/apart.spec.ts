@@ -3,7 +3,7 @@ import test from 'ava'
 import { Clock } from '../../ts/cache/clock.js'
 import { Peers } from '../../ts/cache/peers.js'
 import type { CacheCluster } from '../../ts/cache/types.js'
-import { type Reply, readQuestion, toBytes } from '../../ts/cache/wire.js'
+import { type Reply, readRequest, toBytes } from '../../ts/cache/wire.js'
 import type { Namespace } from '../../ts/namespace.js'
 
 type Known = Reply & { is: 'known' }
@@ -33,7 +33,7 @@ function greets(
   })
   const space = {
     request: async (name: string, _topic: string, bytes: Uint8Array) => {
-      const { ask } = readQuestion(bytes)
+      const { ask } = readRequest(bytes)
       steps.push(`${ask} ${name}`)
       const times = steps.filter((step) => step === `hello ${name}`).length
       return toBytes(ask === 'hello' ? await answer(name, times) : { is: 'done' })

@@ -461,7 +461,7 @@ test.serial('a delete waits for a member that has to greet the others once more'
   const stamp = () => ({ run: 'a', number: 1 })
   const peers = {
     me: 'a',
-    runs: new Map(),
+    instances: new Map(),
     ownerOf: () => 'a',
     isSettled: false,
     settled: greeting(),

@@ -96,8 +96,8 @@ test.serial('values that are deleted while their messages wait are not sent', as
   const deleted = KEYS.slice(50)
   const sent: string[] = []
   const peers = {
-    isSure: true,
-    runs: new Map(),
+    isSynced: true,
+    instances: new Map(),
     meetAll: () => {},
     nextOwner: () => 'next',
     request: async (_name: string, { puts }: { puts: Put[] }) => {

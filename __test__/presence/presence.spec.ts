@@ -3,7 +3,7 @@ import test from 'ava'
 import { Clock } from '../../ts/cache/clock.js'
 import { type Changes, type Presence, presence } from '../../ts/presence/index.js'
 import { ClusterPresence } from '../../ts/presence/presence.js'
-import { Rooms, Seat } from '../../ts/presence/rooms.js'
+import { Rooms, ServerPresence } from '../../ts/presence/rooms.js'
 import { read, type UpdateBatch } from '../../ts/presence/wire.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
@@ -78,7 +78,7 @@ test('a person without tabs stays for a while, and is not told of who comes back
   const rooms = new Rooms<string>(1_000)
   rooms.watch('lobby', () => {})
   const put = (now: number, at: string, tabs: number): void => {
-    rooms.put(now, 'lobby', 'ada', new Seat(at, tabs, tabs, `${at} ${tabs}`))
+    rooms.put(now, 'lobby', 'ada', new ServerPresence(at, tabs, tabs, `${at} ${tabs}`))
   }
   const told = (): unknown[] => rooms.takeChanges().map(({ changes }) => changes)
   put(0, 'a', 1)

@@ -4,7 +4,7 @@ import test from 'ava'
 import { Server } from 'socket.io'
 import type { Cluster } from '../../ts/index.js'
 import { type Changes, presence } from '../../ts/presence/index.js'
-import { Rooms, Seat } from '../../ts/presence/rooms.js'
+import { Rooms, ServerPresence } from '../../ts/presence/rooms.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { seeded } from '../support/seeded.js'
 import { until } from '../support/until.js'
@@ -32,7 +32,7 @@ test('a list that is read at any moment and then follows the changes ends up rig
       const act = below(8)
       if (act === 0) tell()
       else if (act < 3) browsers.push(listed())
-      else rooms.put(0, 'room', `${below(2)}`, new Seat('a', Math.min(below(3), 1), 1, below(2)))
+      else rooms.put(0, 'room', `${below(2)}`, new ServerPresence('a', Math.min(below(3), 1), 1, below(2)))
       rooms.expire(0)
     }
     while (rooms.hasChanges) tell()

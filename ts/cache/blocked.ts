@@ -2,7 +2,7 @@ import { codeOf } from '../common/errors.js'
 import type { Namespace } from '../namespace.js'
 
 /** Topic of the command to clear the cache and repeat all handshakes. */
-export const ANEW_TOPIC = 'anew'
+export const RESET_TOPIC = 'anew'
 /** Timeout for a live member to acknowledge that its process has received the command. */
 const SEND_TIMEOUT_MS = 5_000
 /**
@@ -20,7 +20,7 @@ export class BlockedMembers {
   readonly #space: Namespace
   /** Checks that a member answers. Rejects as `cluster.request` does. */
   readonly #probe: (name: string, timeoutMs: number) => Promise<unknown>
-  readonly #examined = new Map<string, Promise<boolean>>()
+  readonly #checks = new Map<string, Promise<boolean>>()
   readonly #blocked = new Set<string>()
 
   constructor(space: Namespace, probe: (name: string, timeoutMs: number) => Promise<unknown>) {
@@ -37,29 +37,29 @@ export class BlockedMembers {
    * only after several timeouts.
    */
   examine(name: string): Promise<boolean> {
-    let isBlocked = this.#examined.get(name)
+    let isBlocked = this.#checks.get(name)
     if (isBlocked === undefined) {
       isBlocked = this.#isPaused(name).then((isPaused) => {
         // `forget` may have been called during the check, for example after a handshake.
-        if (this.#examined.get(name) !== isBlocked) return false
+        if (this.#checks.get(name) !== isBlocked) return false
         if (isPaused) this.#blocked.add(name)
-        else this.#examined.delete(name)
+        else this.#checks.delete(name)
         return isPaused
       })
-      this.#examined.set(name, isBlocked)
+      this.#checks.set(name, isBlocked)
     }
     return isBlocked
   }
 
   /** Called when a paused member resumes or its process exits. */
   forget(name: string): void {
-    this.#examined.delete(name)
+    this.#checks.delete(name)
     this.#blocked.delete(name)
   }
 
   async #isPaused(name: string): Promise<boolean> {
     try {
-      await this.#space.send(name, ANEW_TOPIC, new Uint8Array(), { timeoutMs: SEND_TIMEOUT_MS })
+      await this.#space.send(name, RESET_TOPIC, new Uint8Array(), { timeoutMs: SEND_TIMEOUT_MS })
     } catch {
       // Either the member is unreachable and will soon be declared dead, or this member has stopped.
       return false

@@ -7,7 +7,7 @@ import { isAnything } from '../common/shapes.js'
 import type { Attached } from '../internals.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
-import { ANEW_TOPIC } from './blocked.js'
+import { RESET_TOPIC } from './blocked.js'
 import {
   cacheOptions,
   checkKey,
@@ -28,11 +28,11 @@ import { Owner } from './owner.js'
 import { Peers, RESEND_DELAY_MS, TOPIC } from './peers.js'
 import type { Cache, CacheCluster, CacheOptions, CacheWait, GetOptions, Load, SetOptions } from './types.js'
 import {
+  type CacheRequest,
   isTooLong,
   type Put,
-  type Question,
   type Reply,
-  readQuestion,
+  readRequest,
   TEXT_BYTES_MAX,
   toBytes,
 } from './wire.js'
@@ -47,7 +47,7 @@ const PAUSE_THRESHOLD_MS = 2_000
 /** Maximum time that `get` waits for the handshakes, and for reconnected members to report their deletes. */
 const SYNC_TIMEOUT_MS = 1_000
 /** Maximum attempts to list one member's values. An attempt fails if that member has evicted the cursor. */
-const LIST_TRIES = 3
+const LIST_ATTEMPTS_MAX = 3
 
 const tooLarge = (key: string, why: string): HearsayError =>
   new HearsayError('ERR_HEARSAY_VALUE', `the value of ${show(key)} cannot be cached: ${why}`)
@@ -71,7 +71,7 @@ export class ClusterCache implements Cache<unknown>, Attached {
   readonly #deletes: Deletes
   readonly #lists: Lists
   readonly #handOver: HandOver
-  readonly #ends: (() => void)[] = []
+  readonly #cleanups: (() => void)[] = []
   #tickedAt: number
   #isClosed = false
   #counts = { memory: 0, stale: 0, missing: 0, deletes: 0 }
@@ -96,15 +96,15 @@ export class ClusterCache implements Cache<unknown>, Attached {
     this.#memory = new Memory(maxBytes, near)
     const inbound = new Inbound(space)
     this.#inbound = inbound
-    this.#ends.push(
-      inbound.respond(TOPIC, isAnything, (question, { from }) => {
+    this.#cleanups.push(
+      inbound.respond(TOPIC, isAnything, (request, { from }) => {
         const reply = this.#answer(
           from,
-          inbound.decode(() => readQuestion(question)),
+          inbound.decode(() => readRequest(request)),
         )
         return reply instanceof Promise ? reply.then(toBytes) : toBytes(reply)
       }),
-      inbound.subscribe(ANEW_TOPIC, isAnything, () => this.#peers.restartHandshakes()),
+      inbound.subscribe(RESET_TOPIC, isAnything, () => this.#peers.restartHandshakes()),
       attach(cluster, this),
     )
     this.#peers = new Peers(cluster, space, clock, {
@@ -123,14 +123,14 @@ export class ClusterCache implements Cache<unknown>, Attached {
     this.#finder = new Finder(clock, this.#memory, this.#peers, this.#owner, times)
     this.#deletes = new Deletes(clock, this.#memory, this.#peers)
     this.#lists = new Lists(clock, this.#memory.own)
-    this.#handOver = new HandOver(clock, this.#memory, this.#peers, () => this.#awake(clock.now()))
+    this.#handOver = new HandOver(clock, this.#memory, this.#peers, () => this.#checkForPause(clock.now()))
     const tick = (): void => {
       const now = clock.now()
-      this.#awake(now)
+      this.#checkForPause(now)
       this.#owner.sweep(now)
       this.#memory.drops.sweep(now)
     }
-    this.#ends.push(clock.every(TICK_INTERVAL_MS, tick))
+    this.#cleanups.push(clock.every(TICK_INTERVAL_MS, tick))
   }
 
   get(key: string, options?: GetOptions<unknown>): Promise<unknown> {
@@ -146,16 +146,16 @@ export class ClusterCache implements Cache<unknown>, Attached {
   async #get(key: string, load: Load<unknown> | undefined): Promise<unknown> {
     checkKey(key)
     // A closed cache receives no invalidations, so bypass it.
-    if (this.#isClosed) return this.#read(await this.#finder.alone(key, load))
-    this.#awake(this.#clock.now())
+    if (this.#isClosed) return this.#read(await this.#finder.loadUncached(key, load))
+    this.#checkForPause(this.#clock.now())
     // If the wait times out, continue without caching the result: a possibly stale value is better than no
     // answer.
-    if (!this.#peers.isSure) await this.#clock.within(this.#peers.sure(), SYNC_TIMEOUT_MS)
+    if (!this.#peers.isSynced) await this.#clock.within(this.#peers.untilSynced(), SYNC_TIMEOUT_MS)
     const now = this.#clock.now()
     if (this.#limits.minMembers > 1 && this.#cluster.size < this.#limits.minMembers) {
-      return this.#read(await this.#finder.alone(key, load))
+      return this.#read(await this.#finder.loadUncached(key, load))
     }
-    const written = this.#deletes.unsent(key)
+    const written = this.#deletes.unsentWrite(key)
     // Read this process's own unsent write. After a delete, fall through if there is a `load`, so that the
     // cluster still loads the value only once.
     if (written !== undefined && (written !== null || load === undefined))
@@ -217,17 +217,17 @@ export class ClusterCache implements Cache<unknown>, Attached {
     await this.#clock.within(this.#peers.settled, this.#limits.timeoutMs)
     // Deduplicate: a former owner may still hold a value that it has handed over.
     const listed = new Set<string>()
-    for (const name of [this.#peers.me, ...this.#peers.runs.keys()]) {
-      for (let [token, tries] = [0, 0]; tries < LIST_TRIES; ) {
-        const question = { ask: 'list' as const, token, prefix }
+    for (const name of [this.#peers.me, ...this.#peers.instances.keys()]) {
+      for (let [token, tries] = [0, 0]; tries < LIST_ATTEMPTS_MAX; ) {
+        const request = { ask: 'list' as const, token, prefix }
         let reply: Reply
         try {
           reply = await (name === this.#peers.me
             ? this.#lists.next(token, prefix)
-            : this.#peers.request(name, question, this.#limits.timeoutMs))
+            : this.#peers.request(name, request, this.#limits.timeoutMs))
         } catch (error) {
           // The member is gone, and so are its values.
-          if (!this.#peers.runs.has(name) || codeOf(error) === 'ERR_HEARSAY_UNKNOWN_MEMBER') break
+          if (!this.#peers.instances.has(name) || codeOf(error) === 'ERR_HEARSAY_UNKNOWN_MEMBER') break
           throw error
         }
         if (reply.is === 'list') {
@@ -282,7 +282,7 @@ export class ClusterCache implements Cache<unknown>, Attached {
   }
 
   close(): void {
-    for (const end of this.#ends.splice(0)) end()
+    for (const end of this.#cleanups.splice(0)) end()
     this.#isClosed = true
     this.#peers.end()
     this.#memory.close()
@@ -296,32 +296,32 @@ export class ClusterCache implements Cache<unknown>, Attached {
     return this.#handOver.leave(timeoutMs)
   }
 
-  #answer(from: string, question: Question): Reply | Promise<Reply> {
+  #answer(from: string, request: CacheRequest): Reply | Promise<Reply> {
     const now = this.#clock.now()
-    this.#awake(now)
-    if (question.ask !== 'hello') this.#peers.markResponsive(from)
-    switch (question.ask) {
+    this.#checkForPause(now)
+    if (request.ask !== 'hello') this.#peers.markResponsive(from)
+    switch (request.ask) {
       case 'get':
-        return this.#peers.awaitsHandshake(from) ? { is: 'again' } : this.#owner.serve(question)
+        return this.#peers.awaitsHandshake(from) ? { is: 'again' } : this.#owner.serve(request)
       case 'peek':
-        return this.#peers.awaitsHandshake(from) ? { is: 'again' } : this.#owner.peek(question.key)
+        return this.#peers.awaitsHandshake(from) ? { is: 'again' } : this.#owner.peek(request.key)
       case 'loading':
-        this.#owner.renew(question.token)
+        this.#owner.renew(request.token)
         break
       case 'loaded': {
-        const { text, leftMs, staleMs, tags } = question
-        this.#owner.ended(question.token, { is: 'value', text, leftMs, staleMs, tags })
+        const { text, leftMs, staleMs, tags } = request
+        this.#owner.ended(request.token, { is: 'value', text, leftMs, staleMs, tags })
         break
       }
       case 'failed':
-        this.#owner.ended(question.token, { is: 'failed', message: question.message })
+        this.#owner.ended(request.token, { is: 'failed', message: request.message })
         break
       case 'tooLong':
-        this.#owner.ended(question.token, { is: 'tooLong' })
+        this.#owner.ended(request.token, { is: 'tooLong' })
         break
       case 'drop': {
-        const { drop, isFirst, run, batch } = question
-        const puts = this.#peers.recordStamp(from, question) ? question.puts : []
+        const { drop, isFirst, run, batch } = request
+        const puts = this.#peers.recordStamp(from, request) ? request.puts : []
         if (isFirst) {
           const by = batch === undefined ? undefined : { run, number: batch }
           const gaveMs = Math.floor(Math.min(this.#memory.drop(drop, puts, now, by), Number.MAX_SAFE_INTEGER))
@@ -331,33 +331,33 @@ export class ClusterCache implements Cache<unknown>, Attached {
         break
       }
       case 'missed':
-        this.#peers.recordStamp(from, question)
-        this.#memory.drop(question.drop, [], now)
+        this.#peers.recordStamp(from, request)
+        this.#memory.drop(request.drop, [], now)
         this.#memory.healsUntil = now + RESEND_DELAY_MS
-        if (question.isLast) return this.#peers.returned(from)
+        if (request.isLast) return this.#peers.returned(from)
         break
       case 'list':
-        return this.#lists.next(question.token, question.prefix)
+        return this.#lists.next(request.token, request.prefix)
       case 'take':
         // Store the values even while leaving, and forward them if time allows: older releases ignore the
         // reply.
-        this.#owner.take(question.puts)
+        this.#owner.take(request.puts)
         if (this.#handOver.isLeaving) return { is: 'leaving' }
         if (!this.#memory.isOpen) return { is: 'again' }
         break
       case 'hello':
-        return this.#peers.handleHello(from, question)
+        return this.#peers.handleHello(from, request)
       case 'here':
-        this.#peers.arrived(from, question.run)
+        this.#peers.arrived(from, request.run)
         break
     }
     return { is: 'done' }
   }
 
-  #awake(now: number): void {
-    const stoodStill = now - this.#tickedAt > PAUSE_THRESHOLD_MS
+  #checkForPause(now: number): void {
+    const wasPaused = now - this.#tickedAt > PAUSE_THRESHOLD_MS
     this.#tickedAt = now
-    if (stoodStill) this.#peers.restartHandshakes()
+    if (wasPaused) this.#peers.restartHandshakes()
   }
 }
 

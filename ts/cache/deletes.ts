@@ -2,7 +2,7 @@ import { codeOf, HearsayError, stoppedError } from '../common/errors.js'
 import type { Clock } from './clock.js'
 import type { Memory } from './memory.js'
 import type { Peers } from './peers.js'
-import { type Drop, type Put, parts, type Question } from './wire.js'
+import { type CacheRequest, type Drop, type Put, parts } from './wire.js'
 
 /** Maximum time that deletes wait for earlier ones in flight. The waiting ones are then sent as one batch. */
 const BATCH_DELAY_MS = 5
@@ -51,7 +51,7 @@ export class Deletes {
   readonly #memory: Memory
   readonly #peers: Peers
   #waiting: Batch | undefined
-  #before: Promise<unknown> = Promise.resolve()
+  #previousBatch: Promise<unknown> = Promise.resolve()
 
   constructor(clock: Clock, memory: Memory, peers: Peers) {
     this.#clock = clock
@@ -64,7 +64,7 @@ export class Deletes {
    * `ERR_HEARSAY_TIMEOUT` after `timeoutMs`.
    */
   async drop(add: (batch: Batch) => void, timeoutMs: number): Promise<Batch> {
-    const batch = this.#waiting ?? this.#gather()
+    const batch = this.#waiting ?? this.#startBatch()
     add(batch)
     const done = await this.#clock.within(
       batch.done.then(() => true),
@@ -81,7 +81,7 @@ export class Deletes {
    * Returns this process's unsent write of a key, for read-your-writes: the value, null for a delete, or
    * undefined if there is none. Once the batch is sent, the owner receives the write before any later read.
    */
-  unsent(key: string): string | null | undefined {
+  unsentWrite(key: string): string | null | undefined {
     const batch = this.#waiting
     if (batch === undefined || !(batch.all || batch.keys.has(key))) return undefined
     return batch.puts.get(key)?.text ?? null
@@ -91,13 +91,13 @@ export class Deletes {
   clearAll(): Promise<void> {
     const batch = new Batch()
     batch.clear()
-    return this.#rounds(batch)
+    return this.#sendRounds(batch)
   }
 
-  #gather(): Batch {
+  #startBatch(): Batch {
     const batch = new Batch()
     this.#waiting = batch
-    batch.done = Promise.race([this.#before, this.#clock.pause(BATCH_DELAY_MS)]).then(async () => {
+    batch.done = Promise.race([this.#previousBatch, this.#clock.pause(BATCH_DELAY_MS)]).then(async () => {
       // The recipients are known only after the handshakes, which restart if this process is paused. Check
       // the member list last, because callers can add to the batch until then.
       let handshakes: Promise<void>
@@ -107,15 +107,15 @@ export class Deletes {
       } while (handshakes !== this.#peers.catchUp())
       this.#waiting = undefined
       if (!this.#peers.isSettled) throw stoppedError()
-      const rounds = this.#rounds(batch)
-      this.#before = rounds.catch(() => {})
+      const rounds = this.#sendRounds(batch)
+      this.#previousBatch = rounds.catch(() => {})
       await rounds
     })
     batch.done.catch(() => {})
     return batch
   }
 
-  async #rounds(batch: Batch): Promise<void> {
+  async #sendRounds(batch: Batch): Promise<void> {
     const drop: Drop = { keys: [...batch.keys], tags: [...batch.tags], all: batch.all }
     const now = (): number => this.#clock.now()
     const began = now()
@@ -135,24 +135,24 @@ export class Deletes {
     recordShared(this.#memory.drop(drop, putsOf.get(this.#peers.me) ?? [], now(), by))
     const first = { ask: 'drop' as const, isFirst: true, batch: by.number }
     const notified = new Set<string>()
-    await this.#all(async (name, run) => {
+    await this.#forEachPeer(async (name, run) => {
       notified.add(run)
-      const gave = await this.#notify(batch, name, run, first, drop, putsOf.get(name) ?? [])
-      for (const gaveMs of gave) recordShared(gaveMs)
+      const sharedAgoMs = await this.#notify(batch, name, run, first, drop, putsOf.get(name) ?? [])
+      for (const gaveMs of sharedAgoMs) recordShared(gaveMs)
     })
     if (!wasCopied) return
     this.#memory.dropCopies(drop)
-    await this.#all(async (name, run) => {
+    await this.#forEachPeer(async (name, run) => {
       // A member that joined after the first round gets this message as its first round.
       await this.#notify(batch, name, run, { ...first, isFirst: !notified.has(run) }, drop, [])
     })
   }
 
   /** Calls `notify` for every member with this cache, including members that appear meanwhile. */
-  async #all(notify: (name: string, run: string) => Promise<void>): Promise<void> {
+  async #forEachPeer(notify: (name: string, run: string) => Promise<void>): Promise<void> {
     const notified = new Set<string>()
     for (;;) {
-      const next = [...this.#peers.runs].filter(([, run]) => !notified.has(run))
+      const next = [...this.#peers.instances].filter(([, run]) => !notified.has(run))
       if (next.length === 0) return
       for (const [, run] of next) notified.add(run)
       await Promise.all(next.map(([name, run]) => notify(name, run)))
@@ -167,25 +167,25 @@ export class Deletes {
     batch: Batch,
     name: string,
     run: string,
-    round: Pick<Question & { ask: 'drop' }, 'ask' | 'isFirst' | 'batch'>,
+    round: Pick<CacheRequest & { ask: 'drop' }, 'ask' | 'isFirst' | 'batch'>,
     drop: Drop,
     puts: readonly Put[],
   ): Promise<number[]> {
     batch.silent.add(name)
-    const gave: number[] = []
+    const sharedAgoMs: number[] = []
     for (const part of parts(drop, puts)) {
-      const question = { ...round, ...part, ...this.#peers.stamp() }
-      let reply = await this.#peers.notify(name, run, question).catch((error) => {
+      const request = { ...round, ...part, ...this.#peers.stamp() }
+      let reply = await this.#peers.notify(name, run, request).catch((error) => {
         if (codeOf(error) !== 'ERR_HEARSAY_VALUE') throw error
         return null
       })
       // The new values exceed the cluster's payload limit. Send the deletes without them.
       if (reply === null) for (const { key } of part.puts) batch.lost.add(key)
-      if (reply === null) reply = await this.#peers.notify(name, run, { ...question, puts: [] })
+      if (reply === null) reply = await this.#peers.notify(name, run, { ...request, puts: [] })
       // Without a reply, assume the worst: the member shared an old value just before it exited.
-      gave.push(reply?.is === 'done' ? (reply.gaveMs ?? 0) : 0)
+      sharedAgoMs.push(reply?.is === 'done' ? (reply.gaveMs ?? 0) : 0)
     }
     batch.silent.delete(name)
-    return gave
+    return sharedAgoMs
   }
 }

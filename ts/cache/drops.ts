@@ -30,16 +30,16 @@ const NONE: readonly SeenDrop[] = []
 /** A log of the invalidations that this member has received. */
 export class DropLog {
   /** The time of the latest delete for each log key (see `ALL`), oldest first. */
-  readonly #at = new BoundedMap<string, number>(LOG_BYTES_MAX, {
-    weigh: (_, what) => DROP_OVERHEAD_BYTES + 2 * what.length,
-    evicted: (at, what) => {
-      this.#seen.delete(what)
+  readonly #deletedAt = new BoundedMap<string, number>(LOG_BYTES_MAX, {
+    weigh: (_, logKey) => DROP_OVERHEAD_BYTES + 2 * logKey.length,
+    evicted: (at, logKey) => {
+      this.#seen.delete(logKey)
       this.#completeFrom = at
     },
   })
   /**
    * For everything deleted within `HISTORY_TTL_MS`: the newest delete from each member, in order of arrival.
-   * `#at` bounds it.
+   * `#deletedAt` bounds it.
    */
   readonly #seen = new BoundedMap<string, readonly SeenDrop[]>(Number.POSITIVE_INFINITY)
   /** The log is complete only after this time. Earlier deletes may have been evicted. */
@@ -47,7 +47,7 @@ export class DropLog {
 
   /** `cacheBytesMax` is the `maxBytes` of the cache. */
   constructor(cacheBytesMax: number = Number.POSITIVE_INFINITY) {
-    this.#at.max = Math.min(Math.max(cacheBytesMax / 2, LOG_BYTES_MIN), LOG_BYTES_MAX)
+    this.#deletedAt.max = Math.min(Math.max(cacheBytesMax / 2, LOG_BYTES_MIN), LOG_BYTES_MAX)
   }
 
   /** Logs a delete. `by` is its stamp, if the sender set one. */
@@ -64,16 +64,16 @@ export class DropLog {
     this.#seen.deleteWhile((seen) => (seen.at(-1)?.at ?? Number.NEGATIVE_INFINITY) <= now - HISTORY_TTL_MS)
   }
 
-  #recordOne(what: string, seen: readonly [SeenDrop]): void {
+  #recordOne(logKey: string, seen: readonly [SeenDrop]): void {
     const [{ run, number, at }] = seen
-    this.#at.set(what, at)
-    const before = this.#seen.get(what)
-    if (before === undefined) this.#seen.set(what, seen)
+    this.#deletedAt.set(logKey, at)
+    const before = this.#seen.get(logKey)
+    if (before === undefined) this.#seen.set(logKey, seen)
     else {
       // A member's deletes can arrive out of order, so keep the highest number.
       const last = before.find((other) => other.run === run)?.number ?? 0
       const others = before.filter((other) => other.run !== run && other.at > at - HISTORY_TTL_MS)
-      this.#seen.set(what, [...others, { run, number: Math.max(last, number), at }])
+      this.#seen.set(logKey, [...others, { run, number: Math.max(last, number), at }])
     }
   }
 
@@ -117,7 +117,8 @@ export class DropLog {
    */
   isAfter(time: number, key: string, tags: readonly string[]): boolean {
     if (this.#completeFrom > time) return true
-    const isAfter = (what: string): boolean => (this.#at.get(what) ?? Number.NEGATIVE_INFINITY) > time
+    const isAfter = (logKey: string): boolean =>
+      (this.#deletedAt.get(logKey) ?? Number.NEGATIVE_INFINITY) > time
     return isAfter(ALL) || isAfter(`k${key}`) || tags.some((tag) => isAfter(`t${tag}`))
   }
 
@@ -127,11 +128,11 @@ export class DropLog {
    */
   since(from: number): Drop {
     const since = from - GUARD_WINDOW_MS
-    const allAt = this.#at.get(ALL) ?? Number.NEGATIVE_INFINITY
+    const allAt = this.#deletedAt.get(ALL) ?? Number.NEGATIVE_INFINITY
     if (allAt > since || this.#completeFrom > since) return { keys: [], tags: [], all: true }
     const drop = { keys: [] as string[], tags: [] as string[], all: false }
-    for (const [what, at] of this.#at) {
-      if (at > since && what !== ALL) (what[0] === 'k' ? drop.keys : drop.tags).push(what.slice(1))
+    for (const [logKey, at] of this.#deletedAt) {
+      if (at > since && logKey !== ALL) (logKey[0] === 'k' ? drop.keys : drop.tags).push(logKey.slice(1))
     }
     return drop
   }

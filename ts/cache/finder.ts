@@ -8,7 +8,7 @@ import type { Memory } from './memory.js'
 import type { Owner } from './owner.js'
 import type { Peers } from './peers.js'
 import type { Load, Loading } from './types.js'
-import type { Question, Reply, Value } from './wire.js'
+import type { CacheRequest, Reply, Value } from './wire.js'
 
 /**
  * An owner that does not answer in this time is skipped. Killed processes are detected much sooner, so this
@@ -18,10 +18,10 @@ const OWNER_TIMEOUT_MS = 1_500
 /** How often a loading member renews its load with the owner: well within the owner's `LOAD_LEASE_MS`. */
 const HEARTBEAT_INTERVAL_MS = 300
 /** Maximum failed requests to owners, after which this member loads the value on its own. */
-const TRIES = 4
+const OWNER_FAILURES_MAX = 4
 
 /** The cache's options that apply to a load. */
-interface Times {
+interface LoadTimes {
   ttlMs: number
   staleMs: number
   missingMs: number
@@ -32,10 +32,10 @@ interface Times {
  * One call of `load`; `outer` is the load that made the call, if any. Async resources that a load creates,
  * such as a connection, keep its context after it has ended.
  */
-interface Run {
+interface LoadCall {
   key: string
   hasEnded: boolean
-  outer: Run | undefined
+  outer: LoadCall | undefined
 }
 
 /**
@@ -47,14 +47,14 @@ export class Finder {
   readonly #memory: Memory
   readonly #peers: Peers
   readonly #owner: Owner
-  readonly #times: Times
+  readonly #times: LoadTimes
   /** The load in whose async context the current code runs. */
-  readonly #within = new AsyncLocalStorage<Run>()
+  readonly #currentLoad = new AsyncLocalStorage<LoadCall>()
   /** Number of loads in progress. */
   #running = 0
   readonly counts = { owner: 0, stale: 0, loads: 0, loadErrors: 0, loadMs: 0 }
 
-  constructor(clock: Clock, memory: Memory, peers: Peers, owner: Owner, times: Times) {
+  constructor(clock: Clock, memory: Memory, peers: Peers, owner: Owner, times: LoadTimes) {
     this.#clock = clock
     this.#memory = memory
     this.#peers = peers
@@ -67,7 +67,7 @@ export class Finder {
    * unless the later call has a `load` and the earlier one does not.
    */
   find(key: string, load: Load<unknown> | undefined): Promise<string | undefined> {
-    const error = this.#selfWait(key)
+    const error = this.#deadlockError(key)
     if (error !== undefined) return Promise.reject(error)
     const running = this.#memory.fetches.open(key, ({ canLoad }) => canLoad || load === undefined)
     if (running !== undefined) return running.text
@@ -77,8 +77,8 @@ export class Finder {
   }
 
   /** Returns an error if the caller is the `load` of this same key, which would deadlock. */
-  #selfWait(key: string): HearsayError | undefined {
-    for (let run = this.#within.getStore(); run !== undefined; run = run.outer) {
+  #deadlockError(key: string): HearsayError | undefined {
+    for (let run = this.#currentLoad.getStore(); run !== undefined; run = run.outer) {
       if (run.hasEnded || run.key !== key) continue
       const text = `the load of '${key}' requests the same key, which would deadlock`
       return new HearsayError('ERR_HEARSAY_LOAD', text)
@@ -87,8 +87,8 @@ export class Finder {
   }
 
   /** Loads a value without contacting the owner, and does not cache it. */
-  async alone(key: string, load: Load<unknown> | undefined): Promise<string | undefined> {
-    const error = this.#selfWait(key)
+  async loadUncached(key: string, load: Load<unknown> | undefined): Promise<string | undefined> {
+    const error = this.#deadlockError(key)
     if (error !== undefined) throw error
     return load === undefined ? undefined : (await this.#run(key, load)).text
   }
@@ -100,7 +100,7 @@ export class Finder {
       const end = this.#clock.now() + this.#times.loadMs
       let token: number | undefined
       let before: string | undefined
-      for (let failures = 0; failures < TRIES; ) {
+      for (let failures = 0; failures < OWNER_FAILURES_MAX; ) {
         const owner = this.#peers.ownerOf(key)
         if (owner === undefined) break
         if (this.#clock.now() > end) {
@@ -110,12 +110,12 @@ export class Finder {
         if (owner !== before) token = undefined
         before = owner
         const isOwn = owner === this.#peers.me
-        const question = { ask: 'get' as const, key, canLoad: load !== undefined, token }
+        const request = { ask: 'get' as const, key, canLoad: load !== undefined, token }
         let reply: Reply
         try {
           reply = await (isOwn
-            ? this.#owner.serve(question)
-            : this.#peers.request(owner, question, OWNER_TIMEOUT_MS))
+            ? this.#owner.serve(request)
+            : this.#peers.request(owner, request, OWNER_TIMEOUT_MS))
         } catch (error) {
           failures++
           token = undefined
@@ -151,7 +151,7 @@ export class Finder {
             failures++
         }
       }
-      return await this.alone(key, load)
+      return await this.loadUncached(key, load)
     } finally {
       this.#memory.fetches.remove(key, fetch)
     }
@@ -167,15 +167,15 @@ export class Finder {
     load: Load<unknown>,
   ): Promise<string | undefined> {
     const isOwn = owner === this.#peers.me
-    const notifyOwner = async (question: Question): Promise<void> => {
+    const notifyOwner = async (request: CacheRequest): Promise<void> => {
       try {
-        await this.#peers.request(owner, question, OWNER_TIMEOUT_MS)
+        await this.#peers.request(owner, request, OWNER_TIMEOUT_MS)
       } catch (error) {
         if (codeOf(error) !== 'ERR_HEARSAY_VALUE') return
         await this.#peers.request(owner, { ask: 'tooLong', key, token }, OWNER_TIMEOUT_MS).catch(() => {})
       }
     }
-    const endBeat = this.#clock.every(HEARTBEAT_INTERVAL_MS, () => {
+    const stopHeartbeat = this.#clock.every(HEARTBEAT_INTERVAL_MS, () => {
       if (isOwn) this.#owner.renew(token)
       else void notifyOwner({ ask: 'loading', token })
     })
@@ -190,7 +190,7 @@ export class Finder {
       else void notifyOwner({ ask: 'failed', key, token, message })
       throw error
     } finally {
-      endBeat()
+      stopHeartbeat()
     }
   }
 
@@ -212,10 +212,10 @@ export class Finder {
     this.counts.loads++
     const began = this.#clock.now()
     // Created lazily, because most loads never read the signal.
-    let late: AbortController | undefined
+    let timeout: AbortController | undefined
     const controller = (): AbortController => {
-      late ??= new AbortController()
-      return late
+      timeout ??= new AbortController()
+      return timeout
     }
     const loading: Loading = {
       tags: [],
@@ -224,12 +224,12 @@ export class Finder {
         return controller().signal
       },
     }
-    let outer = this.#within.getStore()
+    let outer = this.#currentLoad.getStore()
     while (outer?.hasEnded) outer = outer.outer
-    const run: Run = { key, hasEnded: false, outer }
+    const run: LoadCall = { key, hasEnded: false, outer }
     this.#running++
     try {
-      const loaded = this.#within.run(run, async () => ({ value: await load(key, loading) }))
+      const loaded = this.#currentLoad.run(run, async () => ({ value: await load(key, loading) }))
       const found = await this.#clock.within(loaded, loadMs)
       if (found === undefined) {
         const text = `the load of '${key}' took longer than ${loadMs} ms`
@@ -251,7 +251,7 @@ export class Finder {
       this.counts.loadMs += this.#clock.now() - began
       // While an `AsyncLocalStorage` is in use, Node.js 20 and 22 call its hooks for every promise of the
       // process.
-      if (--this.#running === 0) this.#within.disable()
+      if (--this.#running === 0) this.#currentLoad.disable()
     }
   }
 }

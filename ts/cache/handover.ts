@@ -7,7 +7,7 @@ import { asValue, type Entry } from './store.js'
 import { type Drop, PART_BYTES, type Put, parts, putBytes } from './wire.js'
 
 /** Maximum concurrent messages with values while this member leaves. */
-const PARCELS = 8
+const TRANSFERS_IN_FLIGHT_MAX = 8
 /** Values scanned between yields to the event loop, when searching for those that a new member owns. */
 const SCAN_BATCH = 1_000
 /**
@@ -28,7 +28,7 @@ const POLL_INTERVAL_MS = 5
  */
 const PASSES = 2
 
-const NOTHING: Drop = { keys: [], tags: [], all: false }
+const EMPTY_DROP: Drop = { keys: [], tags: [], all: false }
 
 /** The keys that go to one new owner. Those before the index `next` have been handled. */
 interface Share {
@@ -37,7 +37,7 @@ interface Share {
   next: number
 }
 
-const isOpen = ({ keys, next }: Share): boolean => next < keys.length
+const hasKeysLeft = ({ keys, next }: Share): boolean => next < keys.length
 
 /**
  * Transfers cached values when their ownership moves: to a member that joins, or to the remaining members
@@ -50,26 +50,26 @@ export class HandOver {
   readonly #memory: Memory
   readonly #peers: Peers
   /** Clears the cache if this process has been paused. */
-  readonly #awake: () => void
+  readonly #checkForPause: () => void
   /** Entries that need not be sent again. */
   readonly #transferred = new WeakSet<Entry>()
   /** Members that get no values, because they are leaving too, have exited or do not answer. */
-  readonly #passedOver = new Set<string>()
+  readonly #excluded = new Set<string>()
   /** Members that reject values until they have finished their handshakes. */
-  readonly #closed = new Set<string>()
+  readonly #handshaking = new Set<string>()
   #arrivals = 0
 
-  constructor(clock: Clock, memory: Memory, peers: Peers, awake: () => void) {
+  constructor(clock: Clock, memory: Memory, peers: Peers, checkForPause: () => void) {
     this.#clock = clock
     this.#memory = memory
     this.#peers = peers
-    this.#awake = awake
+    this.#checkForPause = checkForPause
   }
 
   /** Called when a member starts caching. Sends it the values that it owns. */
   arrived(name: string): void {
     this.#arrivals++
-    this.#closed.delete(name)
+    this.#handshaking.delete(name)
     if (!this.isLeaving) void this.#transferShare(name)
   }
 
@@ -77,7 +77,7 @@ export class HandOver {
   leaveNow(timeoutMs: number): void {
     const end = this.#clock.now() + timeoutMs
     for (const share of this.#shares()) {
-      while (isOpen(share) && this.#clock.now() < end) void this.#send(share, timeoutMs)
+      while (hasKeysLeft(share) && this.#clock.now() < end) void this.#send(share, timeoutMs)
     }
   }
 
@@ -98,56 +98,56 @@ export class HandOver {
   async #transferAll(timeoutMs: number): Promise<void> {
     const began = this.#clock.now()
     const end = began + timeoutMs
-    const patientUntil = began + Math.min(SETTLE_TIMEOUT_MS, timeoutMs / 2)
+    const settleUntil = began + Math.min(SETTLE_TIMEOUT_MS, timeoutMs / 2)
     // A member may have just opened the cache, with its handshake still in transit.
     this.#peers.meetAll()
     for (let passes = 0; passes < PASSES && this.#memory.own.size > 0 && this.#clock.now() < end; ) {
-      const isComing = this.#isOneComing()
+      const isOpening = this.#hasOpeningPeer()
       // Finish the handshakes first: one that arrived after this member left would make the peer clear its
       // cache.
-      const isPatient = this.#clock.now() < patientUntil && (isComing || this.#peers.hasPendingHandshakes)
-      const isNeeded = isComing && this.#peers.nextOwner('', this.#unwilling()) === undefined
-      const mustWait = !this.#peers.isSure || isPatient || isNeeded
+      const isSettling = this.#clock.now() < settleUntil && (isOpening || this.#peers.hasPendingHandshakes)
+      const isNeeded = isOpening && this.#peers.nextOwner('', this.#unavailable()) === undefined
+      const mustWait = !this.#peers.isSynced || isSettling || isNeeded
       if (!mustWait && (await this.#pass(end))) passes++
       else await this.#clock.pause(POLL_INTERVAL_MS)
     }
   }
 
   /** Whether some member has opened the cache but does not accept values yet. */
-  #isOneComing(): boolean {
-    const isComing = (name: string): boolean => this.#closed.has(name) || !this.#peers.isOnRing(name)
-    return [...this.#peers.runs.keys()].some((name) => isComing(name) && !this.#passedOver.has(name))
+  #hasOpeningPeer(): boolean {
+    const isOpening = (name: string): boolean => this.#handshaking.has(name) || !this.#peers.isOnRing(name)
+    return [...this.#peers.instances.keys()].some((name) => isOpening(name) && !this.#excluded.has(name))
   }
 
   /** The members that currently accept no values. */
-  #unwilling(): Set<string> {
-    return new Set([...this.#passedOver, ...this.#closed])
+  #unavailable(): Set<string> {
+    return new Set([...this.#excluded, ...this.#handshaking])
   }
 
   /** Sends the values that have not been transferred yet. Resolves with false if some were rejected. */
   async #pass(end: number): Promise<boolean> {
     const shares = this.#shares()
-    let areTaken = true
+    let areAccepted = true
     const send = async (): Promise<void> => {
-      for (let share = shares.find(isOpen); share !== undefined; share = shares.find(isOpen)) {
+      for (let share = shares.find(hasKeysLeft); share !== undefined; share = shares.find(hasKeysLeft)) {
         const left = end - this.#clock.now()
         if (left < 1) return
-        if (!(await this.#send(share, Math.min(Math.ceil(left), TRANSFER_TIMEOUT_MS)))) areTaken = false
+        if (!(await this.#send(share, Math.min(Math.ceil(left), TRANSFER_TIMEOUT_MS)))) areAccepted = false
       }
     }
-    await Promise.all(Array.from({ length: PARCELS }, send))
-    return areTaken
+    await Promise.all(Array.from({ length: TRANSFERS_IN_FLIGHT_MAX }, send))
+    return areAccepted
   }
 
   /** Groups the keys that have not been transferred by their next owner, recently read keys first. */
   #shares(): Share[] {
-    const unwilling = this.#unwilling()
+    const unavailable = this.#unavailable()
     const byOwner = new Map<string, string[]>()
     const none = (): string[] => []
     for (const wasRead of [true, false]) {
       for (const [key, entry] of this.#memory.own.entries()) {
         if (entry.wasRead !== wasRead || this.#transferred.has(entry)) continue
-        const owner = this.#peers.nextOwner(key, unwilling)
+        const owner = this.#peers.nextOwner(key, unavailable)
         if (owner === undefined) return []
         getOrMake(byOwner, owner, none).push(key)
       }
@@ -161,9 +161,9 @@ export class HandOver {
    */
   async #send(share: Share, timeoutMs: number): Promise<boolean> {
     const { owner, keys } = share
-    this.#awake()
+    this.#checkForPause()
     // Until it has synced, this member may hold values that the other side of a partition has deleted.
-    if (!this.#peers.isSure || this.#passedOver.has(owner) || this.#closed.has(owner)) {
+    if (!this.#peers.isSynced || this.#excluded.has(owner) || this.#handshaking.has(owner)) {
       share.next = keys.length
       return false
     }
@@ -171,7 +171,7 @@ export class HandOver {
     const now = this.#clock.now()
     const sent: Entry[] = []
     const puts: Put[] = []
-    for (let bytes = 0; isOpen(share); share.next++) {
+    for (let bytes = 0; hasKeysLeft(share); share.next++) {
       const key = keys[share.next] as string
       const entry = this.#memory.own.get(key, now)
       const put = entry && this.#putOf(key, entry, now)
@@ -193,14 +193,14 @@ export class HandOver {
     try {
       const { is } = await this.#peers.request(owner, { ask: 'take', puts }, timeoutMs)
       if (is === 'done') return true
-      if (is !== 'again') this.#passedOver.add(owner)
+      if (is !== 'again') this.#excluded.add(owner)
       // Skip this if a member arrived meanwhile: the owner's `here` may have overtaken its reply.
-      else if (arrivals === this.#arrivals) this.#closed.add(owner)
+      else if (arrivals === this.#arrivals) this.#handshaking.add(owner)
     } catch (error) {
       const code = codeOf(error)
       // The message is too large for any member, so a retry is pointless.
       if (code === 'ERR_HEARSAY_VALUE') return true
-      if (code !== 'ERR_HEARSAY_BUSY') this.#passedOver.add(owner)
+      if (code !== 'ERR_HEARSAY_BUSY') this.#excluded.add(owner)
     }
     return false
   }
@@ -242,7 +242,7 @@ export class HandOver {
 
   async #transfer(name: string, all: readonly Put[]): Promise<void> {
     if (all.length === 0) return
-    for (const { puts } of parts(NOTHING, all)) {
+    for (const { puts } of parts(EMPTY_DROP, all)) {
       await this.#peers.request(name, { ask: 'take', puts }, TRANSFER_TIMEOUT_MS)
     }
   }

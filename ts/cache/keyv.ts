@@ -11,7 +11,7 @@ const DEFAULT_TTL_MS = 31_536_000_000
  * Keyv 5 passes a TTL and keyv 6 an expiry time, both in milliseconds. A number above this can only be an
  * expiry time.
  */
-const DATE_FROM = 1e11
+const EXPIRY_TIME_MIN = 1e11
 
 /** An entry of `setMany`. keyv 5 passes `ttl`, and keyv 6 passes `expires`. */
 export interface KeyvEntry {
@@ -43,14 +43,14 @@ export class KeyvStore extends EventEmitter {
   readonly #source: Cache<unknown> | (() => Cache<unknown> | Promise<Cache<unknown>>)
   #namespace: string | undefined
   /** Whether a Keyv has set the namespace. */
-  #isNamed = false
+  #hasNamespace = false
   /** Whether a Keyv is being constructed with this store, and is about to set its namespace. */
-  #isNewUser = false
+  #isKeyvStarting = false
   /**
    * Whether this store must prefix keys with the namespace. Keyv 6 expects that, whereas keyv 5 does it
    * itself.
    */
-  #namesKeys = false
+  #prefixesKeys = false
 
   /** Creates a store on a cache, or on a function that opens one. The function is called at each use. */
   constructor(cache: Cache<unknown> | (() => Cache<unknown> | Promise<Cache<unknown>>)) {
@@ -73,21 +73,21 @@ export class KeyvStore extends EventEmitter {
    * @throws `ERR_HEARSAY_ARGUMENT` if a second Keyv with another namespace uses this store.
    */
   set namespace(namespace: string | undefined) {
-    if (this.#isNamed && this.#isNewUser && namespace !== this.#namespace) {
+    if (this.#hasNamespace && this.#isKeyvStarting && namespace !== this.#namespace) {
       const text = `this store already has the namespace ${show(this.#namespace)}: create a separate KeyvStore on the same cache for the namespace ${show(namespace)}`
       throw new HearsayError('ERR_HEARSAY_ARGUMENT', text)
     }
-    this.#isNamed = true
-    this.#isNewUser = false
+    this.#hasNamespace = true
+    this.#isKeyvStarting = false
     this.#namespace = namespace
   }
 
   /** Adds a listener. Keyv calls this just before it sets its namespace. */
   override on(event: string | symbol, listener: (...args: never[]) => void): this {
     if (event === 'error') {
-      this.#isNewUser = true
+      this.#isKeyvStarting = true
       queueMicrotask(() => {
-        this.#isNewUser = false
+        this.#isKeyvStarting = false
       })
     }
     return super.on(event, listener as (...args: unknown[]) => void)
@@ -95,14 +95,14 @@ export class KeyvStore extends EventEmitter {
 
   /** Declares to keyv 6 that `set` takes an expiry time instead of a TTL. */
   get capabilities(): { expires: boolean } {
-    this.#namesKeys = true
+    this.#prefixesKeys = true
     return { expires: true }
   }
 
   /** Resolves with the stored value, or `undefined` if there is none. */
   // biome-ignore lint/suspicious/noExplicitAny: keyv asks for a value of whatever type the caller names.
   get(key: string): Promise<any> {
-    return this.#use((cache) => cache.get(this.#full(key)))
+    return this.#use((cache) => cache.get(this.#fullKey(key)))
   }
 
   /** Resolves with the values, in the order of the keys. */
@@ -123,8 +123,8 @@ export class KeyvStore extends EventEmitter {
 
   /** Stores a value on the member that owns its key. */
   async set(key: string, value: unknown, time?: number): Promise<boolean> {
-    const left = time === undefined ? DEFAULT_TTL_MS : time > DATE_FROM ? time - epochMs() : time
-    const full = this.#full(key)
+    const left = time === undefined ? DEFAULT_TTL_MS : time > EXPIRY_TIME_MIN ? time - epochMs() : time
+    const full = this.#fullKey(key)
     // The value has already expired.
     if (left <= 0) await this.#use((cache) => cache.delete(full))
     else {
@@ -145,7 +145,7 @@ export class KeyvStore extends EventEmitter {
   async delete(key: string): Promise<boolean> {
     const held = this.has(key)
     // Start the delete synchronously, so that a read right after this call misses.
-    await Promise.all([held, this.#use((cache) => cache.delete(this.#full(key)))])
+    await Promise.all([held, this.#use((cache) => cache.delete(this.#fullKey(key)))])
     return held
   }
 
@@ -153,8 +153,8 @@ export class KeyvStore extends EventEmitter {
   // biome-ignore lint/suspicious/noExplicitAny: the two versions of keyv ask for different types.
   async deleteMany(keys: string[]): Promise<any> {
     const held = this.hasMany(keys)
-    await Promise.all([held, this.#use((cache) => cache.delete(keys.map((key) => this.#full(key))))])
-    return this.#namesKeys ? held : (await held).includes(true)
+    await Promise.all([held, this.#use((cache) => cache.delete(keys.map((key) => this.#fullKey(key))))])
+    return this.#prefixesKeys ? held : (await held).includes(true)
   }
 
   /** Deletes all values of the namespace; without a namespace, all values of the cache. */
@@ -169,16 +169,16 @@ export class KeyvStore extends EventEmitter {
   async *iterator(namespace: string | undefined = this.namespace): AsyncGenerator<any, void> {
     const prefix = namespace ? `${namespace}:` : ''
     for await (const [key, value] of await this.#use((cache) => cache.entries({ prefix }))) {
-      if (!isHash(key)) yield [this.#namesKeys ? key.slice(prefix.length) : key, value]
+      if (!isHash(key)) yield [this.#prefixesKeys ? key.slice(prefix.length) : key, value]
     }
   }
 
   /** Does nothing, because the cache may have other users. Call the cache's `close` instead. */
   async disconnect(): Promise<void> {}
 
-  #full(key: string): string {
+  #fullKey(key: string): string {
     const { namespace } = this
-    const isNamed = !namespace || (!this.#namesKeys && key.startsWith(`${namespace}:`))
+    const isNamed = !namespace || (!this.#prefixesKeys && key.startsWith(`${namespace}:`))
     return nameOf(isNamed ? key : `${namespace}:${key}`)
   }
 }

@@ -6,21 +6,21 @@ import { isTooLong, type Put, type Reply } from './wire.js'
 /** Maximum bytes of keys and values in one page. A single larger value gets its own page. */
 const PAGE_BYTES = 200_000
 /** Maximum open cursors. Beyond it, the least recently used one is evicted. */
-const LISTS_MAX = 64
+const CURSORS_MAX = 64
 
-interface List {
+interface Cursor {
   /** A live iterator of the store: it sees later insertions, and needs no snapshot. */
   entries: Iterator<[string, Entry]>
   /** The entry that did not fit in the previous page. */
-  held: [string, Entry] | undefined
+  overflow: [string, Entry] | undefined
 }
 
 /** Serves this member's values page by page, to members that iterate over the whole cache. */
 export class Lists {
   readonly #clock: Clock
   readonly #own: Store
-  readonly #open = new BoundedMap<number, List>(LISTS_MAX)
-  #number = 1
+  readonly #cursors = new BoundedMap<number, Cursor>(CURSORS_MAX)
+  #nextToken = 1
 
   constructor(clock: Clock, own: Store) {
     this.#clock = clock
@@ -32,29 +32,30 @@ export class Lists {
    * last page.
    */
   next(token: number, prefix: string): Reply {
-    const list = token === 0 ? { entries: this.#own.entries(), held: undefined } : this.#open.get(token)
+    const list =
+      token === 0 ? { entries: this.#own.entries(), overflow: undefined } : this.#cursors.get(token)
     if (list === undefined) return { is: 'again' }
-    this.#open.delete(token)
+    this.#cursors.delete(token)
     const now = this.#clock.now()
     const puts: Put[] = []
     let bytes = 0
     for (;;) {
       const { done, value } =
-        list.held === undefined ? list.entries.next() : { done: false, value: list.held }
-      list.held = undefined
+        list.overflow === undefined ? list.entries.next() : { done: false, value: list.overflow }
+      list.overflow = undefined
       if (done) return { is: 'list', token: 0, puts }
       const [key, entry] = value
       if (entry.text === undefined || isTooLong(entry.text)) continue
       if (entry.staleUntil <= now || !key.startsWith(prefix)) continue
       bytes += entry.bytes
       if (bytes > PAGE_BYTES && puts.length > 0) {
-        list.held = value
+        list.overflow = value
         break
       }
       puts.push({ key, ...asValue(entry, now) })
     }
-    const next = token === 0 ? this.#number++ : token
-    this.#open.set(next, list)
+    const next = token === 0 ? this.#nextToken++ : token
+    this.#cursors.set(next, list)
     return { is: 'list', token: next, puts }
   }
 }

@@ -75,12 +75,12 @@ export class Memory {
    * milliseconds ago one of the values was last shared with another member.
    */
   drop(drop: Drop, puts: readonly Put[], now: number, by?: Stamp): number {
-    const gaveAt = this.#gaveAt(drop, now)
+    const sharedAt = this.#sharedAt(drop, now)
     for (const store of [this.own, this.copies]) forget(store, drop)
     for (const flights of [this.fetches, this.running, this.loads]) flights.mark(drop)
     this.drops.record(drop, now, by)
     if (this.isOpen) for (const put of puts) this.own.set(put.key, put, now)
-    return now - gaveAt
+    return now - sharedAt
   }
 
   /**
@@ -103,12 +103,12 @@ export class Memory {
    * When one of the deleted values was last shared with another member. Returns `now` if that is unknown, as
    * for tags and running loads.
    */
-  #gaveAt({ keys, tags, all }: Drop, now: number): number {
+  #sharedAt({ keys, tags, all }: Drop, now: number): number {
     if (all || tags.length > 0) return now
-    let last = Math.max(this.own.gaveAt, this.copies.gaveAt)
+    let last = Math.max(this.own.sharedAt, this.copies.sharedAt)
     for (const key of keys) {
       if (this.loads.has(key)) return now
-      last = Math.max(last, this.own.gaveKeyAt(key), this.copies.gaveKeyAt(key))
+      last = Math.max(last, this.own.keySharedAt(key), this.copies.keySharedAt(key))
     }
     return last
   }

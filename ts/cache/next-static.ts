@@ -50,7 +50,7 @@ const SHARED = Symbol.for('hearsay.next')
 const REMEMBERED_MAX = 100_000
 const DIRECTORY = 'next/dist/server/lib/incremental-cache'
 const globals = globalThis as { [SHARED]?: SharedTags }
-const madeTags = (): SharedTags => (globals[SHARED] ??= new SharedTags())
+const globalTags = (): SharedTags => (globals[SHARED] ??= new SharedTags())
 
 /**
  * Returns the shared tags, and applies other instances' revalidations through `Handler`. The first call
@@ -61,8 +61,8 @@ export function sharedTags(Handler: OwnCacheHandlerClass, context: object): Shar
   if (!tags.isPublishing) {
     tags.isPublishing = true
     // This handler outlives the request, so it gets none of the request's data.
-    const lasting = new Handler({ ...context, _requestHeaders: {}, revalidatedTags: [] })
-    tags.applyBy(async (tag, durations, at) => lasting.revalidateTag?.([tag], durations, at))
+    const applier = new Handler({ ...context, _requestHeaders: {}, revalidatedTags: [] })
+    tags.applyBy(async (tag, durations, at) => applier.revalidateTag?.([tag], durations, at))
   }
   return tags
 }
@@ -73,7 +73,7 @@ export function sharedTags(Handler: OwnCacheHandlerClass, context: object): Shar
 export function tagsOfProcess(): SharedTags {
   if (globals[SHARED] !== undefined) return globals[SHARED]
   checkVersion('next')
-  const tags = madeTags()
+  const tags = globalTags()
   if (!isBuild() && configuredOptions() !== undefined) tags.keep(runningMember)
   else {
     tags.settle()
@@ -90,11 +90,11 @@ export function tagsOfProcess(): SharedTags {
 export function shareStatic(
   cluster: Cluster,
 ): (tags: readonly string[], durations: Durations | undefined) => Promise<void> {
-  const tags = madeTags()
+  const tags = globalTags()
   if (!tags.applied) {
     const Handler = fileSystemCache()
-    const lasting = new Handler({ revalidatedTags: [] })
-    tags.applyBy((tag, durations, at) => lasting.revalidateTag([tag], durations, at))
+    const applier = new Handler({ revalidatedTags: [] })
+    tags.applyBy((tag, durations, at) => applier.revalidateTag([tag], durations, at))
   }
   if (!tags.ownsMember && tags.cluster === undefined) follow(cluster)
   // If hearsay's `cacheHandler` is installed, it publishes them itself.
@@ -110,7 +110,7 @@ export function setCluster(cluster: Cluster): void {
 }
 
 function follow(cluster: Cluster): void {
-  const tags = madeTags()
+  const tags = globalTags()
   if (tags.cluster === cluster) return
   tags.follow(cluster).catch((error) => {
     process.emitWarning(`revalidated tags are no longer shared: ${messageOf(error)}`, 'HearsayWarning')

@@ -95,7 +95,7 @@ interface Opened extends NextCacheParts {
   publish(tags: readonly string[], durations: { expire?: number | undefined } | undefined): Promise<void>
 }
 
-const hasEnded = (cluster: CacheCluster): boolean => attempt(() => cluster.size) === undefined
+const hasStopped = (cluster: CacheCluster): boolean => attempt(() => cluster.size) === undefined
 
 async function openedOf(parts: NextCacheParts | undefined): Promise<Opened | undefined> {
   if (parts === undefined) return undefined
@@ -136,7 +136,7 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
     const before = opened
     if (before !== undefined) {
       const held = await before
-      if (held === undefined || !hasEnded(held.cluster)) return held
+      if (held === undefined || !hasStopped(held.cluster)) return held
       if (opened === before) opened = undefined
       else if (opened !== undefined) return opened
     }

@@ -3,7 +3,7 @@ import type { Clock } from './clock.js'
 import { type Memory, OwnedLoad } from './memory.js'
 import type { Peers } from './peers.js'
 import { asValue, type Entry } from './store.js'
-import { isTooLong, type Put, type Question, type Reply } from './wire.js'
+import { type CacheRequest, isTooLong, type Put, type Reply } from './wire.js'
 
 /** Maximum time that a request waits for a running load before it gets the reply `wait`. */
 const LONG_POLL_MS = 200
@@ -51,44 +51,44 @@ export class Owner {
    * Answers a member's request for a value. Never forwards it: two members that consider each other the owner
    * would deadlock.
    */
-  serve({ key, canLoad, token }: Question & { ask: 'get' }): Reply | Promise<Reply> {
+  serve({ key, canLoad, token }: CacheRequest & { ask: 'get' }): Reply | Promise<Reply> {
     const load = token === undefined ? undefined : this.#byToken.get(token)
-    if (load !== undefined) return this.#progress(load)
+    if (load !== undefined) return this.#awaitLoad(load)
     const now = this.#clock.now()
-    const entry = this.#held(key, now)
+    const entry = this.#servableEntry(key, now)
     if (entry !== undefined && now < entry.freshUntil) return replyWith(entry, now)
-    return this.#bring(key, canLoad, entry, now)
+    return this.#serveMiss(key, canLoad, entry, now)
   }
 
   /**
    * Answers a miss with a token to load the value, or with the result of a running load. `entry` is the stale
    * value, if any.
    */
-  async #bring(key: string, canLoad: boolean, entry: Entry | undefined, now: number): Promise<Reply> {
+  async #serveMiss(key: string, canLoad: boolean, entry: Entry | undefined, now: number): Promise<Reply> {
     // Until this member receives all deletes, a running load or a former owner's value may predate a delete
     // that the requester has seen.
-    let running = this.#memory.isOpen ? this.#running(key, now) : undefined
+    let running = this.#memory.isOpen ? this.#runningLoad(key, now) : undefined
     if (running === undefined && this.#memory.isOpen) {
-      const before = entry === undefined ? await this.#former(key) : undefined
+      const before = entry === undefined ? await this.#fetchFromFormerOwner(key) : undefined
       if (before !== undefined) return before
       // Another load may have started during the request to the former owner.
       running = this.#memory.loads.open(key)
     }
     if (running === undefined && canLoad) {
-      const begun = this.#begin(key)
-      if (entry !== undefined) entry.gaveAt = now
+      const begun = this.#grantLoad(key)
+      if (entry !== undefined) entry.sharedAt = now
       const old = entry === undefined ? {} : asValue(entry, now)
       return { is: 'load', token: begun.token, ...old }
     }
     if (entry !== undefined) return replyWith(entry, now)
     if (running === undefined) return { is: 'value', leftMs: 0, staleMs: 0, tags: [] }
-    return this.#progress(running)
+    return this.#awaitLoad(running)
   }
 
   /** Answers with the value if it is cached and fresh, and otherwise with `again`. */
   peek(key: string): Reply {
     const now = this.#clock.now()
-    const entry = this.#held(key, now)
+    const entry = this.#servableEntry(key, now)
     if (entry === undefined || now >= entry.freshUntil) return { is: 'again' }
     return replyWith(entry, now)
   }
@@ -127,21 +127,21 @@ export class Owner {
   }
 
   /** Returns the owned entry of a key, or else a local copy if no delete of it can still be in progress. */
-  #held(key: string, now: number): Entry | undefined {
+  #servableEntry(key: string, now: number): Entry | undefined {
     const own = this.#memory.own.get(key, now)
     if (own !== undefined) return own
     const copy = this.#memory.copies.get(key, now)
     return copy !== undefined && !this.#memory.drops.isRecent(key, copy.tags, now) ? copy : undefined
   }
 
-  #running(key: string, now: number): OwnedLoad | undefined {
+  #runningLoad(key: string, now: number): OwnedLoad | undefined {
     const load = this.#memory.loads.open(key)
     if (load === undefined || now - load.renewedAt <= LOAD_LEASE_MS) return load
     this.#abandon(load)
     return undefined
   }
 
-  #begin(key: string): OwnedLoad {
+  #grantLoad(key: string): OwnedLoad {
     const load = new OwnedLoad(key, this.#token++, this.#clock.now())
     this.#byToken.set(load.token, load)
     this.#memory.loads.add(key, load)
@@ -149,12 +149,12 @@ export class Owner {
   }
 
   /** Waits up to `LONG_POLL_MS` for the result of a load, and answers `wait` if it is still running. */
-  async #progress(load: OwnedLoad): Promise<Reply> {
+  async #awaitLoad(load: OwnedLoad): Promise<Reply> {
     this.waits++
     const outcome = this.#outcomes.get(load) ?? deferred<Reply>()
     this.#outcomes.set(load, outcome)
     const reply = await this.#clock.within(outcome.promise, LONG_POLL_MS)
-    if (reply !== undefined) return this.#passOn(load, reply)
+    if (reply !== undefined) return this.#shareOutcome(load, reply)
     if (this.#clock.now() - load.renewedAt <= LOAD_LEASE_MS) return { is: 'wait', token: load.token }
     this.#abandon(load)
     return { is: 'again' }
@@ -164,7 +164,7 @@ export class Owner {
    * Returns a load's result for a waiting member, or `again` if the value has been deleted since the load
    * finished.
    */
-  #passOn({ key, endedAt }: OwnedLoad, reply: Reply): Reply {
+  #shareOutcome({ key, endedAt }: OwnedLoad, reply: Reply): Reply {
     if (reply.is !== 'value') return reply
     if (this.#memory.drops.isAfter(endedAt, key, reply.tags)) return { is: 'again' }
     this.#memory.own.markShared(key, this.#clock.now())
@@ -191,21 +191,21 @@ export class Owner {
    * Fetches a value from the key's former owner, which saves a load. Only applies while this member is new on
    * the ring.
    */
-  async #former(key: string): Promise<Reply | undefined> {
+  async #fetchFromFormerOwner(key: string): Promise<Reply | undefined> {
     const now = this.#clock.now()
     const { drops } = this.#memory
     if (now > this.#isNewUntil || drops.isRecent(key, [], now)) return undefined
     const former = this.#peers.formerOwner(key)
     if (former === undefined) return undefined
     // Register the fetch as a load, so that concurrent requests wait for it.
-    const load = this.#begin(key)
+    const load = this.#grantLoad(key)
     const reply = await this.#peers
       .request(former, { ask: 'peek', key }, FORMER_OWNER_TIMEOUT_MS)
       .catch(() => undefined)
-    const isGood =
+    const isUsable =
       reply?.is === 'value' && !load.isDropped && !drops.isRecent(key, reply.tags, this.#clock.now())
-    this.ended(load.token, isGood ? reply : { is: 'again' })
-    if (!isGood) return undefined
+    this.ended(load.token, isUsable ? reply : { is: 'again' })
+    if (!isUsable) return undefined
     this.#memory.own.markShared(key, this.#clock.now())
     return reply
   }
@@ -213,6 +213,6 @@ export class Owner {
 
 function replyWith(entry: Entry, now: number): Reply {
   if (isTooLong(entry.text)) return { is: 'tooLong' }
-  entry.gaveAt = now
+  entry.sharedAt = now
   return { is: 'value', ...asValue(entry, now) }
 }

@@ -11,10 +11,10 @@ import { BlockedMembers } from './blocked.js'
 import type { Clock } from './clock.js'
 import type { CacheCluster } from './types.js'
 import {
+  type CacheRequest,
   type Drop,
   type Introduction,
   parts,
-  type Question,
   type Reply,
   readReply,
   type Stamp,
@@ -26,7 +26,7 @@ export const TOPIC = 'ask'
 /** Timeout of one attempt to notify a member. */
 const NOTIFY_TIMEOUT_MS = 1_500
 /** After this many consecutive timeouts, this member checks whether the other one's event loop is blocked. */
-const LATE_MAX = 2
+const TIMEOUTS_MAX = 2
 /**
  * By this time every member has noticed that a partition healed. Deletes are then resent, because returning
  * members may have copied a stale value from a member that had not received the delete yet.
@@ -50,14 +50,14 @@ const HANDSHAKE_TIMEOUT_MS = 3_000
  * Maximum lookups of an unknown member. Its messages can arrive shortly before its member record, or after it
  * has exited.
  */
-const UNKNOWN_MAX = 100
+const LOOKUPS_MAX = 100
 /** Maximum dead members that are remembered, so that they can be sent the deletes that they missed. */
 const DEAD_MAX = 1_024
 /** Maximum process instances whose last stamp is remembered. */
 const STAMPS_MAX = 4_096
 
 /** A request without effect, which tests whether a member answers. No load has the token 0. */
-const NOTHING: Question = { ask: 'loading', token: 0 }
+const PING: CacheRequest = { ask: 'loading', token: 0 }
 const NO_MEMBERS: ReadonlySet<string> = new Set()
 
 /** What {@link Peers} needs of its cache. */
@@ -94,7 +94,7 @@ interface Handshake {
  */
 export class Peers {
   /** The other members with this cache: name to process instance id. */
-  readonly runs: Map<string, string> = new Map()
+  readonly instances: Map<string, string> = new Map()
   /** The name of this member. */
   readonly me: string
   /**
@@ -110,20 +110,20 @@ export class Peers {
   readonly #host: PeersHost
   readonly #ring = new HashRing()
   /** Members whose last request failed. They are skipped as owners until they answer again. */
-  readonly #doubted = new Set<string>()
+  readonly #unresponsive = new Set<string>()
   readonly #blocked: BlockedMembers
   readonly #dead = new BoundedMap<string, { run: string; at: number }>(DEAD_MAX)
   /** Members that have reconnected after a partition, and have not yet reported the deletes on their side. */
   readonly #returning = new Set<string>()
-  /** Callers that wait until `isSure` is true. */
-  readonly #unsure: (() => void)[] = []
+  /** Callers that wait until `isSynced` is true. */
+  readonly #syncWaiters: (() => void)[] = []
   /** Members that were already caching when this one arrived. */
-  readonly #elders = new Set<string>()
+  readonly #formerOwners = new Set<string>()
   /**
    * While the handshakes are repeated: how many peers this member had before. Members that it has not met yet
    * may have missed its earlier deletes.
    */
-  #before: number | undefined
+  #peersBeforeReset: number | undefined
   /**
    * Set after meeting members that started separately. Each clears its cache when it meets this member, but
    * can then copy stale values from one that has not, so a cluster-wide clear must follow.
@@ -134,12 +134,12 @@ export class Peers {
   /** Members whose handshake is in progress or due. */
   readonly #pendingHandshakes = new Set<string>()
   /** The live members seen so far, with or without this cache: name to process instance id. */
-  readonly #noticed: Map<string, string>
-  /** The packed member list at the last `catchUp`; undefined if an event has changed `#noticed` since. */
-  #listed: Buffer | undefined
-  readonly #ends: (() => void)[] = []
+  readonly #seenMembers: Map<string, string>
+  /** The packed member list at the last `catchUp`; undefined if an event has changed `#seenMembers` since. */
+  #lastMemberList: Buffer | undefined
+  readonly #cleanups: (() => void)[] = []
   #hasEnded = false
-  #number = 0
+  #lastSequence = 0
   /** The highest stamp number received from each process instance. */
   readonly #lastStamps = new BoundedMap<string, number>(STAMPS_MAX)
 
@@ -150,22 +150,22 @@ export class Peers {
     this.#clock = clock
     this.#host = host
     this.me = cluster.self.name
-    this.#blocked = new BlockedMembers(space, (name, timeoutMs) => this.request(name, NOTHING, timeoutMs))
-    this.#noticed = new Map(cluster.members().map(({ name, id }) => [name, id]))
+    this.#blocked = new BlockedMembers(space, (name, timeoutMs) => this.request(name, PING, timeoutMs))
+    this.#seenMembers = new Map(cluster.members().map(({ name, id }) => [name, id]))
     this.#on('memberDied', ({ name, id }) => {
-      this.#noticed.delete(name)
+      this.#seenMembers.delete(name)
       this.#blocked.forget(name)
-      if (this.runs.get(name) !== id) return
+      if (this.instances.get(name) !== id) return
       this.#dead.set(name, { run: id, at: this.#clock.now() })
       this.gone(name, id)
     })
     this.#on('memberLeft', ({ name, id }) => {
-      this.#noticed.delete(name)
+      this.#seenMembers.delete(name)
       this.#blocked.forget(name)
       this.gone(name, id)
     })
-    this.#on('memberJoined', ({ name, id }) => this.#joined(name, id))
-    this.#on('memberRevived', ({ name, id }) => void this.#back(name, id))
+    this.#on('memberJoined', ({ name, id }) => this.#handleJoined(name, id))
+    this.#on('memberRevived', ({ name, id }) => void this.#handleRevived(name, id))
     this.settled = this.#startHandshakes()
   }
 
@@ -177,39 +177,39 @@ export class Peers {
     if (this.#hasEnded) return this.settled
     // This runs for every delete, and decoding the list costs several times more than comparing its bytes.
     const listed = packedMembers(this.#cluster)
-    if (listed !== undefined && this.#listed?.equals(listed)) return this.settled
+    if (listed !== undefined && this.#lastMemberList?.equals(listed)) return this.settled
     for (const { name, id } of this.#cluster.members()) {
-      if (this.#noticed.get(name) === id) continue
-      if (this.#dead.get(name)?.run === id) void this.#back(name, id)
-      else this.#joined(name, id)
+      if (this.#seenMembers.get(name) === id) continue
+      if (this.#dead.get(name)?.run === id) void this.#handleRevived(name, id)
+      else this.#handleJoined(name, id)
     }
-    this.#listed = listed
+    this.#lastMemberList = listed
     return this.settled
   }
 
-  #joined(name: string, run: string): void {
-    this.#noticed.set(name, run)
+  #handleJoined(name: string, run: string): void {
+    this.#seenMembers.set(name, run)
     this.#blocked.forget(name)
-    const before = this.runs.get(name)
+    const before = this.instances.get(name)
     if (before !== undefined && before !== run) this.gone(name, before)
-    this.#meet(name)
+    this.#startHandshake(name)
   }
 
   /** Whether the handshakes are complete, and all reconnected members have reported their deletes. */
-  get isSure(): boolean {
+  get isSynced(): boolean {
     return this.isSettled && this.#returning.size === 0
   }
 
-  /** Resolves when `isSure` is true. */
-  sure(): Promise<void> {
+  /** Resolves when `isSynced` is true. */
+  untilSynced(): Promise<void> {
     return new Promise((resolve) => {
-      this.#unsure.push(resolve)
-      this.#wakeIfSure()
+      this.#syncWaiters.push(resolve)
+      this.#wakeIfSynced()
     })
   }
 
-  #wakeIfSure(): void {
-    if (this.isSure) for (const resolve of this.#unsure.splice(0)) resolve()
+  #wakeIfSynced(): void {
+    if (this.isSynced) for (const resolve of this.#syncWaiters.splice(0)) resolve()
   }
 
   /** Whether any handshake that this member has started is unanswered. */
@@ -219,7 +219,7 @@ export class Peers {
 
   /** The members without a completed handshake. */
   get unmet(): string[] {
-    return [...this.#pendingHandshakes].filter((name) => !this.runs.has(name))
+    return [...this.#pendingHandshakes].filter((name) => !this.instances.has(name))
   }
 
   /**
@@ -227,12 +227,12 @@ export class Peers {
    * one must first drop what the other side has deleted.
    */
   awaitsHandshake(name: string): boolean {
-    return this.isSettled && this.#pendingHandshakes.has(name) && !this.runs.has(name)
+    return this.isSettled && this.#pendingHandshakes.has(name) && !this.instances.has(name)
   }
 
   /** The stamp of the next message that deletes or sets values. */
   stamp(): Stamp {
-    return { run: this.#cluster.self.id, number: ++this.#number }
+    return { run: this.#cluster.self.id, number: ++this.#lastSequence }
   }
 
   /**
@@ -243,20 +243,20 @@ export class Peers {
     const last = this.#lastStamps.get(run) ?? 0
     if (number <= last) return false
     this.#lastStamps.set(run, number)
-    return this.runs.get(name) === run
+    return this.instances.get(name) === run
   }
 
   /** Sends a request to a member. Rejects as `cluster.request` does. */
-  async request(name: string, question: Question, timeoutMs: number): Promise<Reply> {
-    const reply = await this.#space.request(name, TOPIC, toBytes(question), { timeoutMs })
+  async request(name: string, request: CacheRequest, timeoutMs: number): Promise<Reply> {
+    const reply = await this.#space.request(name, TOPIC, toBytes(request), { timeoutMs })
     return this.#inbound.decode(() => readReply(reply))
   }
 
   /** The owner of a key, skipping unresponsive members; undefined if the ring has no other candidate. */
   ownerOf(key: string): string | undefined {
     if (this.#ring.size === 0) return undefined
-    if (this.#doubted.size === 0) return this.#ring.owner(key)
-    return this.#ring.owners(key, 1 + this.#doubted.size).find((name) => !this.#doubted.has(name))
+    if (this.#unresponsive.size === 0) return this.#ring.owner(key)
+    return this.#ring.owners(key, 1 + this.#unresponsive.size).find((name) => !this.#unresponsive.has(name))
   }
 
   /** The owner of a key if this member and those in `without` were removed from the ring. */
@@ -274,13 +274,15 @@ export class Peers {
 
   /** Starts a handshake with every member that is not known to have this cache. */
   meetAll(): void {
-    for (const { name } of this.#cluster.members()) this.#meet(name)
+    for (const { name } of this.#cluster.members()) this.#startHandshake(name)
   }
 
   /** The member that owned the key before this one joined the ring. */
   formerOwner(key: string): string | undefined {
     const next = this.nextOwner(key)
-    return next !== undefined && this.#elders.has(next) && !this.#doubted.has(next) ? next : undefined
+    return next !== undefined && this.#formerOwners.has(next) && !this.#unresponsive.has(next)
+      ? next
+      : undefined
   }
 
   /**
@@ -291,10 +293,10 @@ export class Peers {
     const code = codeOf(error)
     if (code === 'ERR_HEARSAY_NO_ANSWER') this.gone(name)
     if (code !== 'ERR_HEARSAY_TIMEOUT' && code !== 'ERR_HEARSAY_UNKNOWN_MEMBER') return
-    const run = this.runs.get(name)
-    if (run === undefined || this.#doubted.has(name)) return
-    this.#doubted.add(name)
-    void this.#tryNotify(name, run, NOTHING).then(() => this.#doubted.delete(name))
+    const run = this.instances.get(name)
+    if (run === undefined || this.#unresponsive.has(name)) return
+    this.#unresponsive.add(name)
+    void this.#tryNotify(name, run, PING).then(() => this.#unresponsive.delete(name))
   }
 
   /**
@@ -306,7 +308,7 @@ export class Peers {
     this.#mustRepeat = true
     if (!this.isSettled) return
     this.isSettled = false
-    this.#before = this.runs.size
+    this.#peersBeforeReset = this.instances.size
     this.settled = this.#startHandshakes()
   }
 
@@ -317,42 +319,46 @@ export class Peers {
   markResponsive(name: string): void {
     if (!this.#blocked.has(name)) return
     this.#blocked.forget(name)
-    this.#meet(name)
+    this.#startHandshake(name)
   }
 
   /**
    * Removes a peer that has exited or closed the cache. Does nothing if another process instance has its
    * name.
    */
-  gone(name: string, run: string | undefined = this.runs.get(name)): void {
-    if (this.runs.get(name) !== run) return
-    this.runs.delete(name)
-    this.#doubted.delete(name)
+  gone(name: string, run: string | undefined = this.instances.get(name)): void {
+    if (this.instances.get(name) !== run) return
+    this.instances.delete(name)
+    this.#unresponsive.delete(name)
     this.#returning.delete(name)
-    this.#elders.delete(name)
+    this.#formerOwners.delete(name)
     this.#ring.remove(name)
-    this.#wakeIfSure()
+    this.#wakeIfSynced()
   }
 
   /** Answers a member's handshake. */
-  handleHello(name: string, { run, isSettled, others }: Question & { ask: 'hello' }): Reply {
-    const isNew = this.runs.get(name) !== run
-    const reply = { is: 'known' as const, names: [...this.runs.keys()], ...this.#introduction() }
-    this.#know(name, run)
-    if (isSettled) this.#meetSettled(name, isNew, others)
+  handleHello(name: string, { run, isSettled, others }: CacheRequest & { ask: 'hello' }): Reply {
+    const isNew = this.instances.get(name) !== run
+    const reply = { is: 'known' as const, names: [...this.instances.keys()], ...this.#introduction() }
+    this.#addPeer(name, run)
+    if (isSettled) this.#mergeWith(name, isNew, others)
     return reply
   }
 
   /** Called when a member announces that it has started caching. */
   arrived(name: string, run: string): void {
-    this.#know(name, run)
+    this.#addPeer(name, run)
     this.#addToRing(name)
     this.#host.arrived(name)
   }
 
   #introduction(): Introduction {
-    const others = this.#before ?? this.runs.size
-    return { run: this.#cluster.self.id, isSettled: this.isSettled || this.#before !== undefined, others }
+    const others = this.#peersBeforeReset ?? this.instances.size
+    return {
+      run: this.#cluster.self.id,
+      isSettled: this.isSettled || this.#peersBeforeReset !== undefined,
+      others,
+    }
   }
 
   /**
@@ -360,9 +366,9 @@ export class Peers {
    * missed each other's deletes, so both clear their caches. The one that knew fewer peers must also meet the
    * other's peers before it caches again.
    */
-  #meetSettled(name: string, isNew: boolean, others = 0): void {
+  #mergeWith(name: string, isNew: boolean, others = 0): void {
     if (isNew && this.isSettled) {
-      if (others > 0 && others >= this.runs.size - 1) {
+      if (others > 0 && others >= this.instances.size - 1) {
         this.#mustClear = true
         this.restartHandshakes()
       } else this.#host.forgetAll()
@@ -373,13 +379,13 @@ export class Peers {
   /** Called when a reconnected member has reported all deletes from its side of the partition. */
   returned(name: string): Reply {
     const wasLost = this.#returning.delete(name) || this.#dead.has(name)
-    this.#wakeIfSure()
+    this.#wakeIfSynced()
     return { is: wasLost ? 'done' : 'neverLost' }
   }
 
   end(): void {
     this.#hasEnded = true
-    for (const end of this.#ends) end()
+    for (const end of this.#cleanups) end()
   }
 
   #on(
@@ -387,17 +393,17 @@ export class Peers {
     act: (member: Member) => void,
   ): void {
     const listener = (member: Member): void => {
-      this.#listed = undefined
+      this.#lastMemberList = undefined
       act(member)
     }
     this.#cluster.on(event, listener)
-    this.#ends.push(() => this.#cluster.off(event, listener))
+    this.#cleanups.push(() => this.#cluster.off(event, listener))
   }
 
-  #know(name: string, run: string): void {
-    this.runs.set(name, run)
+  #addPeer(name: string, run: string): void {
+    this.instances.set(name, run)
     this.#dead.delete(name)
-    this.#doubted.delete(name)
+    this.#unresponsive.delete(name)
     this.#blocked.forget(name)
   }
 
@@ -415,7 +421,7 @@ export class Peers {
   async #handshakeAll(): Promise<void> {
     await untilReady(this.#cluster)
     const handshakes = new Map<string, Handshake | undefined>()
-    const apart = new Set<string>()
+    const unmerged = new Set<string>()
     const disputed = new Set<string>()
     this.#mustRepeat = true
     const backoff = new Backoff(HANDSHAKE_BACKOFF_MS)
@@ -424,12 +430,12 @@ export class Peers {
       if (this.#mustRepeat) {
         this.#mustRepeat = false
         handshakes.clear()
-        // Include `runs`, because a peer's handshake can arrive before its member record.
-        const names = [...this.#cluster.members().map(({ name }) => name), ...this.runs.keys()]
+        // Include `instances`, because a peer's handshake can arrive before its member record.
+        const names = [...this.#cluster.members().map(({ name }) => name), ...this.instances.keys()]
         for (const name of names) if (name !== this.me) this.#pendingHandshakes.add(name)
       }
       if (this.#pendingHandshakes.size === 0) {
-        if (apart.size === 0 || waitedMs >= HANDSHAKE_TIMEOUT_MS) {
+        if (unmerged.size === 0 || waitedMs >= HANDSHAKE_TIMEOUT_MS) {
           if (!this.#mustClear) break
           this.#mustClear = false
           await this.#host.clearAll()
@@ -438,78 +444,79 @@ export class Peers {
         const pauseMs = Math.min(backoff.next(), HANDSHAKE_TIMEOUT_MS - waitedMs)
         await this.#clock.pause(pauseMs)
         waitedMs += pauseMs
-        for (const name of apart) if (this.runs.has(name)) this.#pendingHandshakes.add(name)
+        for (const name of unmerged) if (this.instances.has(name)) this.#pendingHandshakes.add(name)
       }
-      apart.clear()
+      unmerged.clear()
       for (const name of disputed) this.#pendingHandshakes.add(name)
       disputed.clear()
       // Each reply lists the peers of its sender, so two members that join concurrently discover each other.
       await Promise.all(
-        [...this.#pendingHandshakes].map((name) => this.#handshakeWith(name, handshakes, apart)),
+        [...this.#pendingHandshakes].map((name) => this.#handshakeWith(name, handshakes, unmerged)),
       )
       for (const [witness, reply] of handshakes) {
         for (const name of reply?.names ?? []) {
           if (name === this.me) continue
           if (!handshakes.has(name)) this.#pendingHandshakes.add(name)
-          else if (this.runs.has(witness) && this.#isLost(name)) {
+          else if (this.instances.has(witness) && this.#isPresumedDead(name)) {
             // The witness still uses a member that is dead here. If that member is in fact alive, the witness
             // could read values from it that this one has deleted. Repeat both handshakes until the two views
             // agree.
             disputed.add(name)
-            apart.add(witness)
+            unmerged.add(witness)
           }
         }
       }
     }
     if (this.#hasEnded) return
-    for (const [name, reply] of handshakes) if (reply?.isSettled && this.runs.has(name)) this.#addToRing(name)
+    for (const [name, reply] of handshakes)
+      if (reply?.isSettled && this.instances.has(name)) this.#addToRing(name)
     this.isSettled = true
-    this.#before = undefined
+    this.#peersBeforeReset = undefined
     this.#host.opened()
     this.#addToRing(this.me)
-    this.#wakeIfSure()
+    this.#wakeIfSynced()
     const run = this.#cluster.self.id
-    for (const [name, theirs] of this.runs) void this.#tryNotify(name, theirs, { ask: 'here', run })
+    for (const [name, peerRun] of this.instances) void this.#tryNotify(name, peerRun, { ask: 'here', run })
   }
 
   /**
    * Completes a handshake, and detects pairs of peers that do not know each other. Both are kept off the ring
-   * until they do. Of each pair, `apart` receives the one that knows fewer members, which will learn of the
+   * until they do. Of each pair, `unmerged` receives the one that knows fewer members, which will learn of the
    * other first.
    */
   async #handshakeWith(
     name: string,
     handshakes: Map<string, Handshake | undefined>,
-    apart: Set<string>,
+    unmerged: Set<string>,
   ): Promise<void> {
-    const reply = await this.#hello(name)
+    const reply = await this.#sendHello(name)
     this.#pendingHandshakes.delete(name)
     const one = reply && { names: new Set(reply.names), isSettled: reply.isSettled }
     handshakes.set(name, one)
     if (one === undefined) return
     for (const [otherName, other] of handshakes) {
-      if (other === undefined || other === one || !this.runs.has(otherName)) continue
+      if (other === undefined || other === one || !this.instances.has(otherName)) continue
       if (!(one.isSettled || other.isSettled) || one.names.has(otherName) || other.names.has(name)) continue
       this.#ring.remove(name)
       this.#ring.remove(otherName)
-      apart.add(one.names.size < other.names.size ? name : otherName)
+      unmerged.add(one.names.size < other.names.size ? name : otherName)
     }
   }
 
   /** Whether a member is missing from the peers because this one considers it dead. */
-  #isLost(name: string): boolean {
-    return !this.runs.has(name) && this.#cluster.member(name)?.liveness === 'dead'
+  #isPresumedDead(name: string): boolean {
+    return !this.instances.has(name) && this.#cluster.member(name)?.liveness === 'dead'
   }
 
   /**
    * Retries a handshake until it is answered. Undefined if the member has no such cache, is gone or has a
    * blocked event loop.
    */
-  async #hello(name: string): Promise<(Reply & { is: 'known' }) | undefined> {
-    for (let [turn, late] = [0, 0]; !this.#hasEnded && !this.#blocked.has(name); turn++) {
+  async #sendHello(name: string): Promise<(Reply & { is: 'known' }) | undefined> {
+    for (let [turn, timeouts] = [0, 0]; !this.#hasEnded && !this.#blocked.has(name); turn++) {
       try {
         const member = this.#cluster.member(name)
-        if (member === undefined && turn < UNKNOWN_MAX) {
+        if (member === undefined && turn < LOOKUPS_MAX) {
           await this.#clock.pause(10)
           continue
         }
@@ -517,18 +524,18 @@ export class Peers {
         const reply = await this.request(name, { ask: 'hello', ...this.#introduction() }, 1_000)
         if (reply.is !== 'known') return undefined
         // If its own handshake arrived meanwhile, the cache has already been cleared for it.
-        const isNew = this.runs.get(name) !== reply.run
-        this.#know(name, reply.run)
+        const isNew = this.instances.get(name) !== reply.run
+        this.#addPeer(name, reply.run)
         if (reply.isSettled) {
-          this.#elders.add(name)
-          this.#meetSettled(name, isNew, reply.others)
+          this.#formerOwners.add(name)
+          this.#mergeWith(name, isNew, reply.others)
         }
         return reply
       } catch (error) {
         const code = codeOf(error)
         if (code === 'ERR_HEARSAY_NO_ANSWER' || code === 'ERR_HEARSAY_STOPPED') return undefined
         if (code !== 'ERR_HEARSAY_TIMEOUT') await this.#clock.pause(50)
-        else if (++late >= LATE_MAX) await this.#blocked.examine(name)
+        else if (++timeouts >= TIMEOUTS_MAX) await this.#blocked.examine(name)
       }
     }
     return undefined
@@ -538,14 +545,15 @@ export class Peers {
    * Starts a handshake with a member that has not sent one: both may have started alone. Deletes wait for it,
    * so that they include that member.
    */
-  #meet(name: string): void {
-    if (this.#hasEnded || name === this.me || this.runs.has(name) || this.#pendingHandshakes.has(name)) return
+  #startHandshake(name: string): void {
+    if (this.#hasEnded || name === this.me || this.instances.has(name) || this.#pendingHandshakes.has(name))
+      return
     this.#pendingHandshakes.add(name)
     // `#handshakeAll` is running, and will pick it up.
     if (!this.isSettled) return
-    const handshake = this.#hello(name).then((reply) => {
+    const handshake = this.#sendHello(name).then((reply) => {
       this.#pendingHandshakes.delete(name)
-      for (const other of reply?.names ?? []) this.#meet(other)
+      for (const other of reply?.names ?? []) this.#startHandshake(other)
     })
     this.settled = Promise.all([this.settled, handshake]).then(() => {})
   }
@@ -554,20 +562,20 @@ export class Peers {
    * Exchanges missed deletes with a member that returns from a partition. Until then nothing is served from
    * memory.
    */
-  async #back(name: string, run: string): Promise<void> {
-    this.#noticed.set(name, run)
+  async #handleRevived(name: string, run: string): Promise<void> {
+    this.#seenMembers.set(name, run)
     this.#blocked.forget(name)
     const died = this.#dead.get(name)
     this.#dead.delete(name)
     if (died?.run !== run) {
-      this.#meet(name)
+      this.#startHandshake(name)
       return
     }
-    this.#know(name, run)
+    this.#addPeer(name, run)
     this.#returning.add(name)
     this.#clock.after(RETURN_TIMEOUT_MS, () => {
       if (this.#returning.delete(name)) this.#host.forgetAll()
-      this.#wakeIfSure()
+      this.#wakeIfSynced()
     })
     const missed = [...parts(this.#host.deletedSince(died.at))]
     for (const [i, { drop }] of missed.entries()) {
@@ -579,14 +587,14 @@ export class Peers {
       })
       if (reply?.is === 'neverLost') this.#returning.delete(name)
     }
-    this.#wakeIfSure()
-    if (this.runs.get(name) === run) this.#addToRing(name)
+    this.#wakeIfSynced()
+    if (this.instances.get(name) === run) this.#addToRing(name)
     this.#clock.after(RESEND_DELAY_MS, () => {
       for (const { drop } of missed)
         void this.#tryNotify(name, run, { ask: 'drop', drop, puts: [], isFirst: false, ...this.stamp() })
     })
     this.#clock.after(TRANSFER_DELAY_MS, () => {
-      if (this.runs.get(name) === run) this.#host.arrived(name)
+      if (this.instances.get(name) === run) this.#host.arrived(name)
     })
   }
 
@@ -594,27 +602,27 @@ export class Peers {
    * Retries a request until the member answers. Undefined if it is gone or has a blocked event loop. Rejects
    * if the message is too long, or with `ERR_HEARSAY_STOPPED` if this member has stopped.
    */
-  async notify(name: string, run: string, question: Question): Promise<Reply | undefined> {
-    for (let [late, unknown] = [0, 0]; this.runs.get(name) === run; ) {
+  async notify(name: string, run: string, request: CacheRequest): Promise<Reply | undefined> {
+    for (let [timeouts, unknown] = [0, 0]; this.instances.get(name) === run; ) {
       try {
-        return await this.request(name, question, NOTIFY_TIMEOUT_MS)
+        return await this.request(name, request, NOTIFY_TIMEOUT_MS)
       } catch (error) {
         const code = codeOf(error)
         if (code === 'ERR_HEARSAY_STOPPED' || code === 'ERR_HEARSAY_VALUE') throw error
         // Once this cache is closed, no event reports exits, so an unknown member counts as gone immediately.
         const isGone =
           code === 'ERR_HEARSAY_NO_ANSWER' ||
-          (code === 'ERR_HEARSAY_UNKNOWN_MEMBER' && (this.#hasEnded || ++unknown >= UNKNOWN_MAX))
+          (code === 'ERR_HEARSAY_UNKNOWN_MEMBER' && (this.#hasEnded || ++unknown >= LOOKUPS_MAX))
         if (isGone) this.gone(name, run)
         // Unlike a timeout, "unknown" and "busy" fail immediately, so pause before the retry.
         else if (code !== 'ERR_HEARSAY_TIMEOUT') await this.#clock.pause(20)
-        else if (++late >= LATE_MAX && (await this.#blocked.examine(name))) this.gone(name, run)
+        else if (++timeouts >= TIMEOUTS_MAX && (await this.#blocked.examine(name))) this.gone(name, run)
       }
     }
     return undefined
   }
 
-  #tryNotify(name: string, run: string, question: Question): Promise<Reply | undefined> {
-    return this.notify(name, run, question).catch(() => undefined)
+  #tryNotify(name: string, run: string, request: CacheRequest): Promise<Reply | undefined> {
+    return this.notify(name, run, request).catch(() => undefined)
   }
 }

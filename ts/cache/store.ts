@@ -10,7 +10,7 @@ export interface Entry {
   readonly staleUntil: number
   readonly tags: readonly string[]
   /** When the value was last shared with another member. */
-  gaveAt: number
+  sharedAt: number
   wasRead: boolean
   bytes: number
 }
@@ -47,7 +47,7 @@ function bytesOf(key: string, { text, tags }: Value): number {
  */
 export class Store {
   /**
-   * The map itself is unbounded, because second-chance eviction has to inspect each entry. See `#makeRoom`.
+   * The map itself is unbounded, because second-chance eviction has to inspect each entry. See `#evict`.
    */
   readonly #entries = new BoundedMap<string, Entry>(Number.POSITIVE_INFINITY)
   readonly #byTag = new Map<string, Set<string>>()
@@ -57,7 +57,7 @@ export class Store {
   /** Number of entries evicted so far. */
   evicted = 0
   /** The last time that any value without an entry here was shared with another member. */
-  gaveAt: number = Number.NEGATIVE_INFINITY
+  sharedAt: number = Number.NEGATIVE_INFINITY
 
   constructor(bytesMax: number) {
     this.#bytesMax = bytesMax
@@ -96,13 +96,13 @@ export class Store {
   /** Records that a value of this key was sent to another member, even if it is not cached here. */
   markShared(key: string, now: number): void {
     const entry = this.#entries.get(key)
-    if (entry === undefined) this.gaveAt = now
-    else entry.gaveAt = now
+    if (entry === undefined) this.sharedAt = now
+    else entry.sharedAt = now
   }
 
   /** When this key's value was last shared with another member. */
-  gaveKeyAt(key: string): number {
-    return this.#entries.get(key)?.gaveAt ?? Number.NEGATIVE_INFINITY
+  keySharedAt(key: string): number {
+    return this.#entries.get(key)?.sharedAt ?? Number.NEGATIVE_INFINITY
   }
 
   /** Stores a value, unless it needs more than a quarter of the capacity. */
@@ -120,7 +120,7 @@ export class Store {
       freshUntil,
       staleUntil: freshUntil + staleMs,
       tags,
-      gaveAt: Number.NEGATIVE_INFINITY,
+      sharedAt: Number.NEGATIVE_INFINITY,
       wasRead: false,
       bytes,
     }
@@ -131,7 +131,7 @@ export class Store {
       if (keys === undefined) this.#byTag.set(tag, new Set([key]))
       else keys.add(key)
     }
-    if (this.bytes > this.#bytesMax) this.#makeRoom(key)
+    if (this.bytes > this.#bytesMax) this.#evict(key)
   }
 
   delete(key: string): void {
@@ -144,7 +144,7 @@ export class Store {
     const entry = this.#entries.get(key)
     if (entry === undefined) return
     this.bytes -= entry.bytes
-    if (entry.gaveAt > this.gaveAt) this.gaveAt = entry.gaveAt
+    if (entry.sharedAt > this.sharedAt) this.sharedAt = entry.sharedAt
     for (const tag of entry.tags) {
       const keys = this.#byTag.get(tag)
       keys?.delete(key)
@@ -157,13 +157,13 @@ export class Store {
   }
 
   clear(): void {
-    for (const { gaveAt } of this.#entries.values()) if (gaveAt > this.gaveAt) this.gaveAt = gaveAt
+    for (const { sharedAt } of this.#entries.values()) if (sharedAt > this.sharedAt) this.sharedAt = sharedAt
     this.#entries.clear()
     this.#byTag.clear()
     this.bytes = 0
   }
 
-  #makeRoom(newest: string): void {
+  #evict(newest: string): void {
     while (this.bytes > this.#bytesMax) {
       const oldest = this.#entries.oldest()
       if (oldest === undefined) return

@@ -48,7 +48,7 @@ export interface Introduction {
 }
 
 /** A request between two members that have the same cache. */
-export type Question =
+export type CacheRequest =
   /** Requests a value, or the token to load it. With `token`, polls that load. */
   | { ask: 'get'; key: string; canLoad: boolean; token?: number | undefined }
   /** Requests a value only if it is cached. */
@@ -134,10 +134,10 @@ const TYPES: Readonly<Record<string, (value: unknown) => boolean>> = {
   after: (value) => Array.isArray(value) && value.every(isStamp),
 }
 /** Optional fields, which older releases omit. */
-const NEWER = ['batch', 'after', 'others']
+const OPTIONAL_FIELDS = ['batch', 'after', 'others']
 
 const VALUE = ['leftMs', 'staleMs', 'tags']
-const QUESTIONS: Readonly<Record<Question['ask'], readonly string[]>> = {
+const REQUESTS: Readonly<Record<CacheRequest['ask'], readonly string[]>> = {
   get: ['key', 'canLoad'],
   peek: ['key'],
   loading: ['token'],
@@ -168,8 +168,8 @@ const REPLIES: Readonly<Record<Reply['is'], readonly string[]>> = {
 function fits(value: unknown, fields: readonly string[]): boolean {
   if (typeof value !== 'object' || value === null) return false
   const record = value as Readonly<Record<string, unknown>>
-  const isRight = (name: string): boolean => TYPES[name]?.(record[name]) === true
-  return fields.every(isRight) && NEWER.every((name) => record[name] === undefined || isRight(name))
+  const isValid = (name: string): boolean => TYPES[name]?.(record[name]) === true
+  return fields.every(isValid) && OPTIONAL_FIELDS.every((name) => record[name] === undefined || isValid(name))
 }
 
 // The request and the reply of a read are by far the most frequent messages, so they have a binary layout
@@ -190,7 +190,7 @@ const VALUE_TEXT_AT = 20
  * of the values.
  */
 export function toBytes(
-  message: (Question | Reply) & { text?: string | undefined; puts?: readonly Put[] | undefined },
+  message: (CacheRequest | Reply) & { text?: string | undefined; puts?: readonly Put[] | undefined },
 ): Uint8Array {
   if ('ask' in message) {
     if (message.ask === 'get' && message.token === undefined) return getBytes(message)
@@ -230,7 +230,8 @@ function valueBytes(text: string, { leftMs, staleMs }: Value): Uint8Array {
 }
 
 /** Decodes a request. Throws if it is malformed. */
-export const readQuestion = (data: unknown): Question => read(data, 'ask', QUESTIONS) as unknown as Question
+export const readRequest = (data: unknown): CacheRequest =>
+  read(data, 'ask', REQUESTS) as unknown as CacheRequest
 
 /** Decodes a reply. Throws if it is malformed. */
 export const readReply = (data: unknown): Reply => read(data, 'is', REPLIES) as unknown as Reply

@@ -51,7 +51,7 @@ function optionsOf(args: Args, keys: string[] | undefined): ClusterOptions {
  * SIGHUP reloads the keys file. Without one, it means that the terminal was closed, so an agent that prints
  * to a terminal leaves.
  */
-class Leaving {
+class SignalHandler {
   readonly #log: Logger
   #cluster: Cluster | undefined
   #signals = 0
@@ -97,7 +97,7 @@ class Leaving {
 }
 
 /** Resolves when the member has left, and rejects if it has failed. */
-async function untilEnded(cluster: Cluster, leaving: Leaving, log: Logger): Promise<void> {
+async function untilStopped(cluster: Cluster, signals: SignalHandler, log: Logger): Promise<void> {
   let failure: Error | undefined
   for await (const event of cluster.events()) {
     if (event.type === 'nameConflict')
@@ -107,7 +107,7 @@ async function untilEnded(cluster: Cluster, leaving: Leaving, log: Logger): Prom
     if (event.error.code === 'ERR_HEARSAY_INTERNAL') failure = event.error
   }
   if (failure !== undefined) throw failure
-  if (!leaving.began) log.info?.({}, 'left the cluster on an HTTP request')
+  if (!signals.began) log.info?.({}, 'left the cluster on an HTTP request')
 }
 
 /** Rethrows an error of `listen`. If the port is taken, adds how to choose another. */
@@ -169,7 +169,7 @@ const agent: Command = {
       else output(...line)
     })
     const keysFile = args.text('keys-file')
-    const leaving = new Leaving(log, keysFile)
+    const signals = new SignalHandler(log, keysFile)
     const tags = args.pairs('tag').map(([name]) => name)
     for (const tag of new Set(tags.filter((name, at) => tags.indexOf(name) !== at)))
       log.warn?.({ tag }, 'this tag was given more than once: the last value is used')
@@ -178,13 +178,13 @@ const agent: Command = {
     const keys = keysFile === undefined ? undefined : readKeys(keysFile)
     const cluster = await Cluster.start({ ...optionsOf(args, keys), logger: log })
     try {
-      leaving.take(
+      signals.take(
         cluster,
         keysFile === undefined ? undefined : new KeysFollower(cluster, keysFile, keys ?? [], log),
       )
       const allowBackup = args.flag('allow-backup')
       const listening = await cluster.listen({ ...http, ...tokens, allowBackup }).catch((error) => {
-        return leaving.began ? undefined : explain(error)
+        return signals.began ? undefined : explain(error)
       })
       if (listening === undefined) return
       const { url } = listening
@@ -195,7 +195,7 @@ const agent: Command = {
       )
       isStarting = false
       for (const line of held) output(...line)
-      await untilEnded(cluster, leaving, log)
+      await untilStopped(cluster, signals, log)
     } finally {
       await cluster.leave()
     }

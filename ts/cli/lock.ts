@@ -6,7 +6,7 @@ import { codeOf, messageOf } from '../common/errors.js'
 import { plain } from '../common/plain.js'
 import type { Held } from '../coordination/lock.js'
 import type { Voter } from '../coordination/voters.js'
-import type { queryLocks } from '../operation/operator/ask.js'
+import type { queryLocks } from '../operation/operator/query.js'
 import { type Args, durationOf, Failed } from './args.js'
 import { ErrorAnswer, pathTo } from './client.js'
 import type { Command, Context } from './command.js'
@@ -43,8 +43,8 @@ async function untilAgentLocks({ client, signal, words: [key = ''] }: Context, w
     } catch (error) {
       // Older releases do not have this route.
       if (error instanceof ErrorAnswer && error.status === 404) return
-      const isShort = error instanceof ErrorAnswer && error.code === 'ERR_HEARSAY_NO_QUORUM'
-      if (!isShort || signal.aborted || Date.now() >= end) throw error
+      const lacksQuorum = error instanceof ErrorAnswer && error.code === 'ERR_HEARSAY_NO_QUORUM'
+      if (!lacksQuorum || signal.aborted || Date.now() >= end) throw error
       if (!isReported) process.stderr.write(`hearsay: still waiting: ${plain(error.message)}\n`)
       isReported = true
     }
@@ -80,7 +80,7 @@ function bindFor(seeds: readonly string[]): string {
 async function follow(child: ChildProcess, held: Held): Promise<number> {
   // At a terminal the command receives Ctrl-C directly, and many programs skip their cleanup on a second
   // SIGINT.
-  const passOn = (signal: NodeJS.Signals): void => {
+  const forward = (signal: NodeJS.Signals): void => {
     if (signal !== 'SIGINT' || !process.stdin.isTTY) child.kill(signal)
   }
   const endCommand = (): void => {
@@ -91,14 +91,14 @@ async function follow(child: ChildProcess, held: Held): Promise<number> {
     setTimeout(() => child.kill('SIGKILL'), KILL_DELAY_MS).unref()
   }
   const signals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
-  for (const signal of signals) process.on(signal, passOn)
+  for (const signal of signals) process.on(signal, forward)
   held.signal.addEventListener('abort', endCommand, { once: true })
   try {
     const [code, signal] = (await once(child, 'exit')) as [number | null, NodeJS.Signals | null]
     return code ?? 128 + (signal === null ? 0 : constants.signals[signal])
   } finally {
     held.signal.removeEventListener('abort', endCommand)
-    for (const signal of signals) process.off(signal, passOn)
+    for (const signal of signals) process.off(signal, forward)
   }
 }
 

@@ -56,9 +56,9 @@ const query: Command = {
     const body = { value: readValue(payload, args) }
     const answers = client.stream(pathTo('v1/query/', topic), { method: 'POST', body, query })
     let [answered, failed] = [0, 0]
-    let isWhole = false
+    let isComplete = false
     for await (const { type, data } of answers) {
-      isWhole ||= type === 'end'
+      isComplete ||= type === 'end'
       if (type !== 'answer') continue
       const error = data.error as { message: string } | undefined
       if (error === undefined) answered++
@@ -68,7 +68,7 @@ const query: Command = {
         : show(data.value ?? data.base64 ?? null)
       output(data, `${paint(`${show(data.from)}:`, 'strong', colour)} ${text}\n`)
     }
-    if (!isWhole) throw new Failed('the queried member has stopped, so answers may be missing')
+    if (!isComplete) throw new Failed('the queried member has stopped, so answers may be missing')
     if (answered + failed === 0) throw new Failed(`no member responds to '${plain(topic)}'`)
     if (failed > 0) throw new Failed(`${failed} of ${answered + failed} members did not answer`)
   },

@@ -42,14 +42,14 @@ export class Log {
   readonly #logger: Logger
   readonly #hasLogger: boolean
   /** The names of the cluster and of this member, which every line includes. */
-  readonly #about: { cluster: string; self: string }
+  readonly #identity: { cluster: string; self: string }
   readonly #followers = new Set<Follower>()
   #setWanted: (wanted: boolean) => void = () => {}
 
   constructor(logger: Logger | undefined, common: { name: string; cluster: string }) {
     this.#logger = logger ?? {}
     this.#hasLogger = logger !== undefined
-    this.#about = { cluster: common.cluster, self: common.name }
+    this.#identity = { cluster: common.cluster, self: common.name }
   }
 
   /**
@@ -58,7 +58,7 @@ export class Log {
    */
   onWanted(setWanted: (wanted: boolean) => void): void {
     this.#setWanted = setWanted
-    this.#review()
+    this.#updateWanted()
   }
 
   /** Whether lines of this level have any consumer. */
@@ -66,16 +66,16 @@ export class Log {
     return this.#followers.size > 0 || debug.enabled || this.#logger[level] !== undefined
   }
 
-  #review(): void {
+  #updateWanted(): void {
     this.#setWanted(LEVELS.some((level) => this.isWanted(level as LogLevel)))
   }
 
   /** Calls `follower` with each future line, until the returned function is called. */
   follow(follower: Follower): () => void {
     this.#followers.add(follower)
-    this.#review()
+    this.#updateWanted()
     return () => {
-      if (this.#followers.delete(follower)) this.#review()
+      if (this.#followers.delete(follower)) this.#updateWanted()
     }
   }
 
@@ -85,7 +85,7 @@ export class Log {
    */
   write(level: LogLevel, fields: object, message: string): void {
     if (debug.enabled)
-      debug('%s', plain(format('%s %s %j', level, message, withMessages({ ...this.#about, ...fields }))))
+      debug('%s', plain(format('%s %s %j', level, message, withMessages({ ...this.#identity, ...fields }))))
     for (const follower of this.#followers) {
       follower({ at: epochMs(), level, message, fields: withMessages(fields) })
     }
@@ -104,15 +104,15 @@ export class Log {
    */
   #forLogger(fields: { error?: unknown }): object {
     const { error, ...others } = fields
-    const line = { ...this.#about, ...others, ...('error' in fields ? { err: error } : {}) }
-    Object.defineProperty(line, 'name', { value: this.#about.self })
+    const line = { ...this.#identity, ...others, ...('error' in fields ? { err: error } : {}) }
+    Object.defineProperty(line, 'name', { value: this.#identity.self })
     return 'error' in fields ? Object.defineProperty(line, 'error', { value: error }) : line
   }
 
   /** Prints a serious problem to stderr if there is no logger, because it would otherwise go unnoticed. */
   alarm(message: string, remedy: string): void {
     if (this.#hasLogger || debug.enabled) return
-    const line = `hearsay: ${this.#about.self}: ${message}. ${remedy}`
+    const line = `hearsay: ${this.#identity.self}: ${message}. ${remedy}`
     // Names come from other members, so replace control characters that could forge a log line.
     print(`${plain(line.replaceAll(/\p{Cc}/gu, ' '))}\n`)
   }

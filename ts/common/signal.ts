@@ -3,7 +3,7 @@
  * abort it. After a process pause, timers can run before any event arrives, and their code would otherwise
  * still see a lost lock as held.
  */
-export function honest(controller: AbortController, refresh: () => void): AbortSignal {
+export function refreshingSignal(controller: AbortController, refresh: () => void): AbortSignal {
   const { signal } = controller
   const isAborted = (): boolean => {
     refresh()

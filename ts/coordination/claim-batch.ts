@@ -6,7 +6,7 @@ import type { ClaimRequest, Verdict } from './claim.js'
 /** Maximum claim requests in one message. */
 const BATCH_MAX = 256
 
-interface Question {
+interface QueuedRequest {
   request: ClaimRequest
   settle(answer: Promise<Verdict>): void
 }
@@ -15,7 +15,7 @@ interface Question {
 interface Batch {
   member: string
   timeoutMs: number
-  questions: Question[]
+  requests: QueuedRequest[]
 }
 
 /**
@@ -34,32 +34,31 @@ export class ClaimBatcher {
   request(member: string, request: ClaimRequest, timeoutMs: number): Promise<Verdict> {
     const key = `${timeoutMs} ${member}`
     if (this.#batches.size === 0) setImmediate(() => this.flush())
-    const batch = getOrMake(this.#batches, key, () => ({ member, timeoutMs, questions: [] }))
-    return new Promise((settle) => batch.questions.push({ request, settle }))
+    const batch = getOrMake(this.#batches, key, () => ({ member, timeoutMs, requests: [] }))
+    return new Promise((settle) => batch.requests.push({ request, settle }))
   }
 
   /** Sends all queued requests immediately. */
   flush(): void {
-    for (const { member, timeoutMs, questions } of this.#batches.values()) {
-      for (let from = 0; from < questions.length; from += BATCH_MAX) {
-        this.#send(member, questions.slice(from, from + BATCH_MAX), timeoutMs)
+    for (const { member, timeoutMs, requests } of this.#batches.values()) {
+      for (let from = 0; from < requests.length; from += BATCH_MAX) {
+        this.#send(member, requests.slice(from, from + BATCH_MAX), timeoutMs)
       }
     }
     this.#batches.clear()
   }
 
   /** Sends requests in one message, and splits it in half if it exceeds `limits.valueBytesMax`. */
-  #send(member: string, questions: readonly Question[], timeoutMs: number): void {
-    const request = questions.map((question) => question.request)
+  #send(member: string, requests: readonly QueuedRequest[], timeoutMs: number): void {
+    const request = requests.map((queued) => queued.request)
     const answers = this.#request(member, request, timeoutMs) as Promise<Verdict[]>
     const settleAll = (): void => {
-      for (const [i, { settle }] of questions.entries()) settle(answers.then((all) => all[i] ?? 'later'))
+      for (const [i, { settle }] of requests.entries()) settle(answers.then((all) => all[i] ?? 'later'))
     }
     answers.then(settleAll, (error) => {
-      if (codeOf(error) !== 'ERR_HEARSAY_VALUE' || questions.length === 1) return settleAll()
-      const half = questions.length >> 1
-      for (const some of [questions.slice(0, half), questions.slice(half)])
-        this.#send(member, some, timeoutMs)
+      if (codeOf(error) !== 'ERR_HEARSAY_VALUE' || requests.length === 1) return settleAll()
+      const half = requests.length >> 1
+      for (const some of [requests.slice(0, half), requests.slice(half)]) this.#send(member, some, timeoutMs)
     })
   }
 }

@@ -133,9 +133,9 @@ function hostOf(parts: ClaimParts, inbound: Inbound, batcher: ClaimBatcher): Cla
     return known.members
   }
   const later = (ms: number, act: () => void): (() => void) => after(ms, () => attempt(act)).unref().cancel
-  const nothing = { ask: 'wants', key: '', id: `${name} /0` } satisfies ClaimRequest
+  const ping = { ask: 'wants', key: '', id: `${name} /0` } satisfies ClaimRequest
   const probe = (member: string): Promise<boolean> =>
-    namespace.request(member, TOPIC, nothing, { timeoutMs: PROBE_TIMEOUT_MS }).then(
+    namespace.request(member, TOPIC, ping, { timeoutMs: PROBE_TIMEOUT_MS }).then(
       () => true,
       (error) => codeOf(error) !== 'ERR_HEARSAY_TIMEOUT',
     )

@@ -49,7 +49,7 @@ const REPLICATION_DELAY_MS = 500
  * On a busy machine their votes would then expire before any is decided, or members would time out and each
  * decide alone.
  */
-const DECIDED_MAX = 128
+const IN_PROGRESS_MAX = 128
 /** Maximum number of unsettled votes; further claims are rejected. */
 const VOTES_MAX = 65_536
 
@@ -143,7 +143,7 @@ function isLater(id: string, other: string): boolean {
   return a.call === b.call && a.attempt < b.attempt
 }
 
-function lateError(key: string): HearsayError {
+function timeoutError(key: string): HearsayError {
   // Strip the namespace prefix, which ends with U+0000.
   const shortKey = key.slice(key.indexOf('\0') + 1)
   return new HearsayError('ERR_HEARSAY_TIMEOUT', `the claim of '${shortKey}' was not decided in time`)
@@ -191,13 +191,13 @@ export class Claims {
   /** Distinguishes this process instance's calls from those of an earlier one with the same name. */
   readonly #run: string = crypto.randomUUID()
   /** Recently finished attempts. Delayed messages about them are rejected. */
-  readonly #over = new BoundedMap<string, true>(VOTES_MAX)
+  readonly #finished = new BoundedMap<string, true>(VOTES_MAX)
   /**
    * The voters of each attempt that this member is deciding. They are recorded because the ring can change
    * meanwhile.
    */
   readonly #deciding = new Map<string, ReadonlySet<string>>()
-  readonly #semaphore = new Semaphore({ concurrency: DECIDED_MAX, queueMax: Number.POSITIVE_INFINITY })
+  readonly #semaphore = new Semaphore({ concurrency: IN_PROGRESS_MAX, queueMax: Number.POSITIVE_INFINITY })
   #calls = 0
   #hasLeft = false
 
@@ -228,7 +228,7 @@ export class Claims {
       // they have merged.
       while (!host.hasMet()) {
         if (host.read(key) !== undefined) return false
-        if (host.now() >= deadline) throw lateError(key)
+        if (host.now() >= deadline) throw timeoutError(key)
         await untilAborted(
           host.wait(Math.min(JOIN_POLL_INTERVAL_MS, deadline - host.now())),
           controller.signal,
@@ -244,7 +244,7 @@ export class Claims {
         const held = host.read(key)
         if ((held !== undefined && splitId(held).call !== call) || host.size() < minMembers) return false
         const remainingMs = Math.ceil(deadline - host.now())
-        if (remainingMs <= 0) throw lateError(key)
+        if (remainingMs <= 0) throw timeoutError(key)
         const sentAt = host.now()
         pending.id = `${call}/${attempt}`
         pending.owner = host.owners(key, 1)[0]
@@ -286,7 +286,7 @@ export class Claims {
     const acquired = this.#semaphore.acquire()
     if (acquired === true) return
     const late = deferred<never>()
-    const cancel = this.#host.later(timeoutMs, () => late.reject(lateError(key)))
+    const cancel = this.#host.later(timeoutMs, () => late.reject(timeoutError(key)))
     try {
       await untilAborted(Promise.race([acquired, late.promise]), signal)
     } catch (error) {
@@ -338,7 +338,7 @@ export class Claims {
         if (request.ifAgreed !== true) this.#agree(request.key, request.id)
         return this.#grant(request.key, request.id, request.ttlMs, request.ageMs)
       case 'release':
-        this.#undo(request.key, request.id, this.#agreeing(request.key, OWNERS))
+        this.#undo(request.key, request.id, this.#votersOf(request.key, OWNERS))
         return 'yes'
       case 'forget':
         this.#forget(request.key, request.id)
@@ -386,16 +386,16 @@ export class Claims {
   }
 
   /** Another member's verdict; undefined if that member is gone or times out. */
-  async #tryRequest(...question: Parameters<ClaimsHost['request']>): Promise<Verdict | undefined> {
+  async #tryRequest(...args: Parameters<ClaimsHost['request']>): Promise<Verdict | undefined> {
     try {
-      return await this.#host.request(...question)
+      return await this.#host.request(...args)
     } catch (error) {
       return codeOf(error) === TOO_LONG.code ? TOO_LONG : undefined
     }
   }
 
   /** The other members that must agree to a claim of this key. */
-  #agreeing(key: string, count: number): Set<string> {
+  #votersOf(key: string, count: number): Set<string> {
     const host = this.#host
     const members = new Set(host.owners(key, Math.max(OWNERS, count)))
     const oldest = host.oldest()
@@ -417,13 +417,13 @@ export class Claims {
         return 'later'
       }
       if (owner === undefined || host.size() < members) return 'later'
-      if (host.fate(splitId(id).member) !== undefined || this.#over.has(id)) return 'later'
+      if (host.fate(splitId(id).member) !== undefined || this.#finished.has(id)) return 'later'
       verdict = this.#agree(key, id)
       if (verdict !== 'later' || backoff.delayMs > CONFLICT_TIMEOUT_MS) break
       await host.wait(backoff.next())
     }
     if (verdict !== 'yes') return verdict
-    const others = this.#agreeing(key, members)
+    const others = this.#votersOf(key, members)
     // The ring may lag behind the number of members.
     if (others.size + 1 < members) {
       this.#forget(key, id)
@@ -442,7 +442,7 @@ export class Claims {
     if (verdict === 'yes') verdict = await requestAll({ ask: 'grant', key, id, ttlMs, ifAgreed: true })
     this.#deciding.delete(id)
     // The attempt was released meanwhile, for example because the claiming member left.
-    if (this.#over.has(id)) verdict = 'later'
+    if (this.#finished.has(id)) verdict = 'later'
     if (verdict !== 'yes') this.#undo(key, id, others)
     return verdict
   }
@@ -452,7 +452,7 @@ export class Claims {
     const host = this.#host
     const held = host.read(key)
     if (held !== undefined && !isLater(held, id)) return held === id ? 'yes' : 'no'
-    if (this.#over.has(id)) return 'later'
+    if (this.#finished.has(id)) return 'later'
     const before = this.#votes.get(key)
     if (before?.id === id) return 'yes'
     if (before !== undefined && !isLater(before.id, id)) {
@@ -548,7 +548,7 @@ export class Claims {
    */
   async #keep(key: string, id: string, ttlMs: number): Promise<void> {
     const keep = { ask: 'keep', key, id, ttlMs } as const
-    const others = [...this.#agreeing(key, OWNERS)].slice(0, 2)
+    const others = [...this.#votersOf(key, OWNERS)].slice(0, 2)
     if (others.length === 0 && this.#host.silent() > 0) await this.#host.wait(REPLICATION_DELAY_MS)
     const writtenBy = async (other: string): Promise<void> => {
       const verdict = await this.#host.request(other, keep, BACKUP_TIMEOUT_MS)
@@ -565,7 +565,7 @@ export class Claims {
 
   #forget(key: string, id: string): void {
     if (this.#votes.get(key)?.id === id) this.#votes.delete(key)
-    this.#over.set(id, true)
+    this.#finished.set(id, true)
   }
 
   /** Withdraws the votes for a failed attempt. Ids are never reused, so it need not wait for the replies. */
@@ -576,7 +576,7 @@ export class Claims {
 
   /** Abandons an attempt, and notifies all members that may have voted for it. */
   #release({ key, id, owner, minMembers }: Pending): void {
-    const others = this.#agreeing(key, minMembers)
+    const others = this.#votersOf(key, minMembers)
     for (const other of this.#deciding.get(id) ?? []) others.add(other)
     if (owner !== undefined && owner !== this.#host.name) {
       others.delete(owner)

@@ -2,7 +2,7 @@ import { linkedTo, offAbort, onAbort } from '../common/abort.js'
 import { object, show } from '../common/check.js'
 import { codeOf, HearsayError } from '../common/errors.js'
 import { hasTags, type Member, tags } from '../common/member.js'
-import { honest } from '../common/signal.js'
+import { refreshingSignal } from '../common/signal.js'
 import { clearInterval, DELAY_MAX_MS, setInterval, sleep } from '../common/timers.js'
 import { signal } from '../common/wait.js'
 import { IN_FILTER } from '../members/filter.js'
@@ -72,19 +72,19 @@ export function lead(
   // Check `valid`, because the task may have released the lock itself.
   const leads = (): boolean => leading?.valid === true
   const candidacy = host.locks.observer?.candidate(space, name, leads)
-  const fits = (): boolean => hasTags(host.self(), filter?.tags)
+  const isEligible = (): boolean => hasTags(host.self(), filter?.tags)
 
   /**
    * Runs one term: waits for the lock, then runs the task until this member steps down, loses a required tag
    * or loses the lock.
    */
   const term = async (): Promise<void> => {
-    if (!fits()) return
+    if (!isEligible()) return
     let held: Held | undefined
     let withdraw: (() => void) | undefined
     // Avoid `AbortSignal.any`, which would leak memory for each term for as long as the candidacy lasts.
     const ending = new AbortController()
-    const signal = honest(ending, () => void held?.signal.aborted)
+    const signal = refreshingSignal(ending, () => void held?.signal.aborted)
     const end = (why: unknown, reason: StepDown): void => {
       leading = undefined
       withdraw?.()
@@ -92,9 +92,9 @@ export function lead(
       ending.abort(why)
     }
     const stepDown = (): void => end(stopping.signal.reason, 'stopped')
-    const lose = (): void => end(held?.signal.reason, whyEnded(held))
+    const lose = (): void => end(held?.signal.reason, stepDownReason(held))
     const check = (): void => {
-      if (!fits()) end(noLonger(name), 'tags-changed')
+      if (!isEligible()) end(leadershipLost(name), 'tags-changed')
     }
     const tagCheck = filter?.tags && setInterval(check, TAG_CHECK_INTERVAL_MS).unref()
     onAbort(stopping.signal, stepDown)
@@ -160,7 +160,7 @@ export function lead(
     candidacy?.end()
   })
   const stop = async (): Promise<void> => {
-    stopping.abort(noLonger(name))
+    stopping.abort(leadershipLost(name))
     await ended
   }
   return {
@@ -173,12 +173,12 @@ export function lead(
 }
 
 /** Why the signal of a leader's lock was aborted. */
-function whyEnded(held: Held | undefined): StepDown {
+function stepDownReason(held: Held | undefined): StepDown {
   if (held?.valid) return 'leaving'
   return codeOf(held?.signal.reason?.cause) === 'ERR_HEARSAY_STOPPED' ? 'stopped' : 'lock-lost'
 }
 
-const noLonger = (name: string): HearsayError =>
+const leadershipLost = (name: string): HearsayError =>
   new HearsayError('ERR_HEARSAY_LOCK_LOST', `this member no longer leads '${name}'`)
 
 const isAbort = (error: unknown): boolean => error instanceof Error && error.name === 'AbortError'

@@ -14,7 +14,7 @@ import {
   stoppedError,
   throwIfAborted,
 } from '../common/errors.js'
-import { honest } from '../common/signal.js'
+import { refreshingSignal } from '../common/signal.js'
 import { clearInterval, DELAY_MAX_MS, performance, setInterval, sleep } from '../common/timers.js'
 import { checkWait, type WaitOptions } from '../common/wait.js'
 import type { NativeCluster } from '../native.js'
@@ -103,11 +103,11 @@ interface Pending {
   space: string
   key: string
   hasWork: boolean
-  resolve(held: Holding): void
+  resolve(held: Lease): void
   reject(error: Error): void
 }
 
-class Holding implements Held {
+class Lease implements Held {
   readonly key: string
   /** Whether a callback runs under the lock, and releases it when it settles. */
   readonly hasWork: boolean
@@ -117,7 +117,7 @@ class Holding implements Held {
   readonly #space: string
   readonly #since = performance.now()
   readonly #controller = new AbortController()
-  readonly signal: AbortSignal = honest(this.#controller, () => this.#checkLease())
+  readonly signal: AbortSignal = refreshingSignal(this.#controller, () => this.#checkLease())
   #ended = false
   /** For a lock of `state.update`: settled when the addon advances the round. */
   step: Deferred<void> | undefined
@@ -133,8 +133,8 @@ class Holding implements Held {
 
   /** The addon's request id of `lock`, if `locks` granted it. */
   static requestOf(lock: unknown, locks: Locks): number | undefined {
-    const isHolding = typeof lock === 'object' && lock !== null && #request in lock
-    return isHolding && lock.#locks === locks ? lock.#request : undefined
+    const isLease = typeof lock === 'object' && lock !== null && #request in lock
+    return isLease && lock.#locks === locks ? lock.#request : undefined
   }
 
   /** Whether this is a lock of `state.update`. */
@@ -202,15 +202,15 @@ class Holding implements Held {
 export class Locks {
   readonly #host: LockHost
   readonly #pending = new Map<number, Pending>()
-  readonly #held = new Map<number, Holding>()
+  readonly #held = new Map<number, Lease>()
   /** The request ids of the held locks that have a running callback. */
   readonly #working = new Set<number>()
   readonly #queue = new LockQueue()
   /** Maps wrappers to their locks, so that the `lock` option of writes accepts them too. */
   readonly #aliases = new WeakMap<object, Held>()
   /** Aborted to finish the wait in `stepDown`. */
-  #resting: AbortController | undefined
-  #attending: NodeJS.Timeout | undefined
+  #stepDownWait: AbortController | undefined
+  #heartbeat: NodeJS.Timeout | undefined
   #ended: Error | undefined
 
   constructor(host: LockHost) {
@@ -260,17 +260,17 @@ export class Locks {
     const held = await this.acquire(UPDATE_SPACE + key, 'update', { timeoutMs: DELAY_MAX_MS, signal }, true)
     const request = this.requestOf(held) as number
     const advanced = async (): Promise<void> => {
-      const holding = this.#held.get(request)
-      if (holding === undefined) throw this.#ended ?? keyLockLost()
-      holding.step = deferred()
-      await holding.step.promise
+      const lease = this.#held.get(request)
+      if (lease === undefined) throw this.#ended ?? keyLockLost()
+      lease.step = deferred()
+      await lease.step.promise
     }
     return { request, advanced, release: () => held.release() }
   }
 
   /** The addon's request id of a lock that was granted here; undefined for any other value. */
   requestOf(lock: unknown): number | undefined {
-    return Holding.requestOf(this.#aliases.get(lock as object) ?? lock, this)
+    return Lease.requestOf(this.#aliases.get(lock as object) ?? lock, this)
   }
 
   /** Lets `alias` fence writes as `lock` does, and returns it. */
@@ -315,8 +315,8 @@ export class Locks {
       }
     }
     if (!this.haveWork) return
-    this.#resting = new AbortController()
-    await sleep(timeoutMs, { signal: this.#resting.signal }).catch(() => {})
+    this.#stepDownWait = new AbortController()
+    await sleep(timeoutMs, { signal: this.#stepDownWait.signal }).catch(() => {})
   }
 
   /**
@@ -371,11 +371,11 @@ export class Locks {
     wanted: Pick<Pending, 'space' | 'key' | 'hasWork'>,
     full: string,
     { timeoutMs, deadline, signal }: { timeoutMs: number; deadline: number; signal: AbortSignal | undefined },
-  ): Promise<Holding> {
+  ): Promise<Lease> {
     let request: number | undefined
     let abort = (): void => {}
     try {
-      const held = await new Promise<Holding>((resolve, reject) => {
+      const held = await new Promise<Lease>((resolve, reject) => {
         const send = (): number | undefined => {
           try {
             if (this.#ended !== undefined) throw stoppedError(this.#ended)
@@ -410,8 +410,8 @@ export class Locks {
 
   /** Lists up to `max` held locks, oldest first. `more` counts the rest. */
   list(max: number): { held: HeldLock[]; more: number } {
-    const all = [...this.#held.values()].filter((holding) => !holding.isInternal)
-    const held = all.slice(0, max).map((holding) => holding.shown)
+    const all = [...this.#held.values()].filter((lease) => !lease.isInternal)
+    const held = all.slice(0, max).map((lease) => lease.shown)
     return { held, more: all.length - held.length }
   }
 
@@ -448,10 +448,10 @@ export class Locks {
     } else if (event.type === 'lockGranted') {
       const pending = this.#pending.get(event.request)
       if (pending === undefined) return
-      const held = new Holding(this, pending, event.request, event.token)
+      const held = new Lease(this, pending, event.request, event.token)
       this.#held.set(event.request, held)
       if (held.hasWork) this.#working.add(event.request)
-      this.#attend()
+      this.#startHeartbeat()
       pending.resolve(held)
     }
   }
@@ -465,7 +465,7 @@ export class Locks {
     this.#queue.end()
     for (const { reject } of this.#pending.values()) reject(why)
     this.#pending.clear()
-    this.#resting?.abort()
+    this.#stepDownWait?.abort()
     for (const [request, held] of [...this.#held]) {
       this.#forget(request)
       held.lose(lost(held.key, why))
@@ -475,21 +475,21 @@ export class Locks {
   #forget(request: number): void {
     this.#held.delete(request)
     this.#working.delete(request)
-    if (!this.haveWork) this.#resting?.abort()
+    if (!this.haveWork) this.#stepDownWait?.abort()
     if (this.#held.size > 0) return
-    clearInterval(this.#attending)
-    this.#attending = undefined
+    clearInterval(this.#heartbeat)
+    this.#heartbeat = undefined
   }
 
   /**
    * Starts the heartbeat that shows the addon that the event loop is running. Without it, the addon releases
    * the locks after `locks.blockedMaxMs`.
    */
-  #attend(): void {
-    if (this.#attending !== undefined) return
+  #startHeartbeat(): void {
+    if (this.#heartbeat !== undefined) return
     const heartbeat = (): number | undefined => attempt(() => this.#host.native().attendLocks())
     const everyMs = heartbeat()
-    if (everyMs !== undefined) this.#attending = setInterval(heartbeat, everyMs).unref()
+    if (everyMs !== undefined) this.#heartbeat = setInterval(heartbeat, everyMs).unref()
   }
 }
 

@@ -83,7 +83,7 @@ export class ClusterCounters implements Counters {
     const isNew = !this.#pending.has(key)
     if (isNew) checkKey(key)
     const added = BigInt(argument(amountCheck, amount, 'amount'))
-    if (isNew && !this.#isClosing) this.#makeRoom()
+    if (isNew && !this.#isClosing) this.#ensureCapacity()
     this.#buffer(key, added)
   }
 
@@ -182,7 +182,7 @@ export class ClusterCounters implements Counters {
     this.#space.state.has('\0')
   }
 
-  #makeRoom(): void {
+  #ensureCapacity(): void {
     if (this.#flushTimer === undefined) this.#checkRunning()
     if (this.#pending.size < PENDING_MAX) return
     if (this.#flushError === undefined) this.#flush()

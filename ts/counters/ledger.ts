@@ -124,13 +124,13 @@ export class Ledger {
   async fold(): Promise<void> {
     const due = this.#duePeriod
     const keys = [...this.keys()]
-    let noRoom: unknown
+    let storeFullError: unknown
     // Continue when the store is full. Folding counters that have a base, and removing expired ones, frees
     // space for the others.
     const skipIfFull = (key: string, error: unknown): void => {
       if (codeOf(error) !== 'ERR_HEARSAY_STORE_FULL') throw error
       this.#removeIfExpired(key, due)
-      noRoom = error
+      storeFullError = error
     }
     for (let at = 0; at < keys.length; at += FOLD_BATCH) {
       const batch = keys.slice(at, at + FOLD_BATCH)
@@ -138,7 +138,7 @@ export class Ledger {
         batch.map((key) => this.#foldCounter(key, due).catch((error) => skipIfFull(key, error))),
       )
     }
-    if (noRoom !== undefined) throw noRoom
+    if (storeFullError !== undefined) throw storeFullError
     await this.#host.update(FLOOR_KEY, (old) => Math.max(isPeriod(old) ? old : due, due))
   }
 

@@ -16,7 +16,7 @@ const SAMPLE_INTERVAL_MS = 10_000
  * Failures per window at which a callback is reported as unhealthy. Responders get more, because they also
  * throw to reject invalid requests.
  */
-const LEAST = { leader: 3, responder: 30 } as const
+const UNHEALTHY_THRESHOLD = { leader: 3, responder: 30 } as const
 
 /**
  * The kind of callback: a task of `lead`, identified by its name, or a responder, identified by its topic.
@@ -47,7 +47,7 @@ const keyOf = ({ kind, name }: Failure): string => `${kind} ${name}`
 export class Failures {
   readonly #names: Readonly<Record<FailureKind, ByName>> = { leader: new Map(), responder: new Map() }
   /** Earlier samples of the counts, oldest first. */
-  readonly #before: { at: number; counts: ReadonlyMap<string, number> }[] = []
+  readonly #samples: { at: number; counts: ReadonlyMap<string, number> }[] = []
 
   /** Counts a failure. */
   record(kind: FailureKind, name: string, error: unknown): void {
@@ -80,19 +80,19 @@ export class Failures {
    * Returns the callbacks that fail repeatedly, most recent first, each with its failure count in the window.
    * Call it at least every {@link SAMPLE_INTERVAL_MS}, because it also takes the samples.
    */
-  recent(): (Failure & { lately: number })[] {
+  recent(): (Failure & { recentCount: number })[] {
     const at = performance.now()
     const all = this.all()
-    const last = this.#before.at(-1)
+    const last = this.#samples.at(-1)
     if (last === undefined ? all.length > 0 : at - last.at >= SAMPLE_INTERVAL_MS)
-      this.#before.push({ at, counts: new Map(all.map((one) => [keyOf(one), one.count])) })
+      this.#samples.push({ at, counts: new Map(all.map((one) => [keyOf(one), one.count])) })
     // The baseline is the newest sample from before the window, or else the oldest one within it.
-    while (this.#before.length > 1 && at - (this.#before[1]?.at ?? at) >= WINDOW_MS) this.#before.shift()
-    const first = this.#before[0]
+    while (this.#samples.length > 1 && at - (this.#samples[1]?.at ?? at) >= WINDOW_MS) this.#samples.shift()
+    const first = this.#samples[0]
     const isOld = first !== undefined && at - first.at >= WINDOW_MS
     return all
-      .map((one) => ({ ...one, lately: one.count - (isOld ? (first.counts.get(keyOf(one)) ?? 0) : 0) }))
-      .filter(({ kind, lately }) => lately >= LEAST[kind])
+      .map((one) => ({ ...one, recentCount: one.count - (isOld ? (first.counts.get(keyOf(one)) ?? 0) : 0) }))
+      .filter(({ kind, recentCount }) => recentCount >= UNHEALTHY_THRESHOLD[kind])
       .reverse()
   }
 }

@@ -7,7 +7,7 @@ import { after, clearInterval, epochMs, performance, setInterval, type Timer } f
 import type { NativeCluster } from '../native.js'
 import type { Failures } from './failures.js'
 import { quotaRemedy, storeFilling } from './limits.js'
-import { probed, unprotectedOf } from './probes.js'
+import { probeFindings, unprotectedOf } from './probes.js'
 import type { UnprotectedHandlers } from './unprotected.js'
 
 /** What is wrong with the seed function. */
@@ -355,11 +355,11 @@ function problem(found: Finding): Problem {
 }
 
 /** Default fields of a finding, which make it a warning. */
-const NOTHING = { own: false, member: '', address: '', detail: '', facts: {} } as const
+const WARNING = { own: false, member: '', address: '', detail: '', facts: {} } as const
 
 /** Builds a problem of severity `error` that was detected in TypeScript, not by the addon. */
 const ownProblem = (code: ProblemCode, detail: string): Problem =>
-  problem({ ...NOTHING, code, own: true, detail })
+  problem({ ...WARNING, code, own: true, detail })
 
 /** The health of a member that is leaving or has stopped. */
 function notRunning(phase: string): Health {
@@ -405,7 +405,7 @@ export class HealthWatch {
   readonly #cluster: object
   readonly #unprotected: UnprotectedHandlers
   readonly #timer: NodeJS.Timeout
-  #soon: Timer | undefined
+  #recheck: Timer | undefined
   #known = new Map<string, Problem>()
 
   constructor(cluster: object, failures: Failures, host: HealthHost) {
@@ -435,26 +435,28 @@ export class HealthWatch {
   /** Throws if the driver has exited. */
   #evaluate(native: NativeCluster): Health {
     const { live, joined, findings } = readHealth(native.health())
-    const problems = [...findings, ...probed(this.#cluster)].map(problem)
+    const problems = [...findings, ...probeFindings(this.#cluster)].map(problem)
     const failure = this.#host.storageFailure()
     if (failure !== '') problems.push(ownProblem('storage-failing', failure))
     const seedTrouble = this.#host.seedTrouble()
     if (seedTrouble !== undefined) {
       const { code, detail, alone } = seedTrouble
       const isOwn = alone && code === 'seeds-failing'
-      problems.push(problem({ ...NOTHING, code, own: isOwn, detail }))
+      problems.push(problem({ ...WARNING, code, own: isOwn, detail }))
     }
     const openAddress = this.#host.openAddress()
     if (openAddress !== undefined) {
-      problems.push(problem({ ...NOTHING, code: 'no-keys', address: openAddress }))
+      problems.push(problem({ ...WARNING, code: 'no-keys', address: openAddress }))
     }
     const unprotected = this.#unprotected.describe()
     if (unprotected !== undefined)
-      problems.push(problem({ ...NOTHING, code: 'http-unprotected', detail: unprotected }))
-    for (const { kind, name, lately, lastAt, lastError } of this.#failures.recent().slice(0, FAILING_MAX)) {
+      problems.push(problem({ ...WARNING, code: 'http-unprotected', detail: unprotected }))
+    for (const { kind, name, recentCount, lastAt, lastError } of this.#failures
+      .recent()
+      .slice(0, FAILING_MAX)) {
       const detail = `the ${kind} of '${name}' fails repeatedly: ${lastError}`
-      const found = { ...NOTHING, code: 'work-failing', detail, facts: { failures: lately } }
-      const evidence = { kind, name, failures: lately, lastAt, lastError }
+      const found = { ...WARNING, code: 'work-failing', detail, facts: { failures: recentCount } }
+      const evidence = { kind, name, failures: recentCount, lastAt, lastError }
       problems.push({ ...problem(found), evidence })
     }
     const reasons = problems.filter(({ severity }) => severity === 'error').map(({ message }) => message)
@@ -463,8 +465,8 @@ export class HealthWatch {
 
   /** Schedules a check for changes that the addon does not report, such as a failed callback. */
   checkSoon(): void {
-    this.#soon ??= after(RECHECK_DELAY_MS, () => {
-      this.#soon = undefined
+    this.#recheck ??= after(RECHECK_DELAY_MS, () => {
+      this.#recheck = undefined
       this.update()
     }).unref()
   }
@@ -472,7 +474,7 @@ export class HealthWatch {
   /** Stops the periodic checks. */
   end(): void {
     clearInterval(this.#timer)
-    this.#soon?.cancel()
+    this.#recheck?.cancel()
   }
 
   /** Emits the problems that have begun or been resolved since the last call. */

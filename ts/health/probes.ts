@@ -9,7 +9,7 @@ export function addProbe(cluster: object, probe: Probe): void {
 }
 
 /** The current findings of a member's probes. */
-export function probed(cluster: object): Finding[] {
+export function probeFindings(cluster: object): Finding[] {
   const found = internalsOf(cluster).healthProbes.flatMap((probe) => probe() ?? [])
   return found.map((finding) => ({ ...finding, own: false, member: '', address: '' }))
 }

@@ -40,7 +40,7 @@ export class Announcer {
   /**
    * Buffers events until the caller of `Cluster.start` has had a turn to add listeners; undefined afterwards.
    */
-  #held: Published[] | undefined = []
+  #buffered: Published[] | undefined = []
   /** Items that slow readers have missed since the last `lagged` event, by source. */
   readonly #lag = { events: 0, watch: 0, broadcasts: 0 }
   /** Codes of errors that were printed to stderr. */
@@ -79,15 +79,15 @@ export class Announcer {
         this.#lag[source] = 0
       }
     }
-    if (this.#held === undefined) for (const published of batch) this.#publishOne(published, thrown)
-    else this.#held.push(...batch)
+    if (this.#buffered === undefined) for (const published of batch) this.#publishOne(published, thrown)
+    else this.#buffered.push(...batch)
     for (const error of thrown) throwLater(error)
   }
 
   /** Delivers the events that were buffered during the start, and stops buffering. */
   readonly release = (): void => {
-    const held = this.#held ?? []
-    this.#held = undefined
+    const held = this.#buffered ?? []
+    this.#buffered = undefined
     this.publish(held)
   }
 
@@ -117,7 +117,7 @@ export class Announcer {
   }
 
   #publishOne(published: Published, thrown: unknown[]): void {
-    if (published instanceof MemberEvent && !this.#isAwaited(published.type)) return
+    if (published instanceof MemberEvent && !this.#hasConsumer(published.type)) return
     const event = published instanceof MemberEvent ? toClusterEvent(published) : published
     if (event === undefined) return
     for (const stream of this.#streams) {
@@ -133,7 +133,7 @@ export class Announcer {
   }
 
   /** Whether events of this type have any consumer. */
-  #isAwaited(type: MemberEventName): boolean {
+  #hasConsumer(type: MemberEventName): boolean {
     if (this.#streams.size > 0 || this.#emitter.listenerCount(type) > 0 || this.#log.isWanted('debug'))
       return true
     // Tools that trace all events replace `emit`, and count as consumers.

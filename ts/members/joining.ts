@@ -120,13 +120,13 @@ export class Joining {
    */
   async join(seeds: string[]): Promise<void> {
     if (seeds.length === 0) return
-    await this.#inTurn(() => {
+    await this.#enqueue(() => {
       this.#joinSeeds = seeds
       return this.#join(seeds, this.#optionSeeds)
     })
   }
 
-  async #inTurn(join: () => Promise<void>): Promise<void> {
+  async #enqueue(join: () => Promise<void>): Promise<void> {
     const turn = this.#lastJoin.then(join)
     this.#lastJoin = turn.catch(() => {})
     await turn
@@ -153,7 +153,7 @@ export class Joining {
     const call = ++this.#calls
     this.#calledAt = performance.now()
     const answered = new AbortController()
-    const used = this.#use(seeds, call, () => answered.abort())
+    const used = this.#resolveAndJoin(seeds, call, () => answered.abort())
     // If the member stops while a late result is being used, nothing awaits this promise.
     used.catch(() => {})
     try {
@@ -166,7 +166,7 @@ export class Joining {
   }
 
   /** Calls the seed function and joins through its result, unless a later call has settled first. */
-  async #use(seeds: SeedFunction, call: number, answered: () => void): Promise<void> {
+  async #resolveAndJoin(seeds: SeedFunction, call: number, answered: () => void): Promise<void> {
     let list: string[]
     const before = this.#lastAnswer
     try {
@@ -187,7 +187,7 @@ export class Joining {
     const isNew = this.#lastAnswer !== before
     const mustJoin = list.length > 0 ? size === 1 || isNew : !this.#begun
     if (size === undefined || !mustJoin) return
-    await this.#inTurn(() => {
+    await this.#enqueue(() => {
       this.#optionSeeds = list
       // Pass unchanged seeds as retained, so that their failures are not reported again on every poll.
       return isNew ? this.#join(list, this.#joinSeeds) : this.#join([], [...list, ...this.#joinSeeds])
@@ -250,17 +250,17 @@ export class Joining {
   /** Keeps polling the seed function while this member runs, to find members at new addresses. */
   follow(seeds: SeedFunction): void {
     this.#seedFunction = seeds
-    this.#schedule(this.#pause())
+    this.#schedule(this.#pollIntervalMs())
   }
 
   /** Polls soon after a member has died or left, because its replacement may have another address. */
   departed(): void {
     if (this.#seedFunction !== undefined)
-      this.#schedule(REDISCOVERY_DELAY_MS + (Math.random() * this.#pause()) / 4)
+      this.#schedule(REDISCOVERY_DELAY_MS + (Math.random() * this.#pollIntervalMs()) / 4)
   }
 
   /** Milliseconds until the next regular poll. */
-  #pause(): number {
+  #pollIntervalMs(): number {
     const size = this.#host.size() ?? 1
     if (size === 1) return this.#aloneBackoff.delayMs
     this.#aloneBackoff.reset()
@@ -273,19 +273,19 @@ export class Joining {
     if (due >= this.#due) return
     this.#due = due
     clearTimeout(this.#timer)
-    this.#timer = setTimeout(() => void this.#again(), afterMs).unref()
+    this.#timer = setTimeout(() => void this.#poll(), afterMs).unref()
   }
 
-  async #again(): Promise<void> {
+  async #poll(): Promise<void> {
     const seeds = this.#seedFunction
     const size = this.#host.size()
     if (seeds === undefined || size === undefined) return
-    const isUnderWay =
+    const isPending =
       this.#answered < this.#calls && performance.now() < this.#calledAt + DISCOVERY_TIMEOUT_MS
     // This throws only if the cluster stops meanwhile.
-    if (!isUnderWay) await this.discover(seeds).catch(() => {})
+    if (!isPending) await this.discover(seeds).catch(() => {})
     if (size === 1) this.#aloneBackoff.next()
     this.#due = Number.POSITIVE_INFINITY
-    if (this.#seedFunction !== undefined) this.#schedule(this.#pause())
+    if (this.#seedFunction !== undefined) this.#schedule(this.#pollIntervalMs())
   }
 }

@@ -6,15 +6,15 @@ import { after } from '../common/timers.js'
 const MERGE_GRACE_MS = 5_000
 
 /**
- * Logs the addon events that exist only for the log, and ignores all others. `isApart` returns whether no
+ * Logs the addon events that exist only for the log, and ignores all others. `isForeign` returns whether no
  * live member has an address.
  */
-export function logEvent(log: Log, event: NativeEvent, isApart: (address: string) => boolean): void {
+export function logEvent(log: Log, event: NativeEvent, isForeign: (address: string) => boolean): void {
   switch (event.type) {
     case 'otherCluster': {
       const { address, member } = event
       const text = 'ignoring a member of another cluster'
-      after(MERGE_GRACE_MS, () => isApart(address) && log.write('warn', { address, member }, text)).unref()
+      after(MERGE_GRACE_MS, () => isForeign(address) && log.write('warn', { address, member }, text)).unref()
       break
     }
     case 'writesUnconfirmed': {

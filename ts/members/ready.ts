@@ -19,7 +19,7 @@ export interface WaitHost {
    */
   synced(): boolean
   /** Descriptions of this member's known problems, for timeout errors. */
-  hindrances(): readonly string[]
+  problems(): readonly string[]
 }
 
 /** What a call of `waitFor` or `ready` waits for. */
@@ -103,6 +103,6 @@ export class Waiters {
     if (size < members) return `waited ${timeoutMs} ms for ${members} members, there are ${size}`
     const why =
       size === 1 ? 'no seed has accepted this member yet' : 'the initial state transfer has not finished'
-    return [`waited ${timeoutMs} ms to be ready: ${why}`, ...this.#host.hindrances()].join('; ')
+    return [`waited ${timeoutMs} ms to be ready: ${why}`, ...this.#host.problems()].join('; ')
   }
 }

@@ -17,7 +17,7 @@ function socketsOf(server: Server): Socket[] {
  * Whether a server has no HTTP connections left, as opposed to upgraded ones. Always false if this version of
  * Node.js does not expose them.
  */
-export function endedHttp(server: Server): boolean {
+export function hasNoHttpConnections(server: Server): boolean {
   const name = Object.getOwnPropertySymbols(server).find((at) => at.description === 'http.server.connections')
   if (name === undefined) return false
   const { [name]: http } = server as unknown as Record<symbol, { all?: () => unknown[] } | undefined>
@@ -28,7 +28,7 @@ export function endedHttp(server: Server): boolean {
  * Destroys all connections of a server that has stopped accepting. Resolves when their `close` listeners have
  * run.
  */
-export async function cutOff(server: Server): Promise<void> {
+export async function destroyConnections(server: Server): Promise<void> {
   const closed = socketsOf(server).map(async (socket) => {
     const end = once(socket, 'close').catch(() => {})
     socket.destroy()

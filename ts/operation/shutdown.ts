@@ -4,7 +4,7 @@ import { type Check, integer, object, wrong } from '../common/check.js'
 import { after, clearInterval, setInterval, sleep } from '../common/timers.js'
 import type { Health } from '../health/health.js'
 import { internalsOf } from '../internals.js'
-import { cutOff, endedHttp } from './connections.js'
+import { destroyConnections, hasNoHttpConnections } from './connections.js'
 import type { Operated } from './operated.js'
 
 /**
@@ -93,23 +93,27 @@ function webSocketsOf({ clients }: ClosableServer): { close(code: number): void;
 
 /**
  * Closes a server. Resolves after its last response, or after force-closing the connections that remain at
- * `timeoutMs`. WebSockets are destroyed after the last response, but not before `goodbye` settles, so that
+ * `timeoutMs`. WebSockets are destroyed after the last response, but not before `gracefulClose` settles, so that
  * other servers can close them gracefully.
  */
-async function close(server: ClosableServer, timeoutMs: number, goodbye: Promise<unknown>): Promise<void> {
+async function close(
+  server: ClosableServer,
+  timeoutMs: number,
+  gracefulClose: Promise<unknown>,
+): Promise<void> {
   let mayCut = false
-  void goodbye.then(() => {
+  void gracefulClose.then(() => {
     mayCut = true
   })
   const cuts: Promise<void>[] = []
   const cut = (): void => {
-    if (server instanceof NetServer) cuts.push(cutOff(server))
+    if (server instanceof NetServer) cuts.push(destroyConnections(server))
   }
   await new Promise<void>((resolve) => {
     const closeIdle = (): void => {
       // A request that started before `endKeepAlive` leaves its connection open.
       server.closeIdleConnections?.()
-      if (!mayCut || !(server instanceof NetServer && endedHttp(server))) return
+      if (!mayCut || !(server instanceof NetServer && hasNoHttpConnections(server))) return
       mayCut = false
       cut()
     }
@@ -149,8 +153,8 @@ export function shutDown(cluster: Operated, options: ShutdownOptions): Promise<v
     const http = server.filter((closable) => closable instanceof NetServer)
     const others = server.filter((closable) => !(closable instanceof NetServer))
     const closing = Promise.all(others.map((closable) => close(closable, timeoutMs, Promise.resolve())))
-    const goodbye = Promise.race([closing, sleep(WEBSOCKET_CLOSE_TIMEOUT_MS, { ref: false })])
-    await Promise.all([closing, ...http.map((closable) => close(closable, timeoutMs, goodbye))])
+    const gracefulClose = Promise.race([closing, sleep(WEBSOCKET_CLOSE_TIMEOUT_MS, { ref: false })])
+    await Promise.all([closing, ...http.map((closable) => close(closable, timeoutMs, gracefulClose))])
     await cluster.leave()
   }
   const internals = internalsOf(cluster)

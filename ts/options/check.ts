@@ -342,7 +342,8 @@ export function isLoopback(bind: string): boolean {
 }
 
 /** The log message for a member that other machines can reach and whose options omit `keys`. */
-export const OPEN = 'bound to a network address without encryption keys: any host that can reach it can join'
+export const UNENCRYPTED_WARNING =
+  'bound to a network address without encryption keys: any host that can reach it can join'
 
 /**
  * Returns the bound address if other machines can reach it and the member has no keys, and otherwise

@@ -9,7 +9,7 @@ import { epochMs, type Timer } from '../common/timers.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
 import { checkMeta, checkText } from './check.js'
-import { Rooms, Seat } from './rooms.js'
+import { Rooms, ServerPresence } from './rooms.js'
 import type { Changes, Person, Presence, PresenceCluster, Tab } from './types.js'
 import { MESSAGE_BYTES, Message, read, type SeatUpdate, type UpdateBatch } from './wire.js'
 
@@ -25,7 +25,7 @@ const RESYNC_DELAY_MS = 1_000
 const RETRY_DELAY_MAX_MS = 2_000
 
 /** A person's connections to one room on this server. */
-class OwnSeat extends Seat {
+class LocalPresence extends ServerPresence {
   readonly room: string
   readonly id: string
 
@@ -45,7 +45,7 @@ class OwnSeat extends Seat {
  * The fetch of a member's whole presence list. It is kept after it completes, so that each process instance
  * is fetched only once.
  */
-interface Question {
+interface ListFetch {
   readonly run: string
   /**
    * People that the member has broadcast updates for during the fetch. These override the list. Undefined
@@ -55,14 +55,14 @@ interface Question {
   /** Whether broadcasts were lost during the fetch, so that it must be repeated. */
   isOutdated: boolean
   /** Number of pages received. */
-  parts: number
+  pages: number
   /** Resolves when the member has answered or is gone. */
   answered: Promise<void>
 }
 
 /** The cursor of a member that is fetching this server's list. */
-interface Reader {
-  readonly question: string
+interface ListCursor {
+  readonly fetchId: string
   readonly people: IterableIterator<SeatUpdate>
 }
 
@@ -84,17 +84,17 @@ export class ClusterPresence<M> implements Presence<M> {
   readonly #me: string
   readonly #rooms: Rooms<M>
   /** The people who are connected to this server. */
-  readonly #own = new Set<OwnSeat>()
+  readonly #local = new Set<LocalPresence>()
   /** Local changes that have not been broadcast yet. */
-  readonly #unsaid = new Set<OwnSeat>()
+  readonly #unpublished = new Set<LocalPresence>()
   /** For each member with entries here, the process instance that sent them. */
-  readonly #runs = new Map<string, string>()
-  readonly #questions = new Map<string, Question>()
-  readonly #readers = new Map<string, Reader>()
+  readonly #instances = new Map<string, string>()
+  readonly #fetches = new Map<string, ListFetch>()
+  readonly #cursors = new Map<string, ListCursor>()
   /** Counts the list fetches, to give each a unique id. */
-  #reads = 0
+  #fetchCount = 0
   #timer: Timer | undefined
-  #wakesAt = Number.POSITIVE_INFINITY
+  #flushAt = Number.POSITIVE_INFINITY
   /** When other servers and listeners were last notified. */
   #publishedAt = Number.NEGATIVE_INFINITY
   #lagged: Timer | undefined
@@ -119,9 +119,9 @@ export class ClusterPresence<M> implements Presence<M> {
     this.#bytesMax = bytesMax
     this.#me = cluster.self.name
     this.#rooms = new Rooms(graceMs)
-    this.#inbound.respond('who', isAnything, (question, { from }) => this.#answer(from, question))
+    this.#inbound.respond('who', isAnything, (fetchId, { from }) => this.#answer(from, fetchId))
     this.#inbound.subscribe('said', isAnything, (bytes, { from }) => this.#receive(from, bytes))
-    const gone = ({ name, id }: Member): void => this.#gone(name, id)
+    const gone = ({ name, id }: Member): void => this.#handleGone(name, id)
     cluster.on('memberDied', gone).on('memberLeft', gone)
     cluster.on('memberJoined', ({ name, id }) => {
       this.#forgetDead(name)
@@ -140,10 +140,10 @@ export class ClusterPresence<M> implements Presence<M> {
     checkText('a room', room)
     checkText('an id', id)
     const checked = meta === undefined ? undefined : checkMeta(meta)
-    const known = this.#rooms.seat(room, id, this.#me) as OwnSeat | undefined
-    const seat = known ?? new OwnSeat(this.#me, room, id)
-    this.change(seat, 1, checked)
-    return new OwnTab(this, seat)
+    const known = this.#rooms.entry(room, id, this.#me) as LocalPresence | undefined
+    const entry = known ?? new LocalPresence(this.#me, room, id)
+    this.change(entry, 1, checked)
+    return new LocalTab(this, entry)
   }
 
   list(room: string): Person<M>[] {
@@ -172,44 +172,44 @@ export class ClusterPresence<M> implements Presence<M> {
    * Adds `more` to a person's connections on this server, and replaces their metadata unless `meta` is
    * undefined.
    */
-  change(seat: OwnSeat, more: number, meta: unknown): void {
+  change(entry: LocalPresence, more: number, meta: unknown): void {
     // Applications close their sockets after the member has stopped, so ignore late calls.
     if (this.#hasEnded) return
-    const { room, id } = seat
+    const { room, id } = entry
     this.#rooms.willChange(room, id)
     if (meta !== undefined) {
-      seat.stamp = this.#rooms.stamp(room, id, this.#me, this.#seconds())
-      seat.meta = meta
-    } else if (seat.tabs === 0) this.#rooms.adopt(seat, room, id)
-    seat.tabs += more
-    if (seat.tabs === 0) {
-      this.#own.delete(seat)
-      this.#rooms.put(this.#clock.now(), room, id, new Seat(this.#me, 0, 0, undefined))
-    } else if (!this.#own.has(seat)) {
-      this.#own.add(seat)
-      this.#rooms.put(this.#clock.now(), room, id, seat)
+      entry.stamp = this.#rooms.stamp(room, id, this.#me, this.#seconds())
+      entry.meta = meta
+    } else if (entry.tabs === 0) this.#rooms.adopt(entry, room, id)
+    entry.tabs += more
+    if (entry.tabs === 0) {
+      this.#local.delete(entry)
+      this.#rooms.put(this.#clock.now(), room, id, new ServerPresence(this.#me, 0, 0, undefined))
+    } else if (!this.#local.has(entry)) {
+      this.#local.add(entry)
+      this.#rooms.put(this.#clock.now(), room, id, entry)
     }
-    this.#unsaid.add(seat)
-    this.#wake()
+    this.#unpublished.add(entry)
+    this.#scheduleFlush()
   }
 
   /**
    * Schedules the next flush or expiry. The first change is flushed immediately, and those that follow are
    * batched.
    */
-  #wake(): void {
+  #scheduleFlush(): void {
     const now = this.#clock.now()
-    const isBusy = this.#unsaid.size > 0 || this.#rooms.hasChanges
+    const isBusy = this.#unpublished.size > 0 || this.#rooms.hasChanges
     const due = isBusy ? now : (this.#rooms.nextAt ?? Number.POSITIVE_INFINITY)
     const at = Math.max(now, due, this.#publishedAt + BATCH_INTERVAL_MS)
-    if (at >= this.#wakesAt) return
+    if (at >= this.#flushAt) return
     this.#timer?.cancel()
-    this.#wakesAt = at
-    this.#timer = this.#clock.after(at - now, () => this.#turn())
+    this.#flushAt = at
+    this.#timer = this.#clock.after(at - now, () => this.#flush())
   }
 
-  #turn(): void {
-    this.#wakesAt = Number.POSITIVE_INFINITY
+  #flush(): void {
+    this.#flushAt = Number.POSITIVE_INFINITY
     this.#publishedAt = this.#clock.now()
     this.#publish()
     if (this.#hasEnded) return
@@ -223,30 +223,30 @@ export class ClusterPresence<M> implements Presence<M> {
         throwLater(error)
       }
     }
-    this.#wake()
+    this.#scheduleFlush()
   }
 
   /** Broadcasts the pending local changes. */
   #publish(): void {
-    while (this.#unsaid.size > 0) {
-      const seats: OwnSeat[] = []
+    while (this.#unpublished.size > 0) {
+      const entries: LocalPresence[] = []
       try {
         const message = new Message(this.#cluster.self.id, this.#bytesMax)
-        for (const seat of this.#unsaid) {
+        for (const entry of this.#unpublished) {
           if (message.isFull) break
-          message.add(seat.toUpdate())
-          seats.push(seat)
+          message.add(entry.toUpdate())
+          entries.push(entry)
         }
         this.#space.broadcast('said', message.bytes())
       } catch (error) {
         const code = codeOf(error)
         this.#hasEnded = code === 'ERR_HEARSAY_STOPPED'
-        if (this.#hasEnded) this.#unsaid.clear()
+        if (this.#hasEnded) this.#unpublished.clear()
         if (code === 'ERR_HEARSAY_VALUE') this.#warn()
         // Any other error is backpressure. The next flush retries.
         return
       }
-      for (const seat of seats) this.#unsaid.delete(seat)
+      for (const entry of entries) this.#unpublished.delete(entry)
     }
   }
 
@@ -264,12 +264,12 @@ export class ClusterPresence<M> implements Presence<M> {
     const updates = this.#read(bytes)
     // Ignore a delayed message from a process instance that has exited.
     if (updates === undefined || !this.#accept(from, updates.run)) return
-    const since = this.#questions.get(from)?.since
+    const since = this.#fetches.get(from)?.since
     for (const [room, id, tabs, stamp, meta] of updates.said) {
       since?.add(keyOf(room, id))
-      this.#rooms.put(this.#clock.now(), room, id, new Seat(from, tabs, stamp, meta))
+      this.#rooms.put(this.#clock.now(), room, id, new ServerPresence(from, tabs, stamp, meta))
     }
-    this.#wake()
+    this.#scheduleFlush()
   }
 
   #read(bytes: unknown): UpdateBatch | undefined {
@@ -280,21 +280,21 @@ export class ClusterPresence<M> implements Presence<M> {
 
   /** Returns whether this process instance is live. If so, drops the entries of its predecessor. */
   #accept(name: string, run: string): boolean {
-    if (this.#lives(name) !== run) return false
+    if (this.#liveInstance(name) !== run) return false
     this.#forgetDead(name)
-    this.#runs.set(name, run)
+    this.#instances.set(name, run)
     return true
   }
 
   /** The process instance id of a live member; undefined if it is dead, has left or is unknown. */
-  #lives(name: string): string | undefined {
+  #liveInstance(name: string): string | undefined {
     const member = attempt(() => this.#cluster.member(name))
     return member?.liveness === 'dead' || member?.liveness === 'left' ? undefined : member?.id
   }
 
-  #gone(name: string, run: string): void {
-    this.#readers.delete(name)
-    if (this.#questions.get(name)?.run === run) this.#questions.delete(name)
+  #handleGone(name: string, run: string): void {
+    this.#cursors.delete(name)
+    if (this.#fetches.get(name)?.run === run) this.#fetches.delete(name)
     this.#forgetDead(name)
   }
 
@@ -303,11 +303,11 @@ export class ClusterPresence<M> implements Presence<M> {
    * instance whose exit was just reported: after two quick restarts, the middle one may have sent nothing.
    */
   #forgetDead(name: string): void {
-    const run = this.#runs.get(name)
-    if (run === undefined || run === this.#lives(name)) return
-    this.#runs.delete(name)
+    const run = this.#instances.get(name)
+    if (run === undefined || run === this.#liveInstance(name)) return
+    this.#instances.delete(name)
     this.#rooms.drop(this.#clock.now(), name)
-    this.#wake()
+    this.#scheduleFlush()
   }
 
   async #begin(): Promise<void> {
@@ -321,16 +321,17 @@ export class ClusterPresence<M> implements Presence<M> {
   /** Resolves when a member has sent its presence list, is gone or has timed out. */
   async #untilSynced(name: string, run: string): Promise<void> {
     const answered = this.#sync(name, run).then(() => true)
-    const question = this.#questions.get(name)
-    let parts: number | undefined
-    do parts = question?.parts
-    while ((await this.#clock.within(answered, SYNC_TIMEOUT_MS)) === undefined && question?.parts !== parts)
+    const fetch = this.#fetches.get(name)
+    let pages: number | undefined
+    do pages = fetch?.pages
+    while ((await this.#clock.within(answered, SYNC_TIMEOUT_MS)) === undefined && fetch?.pages !== pages)
   }
 
   /** Resynchronizes with all members after lost messages or events. */
   #catchUp(): void {
     this.#lagged = undefined
-    for (const [name, run] of this.#runs) if (this.#lives(name) !== run) this.#gone(name, run)
+    for (const [name, run] of this.#instances)
+      if (this.#liveInstance(name) !== run) this.#handleGone(name, run)
     for (const { name, id } of attempt(() => this.#cluster.members()) ?? []) this.#resync(name, id)
   }
 
@@ -340,18 +341,18 @@ export class ClusterPresence<M> implements Presence<M> {
    */
   #sync(name: string, run: string): Promise<void> {
     if (name === this.#me) return Promise.resolve()
-    const known = this.#questions.get(name)
+    const known = this.#fetches.get(name)
     if (known?.run === run) return known.answered
-    const question: Question = {
+    const fetch: ListFetch = {
       run,
       since: new Set(),
       isOutdated: false,
-      parts: 0,
+      pages: 0,
       answered: Promise.resolve(),
     }
-    this.#questions.set(name, question)
-    question.answered = this.#untilAnswered(name, question)
-    return question.answered
+    this.#fetches.set(name, fetch)
+    fetch.answered = this.#untilAnswered(name, fetch)
+    return fetch.answered
   }
 
   /**
@@ -359,42 +360,42 @@ export class ClusterPresence<M> implements Presence<M> {
    * never would.
    */
   #resync(name: string, run: string): void {
-    const known = this.#questions.get(name)
+    const known = this.#fetches.get(name)
     if (known?.run === run && known.since !== undefined) known.isOutdated = true
     else {
-      this.#questions.delete(name)
+      this.#fetches.delete(name)
       void this.#sync(name, run)
     }
   }
 
-  async #untilAnswered(name: string, question: Question): Promise<void> {
+  async #untilAnswered(name: string, fetch: ListFetch): Promise<void> {
     const backoff = new Backoff(BATCH_INTERVAL_MS, RETRY_DELAY_MAX_MS)
-    while (this.#questions.get(name) === question) {
-      question.since = new Set()
-      question.isOutdated = false
+    while (this.#fetches.get(name) === fetch) {
+      fetch.since = new Set()
+      fetch.isOutdated = false
       try {
-        await this.#readList(name, question, question.since)
-        if (!question.isOutdated) break
+        await this.#readList(name, fetch, fetch.since)
+        if (!fetch.isOutdated) break
       } catch (error) {
         if (codeOf(error) === 'ERR_HEARSAY_STOPPED') break
         // The member timed out or is busy.
         await this.#clock.pause(backoff.next())
-        if (this.#lives(name) !== question.run && this.#questions.get(name) === question)
-          this.#questions.delete(name)
+        if (this.#liveInstance(name) !== fetch.run && this.#fetches.get(name) === fetch)
+          this.#fetches.delete(name)
       }
     }
-    question.since = undefined
+    fetch.since = undefined
   }
 
   /** Fetches a member's list page by page, and replaces its entries with it. */
-  async #readList(name: string, question: Question, since: ReadonlySet<string>): Promise<void> {
-    const readId = Buffer.from(`${this.#cluster.self.id} ${++this.#reads}`)
-    const named = new Set<Seat>()
+  async #readList(name: string, fetch: ListFetch, since: ReadonlySet<string>): Promise<void> {
+    const fetchId = Buffer.from(`${this.#cluster.self.id} ${++this.#fetchCount}`)
+    const named = new Set<ServerPresence>()
     for (let more = true; more; ) {
-      const answer = await this.#part(name, readId)
+      const answer = await this.#requestPage(name, fetchId)
       // The member is gone, or has restarted.
-      if (this.#questions.get(name) !== question) return
-      question.parts++
+      if (this.#fetches.get(name) !== fetch) return
+      fetch.pages++
       const updates = answer === undefined ? undefined : this.#read(answer)
       if (updates === undefined || !this.#accept(name, updates.run)) break
       const now = this.#clock.now()
@@ -404,27 +405,33 @@ export class ClusterPresence<M> implements Presence<M> {
           // Take entries in their grace period only at startup. Later this server sees the disconnects
           // itself.
           if (!this.#isReady)
-            this.#rooms.await(now, room, id, new Seat('', 0, stamp, stamp === 0 ? undefined : meta), leftMs)
+            this.#rooms.addInGrace(
+              now,
+              room,
+              id,
+              new ServerPresence('', 0, stamp, stamp === 0 ? undefined : meta),
+              leftMs,
+            )
           continue
         }
-        const seat = new Seat(name, tabs, stamp, meta)
-        named.add(seat)
-        this.#rooms.put(now, room, id, seat)
+        const entry = new ServerPresence(name, tabs, stamp, meta)
+        named.add(entry)
+        this.#rooms.put(now, room, id, entry)
       }
       more = updates.more
     }
-    if (this.#runs.has(name)) {
-      const stays = (room: string, id: string, seat: Seat): boolean =>
-        named.has(seat) || since.has(keyOf(room, id))
+    if (this.#instances.has(name)) {
+      const stays = (room: string, id: string, entry: ServerPresence): boolean =>
+        named.has(entry) || since.has(keyOf(room, id))
       this.#rooms.drop(this.#clock.now(), name, stays)
     }
-    this.#wake()
+    this.#scheduleFlush()
   }
 
   /** Requests the next page of a member's list. Undefined if the member has not opened presence. */
-  async #part(name: string, readId: Uint8Array): Promise<unknown> {
+  async #requestPage(name: string, fetchId: Uint8Array): Promise<unknown> {
     try {
-      return await this.#space.request(name, 'who', readId, { timeoutMs: REQUEST_TIMEOUT_MS })
+      return await this.#space.request(name, 'who', fetchId, { timeoutMs: REQUEST_TIMEOUT_MS })
     } catch (error) {
       if (codeOf(error) === 'ERR_HEARSAY_NO_ANSWER') return undefined
       throw error
@@ -436,9 +443,9 @@ export class ClusterPresence<M> implements Presence<M> {
    * as offline.
    */
   *#people(): Generator<SeatUpdate> {
-    for (const seat of this.#own) yield seat.toUpdate()
-    for (const { room, id, seat, leftMs } of this.#rooms.awaited(this.#clock.now()))
-      yield [room, id, 0, seat.stamp, seat.meta, Math.ceil(leftMs)]
+    for (const entry of this.#local) yield entry.toUpdate()
+    for (const { room, id, entry, leftMs } of this.#rooms.inGrace(this.#clock.now()))
+      yield [room, id, 0, entry.stamp, entry.meta, Math.ceil(leftMs)]
   }
 
   /**
@@ -447,40 +454,40 @@ export class ClusterPresence<M> implements Presence<M> {
    * Changes during the fetch arrive as `said` broadcasts.
    */
   #answer(from: string, payload: unknown): Uint8Array {
-    const question = Buffer.from(payload as Uint8Array).toString()
-    const known = this.#readers.get(from)
-    const reader = known?.question === question ? known : { question, people: this.#people() }
+    const fetchId = Buffer.from(payload as Uint8Array).toString()
+    const known = this.#cursors.get(from)
+    const cursor = known?.fetchId === fetchId ? known : { fetchId, people: this.#people() }
     const message = new Message(this.#cluster.self.id, this.#bytesMax)
     let isAtEnd = false
     while (!isAtEnd && !message.isFull) {
-      const { value, done } = reader.people.next()
+      const { value, done } = cursor.people.next()
       if (done) isAtEnd = true
       else message.add(value)
     }
-    if (isAtEnd) this.#readers.delete(from)
-    else this.#readers.set(from, reader)
+    if (isAtEnd) this.#cursors.delete(from)
+    else this.#cursors.set(from, cursor)
     return message.bytes(!isAtEnd)
   }
 }
 
-class OwnTab<M> implements Tab<M> {
+class LocalTab<M> implements Tab<M> {
   readonly #presence: ClusterPresence<M>
   /** Undefined after `remove`. */
-  #seat: OwnSeat | undefined
+  #entry: LocalPresence | undefined
 
-  constructor(presence: ClusterPresence<M>, seat: OwnSeat) {
+  constructor(presence: ClusterPresence<M>, entry: LocalPresence) {
     this.#presence = presence
-    this.#seat = seat
+    this.#entry = entry
   }
 
   update(meta: M): void {
     const checked = checkMeta(meta)
-    if (this.#seat !== undefined) this.#presence.change(this.#seat, 0, checked)
+    if (this.#entry !== undefined) this.#presence.change(this.#entry, 0, checked)
   }
 
   remove(): void {
-    const seat = this.#seat
-    this.#seat = undefined
-    if (seat !== undefined) this.#presence.change(seat, -1, undefined)
+    const entry = this.#entry
+    this.#entry = undefined
+    if (entry !== undefined) this.#presence.change(entry, -1, undefined)
   }
 }

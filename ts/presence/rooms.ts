@@ -2,14 +2,14 @@ import { isDeepStrictEqual } from 'node:util'
 import type { Changes, Person } from './types.js'
 
 /** A person's connections to a room on one server. `next` links their connections on other servers. */
-export class Seat {
+export class ServerPresence {
   /** The server's name; empty during the grace period, when the person has no connections. */
   at: string
   tabs: number
   /** The version of `meta` (see {@link Rooms.stamp}); 0 if it was never set. */
   stamp: number
   meta: unknown
-  next: Seat | undefined = undefined
+  next: ServerPresence | undefined = undefined
 
   constructor(at: string, tabs: number, stamp: number, meta: unknown) {
     this.at = at
@@ -20,13 +20,13 @@ export class Seat {
 }
 
 /** A person in the grace period, who is removed at `until`. */
-interface Going {
+interface PendingLeave {
   until: number
   room: string
   id: string
-  seat: Seat
+  entry: ServerPresence
   /** The next person to expire. */
-  next: Going | undefined
+  next: PendingLeave | undefined
 }
 
 /** A listener, with the previous state of each person who has changed since its last call. */
@@ -34,14 +34,14 @@ interface Watch<M> {
   room: string
   isOpen: boolean
   listener: (changes: Changes<M>) => void
-  before: Map<string, Before<M>>
+  before: Map<string, PendingChange<M>>
 }
 
 /**
  * A person who has changed since the listener's last call. The application may have read an intermediate
  * state and sent it to a client, so it needs a notification even if the change was undone.
  */
-interface Before<M> {
+interface PendingChange<M> {
   was: Person<M> | undefined
   /** The room's read count at the person's last change. */
   reads: number
@@ -62,39 +62,40 @@ function copyOf<T>(value: T): T {
 const exported = <M>({ id, meta, tabs }: Person<M>): Person<M> => ({ id, meta: copyOf(meta), tabs })
 
 /** Finds a server's entry in the list that starts at `first`. */
-function seatAt(first: Seat | undefined, at: string): Seat | undefined {
-  let seat = first
-  while (seat !== undefined && seat.at !== at) seat = seat.next
-  return seat
+function entryAt(first: ServerPresence | undefined, at: string): ServerPresence | undefined {
+  let entry = first
+  while (entry !== undefined && entry.at !== at) entry = entry.next
+  return entry
 }
 
 /**
  * Returns the entry whose `meta` is shown: the newest. Ties are broken by server name, so all servers agree.
  */
-function shown(first: Seat): Seat {
+function newest(first: ServerPresence): ServerPresence {
   let best = first
-  for (let seat = first.next; seat !== undefined; seat = seat.next) {
-    if (seat.stamp > best.stamp || (seat.stamp === best.stamp && seat.at > best.at)) best = seat
+  for (let entry = first.next; entry !== undefined; entry = entry.next) {
+    if (entry.stamp > best.stamp || (entry.stamp === best.stamp && entry.at > best.at)) best = entry
   }
   return best
 }
 
-function toPerson<M>(id: string, first: Seat): Person<M> {
+function toPerson<M>(id: string, first: ServerPresence): Person<M> {
   let tabs = 0
-  for (let seat: Seat | undefined = first; seat !== undefined; seat = seat.next) tabs += seat.tabs
-  return { id, meta: shown(first).meta as M, tabs }
+  for (let entry: ServerPresence | undefined = first; entry !== undefined; entry = entry.next)
+    tabs += entry.tabs
+  return { id, meta: newest(first).meta as M, tabs }
 }
 
 /** The merged presence lists of all servers. It reads no clock: callers pass the time in milliseconds. */
 export class Rooms<M> {
   readonly #graceMs: number
-  readonly #rooms = new Map<string, Map<string, Seat>>()
+  readonly #rooms = new Map<string, Map<string, ServerPresence>>()
   /**
    * The expiry queue of people in their grace period. It is a linked list, because a `Set` has to skip all
    * entries that were deleted from its front.
    */
-  #first: Going | undefined
-  #last: Going | undefined
+  #first: PendingLeave | undefined
+  #last: PendingLeave | undefined
   readonly #watches = new Map<string, Set<Watch<M>>>()
   /** How often each watched room has been read. */
   readonly #reads = new Map<string, number>()
@@ -116,7 +117,7 @@ export class Rooms<M> {
 
   list(room: string): Person<M>[] {
     this.#markRead(room)
-    return Array.from(this.#rooms.get(room) ?? [], ([id, seat]) => exported(toPerson<M>(id, seat)))
+    return Array.from(this.#rooms.get(room) ?? [], ([id, entry]) => exported(toPerson<M>(id, entry)))
   }
 
   get(room: string, id: string): Person<M> | undefined {
@@ -130,8 +131,8 @@ export class Rooms<M> {
   }
 
   #get(room: string, id: string): Person<M> | undefined {
-    const seat = this.#rooms.get(room)?.get(id)
-    return seat && toPerson(id, seat)
+    const entry = this.#rooms.get(room)?.get(id)
+    return entry && toPerson(id, entry)
   }
 
   count(room: string): number {
@@ -158,7 +159,7 @@ export class Rooms<M> {
   stamp(room: string, id: string, at: string, seconds: number): number {
     const first = this.#rooms.get(room)?.get(id)
     if (first === undefined) return seconds
-    const last = shown(first)
+    const last = newest(first)
     return Math.max(seconds, last.at === at ? last.stamp : last.stamp + 1)
   }
 
@@ -166,81 +167,81 @@ export class Rooms<M> {
    * Copies the person's current `meta` to a new entry that has none, so that it survives when the other
    * connections close. The copy gets an older version, so that a concurrent change on another server wins.
    */
-  adopt(seat: Seat, room: string, id: string): void {
+  adopt(entry: ServerPresence, room: string, id: string): void {
     const first = this.#rooms.get(room)?.get(id)
-    const { stamp, meta } = first === undefined ? seat : shown(first)
+    const { stamp, meta } = first === undefined ? entry : newest(first)
     if (stamp === 0) return
-    seat.stamp = stamp - 1
-    seat.meta = meta
+    entry.stamp = stamp - 1
+    entry.meta = meta
   }
 
   /** Returns a person's entry for one server; undefined if they have no connection there. */
-  seat(room: string, id: string, at: string): Seat | undefined {
-    return seatAt(this.#rooms.get(room)?.get(id), at)
+  entry(room: string, id: string, at: string): ServerPresence | undefined {
+    return entryAt(this.#rooms.get(room)?.get(id), at)
   }
 
   /**
    * Replaces a person's entry for one server, or removes it if `seat.tabs` is 0. Removing the last entry
    * starts the grace period.
    */
-  put(now: number, room: string, id: string, seat: Seat): void {
+  put(now: number, room: string, id: string, entry: ServerPresence): void {
     const known = this.#rooms.get(room)
     const first = known?.get(id)
-    if (seat.tabs === 0 && seatAt(first, seat.at) === undefined) return
+    if (entry.tabs === 0 && entryAt(first, entry.at) === undefined) return
     this.willChange(room, id)
-    const people = known ?? new Map<string, Seat>()
+    const people = known ?? new Map<string, ServerPresence>()
     if (known === undefined) this.#rooms.set(room, people)
-    const last = first && shown(first)
-    const others = first && without(first, seat.at)
-    if (seat.tabs > 0) {
-      seat.next = others
-      people.set(id, seat)
+    const last = first && newest(first)
+    const others = first && without(first, entry.at)
+    if (entry.tabs > 0) {
+      entry.next = others
+      people.set(id, entry)
     } else if (others !== undefined) people.set(id, others)
     else {
-      const rest = new Seat('', 0, last?.stamp ?? 0, last?.meta)
+      const rest = new ServerPresence('', 0, last?.stamp ?? 0, last?.meta)
       people.set(id, rest)
-      this.#letGo({ until: now + this.#graceMs, room, id, seat: rest, next: undefined })
+      this.#enqueueLeave({ until: now + this.#graceMs, room, id, entry: rest, next: undefined })
     }
   }
 
   /** Adds a person whose grace period has `leftMs` remaining, unless the person is already listed. */
-  await(now: number, room: string, id: string, seat: Seat, leftMs: number): void {
-    const people = this.#rooms.get(room) ?? new Map<string, Seat>()
+  addInGrace(now: number, room: string, id: string, entry: ServerPresence, leftMs: number): void {
+    const people = this.#rooms.get(room) ?? new Map<string, ServerPresence>()
     if (people.has(id)) return
     this.willChange(room, id)
-    this.#rooms.set(room, people.set(id, seat))
-    this.#letGo({ until: now + Math.min(leftMs, this.#graceMs), room, id, seat, next: undefined })
+    this.#rooms.set(room, people.set(id, entry))
+    this.#enqueueLeave({ until: now + Math.min(leftMs, this.#graceMs), room, id, entry, next: undefined })
   }
 
   /** Yields the people in their grace period, with its remaining time. */
-  *awaited(now: number): Generator<{ room: string; id: string; seat: Seat; leftMs: number }> {
-    for (let going = this.#first; going !== undefined; going = going.next) {
-      const { until, room, id, seat } = going
-      if (until > now && this.#rooms.get(room)?.get(id) === seat)
-        yield { room, id, seat, leftMs: until - now }
+  *inGrace(now: number): Generator<{ room: string; id: string; entry: ServerPresence; leftMs: number }> {
+    for (let leave = this.#first; leave !== undefined; leave = leave.next) {
+      const { until, room, id, entry } = leave
+      if (until > now && this.#rooms.get(room)?.get(id) === entry)
+        yield { room, id, entry, leftMs: until - now }
     }
   }
 
   /** Inserts a person into the expiry queue, almost always at its tail. */
-  #letGo(going: Going): void {
+  #enqueueLeave(leave: PendingLeave): void {
     let before = this.#last
-    if (before !== undefined && before.until > going.until) {
+    if (before !== undefined && before.until > leave.until) {
       before = undefined
-      for (let one = this.#first; one !== undefined && one.until <= going.until; one = one.next) before = one
+      for (let one = this.#first; one !== undefined && one.until <= leave.until; one = one.next) before = one
     }
-    going.next = before === undefined ? this.#first : before.next
-    if (before === undefined) this.#first = going
-    else before.next = going
-    if (going.next === undefined) this.#last = going
+    leave.next = before === undefined ? this.#first : before.next
+    if (before === undefined) this.#first = leave
+    else before.next = leave
+    if (leave.next === undefined) this.#last = leave
   }
 
   /** Removes a server's entries, except those for which `stays` returns true. */
-  drop(now: number, at: string, stays?: (room: string, id: string, seat: Seat) => boolean): void {
+  drop(now: number, at: string, stays?: (room: string, id: string, entry: ServerPresence) => boolean): void {
     for (const [room, people] of this.#rooms) {
       for (const [id, first] of people) {
-        for (let seat: Seat | undefined = first; seat !== undefined; seat = seat.next) {
-          if (seat.at !== at) continue
-          if (!stays?.(room, id, seat)) this.put(now, room, id, new Seat(at, 0, 0, undefined))
+        for (let entry: ServerPresence | undefined = first; entry !== undefined; entry = entry.next) {
+          if (entry.at !== at) continue
+          if (!stays?.(room, id, entry)) this.put(now, room, id, new ServerPresence(at, 0, 0, undefined))
           break
         }
       }
@@ -250,12 +251,12 @@ export class Rooms<M> {
   /** Removes the people whose grace period has expired. */
   expire(now: number): void {
     while (this.#first !== undefined && this.#first.until <= now) {
-      const { room, id, seat, next } = this.#first
+      const { room, id, entry, next } = this.#first
       this.#first = next
       if (next === undefined) this.#last = undefined
       const people = this.#rooms.get(room)
       // A person who has reconnected has a different entry.
-      if (people?.get(id) !== seat) continue
+      if (people?.get(id) !== entry) continue
       this.willChange(room, id)
       people.delete(id)
       if (people.size === 0) this.#rooms.delete(room)
@@ -310,11 +311,11 @@ export class Rooms<M> {
 }
 
 /** Unlinks one server's entry and the grace period's placeholder from a list, and returns the new head. */
-function without(first: Seat, at: string): Seat | undefined {
-  let head: Seat | undefined = first
+function without(first: ServerPresence, at: string): ServerPresence | undefined {
+  let head: ServerPresence | undefined = first
   while (head !== undefined && (head.at === at || head.tabs === 0)) head = head.next
-  for (let seat = head; seat !== undefined; seat = seat.next) {
-    while (seat.next !== undefined && seat.next.at === at) seat.next = seat.next.next
+  for (let entry = head; entry !== undefined; entry = entry.next) {
+    while (entry.next !== undefined && entry.next.at === at) entry.next = entry.next.next
   }
   return head
 }

@@ -75,7 +75,7 @@ function isShallow(value: unknown, depth: number): boolean {
   return depth > 0 && Object.values(value).every((field) => isShallow(field, depth - 1))
 }
 
-function isSeatUpdate(value: unknown): value is SeatUpdate {
+function isPresenceUpdate(value: unknown): value is SeatUpdate {
   if (!Array.isArray(value)) return false
   const [room, id, tabs, stamp, meta, leftMs = 0] = value
   return (
@@ -93,8 +93,8 @@ export function read(bytes: unknown): UpdateBatch | undefined {
   try {
     const text = inflateRawSync(bytes as Uint8Array, { maxOutputLength: TEXT_BYTES_MAX }).toString()
     const batch = JSON.parse(text)
-    const isWhole = isText(batch?.run) && Array.isArray(batch.said) && batch.said.every(isSeatUpdate)
-    return isWhole ? { run: batch.run, said: batch.said, more: batch.more === true } : undefined
+    const isValid = isText(batch?.run) && Array.isArray(batch.said) && batch.said.every(isPresenceUpdate)
+    return isValid ? { run: batch.run, said: batch.said, more: batch.more === true } : undefined
   } catch {
     return undefined
   }

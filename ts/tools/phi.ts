@@ -88,7 +88,7 @@ export class PhiAccrualDetector {
    */
   heartbeat(nowMs: number): void {
     const last = this.#count > 0 ? this.#waiting[this.#count - 1] : this.#fit[LAST]
-    if (!(nowMs >= (last as number) && Number.isFinite(nowMs))) this.#refuse(nowMs)
+    if (!(nowMs >= (last as number) && Number.isFinite(nowMs))) this.#rejectTime(nowMs)
     this.#waiting[this.#count++] = nowMs
     if (this.#count === WAITING_MAX) this.#record()
   }
@@ -112,7 +112,7 @@ export class PhiAccrualDetector {
     const fit = this.#fit
     if (this.#count > 0) this.#record()
     if (nowMs >= (fit[LAST] as number) && Number.isFinite(nowMs)) return phiOf(this.#model, fit, nowMs)
-    return this.#refuse(nowMs)
+    return this.#rejectTime(nowMs)
   }
 
   /**
@@ -170,7 +170,7 @@ export class PhiAccrualDetector {
   }
 
   /** Throws the addon's error for an invalid time. */
-  #refuse(nowMs: number): never {
+  #rejectTime(nowMs: number): never {
     if (typeof nowMs !== 'number') throw wrongArgument('nowMs', 'a number of milliseconds', nowMs)
     this.#record()
     callAddon(this.#native, (native) => native.phi(nowMs))

@@ -20,7 +20,7 @@ import { HearsayClient, HearsayServer } from '../../../ts/integrations/nestjs-mi
 import { eventTarget, HearsayEvents, resumableStream } from '../../../ts/integrations/pubsub.js'
 import { HearsayStore } from '../../../ts/integrations/rate-limit.js'
 import { createAdapter } from '../../../ts/integrations/socket-io.js'
-import { queryLocks } from '../../../ts/operation/operator/ask.js'
+import { queryLocks } from '../../../ts/operation/operator/query.js'
 import { presence } from '../../../ts/presence/index.js'
 
 export interface Everything {

@@ -19,7 +19,12 @@ import { describeError, HEADERS, HttpError } from './reply.js'
 /** A client that reads nothing for this long is disconnected, because its snapshot holds memory. */
 const STALL_TIMEOUT_MS = 60_000
 /** Health problems that can keep other members' writes from reaching this one. */
-const DOUBTS: ReadonlySet<string> = new Set(['isolated', 'member-dead', 'state-differs', 'clock-off'])
+const INCOMPLETE_PROBLEMS: ReadonlySet<string> = new Set([
+  'isolated',
+  'member-dead',
+  'state-differs',
+  'clock-off',
+])
 
 function checkSynced(native: NativeCluster): void {
   if (callAddon(native, (n) => n.isReady() && n.mayLock())) return
@@ -81,7 +86,7 @@ export async function backup({ cluster, state, response }: Call): Promise<void> 
       "this member's store is full and lacks keys, so a backup would be incomplete: use another member"
     throw new HearsayError('ERR_HEARSAY_STORE_FULL', message)
   }
-  const warnings = problems.filter(({ code }) => DOUBTS.has(code)).map(({ message }) => message)
+  const warnings = problems.filter(({ code }) => INCOMPLETE_PROBLEMS.has(code)).map(({ message }) => message)
   warnings.push(...flushBuffers(cluster))
   const header: BackupHeader = {
     format: BACKUP_FORMAT,

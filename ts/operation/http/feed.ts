@@ -4,7 +4,7 @@ import { clearInterval, epochMs, performance, setInterval } from '../../common/t
 import { internalsOf } from '../../internals.js'
 import type { ClusterEvent } from '../../members/events.js'
 import type { Operated } from '../operated.js'
-import { queryAll } from '../operator/ask.js'
+import { queryAll } from '../operator/query.js'
 import { showMembers } from './members.js'
 import { type EventStream, HttpError } from './reply.js'
 import { showError } from './values.js'
@@ -83,7 +83,7 @@ export class Feed {
     this.#clients.add(client)
     stream.signal.addEventListener('abort', () => {
       this.#clients.delete(client)
-      this.#review()
+      this.#updateSampling()
     })
     const cluster = this.#cluster
     const members = showMembers(cluster, cluster.members({ liveness: 'all' }))
@@ -94,7 +94,7 @@ export class Feed {
       health: cluster.health(),
     })
     if (options.log) for (const line of this.#lines) stream.send('log', line)
-    this.#review()
+    this.#updateSampling()
   }
 
   #send(event: string, data: object, to: (client: Client) => boolean = () => true): void {
@@ -102,7 +102,7 @@ export class Feed {
   }
 
   /** Starts or stops sampling, which runs only while a client wants it. */
-  #review(): void {
+  #updateSampling(): void {
     if (![...this.#clients].some((client) => client.samples)) {
       clearInterval(this.#sampling)
       this.#sampling = undefined

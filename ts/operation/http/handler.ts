@@ -49,7 +49,7 @@ export type RequestHandler = (
 ) => void
 
 /** Paths that need no token, because they reveal no cluster data. */
-const OPEN: ReadonlySet<string> = new Set(['', '/healthz', '/readyz'])
+const PUBLIC_PATHS: ReadonlySet<string> = new Set(['', '/healthz', '/readyz'])
 
 function decodePart(text: string, what: string): string {
   try {
@@ -75,7 +75,7 @@ export class HttpHandler {
   readonly #audit: Audit
   readonly #path: string
   /** Whether unknown query parameters are allowed, because a custom `authorize` may read them. */
-  readonly #takesOthers: boolean
+  readonly #allowsUnknownParameters: boolean
   readonly #allowsBackup: boolean
   readonly #feed: Feed
   readonly #events: AsyncIterableIterator<ClusterEvent>
@@ -88,7 +88,7 @@ export class HttpHandler {
     this.#audit = new Audit(cluster)
     this.#access = new Access(options, this.#audit)
     this.#path = (options.path ?? '').replace(/\/+$/, '')
-    this.#takesOthers = options.authorize !== undefined
+    this.#allowsUnknownParameters = options.authorize !== undefined
     this.#allowsBackup = options.allowBackup === true
     this.#feed = new Feed(cluster)
     this.#events = cluster.events()
@@ -101,15 +101,15 @@ export class HttpHandler {
   }
 
   readonly handle: RequestHandler = (request, response, next) => {
-    if (!('raw' in response)) this.#take(request as IncomingMessage, response, next)
+    if (!('raw' in response)) this.#route(request as IncomingMessage, response, next)
     else {
       const { raw, body } = request as WrappedRequest
       response.hijack()
-      this.#take(Object.assign(raw, { body }), response.raw)
+      this.#route(Object.assign(raw, { body }), response.raw)
     }
   }
 
-  #take(request: IncomingMessage, response: ServerResponse, next?: (error?: unknown) => void): void {
+  #route(request: IncomingMessage, response: ServerResponse, next?: (error?: unknown) => void): void {
     const text = request.url ?? '/'
     // `new URL` throws for paths such as `//`, which would be an uncaught exception here.
     const url = URL.canParse(text, 'http://localhost') ? new URL(text, 'http://localhost') : undefined
@@ -127,7 +127,7 @@ export class HttpHandler {
     decodePart(text.replace(/%(?![\da-f]{2})/gi, '%25'), 'query string')
     // Ignore cache-busting parameters such as `_=1`.
     const names = [...query.keys()].filter((name) => !name.startsWith('_'))
-    if (!this.#takesOthers) checkNames(names, known, 'parameter')
+    if (!this.#allowsUnknownParameters) checkNames(names, known, 'parameter')
   }
 
   async #admit(request: IncomingMessage): Promise<Credential> {
@@ -145,7 +145,7 @@ export class HttpHandler {
     fullPath: string,
     query: URLSearchParams,
   ): Promise<void> {
-    const credential = OPEN.has(fullPath) ? undefined : await this.#admit(request)
+    const credential = PUBLIC_PATHS.has(fullPath) ? undefined : await this.#admit(request)
     const { namespace, path } = splitNamespace(fullPath)
     const matching = (namespace === undefined ? routes : stateRoutes).filter(
       ({ at }) => path === at || (at.endsWith('/') && path.startsWith(at)),

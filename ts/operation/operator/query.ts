@@ -14,7 +14,7 @@ export type OperatorAnswer<T> = { readonly from: string } & (
 
 /** The problem of a member that a query skips, because its version has no responder for operator requests. */
 const TOO_OLD = 'does not answer operators: its version is older'
-const NOT_ASKED = 'counts as dead and was not queried; if it is only unreachable, it may hold locks'
+const NOT_QUERIED = 'counts as dead and was not queried; if it is only unreachable, it may hold locks'
 const MALFORMED = 'sent an answer that this version does not understand'
 
 /**
@@ -72,7 +72,7 @@ export async function queryLocks(
   const locks: ClusterLock[] = []
   const silent: { name: string; problem: string }[] = []
   let more = 0
-  for (const name of lostMembers(cluster)) silent.push({ name, problem: NOT_ASKED })
+  for (const name of lostMembers(cluster)) silent.push({ name, problem: NOT_QUERIED })
   for await (const answer of queryAll(cluster, { ask: 'locks' }, timeoutMs)) {
     if ('value' in answer) {
       for (const lock of answer.value.held) locks.push({ ...lock, holder: answer.from })
