@@ -22,10 +22,10 @@ const root = fileURLToPath(new URL('../..', import.meta.url))
 const glibc: Platform = { os: 'linux', arch: 'x64', libc: 'glibc', glibc: '2.36' }
 const musl: Platform = { os: 'linux', arch: 'arm64', libc: 'musl', glibc: null }
 
-test('the C library is read from the executable, else from the report', (t) => {
+test('the C library is detected from the executable, or else from the process report', (t) => {
   t.is(libcOfExecutable('/usr/bin/node', '\x7fELF\0/lib64/ld-linux-x86-64.so.2\0'), 'glibc')
   t.is(libcOfExecutable('/usr/bin/node', '\x7fELF\0/lib/ld-musl-x86_64.so.1\0'), 'musl')
-  // Started through its loader by hand, the process is the loader.
+  // If Node.js is started through the dynamic loader, the executable is the loader.
   t.is(libcOfExecutable('/opt/musl/ld-musl-aarch64.so.1', '\x7fELF'), 'musl')
   t.is(libcOfExecutable('/usr/bin/node', '\x7fELF'), null)
   t.is(libcOfReport({ header: { glibcVersionRuntime: '2.36' } }), 'glibc')
@@ -33,7 +33,7 @@ test('the C library is read from the executable, else from the report', (t) => {
   t.is(libcOfReport({}), null)
 })
 
-test('every binary of package.json has its suffix here', (t) => {
+test('every target in package.json has a suffix, a scoped package and an entry in the loader', (t) => {
   const { napi } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
   t.is(napi.targets.length, BINARIES.length)
   const loader = readFileSync(join(root, 'native/hearsay.cjs'), 'utf8')
@@ -50,7 +50,7 @@ test('every binary of package.json has its suffix here', (t) => {
   t.is(platformName(musl), 'linux-arm64 (musl)')
 })
 
-test('a failure names the platform, the package and the chain of causes', (t) => {
+test('a load error names the platform, the package and the chain of causes', (t) => {
   const chain = new Error('Cannot find native binding.', {
     cause: new Error("Cannot find module '@hearsay-gossip/hearsay-linux-x64-gnu'\nRequire stack:", {
       cause: new Error("Cannot find module './hearsay.linux-x64-gnu.node'"),
@@ -85,7 +85,7 @@ async function failure(folder: string): Promise<{ code: string; message: string;
   return JSON.parse(stdout)
 }
 
-test('without a binary the package says which one is missing', async (t) => {
+test('start() names the missing package if no binary is installed', async (t) => {
   const { folder } = installed(t)
   const { code, message, depth } = await failure(folder)
   t.is(code, 'ERR_HEARSAY_ADDON')
@@ -94,7 +94,7 @@ test('without a binary the package says which one is missing', async (t) => {
   t.true(depth >= 2)
 })
 
-test('a binary that does not load is told from one that is missing', async (t) => {
+test('start() distinguishes a binary that fails to load from a missing one', async (t) => {
   const { folder, hearsay } = installed(t)
   for (const suffix of BINARIES)
     writeFileSync(join(hearsay, `native/hearsay.${suffix}.node`), 'not a library')
@@ -103,7 +103,7 @@ test('a binary that does not load is told from one that is missing', async (t) =
   t.regex(message, /the binary @hearsay-gossip\/hearsay-\S+ is installed but does not load/)
 })
 
-test('the committed loader and types are those of the built addon', (t) => {
+test('the committed loader and types match the built addon', (t) => {
   const addon = createRequire(import.meta.url)('../../native/hearsay.cjs') as Record<string, unknown>
   const loader = readFileSync(join(root, 'native/hearsay.cjs'), 'utf8')
   const types = readFileSync(join(root, 'native/hearsay.d.cts'), 'utf8').replace(/\/\*\*[\s\S]*?\*\//g, '')

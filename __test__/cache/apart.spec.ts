@@ -8,14 +8,16 @@ import type { Namespace } from '../../ts/namespace.js'
 
 type Known = Reply & { is: 'known' }
 
-/** What `me` does as it greets `others`, in order. `answer` gives what each of them says. */
+/**
+ * Runs the handshakes of the member `me` with `others` and records each step. `answer` returns their replies.
+ */
 function greets(
   others: readonly string[],
   answer: (name: string, times: number) => Known | Promise<Known>,
   isDead: (name: string) => boolean = () => false,
   clock = new Clock(),
 ): { peers: Peers; steps: string[] } {
-  // The timers of a cache hold no process.
+  // The timers of a cache do not keep the process alive.
   const alive = setInterval(() => {}, 1_000)
   const steps: string[] = []
   const members = ['me', ...others].map((name) => ({
@@ -60,7 +62,7 @@ const known = (name: string, names: string[]): Known => ({
   others: names.length,
 })
 
-test('a new member keeps no values before all others know each other', async (t) => {
+test('a new member caches nothing until all peers know each other', async (t) => {
   const { peers, steps } = greets(['a', 'b', 'alone'], (name, times) => {
     if (name === 'alone') return known(name, times < 3 ? [] : ['a', 'b'])
     return known(name, [name === 'a' ? 'b' : 'a'])
@@ -68,11 +70,11 @@ test('a new member keeps no values before all others know each other', async (t)
   await peers.settled
   const all = ['hello a', 'hello b', 'hello alone']
   t.deepEqual(steps.slice(0, 6), [...all, 'hello alone', 'hello alone', 'open'])
-  // It may be asked for values from now on.
+  // The new member owns keys from here on.
   t.true(['a', 'b', 'alone', 'me'].every((owner) => ownersOf(peers).has(owner)))
 })
 
-test('a new member waits 3 s in all for others that never come to know each other', async (t) => {
+test('a new member waits at most 3 s for its peers to discover each other', async (t) => {
   const clock = new Clock()
   let waitedMs = 0
   clock.pause = async (ms) => {
@@ -86,7 +88,7 @@ function ownersOf(peers: Peers): Set<string | undefined> {
   return new Set(Array.from({ length: 500 }, (_, i) => peers.ownerOf(`k${i}`)))
 }
 
-test('a member that stood still while it greeted the others greets them once more', async (t) => {
+test('a member that is paused during its handshakes repeats them', async (t) => {
   let goOn = (): void => {}
   const isHanging = new Promise<void>((resolve) => {
     goOn = resolve
@@ -96,7 +98,7 @@ test('a member that stood still while it greeted the others greets them once mor
     return known(name, [name === 'a' ? 'hanging' : 'a'])
   })
   while (!steps.includes('hello hanging')) await new Promise(setImmediate)
-  // `a` may have taken this member for dead since it answered.
+  // `a` may have declared this member dead since it replied.
   peers.restartHandshakes()
   goOn()
   await peers.settled
@@ -104,7 +106,7 @@ test('a member that stood still while it greeted the others greets them once mor
   t.deepEqual(steps.slice(0, 6), [...first, 'close', ...first, 'open'])
 })
 
-test('a member keeps no values while it takes one for dead that another one knows', async (t) => {
+test('a member caches nothing while a peer still lists a member that it considers dead', async (t) => {
   let asked = 0
   const answer = (name: string, times: number): Known => {
     if (name === 'a') asked = times
@@ -115,7 +117,7 @@ test('a member keeps no values while it takes one for dead that another one know
   t.deepEqual(steps.slice(0, 4), ['hello a', 'hello a', 'hello back', 'open'])
 })
 
-test('a member goes on without a dead one as soon as the others have lost it too', async (t) => {
+test('a member stops waiting for a dead member once its peers no longer list it', async (t) => {
   const answer = (name: string, times: number): Known => known(name, times < 2 ? ['dead'] : [])
   const { peers, steps } = greets(['a', 'dead'], answer, (name) => name === 'dead')
   await peers.settled

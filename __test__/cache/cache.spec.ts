@@ -26,9 +26,9 @@ import { child } from '../support/child.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
-// The tests run one after the other: many clusters in one busy event loop take each other for dead, and load values again.
+// These tests are serial: on a busy event loop, members declare each other dead and reload their values.
 
-/** Opens a cache on each member, and waits until each keeps values: then two calls load once. */
+/** Opens a cache on each member and waits for the handshakes, after which concurrent calls share one load. */
 async function open<V>(
   clusters: readonly Cluster[],
   name: string,
@@ -38,14 +38,14 @@ async function open<V>(
   return settled(clusters.map((cluster) => cache(cluster, name, { ...options, load })))
 }
 
-/** A delete resolves when its member has greeted all others. */
+/** Waits for the handshakes of each cache, using the fact that a delete waits for them. */
 async function settled<V>(caches: Cache<V>[]): Promise<Cache<V>[]> {
   await Promise.all(caches.map((one) => one.delete('nothing', { timeoutMs: 60_000 })))
   return caches
 }
 
 test.serial(
-  'a value is loaded once in the whole cluster, read from memory, and gone everywhere after a delete',
+  'a value is loaded once per cluster, served from memory, and removed everywhere by a delete',
   async (t) => {
     await using tc = await createTestCluster(4)
     let [loads, version] = [0, 1]
@@ -77,7 +77,7 @@ test.serial(
   },
 )
 
-test.serial('what a caller changes stays its own; missing and null values are told apart', async (t) => {
+test.serial('get() returns a copy, and caches null but not undefined', async (t) => {
   await using tc = await createPatientCluster(2)
   let loads = 0
   const [a, b] = (await open<unknown>(tc.clusters, 'values', (key) => {
@@ -95,7 +95,7 @@ test.serial('what a caller changes stays its own; missing and null values are to
   t.is(loads, 4)
 })
 
-test.serial('errors of load reach all who wait, are not kept, and name their cause', async (t) => {
+test.serial('a load error rejects all waiting calls with its cause, and is not cached', async (t) => {
   await using tc = await createPatientCluster(3)
   let isDown = true
   const waiting = (): number => caches.reduce((sum, one) => sum + one.metrics().waits, 0)
@@ -113,7 +113,7 @@ test.serial('errors of load reach all who wait, are not kept, and name their cau
 })
 
 test.serial(
-  'a load that asks for its own key, or has no JSON, is an error and no endless wait',
+  'a load rejects if it reads its own key, returns an unencodable value or times out',
   async (t) => {
     await using tc = await createTestCluster(1)
     const [only] = tc.clusters as [Cluster]
@@ -137,7 +137,7 @@ test.serial(
   },
 )
 
-test.serial('what a load leaves behind, such as a connection, may ask for its key later', async (t) => {
+test.serial('an async resource created by a load may read the same key after that load ends', async (t) => {
   await using tc = await createTestCluster(1)
   const [only] = tc.clusters as [Cluster]
   let later: Promise<unknown> | undefined
@@ -150,7 +150,7 @@ test.serial('what a load leaves behind, such as a connection, may ask for its ke
     ttlMs: 1,
     load: async (key) => {
       later ??= asked.then(() => one.get('x'))
-      // Until this load has ended, Node.js tells which load a promise was made in.
+      // Node.js tracks the async context of promises only while a load is running, so keep one running.
       if (key === 'other') {
         isLoadingOther = true
         await later
@@ -167,7 +167,7 @@ test.serial('what a load leaves behind, such as a connection, may ask for its ke
   t.is(await other, 'other')
 })
 
-test.serial('a load may set any lifetime, and its signal is aborted only if it takes too long', async (t) => {
+test.serial('a load may set its own TTL, and its signal aborts only on timeout', async (t) => {
   await using tc = await createPatientCluster(2)
   const signals = new Map<string, AbortSignal>()
   const lifetimes: Record<string, number> = {
@@ -195,7 +195,7 @@ test.serial('a load may set any lifetime, and its signal is aborted only if it t
   t.false(signals.get('endless')?.aborted)
 })
 
-test.serial('a value longer than a message is loaded once by each process', async (t) => {
+test.serial('a value too large for a message is loaded once per process', async (t) => {
   await using tc = await createPatientCluster(2)
   let loads = 0
   const caches = await open(tc.clusters, 'large', () => {
@@ -206,7 +206,7 @@ test.serial('a value longer than a message is loaded once by each process', asyn
   t.is(loads, 2)
 })
 
-test.serial('a stale value is given at once while one process loads a new one', async (t) => {
+test.serial('get() returns a stale value immediately while one process reloads it', async (t) => {
   await using tc = await createPatientCluster(2)
   let version = 0
   const times = { ttlMs: 50, staleMs: 60_000 }
@@ -218,7 +218,7 @@ test.serial('a stale value is given at once while one process loads a new one', 
   t.true(version >= 2)
 })
 
-test.serial('a load may read the stale value that it renews', async (t) => {
+test.serial('a load may read the stale value that it refreshes', async (t) => {
   await using tc = await createTestCluster(1)
   let loads = 0
   const load = async (key: string): Promise<number> => (loads++ === 0 ? 1 : (await counts.get(key)) + 1)
@@ -228,7 +228,7 @@ test.serial('a load may read the stale value that it renews', async (t) => {
   t.true(loads > 1)
 })
 
-test.serial('a process may open many caches', async (t) => {
+test.serial('opening many caches causes no listener leak warning', async (t) => {
   await using tc = await createTestCluster(1)
   const [cluster] = tc.clusters as [Cluster]
   const before = cluster.getMaxListeners()
@@ -238,7 +238,7 @@ test.serial('a process may open many caches', async (t) => {
   t.is(cluster.getMaxListeners(), before)
 })
 
-test.serial('who calls leave again does not cut the hand-over short', async (t) => {
+test.serial('a second leave() does not interrupt the handover', async (t) => {
   await using tc = await createTestCluster(1)
   const [cluster] = tc.clusters as [Cluster]
   await cluster.ready()
@@ -256,21 +256,18 @@ test.serial('who calls leave again does not cut the hand-over short', async (t) 
   t.false(cluster.health().ready)
 })
 
-test.serial(
-  'a cluster that could not start for Next.js is started again with the next request',
-  async (t) => {
-    let opens = 0
-    const handler = nextUseCacheHandler(async () => {
-      if (++opens === 1) throw new Error('no port')
-      return undefined
-    })
-    await t.throwsAsync(handler.get('page', []), { message: 'no port' })
-    t.is(await handler.get('page', []), undefined)
-    t.is(opens, 2)
-  },
-)
+test.serial('the Next.js handler retries a failed cluster start on the next request', async (t) => {
+  let opens = 0
+  const handler = nextUseCacheHandler(async () => {
+    if (++opens === 1) throw new Error('no port')
+    return undefined
+  })
+  await t.throwsAsync(handler.get('page', []), { message: 'no port' })
+  t.is(await handler.get('page', []), undefined)
+  t.is(opens, 2)
+})
 
-test.serial('keys and tags that libraries make may have any length', async (t) => {
+test.serial('the Next.js and Keyv adapters accept keys and tags of any length', async (t) => {
   await using tc = await createTestCluster(1)
   const [cluster] = tc.clusters as [Cluster]
   const [pages] = (await settled([cache(cluster, 'pages')])) as [Cache<unknown>]
@@ -293,7 +290,7 @@ test.serial('keys and tags that libraries make may have any length', async (t) =
   }
 })
 
-test.serial('a member that leaves hands its values over', async (t) => {
+test.serial('leave() hands the cached values over to the remaining members', async (t) => {
   await using tc = await createPatientCluster(3)
   let loads = 0
   const caches = await open(
@@ -313,7 +310,7 @@ test.serial('a member that leaves hands its values over', async (t) => {
   t.is(loads, 60)
 })
 
-test.serial('a member that leaves hands over what was written or deleted a moment ago', async (t) => {
+test.serial('leave() hands over values that were written just after a delete', async (t) => {
   await using tc = await createPatientCluster(3)
   let loads = 0
   const load = (): string => `loaded ${++loads}`
@@ -333,7 +330,7 @@ test.serial('a member that leaves hands over what was written or deleted a momen
   t.is(loads, 0)
 })
 
-test.serial('members that join one after the other get the values of their keys', async (t) => {
+test.serial('each joining member receives the values of the keys that it owns', async (t) => {
   await using tc = await createTestCluster(2)
   const [first] = await settled(tc.clusters.map((one) => cache<string>(one, 'moved')))
   const keys = Array.from({ length: 100 }, (_, i) => `k${i}`)
@@ -349,7 +346,7 @@ test.serial('members that join one after the other get the values of their keys'
   const listed: string[] = []
   for await (const [key] of first?.entries() ?? []) listed.push(key)
   t.deepEqual(listed.sort(), [...keys].sort(), 'each is listed once, though its former owner still has it')
-  // Those that had all values at first end without a word.
+  // Crash the two members that originally held all values.
   await Promise.all([tc.kill(0), tc.kill(1)])
   const moved = keys.filter((key) => !['m0', 'm1'].includes(ring.owner(key) ?? ''))
   for (const one of tc.running) {
@@ -357,7 +354,7 @@ test.serial('members that join one after the other get the values of their keys'
   }
 })
 
-test.serial('a value that is handed over is refused if a delete has not reached its owner', (t) => {
+test.serial('a handed-over value is rejected if its sender had missed a delete', (t) => {
   const by = (run: string, number: number) => ({ run, number })
   const drop = (key: string) => ({ keys: [key], tags: [], all: false })
   const put = (after?: readonly Stamp[]) => ({
@@ -400,7 +397,7 @@ test.serial('a value that is handed over is refused if a delete has not reached 
   t.deepEqual(drops.before('x', []), [])
 })
 
-test.serial('a value that is handed over takes the place of one that has expired', (t) => {
+test.serial('a handed-over value replaces an expired value but not a fresh one', (t) => {
   const [clock, memory] = [new Clock(), new Memory(10_000, 0)]
   memory.open()
   const value = { staleMs: 0, tags: [] }
@@ -412,7 +409,7 @@ test.serial('a value that is handed over takes the place of one that has expired
   t.is(memory.own.get('b', clock.now())?.text, '1')
 })
 
-test.serial('messages with many small values and tags stay within the limit of a payload', (t) => {
+test.serial('messages with many small values and tags stay within the payload limit', (t) => {
   const value = { text: 'true', leftMs: 60_000, staleMs: 60_000 }
   const nothing = { keys: [], tags: [], all: false }
   const longTags = Array.from({ length: 64 }, (_, i) => `tag ${i}`.padEnd(256))
@@ -427,7 +424,7 @@ test.serial('messages with many small values and tags stay within the limit of a
   }
 })
 
-test.serial('a call that can load does not share the question of one that cannot', async (t) => {
+test.serial('get() with a load function does not share a request with a get() without one', async (t) => {
   await using tc = await createPatientCluster(2)
   const caches = await settled(tc.clusters.map((cluster) => cache<number>(cluster, 'mixed')))
   for (const one of caches) {
@@ -442,7 +439,7 @@ test.serial('a call that can load does not share the question of one that cannot
   }
 })
 
-test.serial('a closed cache keeps nothing, and takes no writes', async (t) => {
+test.serial('a closed cache stores nothing and rejects writes', async (t) => {
   await using tc = await createPatientCluster(2)
   let version = 1
   const [a, b] = (await open(tc.clusters, 'closed', () => version)) as [Cache<number>, Cache<number>]
@@ -455,7 +452,7 @@ test.serial('a closed cache keeps nothing, and takes no writes', async (t) => {
   await t.throwsAsync(a.delete('x'), { code: 'ERR_HEARSAY_STOPPED', message: "the cache 'closed' is closed" })
 })
 
-test.serial('a delete waits for a member that has to greet the others once more', async (t) => {
+test.serial('a delete waits if the handshakes restart', async (t) => {
   let settle = (): void => {}
   const greeting = (): Promise<void> => new Promise((resolve) => (settle = resolve))
   const stamp = () => ({ run: 'a', number: 1 })
@@ -480,7 +477,7 @@ test.serial('a delete waits for a member that has to greet the others once more'
   await t.notThrowsAsync(done)
 })
 
-test.serial('members without the cache own nothing, and are not asked', async (t) => {
+test.serial('members that have not opened the cache own no keys', async (t) => {
   await using tc = await createPatientCluster(4)
   let loads = 0
   const [a, b] = (await open(tc.clusters.slice(0, 2), 'some', () => ++loads)) as [
@@ -495,7 +492,7 @@ test.serial('members without the cache own nothing, and are not asked', async (t
   t.is(await b.get('k0'), 51)
 })
 
-test.serial('values with any text and many tags stay within the memory of the cache', async (t) => {
+test.serial('values with wide characters and many tags stay within maxBytes', async (t) => {
   await using tc = await createPatientCluster(2)
   const maxBytes = 200_000
   const load: Load<string> = (key, loading) => {
@@ -507,11 +504,11 @@ test.serial('values with any text and many tags stay within the memory of the ca
   const [held, others] = [a.metrics(), b.metrics()]
   for (const { ownBytes, copyBytes } of [held, others]) t.true(ownBytes + copyBytes <= maxBytes)
   t.true(held.evicted + others.evicted > 0)
-  // 1,000 characters of two bytes each, and twenty tags.
+  // Each entry has 1,000 two-byte characters and 20 tags.
   t.true(held.ownBytes + held.copyBytes > held.entries * 3_000)
 })
 
-test.serial('wrong arguments are refused by name', async (t) => {
+test.serial('invalid options, keys, values and tags are rejected with a specific error', async (t) => {
   await using tc = await createTestCluster(1)
   const [only] = tc.clusters as [Cluster]
   const one = cache(only, 'checks')
@@ -549,7 +546,7 @@ test.serial('wrong arguments are refused by name', async (t) => {
   await t.throwsAsync(one.delete('x'), { code: 'ERR_HEARSAY_STOPPED' })
 })
 
-test.serial('a name of 32 wide characters is shared like any other', async (t) => {
+test.serial('caches with names of 32 multibyte characters are shared and kept apart', async (t) => {
   await using tc = await createPatientCluster(2)
   const [name, other] = ['東'.repeat(32), `${'東'.repeat(31)}西`]
   const [a, b] = (await settled(tc.clusters.map((cluster) => cache(cluster, name)))) as [
@@ -562,10 +559,10 @@ test.serial('a name of 32 wide characters is shared like any other', async (t) =
   t.is(await c.get('x'), undefined)
 })
 
-test.serial('entries lists what all members hold', async (t) => {
+test.serial('entries() lists the values of all members', async (t) => {
   await using tc = await createTestCluster(3)
   const caches = await settled(tc.clusters.map((cluster) => cache(cluster, 'list')))
-  // More than fits one message of each member.
+  // Each member needs several messages to list its share.
   const keys = Array.from({ length: 300 }, (_, i) => `${i % 3 === 0 ? 'a' : 'b'}/${i}`)
   const text = 'x'.repeat(4_000)
   await Promise.all(keys.map((key) => caches[0]?.set(key, { key, text })))
@@ -586,7 +583,7 @@ test.serial('entries lists what all members hold', async (t) => {
 })
 
 test.serial(
-  'a value of up to 1 MB is held and listed whatever its characters are, and a longer one by nobody',
+  'a value of up to 1 MB is cached and listed in any script, and set() rejects a larger one',
   async (t) => {
     await using tc = await createPatientCluster(2)
     const [a, b] = (await settled(tc.clusters.map((cluster) => cache(cluster, 'long')))) as [
@@ -618,7 +615,7 @@ test.serial(
   },
 )
 
-test.serial('a process reads its own writes before the others have confirmed them', async (t) => {
+test.serial('a process reads its own writes before its peers acknowledge them', async (t) => {
   await using tc = await createPatientCluster(3)
   const [a, b] = (await settled(tc.clusters.map((cluster) => cache(cluster, 'own')))) as [
     Cache<unknown>,
@@ -641,7 +638,7 @@ test.serial('a process reads its own writes before the others have confirmed the
   }
 })
 
-test.serial('keyv 6: a key that begins with the namespace is another one than the rest of it', async (t) => {
+test.serial('keyv 6: a key prefixed with the namespace is distinct from the bare key', async (t) => {
   await using tc = await createTestCluster(1)
   const [users] = (await settled(tc.clusters.map((cluster) => cache(cluster, 'users')))) as [Cache<unknown>]
   const keyv = new Keyv6({ store: new KeyvStore(users), namespace: 'users' })
@@ -654,7 +651,7 @@ for (const [version, Store] of [
   ['5', Keyv],
   ['6', Keyv6],
 ] as const) {
-  test.serial(`keyv ${version} works over the cache`, async (t) => {
+  test.serial(`keyv ${version} works with KeyvStore`, async (t) => {
     await using tc = await createTestCluster(2)
     const caches = await settled(tc.clusters.map((cluster) => cache(cluster, 'keyv')))
     const [a, b] = caches.map(
@@ -684,29 +681,32 @@ for (const [version, Store] of [
   })
 }
 
-test.serial('a store has one namespace, as keyv does not tell it which Keyv calls', async (t) => {
-  await using tc = await createTestCluster(1)
-  const [pages] = (await settled(tc.clusters.map((cluster) => cache(cluster, 'pages')))) as [Cache<unknown>]
-  for (const Store of [Keyv, Keyv6 as unknown as typeof Keyv]) {
-    const store = new KeyvStore(pages)
-    const keyv = new Store({ store, namespace: 'users' })
-    t.throws(() => new Store({ store, namespace: 'pages' }), {
-      code: 'ERR_HEARSAY_ARGUMENT',
-      message: /'users'.*separate KeyvStore.*'pages'/,
-    })
-    t.notThrows(() => new Store({ store, namespace: 'users' }))
-    await Promise.resolve()
-    t.notThrows(() => {
-      keyv.namespace = 'others'
-    }, 'a Keyv may get another one')
-    const beside = new Store({ store: new KeyvStore(pages), namespace: 'pages' })
-    await Promise.all([keyv.set('1', 'a'), beside.set('1', 'b')])
-    await keyv.clear()
-    t.deepEqual([await keyv.get('1'), await beside.get('1')], [undefined, 'b'])
-  }
-})
+test.serial(
+  'a KeyvStore rejects a second namespace, because keyv does not identify the calling instance',
+  async (t) => {
+    await using tc = await createTestCluster(1)
+    const [pages] = (await settled(tc.clusters.map((cluster) => cache(cluster, 'pages')))) as [Cache<unknown>]
+    for (const Store of [Keyv, Keyv6 as unknown as typeof Keyv]) {
+      const store = new KeyvStore(pages)
+      const keyv = new Store({ store, namespace: 'users' })
+      t.throws(() => new Store({ store, namespace: 'pages' }), {
+        code: 'ERR_HEARSAY_ARGUMENT',
+        message: /'users'.*separate KeyvStore.*'pages'/,
+      })
+      t.notThrows(() => new Store({ store, namespace: 'users' }))
+      await Promise.resolve()
+      t.notThrows(() => {
+        keyv.namespace = 'others'
+      }, 'a Keyv may get another one')
+      const beside = new Store({ store: new KeyvStore(pages), namespace: 'pages' })
+      await Promise.all([keyv.set('1', 'a'), beside.set('1', 'b')])
+      await keyv.clear()
+      t.deepEqual([await keyv.get('1'), await beside.get('1')], [undefined, 'b'])
+    }
+  },
+)
 
-test.serial('deleteMany answers as each version of keyv expects', async (t) => {
+test.serial('deleteMany() returns the result type that each keyv version expects', async (t) => {
   await using tc = await createTestCluster(1)
   const [one] = (await settled(tc.clusters.map((cluster) => cache(cluster, 'many')))) as [Cache<unknown>]
   for (const [Store, expected] of [
@@ -719,34 +719,31 @@ test.serial('deleteMany answers as each version of keyv expects', async (t) => {
   }
 })
 
-test.serial(
-  "what 'use cache' keeps expires with its tag, also if the clock of its instance was ahead",
-  async (t) => {
-    await using tc = await createTestCluster(2)
-    const [a, b] = tc.clusters as [Cluster, Cluster]
-    const ahead = 60_000
-    // The other instance.
-    b.namespace('next-use-cache', { codec: 'json' }).respond('clock', () => Date.now() + ahead)
-    const handler = nextUseCacheHandler(async () => ({ cluster: a, pages: cache(a, 'pages') }))
-    const keep = async (timestamp: number): Promise<void> => {
-      const value = new Blob(['text']).stream() as never
-      const times = { stale: 10, expire: 1_000, revalidate: 100, timestamp }
-      await handler.set('page', Promise.resolve({ value, tags: ['news'], ...times }))
-    }
-    await cache(a, 'pages').delete('nothing', { timeoutMs: 60_000 })
-    await keep(Date.now() + ahead)
-    t.truthy(await handler.get('page', []))
-    await handler.updateTags(['news'])
-    t.is(await handler.get('page', []), undefined)
-    await keep(Date.now() + ahead + 60_000)
-    t.truthy(await handler.get('page', []), 'what is made later is kept')
-    await handler.updateTags(['news'], { expire: 60 })
-    t.is((await handler.get('page', []))?.revalidate, 100, 'made after that as well')
-  },
-)
+test.serial("a 'use cache' entry expires with its tag even if the writer's clock was ahead", async (t) => {
+  await using tc = await createTestCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const ahead = 60_000
+  // Simulate a second instance with a clock that is ahead.
+  b.namespace('next-use-cache', { codec: 'json' }).respond('clock', () => Date.now() + ahead)
+  const handler = nextUseCacheHandler(async () => ({ cluster: a, pages: cache(a, 'pages') }))
+  const keep = async (timestamp: number): Promise<void> => {
+    const value = new Blob(['text']).stream() as never
+    const times = { stale: 10, expire: 1_000, revalidate: 100, timestamp }
+    await handler.set('page', Promise.resolve({ value, tags: ['news'], ...times }))
+  }
+  await cache(a, 'pages').delete('nothing', { timeoutMs: 60_000 })
+  await keep(Date.now() + ahead)
+  t.truthy(await handler.get('page', []))
+  await handler.updateTags(['news'])
+  t.is(await handler.get('page', []), undefined)
+  await keep(Date.now() + ahead + 60_000)
+  t.truthy(await handler.get('page', []), 'what is made later is kept')
+  await handler.updateTags(['news'], { expire: 60 })
+  t.is((await handler.get('page', []))?.revalidate, 100, 'made after that as well')
+})
 
 test.serial(
-  "what 'use cache' keeps is there at once, and gone at once, however slow other members are",
+  "'use cache' writes and invalidations apply locally without waiting for slow members",
   async (t) => {
     await using tc = await createTestCluster(2)
     const [a, b] = tc.clusters as [Cluster, Cluster]
@@ -765,7 +762,7 @@ test.serial(
   },
 )
 
-test.serial('cache-manager works over the cache', async (t) => {
+test.serial('cache-manager works with KeyvStore', async (t) => {
   await using tc = await createTestCluster(2)
   const caches = await settled(tc.clusters.map((cluster) => cache(cluster, 'manager')))
   const [a, b] = caches.map((one) => createCache({ stores: [new Keyv({ store: new KeyvStore(one) })] })) as [
@@ -778,7 +775,7 @@ test.serial('cache-manager works over the cache', async (t) => {
   t.is(await a.get('k'), undefined)
 })
 
-test('who waits for a cache keeps the process running, though its timers do not', async (t) => {
+test('a pending cache call keeps the process alive, but background timers do not', async (t) => {
   const { code, stdout } = await child(`
     const { Clock } = await import('./ts/cache/clock.ts')
     const clock = new Clock()

@@ -11,7 +11,7 @@ const SEEDS = [1, 2, 3, 4, 5]
 
 const join = (world: World): Host => world.join({ ttlMs: 600_000, near: 0 }, async () => undefined)
 
-/** Members that hold a value for each key. */
+/** Starts `count` members and caches a value for each key. */
 async function filled(world: World, count: number): Promise<Host[]> {
   const hosts = Array.from({ length: count }, () => join(world))
   await world.run(500)
@@ -19,7 +19,7 @@ async function filled(world: World, count: number): Promise<Host[]> {
   return hosts
 }
 
-/** How many values the first member that still runs finds. Ends the world. */
+/** Returns the number of values that the first running member finds, then closes all caches. */
 async function kept(world: World): Promise<number> {
   await world.run(3_000)
   const { cache } = world.hosts.find(({ isRunning }) => isRunning) as Host
@@ -43,21 +43,24 @@ for (const [old, come] of [
   [1, 3],
   [3, 3],
 ] as const) {
-  test.serial(`no value is lost when ${old} leave while ${come} new members still greet`, async (t) => {
-    for (const seed of SEEDS) {
-      const world = new World(seed)
-      const hosts = await filled(world, old)
-      for (let i = 0; i < come; i++) {
-        const successor = join(world)
-        for (const host of hosts) host.sees(successor)
+  test.serial(
+    `no value is lost when ${old} members leave during the handshakes of ${come} new ones`,
+    async (t) => {
+      for (const seed of SEEDS) {
+        const world = new World(seed)
+        const hosts = await filled(world, old)
+        for (let i = 0; i < come; i++) {
+          const successor = join(world)
+          for (const host of hosts) host.sees(successor)
+        }
+        for (const host of hosts) void host.leave()
+        t.is(await kept(world), KEYS.length)
       }
-      for (const host of hosts) void host.leave()
-      t.is(await kept(world), KEYS.length)
-    }
-  })
+    },
+  )
 }
 
-test.serial('values go to the next member if one has gone without a word', async (t) => {
+test.serial('the handover falls back to the next member if the first has crashed', async (t) => {
   const world = new World(1)
   const [stays, crashes, leaves] = (await filled(world, 3)) as [Host, Host, Host]
   const lost = crashes.cache.metrics().entries
@@ -67,7 +70,7 @@ test.serial('values go to the next member if one has gone without a word', async
   t.true(stays.isRunning)
 })
 
-test.serial('values wait for a member that greets the others anew', async (t) => {
+test.serial('the handover waits for a member that is repeating its handshakes', async (t) => {
   const world = new World(1)
   const [stays, leaves] = (await filled(world, 2)) as [Host, Host]
   const held = leaves.cache.metrics().entries
@@ -86,11 +89,11 @@ test.serial('members that all leave together do not wait for each other', async 
   for (const host of hosts) host.cache.close()
 })
 
-test.serial('values that are deleted while their messages wait are not sent', async (t) => {
+test.serial('the handover skips values that are deleted while they are queued', async (t) => {
   const memory = new Memory(64_000_000, 0)
   const clock = new Clock()
   memory.open()
-  // Each value fills a message, so that most wait for their turn.
+  // Each value fills a whole message, so most of them are queued.
   const value = { text: 'x'.repeat(110_000), leftMs: 600_000, staleMs: 0, tags: [] }
   for (const key of KEYS) memory.own.set(key, value, clock.now())
   const deleted = KEYS.slice(50)

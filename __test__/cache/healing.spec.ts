@@ -5,14 +5,14 @@ import { type Host, World } from '../simulation/cache-model.js'
 
 const KEYS = Array.from({ length: 20 }, (_, n) => `k${n}`)
 
-/** Makes a call, and lets the time pass that it needs. */
+/** Makes a call and advances virtual time until it completes. */
 async function finish<T>(world: World, call: () => Promise<T>): Promise<T> {
   const result = new Promise<T>((resolve) => world.at(0, () => resolve(call())))
   await world.run(200)
   return result
 }
 
-test('no old value is left once both sides see each other, though one member has noticed that before its neighbour', async (t) => {
+test('no stale value remains after a partition heals, even if members reconnect at different times', async (t) => {
   const world = new World(1)
   let database = 'old'
   const [away, early, late] = [1, 2, 3].map(() => world.join({}, () => database)) as [Host, Host, Host]
@@ -42,7 +42,7 @@ test('no old value is left once both sides see each other, though one member has
 })
 
 for (const event of ['memberJoined', 'memberRevived']) {
-  test(`a delete reaches a member that is listed already, though its ${event} has not been emitted yet`, async (t) => {
+  test(`a delete reaches a listed member before its ${event} event is emitted`, async (t) => {
     const world = new World(1)
     let database = 'old'
     const deleter = world.join({}, () => database)
@@ -62,7 +62,7 @@ for (const event of ['memberJoined', 'memberRevived']) {
   })
 }
 
-test('deletes decode the list of members only when it has changed, and then reach a member that no event has named', async (t) => {
+test('deletes reread the member list only when it changes, and reach a new member before any event', async (t) => {
   await using deleter = await Cluster.start()
   await using reader = await Cluster.start()
   for (const cluster of [deleter, reader]) cluster.emit = () => false
@@ -79,7 +79,7 @@ test('deletes decode the list of members only when it has changed, and then reac
     return members(filter)
   }
   for (const key of KEYS) await here.delete(key)
-  // On a busy machine the cache may greet the others anew, for which it reads the list too.
+  // On a busy machine the cache may repeat its handshakes, which also reads the list.
   t.true(decoded < KEYS.length / 2)
 
   await deleter.join([reader.self.address], { timeoutMs: 60_000 })

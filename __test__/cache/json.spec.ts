@@ -3,7 +3,7 @@ import { type Cache, cache, type Load } from '../../ts/cache/index.js'
 import type { Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 
-/** True only if both are the same type. */
+/** True only if `A` and `B` are the same type. */
 type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false
 const sure = <T extends true>(): T | undefined => undefined
 
@@ -29,9 +29,9 @@ class Repository<T> {
   }
 }
 
-/** Never called: the type check reads it. */
+/** Never called. It exists for the type checker. */
 async function typed(cluster: Cluster, plain: Plain, user: User): Promise<void> {
-  // JSON changes nothing in these.
+  // A JSON round trip does not change these types.
   const plains: Cache<Plain> = cache(cluster, 'plain', { load: () => plain })
   sure<Same<Awaited<ReturnType<typeof plains.get>>, Plain>>()
   const named = cache<Plain>(cluster, 'plain', { load: async () => plain })
@@ -54,7 +54,7 @@ async function typed(cluster: Cluster, plain: Plain, user: User): Promise<void> 
   await users.set('1', user)
   await users.get('1', { load: () => user })
 
-  // Without `load`, too.
+  // The same conversions apply without `load`.
   const sessions = cache<User>(cluster, 'sessions')
   await sessions.set('1', user)
   const session = await sessions.get('1')
@@ -80,7 +80,7 @@ interface Row {
   data: Json
 }
 
-test('types that refer to themselves keep their form, as a JSON column has it', async (t) => {
+test('recursive types, such as that of a JSON column, are preserved', async (t) => {
   await using tc = await createTestCluster(1)
   const cluster = tc.clusters[0] as Cluster
   const data: Json = { list: [1, { deep: null }] }

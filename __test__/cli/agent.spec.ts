@@ -4,12 +4,12 @@ import { Cluster } from '../../ts/index.js'
 import { hearsay, start } from '../support/cli.js'
 import { unix } from '../support/signals.js'
 
-test('an agent goes on when nobody reads its output any more, and names no missing keys that were never asked for', async (t) => {
+test('an agent keeps running after its stdout is closed, and does not warn about keys or tokens', async (t) => {
   const agent = start(['agent', '--bind', '0.0.0.0:0', '--http', '127.0.0.1:0', '--log-level', 'debug'])
   const [url = ''] = (await agent.printed(/\n/)).split(' ')
   agent.process.stdout?.destroy()
   const http = { HEARSAY_HTTP: url }
-  // Each member that joins is a line of the log.
+  // Each join makes the agent write a log line.
   const [, address] = (await hearsay(['members'], http)).stdout.match(/(\S+:\d+)/) ?? []
   for (let i = 0; i < 2; i++) {
     await using other = await Cluster.start({ seeds: [String(address)] })
@@ -22,7 +22,7 @@ test('an agent goes on when nobody reads its output any more, and names no missi
   t.is((await agent.ended).code, 0)
 })
 
-unix('an agent that is ended while it starts leaves the cluster', async (t) => {
+unix('an agent that gets SIGTERM while it starts leaves the cluster', async (t) => {
   await using a = await Cluster.start()
   const joined = once(a, 'memberJoined')
   const agent = start(['agent', '--bind', '127.0.0.1:0', '--http', '127.0.0.1:0', '--join', a.self.address])
@@ -36,7 +36,7 @@ unix('an agent that is ended while it starts leaves the cluster', async (t) => {
   t.like(await agent.ended, { code: 0, stderr: '' })
 })
 
-test('the log of an agent has the day of each line, and says who made it leave', async (t) => {
+test('the agent log has dated lines and records the request that made it leave', async (t) => {
   const agent = start(['agent', '--bind', '127.0.0.1:0', '--http', '127.0.0.1:0'])
   const [url = ''] = (await agent.printed(/ready/)).split(' ')
   t.is((await hearsay(['leave'], { HEARSAY_HTTP: url })).code, 0)
@@ -47,21 +47,18 @@ test('the log of an agent has the day of each line, and says who made it leave',
   t.true(left.startsWith(day) && left.endsWith('Z info  left the cluster on an HTTP request'), left)
 })
 
-unix(
-  'SIGHUP, by which services are asked to read their files again, does not end an agent that has none',
-  async (t) => {
-    const tags = ['--tag', 'role=a', '--tag', 'zone=x', '--tag', 'role=b']
-    const agent = start(['agent', '--bind', '127.0.0.1:0', '--http', '127.0.0.1:0', ...tags])
-    const [url = ''] = (await agent.printed(/\n/)).split(' ')
-    await agent.printed(/warn +this tag was given more than once: the last value is used tag=role\n/)
-    agent.process.kill('SIGHUP')
-    await agent.printed(/there is no --keys-file to reload signal=SIGHUP/)
-    t.is((await hearsay(['leave'], { HEARSAY_HTTP: url })).code, 0)
-    t.is((await agent.ended).code, 0)
-  },
-)
+unix('SIGHUP does not stop an agent that has no keys file to reload', async (t) => {
+  const tags = ['--tag', 'role=a', '--tag', 'zone=x', '--tag', 'role=b']
+  const agent = start(['agent', '--bind', '127.0.0.1:0', '--http', '127.0.0.1:0', ...tags])
+  const [url = ''] = (await agent.printed(/\n/)).split(' ')
+  await agent.printed(/warn +this tag was given more than once: the last value is used tag=role\n/)
+  agent.process.kill('SIGHUP')
+  await agent.printed(/there is no --keys-file to reload signal=SIGHUP/)
+  t.is((await hearsay(['leave'], { HEARSAY_HTTP: url })).code, 0)
+  t.is((await agent.ended).code, 0)
+})
 
-test('an agent takes both tokens with a line end, and names the variables that it does not read', async (t) => {
+test('an agent trims the line ending of both tokens, and warns about variables that it ignores', async (t) => {
   const tokens = {
     HEARSAY_TOKEN: 'token-that-may-change\n',
     HEARSAY_READ_TOKEN: 'token-that-may-only-read\r\n',

@@ -37,14 +37,14 @@ const json = async (...args: string[]) => {
   return lines.length === 1 ? JSON.parse(stdout) : lines.map((line) => JSON.parse(line))
 }
 
-/** Makes an agent leave, by SIGTERM where it can handle that. Resolves with its exit code. */
+/** Makes an agent leave, with SIGTERM on platforms that support it, and resolves with its exit code. */
 async function leaving(agent: Running, http: Record<string, string>): Promise<number | null> {
   if (hasSignals) agent.process.kill('SIGTERM')
   else await hearsay(['leave'], http)
   return (await agent.ended).code
 }
 
-test('help names every command, and each has its own', async (t) => {
+test('--help lists every command, and each command has its own help', async (t) => {
   const { code, stdout } = await hearsay(['--help'])
   t.is(code, 0)
   const names = [...stdout.matchAll(/^ {2}([a-z][a-z-]*(?: [a-z]+)?) {2,}/gm)].map(
@@ -67,7 +67,7 @@ test('help names every command, and each has its own', async (t) => {
   t.regex(own.stdout, /^Usage: hearsay members .*\n[\s\S]*--status STATE[\s\S]*--http URL[\s\S]*--json/)
 })
 
-test('each command explains itself in the words of the documentation', async (t) => {
+test('the help texts use the terms of the documentation and mention only existing options', async (t) => {
   const manual = readFileSync(new URL('../../docs/cli.md', import.meta.url), 'utf8')
   for (const [, load] of GROUPS) {
     for (const { name, summary, details = '', options = {}, usage = '' } of await load()) {
@@ -82,7 +82,7 @@ test('each command explains itself in the words of the documentation', async (t)
   }
 })
 
-test('what is wrong is named, with exit code 2', async (t) => {
+test('a usage error is explained and exits with code 2', async (t) => {
   const wrong: [string[], RegExp][] = [
     [['mebmers'], /there is no command 'mebmers'; did you mean 'members'\?\n'hearsay --help'/],
     [['status'], /did you mean 'members'\?/],
@@ -115,7 +115,7 @@ test('what is wrong is named, with exit code 2', async (t) => {
   t.is((await hearsay([])).code, 2)
 })
 
-test('nobody there: the error says where, and what helps', async (t) => {
+test('a connection error names the URL and suggests a fix', async (t) => {
   const { code, stderr } = await hearsay(['members', '--http', '127.0.0.1:1'])
   t.is(code, 1)
   t.regex(stderr, /no member answers at http:\/\/127\.0\.0\.1:1\/ .*'hearsay agent'/)
@@ -123,7 +123,7 @@ test('nobody there: the error says where, and what helps', async (t) => {
   t.regex(JSON.parse(machine.stderr).error.message, /no member answers/)
 })
 
-test('members: a table, filters, details; text of tags stays text', async (t) => {
+test('members prints a table, supports filters and details, and escapes control characters in tags', async (t) => {
   const { code, stdout } = await at('members')
   t.is(code, 0)
   const [head, ...rows] = stdout.trimEnd().split('\n')
@@ -135,14 +135,14 @@ test('members: a table, filters, details; text of tags stays text', async (t) =>
   t.regex((await at('members', '--detailed')).stdout, /GENERATION/)
 })
 
-test('info and health', async (t) => {
+test('info and health report the state of the member', async (t) => {
   t.regex((await at('info')).stdout, /^members +3 alive, 0 suspect/m)
   t.is((await json('info')).name, 'api-0')
   t.like(await at('health'), { code: 0, stdout: 'healthy\n' })
   t.is((await json('health')).healthy, true)
 })
 
-test('kv: set, get, list, watch, delete', async (t) => {
+test('kv set, get, list, watch and delete work on the shared state', async (t) => {
   const watching = start(['kv', 'watch', 'cfg/'], { HEARSAY_HTTP: http })
   t.is((await at('kv', 'set', 'cfg/a b', '{"on": true}', '--ttl', '1h')).code, 0)
   t.deepEqual(cluster.clusters[0]?.state.get('cfg/a b'), { on: true })
@@ -165,7 +165,7 @@ test('kv: set, get, list, watch, delete', async (t) => {
   t.is((await watching.ended).code, afterSignal(130))
 })
 
-test('a text that would print differently as a number stays text', async (t) => {
+test('input that would not round-trip as a number is stored as a string', async (t) => {
   const given = new Args({})
   for (const text of ['1a2b3c4', '12345e6', '9007199254740993', '1.10', '-0', '007', '1e999'])
     t.is(readValue(text, given), text)
@@ -179,7 +179,7 @@ test('a text that would print differently as a number stays text', async (t) => 
   t.is((await at('kv', 'get', 'release', '--raw')).stdout, '12345e6\n')
 })
 
-test('kv set --ephemeral: the value goes with the member that was asked', async (t) => {
+test('kv set --ephemeral writes a value that expires when the contacted member leaves', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const { url } = await a.listen({ port: 0 })
@@ -193,7 +193,7 @@ test('kv set --ephemeral: the value goes with the member that was asked', async 
   t.false(b.state.has('online/1'))
 })
 
-test('event, query, ring', async (t) => {
+test('event, query and ring reach the cluster and print their results', async (t) => {
   const [a, b, c] = cluster.clusters as [Cluster, Cluster, Cluster]
   const heard = new Promise((resolve) => c.subscribe('deploy', resolve))
   t.like(await at('event', 'deploy', '{"version": 2}'), { code: 0, stdout: '3 of 3 members received it\n' })
@@ -208,7 +208,7 @@ test('event, query, ring', async (t) => {
   t.regex((await at('ring', 'user:1', '--owners', '1')).stdout, /^1 +api-\d$/m)
 })
 
-test('an agent: page first, joins, monitor and watch follow it, SIGTERM leaves', async (t) => {
+test('an agent prints its URL first, joins, appears in monitor and watch, and leaves on SIGTERM', async (t) => {
   const seed = cluster.clusters[1]?.self.address ?? ''
   const watching = start(['watch', 'members'], { HEARSAY_HTTP: http })
   const monitoring = start(['monitor', '--json'], { HEARSAY_HTTP: http })
@@ -235,7 +235,7 @@ test('an agent: page first, joins, monitor and watch follow it, SIGTERM leaves',
   }
 })
 
-test('join, leave, force-leave', async (t) => {
+test('join and leave change the membership, and force-leave rejects a live member', async (t) => {
   await using a = await Cluster.start({ name: 'a', profile: 'local' })
   const b = await Cluster.start({ name: 'b', profile: 'local' })
   const { url } = await b.listen({ port: 0 })
@@ -252,7 +252,7 @@ test('join, leave, force-leave', async (t) => {
   t.is(a.size, 1)
 })
 
-test('keygen, version, doctor', async (t) => {
+test('keygen, version and doctor work without a member', async (t) => {
   const { stdout: key } = await hearsay(['keygen'])
   t.is(Buffer.from(key, 'base64').length, 32)
   const { version } = JSON.parse(readFileSync(new URL('../../package.json', import.meta.url), 'utf8'))
@@ -283,7 +283,7 @@ test('keygen, version, doctor', async (t) => {
   ])
 })
 
-test('simulate: a table and a plot, with own settings', async (t) => {
+test('simulate prints a table and a plot, and reads --config', async (t) => {
   const config = join(folder, 'options.json')
   writeFileSync(config, JSON.stringify({ profile: 'local' }))
   const args = ['simulate', 'crash', '--members', '4,8', '--config', config]
@@ -300,7 +300,7 @@ test('simulate: a table and a plot, with own settings', async (t) => {
   t.regex((await hearsay(args)).stderr, /unknown option config\.profle; did you mean config\.profile\?/)
 })
 
-test('keys of an agent: three rounds reach the file', async (t) => {
+test('keys install, use and remove update the keys file of an agent', async (t) => {
   const file = join(folder, 'keys')
   const old = (await hearsay(['keygen'])).stdout
   writeFileSync(file, `# of the test\n${old}`)

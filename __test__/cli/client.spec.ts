@@ -5,7 +5,7 @@ import { setImmediate } from 'node:timers/promises'
 import test from 'ava'
 import { Client } from '../../ts/cli/client.js'
 
-test('a command does not depend on idle connections, which a busy member closes', async (t) => {
+test('the client does not reuse idle connections, which a busy member may close', async (t) => {
   const used = new WeakSet<Socket>()
   const server = createServer(({ socket }, response) => {
     if (used.has(socket)) socket.destroy()
@@ -18,7 +18,7 @@ test('a command does not depend on idle connections, which a busy member closes'
   const client = new Client(`127.0.0.1:${(server.address() as AddressInfo).port}`, undefined, () => signal)
   for (let i = 0; i < 5; i++) {
     t.true(await client.request('v1/restore', { method: 'POST', body: {} }))
-    // The connection returns to the pool in the next turn.
+    // The connection returns to the pool on the next event loop iteration.
     await setImmediate()
   }
 })

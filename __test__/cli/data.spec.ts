@@ -18,7 +18,7 @@ function scratch(t: ExecutionContext): string {
   return directory
 }
 
-/** Runs commands against a member. */
+/** Returns a function that runs commands against `cluster`. */
 async function commandsOn(cluster: Cluster) {
   const { url } = await cluster.listen({ port: 0, allowBackup: true })
   return (args: string[], input?: string) => hearsay(args, { HEARSAY_HTTP: url }, input)
@@ -109,12 +109,12 @@ test('a member with a small valueBytesMax restores its own backup', async (t) =>
   t.deepEqual(b.state.entries(), a.state.entries())
 })
 
-test('a backup has the buffered counter additions, and warns of those that cannot be written', async (t) => {
+test('a backup includes buffered counter additions, and warns about those that cannot be written', async (t) => {
   await using a = await Cluster.start({ logger: {} })
   const run = await commandsOn(a)
   a.namespace('counters/full', { quota: { entriesMax: 1 } })
   for (const key of ['fits', 'too many']) counters(a, 'full').add(key)
-  // A backup reads the health just before its snapshot, so no timer flushes this addition.
+  // A backup calls `health()` just before its snapshot, so no timer can flush this addition first.
   const health = a.health.bind(a)
   a.health = () => {
     counters(a, 'views').add('page')
@@ -195,7 +195,7 @@ test('export and import move keys with their TTLs', async (t) => {
 test('import validates the whole file first, and names the line of an error', async (t) => {
   await using a = await Cluster.start({ limits: { valueBytesMax: 100 }, logger: {} })
   const run = await commandsOn(a)
-  // More than one request holds.
+  // More lines than fit into one request.
   const valid = Array.from({ length: 1_200 }, (_, i) => `{"key":"k${i}","value":1}\n`).join('')
   for (const [line, message] of [
     ['{"key":"a","value":1,"ttl":5}', /unknown field 'ttl'; did you mean 'ttlMs'/],
@@ -239,7 +239,7 @@ test('commands show TTLs, values, and exposed namespaces and counters', async (t
   t.is(a.state.size, 0)
 })
 
-test('progress is shown every few seconds, but not among JSON', (t) => {
+test('progress is printed every 5 s, except with --json', (t) => {
   const [{ now }, { write, isTTY }] = [performance, process.stderr]
   const written: string[] = []
   let clock = 0

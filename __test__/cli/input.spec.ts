@@ -10,11 +10,11 @@ import { readValue } from '../../ts/cli/state.js'
 import { Cluster } from '../../ts/index.js'
 import { hearsay, main, start } from '../support/cli.js'
 
-test('a value that has lost its quotes in the shell is refused, unless it is to be text', async (t) => {
+test('JSON with quotes stripped by the shell is rejected unless --string is given', async (t) => {
   await using a = await Cluster.start()
   const { url } = await a.listen({ port: 0 })
   const at = (...args: string[]) => hearsay(args, { HEARSAY_HTTP: url })
-  // What bash makes of {"on":true}, ["a"] and {"on": true}.
+  // The first three are what bash passes for unquoted {"on":true}, ["a"] and {"on": true}.
   const broken = ['{on:true}', '[a]', '{on: true}', '{"a":1', '[{"a":1},', '{}x}']
   for (const text of broken) t.throws(() => readValue(text, new Args({})), { message: /single quotes/ }, text)
   for (const text of ['[maintenance] back at noon', '{draft', 'a {b}', '', '"a'])
@@ -28,7 +28,7 @@ test('a value that has lost its quotes in the shell is refused, unless it is to 
   t.is(a.state.get('flag'), '{on:true}')
 })
 
-test('kv default writes a key once', async (t) => {
+test('kv default writes a key only if it has no value', async (t) => {
   await using a = await Cluster.start()
   const { url } = await a.listen({ port: 0 })
   const at = (...args: string[]) => hearsay(['kv', 'default', ...args], { HEARSAY_HTTP: url })
@@ -38,7 +38,7 @@ test('kv default writes a key once', async (t) => {
   t.deepEqual(a.state.get('limits'), { perSecond: 5 })
 })
 
-test('--http and --json may stand before the command', async (t) => {
+test('--http and --json may precede the command', async (t) => {
   await using a = await Cluster.start({ name: 'a' })
   const { url } = await a.listen({ port: 0 })
   for (const before of [
@@ -55,7 +55,7 @@ test('--http and --json may stand before the command', async (t) => {
   t.regex((await hearsay(['--json'])).stdout, /Usage: hearsay COMMAND/)
 })
 
-test('join says each time who did not answer', async (t) => {
+test('join reports an unreachable seed on every attempt', async (t) => {
   await using a = await Cluster.start()
   await using b = await Cluster.start({ seeds: [a.self.address] })
   await a.waitFor({ members: 2 })
@@ -70,7 +70,7 @@ test('join says each time who did not answer', async (t) => {
   t.like(await join(b.self.address), { code: 0, stdout: '2 members\n' })
 })
 
-test('bytes on stdin that are no text are refused, not changed', async (t) => {
+test('stdin that is not valid text is rejected', async (t) => {
   await using a = await Cluster.start()
   const { url } = await a.listen({ port: 0 })
   const set = start(['kv', 'set', 'a', '-'], { HEARSAY_HTTP: url }, Buffer.from([0xff, 0xfe]))
@@ -81,7 +81,7 @@ test('bytes on stdin that are no text are refused, not changed', async (t) => {
 })
 
 const linux = process.platform === 'linux' ? test : test.skip
-linux('output that finds no room on its disk is an error in a sentence', (t) => {
+linux('a full disk on stdout causes a one-line error', (t) => {
   const stdio = ['ignore', openSync('/dev/full', 'w'), 'pipe'] as const
   const { status, stderr } = spawnSync(process.execPath, [main, 'keygen'], {
     encoding: 'utf8',
@@ -91,7 +91,7 @@ linux('output that finds no room on its disk is an error in a sentence', (t) => 
   t.regex(stderr, /^hearsay: the output cannot be written: ENOSPC.*\n$/)
 })
 
-test('a port without a host is refused: as a URL it would be the address of another machine', async (t) => {
+test('--http rejects a bare port, which a URL parser would read as an IP address', async (t) => {
   const refused = /must be HOST:PORT or a URL, got '7947': the host is missing, as in '127\.0\.0\.1:7947'/
   const { code, stderr } = await hearsay(['members', '--http', '7947'])
   t.is(code, 2)
@@ -99,7 +99,7 @@ test('a port without a host is refused: as a URL it would be the address of anot
   t.regex((await hearsay(['members'], { HEARSAY_HTTP: '7947' })).stderr, refused)
 })
 
-test('times have a unit in every command, and one out of range is a mistake in the command line', async (t) => {
+test('durations accept a unit in every command, and an out-of-range duration is a usage error', async (t) => {
   await using a = await Cluster.start()
   const { url } = await a.listen({ port: 0 })
   const at = (...args: string[]) => hearsay(args, { HEARSAY_HTTP: url })
@@ -115,7 +115,7 @@ test('times have a unit in every command, and one out of range is a mistake in t
   }
 })
 
-test('files that Windows has written are read: with a byte order mark, and in UTF-16', async (t) => {
+test('files with a byte order mark or in UTF-16 are read', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'hearsay-text-'))
   t.teardown(() => rmSync(folder, { recursive: true, force: true }))
   const file = join(folder, 'file')
@@ -128,7 +128,7 @@ test('files that Windows has written are read: with a byte order mark, and in UT
   t.throws(() => readKeys(join(folder, 'none')), { message: /the keys file cannot be read: ENOENT.*none/ })
 })
 
-test('JSON on stdin is read in UTF-16, and text that was probably meant otherwise gets a warning', async (t) => {
+test('stdin may be UTF-16, and text that looks like malformed JSON causes a warning', async (t) => {
   await using a = await Cluster.start()
   const { url } = await a.listen({ port: 0 })
   const set = async (input: string | Buffer, ...flags: string[]) => {
@@ -151,7 +151,7 @@ test('JSON on stdin is read in UTF-16, and text that was probably meant otherwis
   t.deepEqual(await set('# Notes\n[ ] one'), [0, false, '# Notes\n[ ] one'])
 })
 
-test('a keys file may have comments behind keys, and an error names the line without showing it', (t) => {
+test('a keys file may have trailing comments, and an error names the line without printing the key', (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'hearsay-text-'))
   t.teardown(() => rmSync(directory, { recursive: true, force: true }))
   const file = join(directory, 'keys')
@@ -163,7 +163,7 @@ test('a keys file may have comments behind keys, and an error names the line wit
   t.throws(() => readKeys(file), { code: 'ERR_HEARSAY_OPTION', message })
 })
 
-test('JSON with its single quotes from cmd.exe gets a warning', async (t) => {
+test('JSON wrapped in single quotes, as cmd.exe passes it, causes a warning', async (t) => {
   await using a = await Cluster.start()
   const { url } = await a.listen({ port: 0 })
   const stderrOf = async (...args: string[]) =>
@@ -174,7 +174,7 @@ test('JSON with its single quotes from cmd.exe gets a warning', async (t) => {
   t.is(await stderrOf("'{on:true}'", '--string'), '')
 })
 
-test('help gives the unit of every duration', async (t) => {
+test('help states the unit of every duration', async (t) => {
   const commands = (await Promise.all(GROUPS.map(([, load]) => load()))).flat()
   const timed = commands.filter(({ options = {} }) => /"(TIME|MS)"/.test(JSON.stringify(options)))
   t.deepEqual(

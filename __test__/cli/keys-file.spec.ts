@@ -28,7 +28,7 @@ test.after.always(() => rmSync(folder, { recursive: true, force: true }))
 const keys = [new Uint8Array(32).fill(1), new Uint8Array(32).fill(2)]
 const text = keys.map((key) => `${Buffer.from(key).toString('base64')}\n`).join('')
 
-unix('new keys reach the file behind a link, and its mode stays, for others that read it too', (t) => {
+unix('writeKeys follows a symbolic link and keeps the file mode', (t) => {
   const [file, link] = [join(folder, 'real'), join(folder, 'link')]
   writeFileSync(file, 'old\n')
   chmodSync(file, 0o640)
@@ -39,16 +39,16 @@ unix('new keys reach the file behind a link, and its mode stays, for others that
   t.is(statSync(file).mode & 0o777, 0o640)
 })
 
-/** Whether this process may mount, which needs root and a privilege that most containers lack. */
+/** Whether this process may mount. That needs root and a capability that most containers lack. */
 const canMount =
   process.getuid?.() === 0 &&
   spawnSync('mount', ['--bind', folder, folder]).status === 0 &&
   spawnSync('umount', [folder]).status === 0
 const mounting = canMount ? test : test.skip
 
-mounting('a file that is mounted by itself, as into a container, is written in place', (t) => {
+mounting('a bind-mounted keys file is written in place', (t) => {
   const [source, file] = [join(folder, 'source'), join(folder, 'mounted')]
-  // More than the new keys, so that its end has to go.
+  // Longer than the new content, so the write must truncate the file.
   writeFileSync(source, 'old\n'.repeat(100))
   writeFileSync(file, '')
   t.is(spawnSync('mount', ['--bind', source, file]).status, 0)
@@ -61,7 +61,7 @@ mounting('a file that is mounted by itself, as into a container, is written in p
   }
 })
 
-test('a round of new keys names an agent that could not write its file, and dead members, until they have them', async (t) => {
+test('a key change reports dead members, and an agent that cannot write its keys file until it can', async (t) => {
   const [old = '', fresh = ''] = text.split('\n')
   const file = join(folder, 'agent')
   writeFileSync(file, `${old}\n`, { mode: 0o600 })
@@ -84,7 +84,7 @@ test('a round of new keys names an agent that could not write its file, and dead
   await Promise.all([a.waitFor({ members: 3 }), agent?.printed(/member agent at/)])
   lost?.process.kill('SIGKILL')
   await once(a, 'memberDied')
-  // Nobody can write there, whoever runs the test.
+  // Removing the file makes the write fail even if the test runs as root.
   rmSync(file)
   const install = await run('install', fresh)
   t.is(install.code, 1)
@@ -96,7 +96,7 @@ test('a round of new keys names an agent that could not write its file, and dead
     /agent would restart with other keys/,
   )
   writeFileSync(file, '')
-  // A file that has only just been emptied may be in the middle of a write.
+  // Backdate the file, because the agent treats a recently emptied file as partly written.
   utimesSync(file, 0, 0)
   await agent?.printed(/saved the changed keys to the keys file/)
   t.is(readFileSync(file, 'utf8'), `${fresh}\n${old}\n`)
@@ -106,7 +106,10 @@ test('a round of new keys names an agent that could not write its file, and dead
   t.is((await agent?.ended)?.code, afterSignal(0))
 })
 
-/** Starts an agent whose start goes on after `a` has seen it, because it has to get a large value. */
+/**
+ * Starts an agent and resolves once it has joined. It is then still starting, because it must sync a large
+ * value.
+ */
 async function starting(a: Cluster, file: string): Promise<Running> {
   a.state.set('large', 'x'.repeat(900_000))
   const joined = once(a, 'memberJoined')
@@ -117,7 +120,7 @@ async function starting(a: Cluster, file: string): Promise<Running> {
 }
 const slow = { bandwidth: { bytesPerSecondMax: 50_000 }, logger: {} }
 
-test('a key that is installed while an agent starts reaches its file', async (t) => {
+test('a key installed while an agent is starting is saved to its keys file', async (t) => {
   const [old = '', fresh = ''] = text.split('\n')
   const file = join(folder, 'starting')
   writeFileSync(file, `${old}\n`, { mode: 0o600 })
@@ -130,7 +133,7 @@ test('a key that is installed while an agent starts reaches its file', async (t)
   t.is(readFileSync(file, 'utf8'), text)
 })
 
-unix('SIGHUP lets an agent that still starts read its keys again', async (t) => {
+unix('SIGHUP reloads the keys of an agent that is still starting', async (t) => {
   const [old = ''] = text.split('\n')
   const file = join(folder, 'hangup')
   writeFileSync(file, `${old}\n`, { mode: 0o600 })

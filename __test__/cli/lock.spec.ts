@@ -15,11 +15,11 @@ import { onTerminal, startOnTerminal } from '../support/terminal.js'
 /** A command that prints `runs`. On Windows, `echo` is not a program. */
 const ECHO = ['--', process.execPath, '-p', '"runs"']
 
-test('lock runs nothing through a member that has not found its cluster, and does not join it', async (t) => {
+test('lock runs nothing and does not join if the contacted member has not found its cluster', async (t) => {
   const nobody = createServer()
   await new Promise<void>((resolve) => nobody.listen(0, '127.0.0.1', resolve))
   const { port } = nobody.address() as AddressInfo
-  // Somebody has the port of the seed and does not answer as a member: there may be a cluster that holds the lock.
+  // The seed's port is open but does not speak the protocol, so a cluster that holds the lock may exist.
   t.teardown(() => nobody.close())
   await using waits = await Cluster.start({ seeds: [`127.0.0.1:${port}`], joinTimeoutMs: 10, logger: {} })
   const { url } = await waits.listen({ port: 0 })
@@ -29,7 +29,7 @@ test('lock runs nothing through a member that has not found its cluster, and doe
   t.is(waits.members({ liveness: 'all' }).length, 1)
 })
 
-unix('a command that is ended while it waits for a lock leaves the cluster', async (t) => {
+unix('lock leaves the cluster if it gets SIGTERM while it waits', async (t) => {
   await using a = await Cluster.start()
   const { url } = await a.listen({ port: 0 })
   await using _held = await a.lock('backup')
@@ -45,10 +45,10 @@ unix('a command that is ended while it waits for a lock leaves the cluster', asy
   t.like(await lock.ended, { code: 143, stdout: '', stderr: '' })
 })
 
-unix('a command that ends well has failed if its lock was lost while hearsay stood still', async (t) => {
+unix('lock fails if the lock was lost during a pause, even if the command exits with 0', async (t) => {
   await using a = await Cluster.start()
   const timeoutMs = 60_000
-  // So this member grants the locks, and can do so alone.
+  // Make this member the only voter, so that it can grant locks alone.
   await a.lock('job', () => {}, { timeoutMs })
   const work = `
     process.on('SIGTERM', () => process.exit(0))
@@ -65,7 +65,7 @@ unix('a command that ends well has failed if its lock was lost while hearsay sto
   t.regex(stderr, /the lock 'job' was lost before the command finished/)
 })
 
-test('a lock command without the keys of the cluster gives up in time, and says what it lacks', async (t) => {
+test('lock times out with a hint if it lacks the keys of the cluster', async (t) => {
   await using a = await Cluster.start({ keys: [new Uint8Array(32).fill(7)], logger: {} })
   const { url } = await a.listen({ port: 0 })
   const lock = await hearsay(['lock', 'backup', '--wait', '1', ...ECHO], { HEARSAY_HTTP: url })
@@ -73,7 +73,7 @@ test('a lock command without the keys of the cluster gives up in time, and says 
   t.regex(lock.stderr, /accepted this member within 5 s; pass the same --keys-file and --cluster/)
 })
 
-test('a lock command that others reach names no missing keys that were never asked for', async (t) => {
+test('lock on a public bind address does not warn about missing keys', async (t) => {
   await using a = await Cluster.start()
   const { url } = await a.listen({ port: 0 })
   const lock = await hearsay(['lock', 'backup', '--bind', '0.0.0.0:0', ...ECHO], { HEARSAY_HTTP: url })
@@ -91,7 +91,7 @@ const hasIPv6 = Object.values(networkInterfaces()).some((all) =>
 })
 
 ;(hasIPv6 ? test : test.skip)(
-  'lock picks its address although a seed has white space around it',
+  'lock picks the right IP family for a seed with surrounding whitespace',
   async (t) => {
     await using a = await Cluster.start({ bind: '[::1]:0' })
     const lock = await hearsay(['lock', '--join', ` ${a.self.address} `, 'backup', ...ECHO])
@@ -99,7 +99,7 @@ const hasIPv6 = Object.values(networkInterfaces()).some((all) =>
   },
 )
 
-onTerminal('Ctrl-C reaches the command under a lock once', async (t) => {
+onTerminal('Ctrl-C reaches the command under a lock exactly once', async (t) => {
   await using a = await Cluster.start()
   const { url } = await a.listen({ port: 0 })
   const work = `
@@ -110,7 +110,7 @@ onTerminal('Ctrl-C reaches the command under a lock once', async (t) => {
   const line = ['lock', 'job', '--', process.execPath, '-e', work]
   const terminal = startOnTerminal(line, { HEARSAY_HTTP: url })
   await terminal.shows('works')
-  // Several times, because the system makes one signal of two that come before the process runs again.
+  // Repeat, because the kernel merges two signals that arrive before the process runs again.
   for (let pressed = 1; pressed <= 4; pressed++) {
     terminal.type('\x03')
     await terminal.shows(`signal ${pressed} .`)
@@ -127,7 +127,7 @@ onTerminal('Ctrl-C reaches the command under a lock once', async (t) => {
   )
 })
 
-test('on Windows a name leads to the batch file that cmd.exe would run', (t) => {
+test('findBatchFile resolves a name to the batch file that cmd.exe would run', (t) => {
   const files = ['C:\\node\\npm', 'C:\\node\\npm.CMD', 'C:\\node\\node.EXE', 'C:\\my tools\\node.CMD']
   files.push('C:\\my tools\\deploy.BAT', 'C:\\app\\bin\\run.CMD', 'C:\\app\\local.CMD')
   const exists = (path: string): boolean => files.some((file) => file.toLowerCase() === path.toLowerCase())
@@ -161,7 +161,7 @@ test('the arguments of a batch file are quoted for cmd.exe', (t) => {
 })
 
 const windows = process.platform === 'win32' ? test : test.skip
-windows('lock runs a batch file, and its arguments stay text', async (t) => {
+windows('lock passes the arguments of a batch file literally', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'hearsay batch-'))
   t.teardown(() => rmSync(folder, { recursive: true, force: true }))
   writeFileSync(join(folder, 'show.cjs'), 'console.log(JSON.stringify(process.argv.slice(2)))')

@@ -11,7 +11,7 @@ const ODD = '\x1b]0;t\x07\x9b31m\nforged\u202e\u{e0001}'
 /** One line without control characters. */
 const PLAIN_LINE = /^[^\p{Cc}\p{Cf}]*\n$/u
 
-test('control characters of values and errors never reach the terminal', async (t) => {
+test('control characters in values and errors never reach the terminal', async (t) => {
   await using a = await Cluster.start({ logger: {} })
   await using raw = await Cluster.start({ seeds: [a.self.address], codec: 'bytes' })
   const env = { HEARSAY_HTTP: (await a.listen({ port: 0 })).url }
@@ -35,7 +35,7 @@ test('control characters of values and errors never reach the terminal', async (
   t.regex(printed.slice(0, printed.indexOf('\n') + 1), PLAIN_LINE)
 })
 
-test('control characters of a payload never reach the log', async (t) => {
+test('control characters in a payload never reach the log', async (t) => {
   const { stdout, stderr } = await child(`
     import { spawnSync } from 'node:child_process'
     if (!process.env.NODE_DEBUG) {
@@ -52,7 +52,7 @@ test('control characters of a payload never reach the log', async (t) => {
   for (const line of stderr.trimEnd().split('\n')) t.regex(line, /^HEARSAY \d+: [^\p{Cc}\p{Cf}]*$/u)
 })
 
-test('members marks a dead member as replaced once another one has started in its place', async (t) => {
+test('members marks a dead member as replaced once a successor has started', async (t) => {
   await using a = await Cluster.start({ name: 'web-a', profile: 'local', logger: {} })
   const join = (name: string) =>
     Cluster.start({ name, seeds: [a.self.address], profile: 'local', logger: {} })
@@ -71,7 +71,7 @@ test('members marks a dead member as replaced once another one has started in it
   t.notRegex((await hearsay(['members', '--tag', 'constructor=.+'], env)).stdout, /web/)
 })
 
-onTerminal('members that are followed on a short terminal fit on it, dead ones first', async (t) => {
+onTerminal('watch members fits a short terminal and lists dead members first', async (t) => {
   await using tc = await createTestCluster(12)
   await tc.clusters[1]?.updateTags({ note: 'x'.repeat(200) })
   const { url = '' } = (await tc.clusters[0]?.listen({ port: 0 })) ?? {}

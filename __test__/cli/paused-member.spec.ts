@@ -1,11 +1,11 @@
-// The command line with members that stand still, end, or are of another release.
+// Tests the command line against members that are paused, exit, or run an older release.
 import { createServer, type RequestListener, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import test from 'ava'
 import { hearsay } from '../support/cli.js'
 import { until } from '../support/until.js'
 
-/** A server in place of a member, and the environment in which commands ask it. */
+/** Starts a mock member. Returns it with the environment that points commands at it. */
 async function served(
   listener: RequestListener,
 ): Promise<{ server: Server; http: { HEARSAY_HTTP: string } }> {
@@ -20,7 +20,7 @@ const close = (server: Server): void => {
   server.closeAllConnections()
 }
 
-test('a member that accepts connections and does nothing else is named, and no command waits for it', async (t) => {
+test('commands fail with an explanation if the member accepts connections but never replies', async (t) => {
   const { server, http } = await served(() => {})
   t.teardown(() => close(server))
   const [members, set] = await Promise.all([
@@ -33,7 +33,7 @@ test('a member that accepts connections and does nothing else is named, and no c
   t.regex(set.stderr, /it may still execute the request/)
 })
 
-test('an answer may take its time while the process answers other requests', async (t) => {
+test('a slow response does not time out while the member answers health checks', async (t) => {
   let asked = 0
   const { server, http } = await served(async ({ url }, response) => {
     if (url === '/healthz') {
@@ -48,7 +48,7 @@ test('an answer may take its time while the process answers other requests', asy
   t.like(await hearsay(['members', '--json'], http), { code: 0, stdout: '[]\n' })
 })
 
-test('a connection that breaks off is named, and an answer that is not whole is no success', async (t) => {
+test('a connection lost in the middle of a response fails the command', async (t) => {
   const { server, http } = await served((_, response) => {
     response.writeHead(200, { 'content-type': 'text/event-stream' })
     response.write('event: answer\ndata: {"from":"a","value":1}\n\n', () => response.destroy())
@@ -62,7 +62,7 @@ test('a connection that breaks off is named, and an answer that is not whole is 
   t.regex(query.stderr, /the connection to the member at \S+ was lost/)
 })
 
-test('a path that the member does not know: the message says that its release is older', async (t) => {
+test('a 404 response suggests that the member runs an older release', async (t) => {
   const { server, http } = await served((_, response) => {
     response.writeHead(404).end('{"error":{"code":"HTTP_404","message":"no such path"}}')
   })

@@ -17,7 +17,7 @@ async function read(content: string | Buffer, chunkBytes: number): Promise<unkno
   return found
 }
 
-test('files are read as editors save them, however they are split into chunks', async (t) => {
+test('records are read in common encodings and layouts, at any chunk size', async (t) => {
   const utf16 = () => Buffer.from(`\ufeff${lines.join('\r\n')}\r\n`, 'utf16le')
   for (const content of [
     lines.join('\n'),
@@ -36,7 +36,7 @@ test('files are read as editors save them, however they are split into chunks', 
   for (const content of ['', '\n', '[]']) t.deepEqual(await read(content, 1), [])
 })
 
-test('an error names its line', async (t) => {
+test('a parse error names its line', async (t) => {
   const start = `${lines[0]}\r\n\r\n`
   for (const [content, message] of [
     [`${start}{"key":"a",}`, /^line 3: the object is not valid JSON/],

@@ -8,14 +8,14 @@ import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 
 interface Tools {
-  /** Alone; answers nothing. */
+  /** Isolated from its peer. Its responder never replies. */
   cluster: Cluster
-  /** Cut off from `cluster`, and thought alive by it. */
+  /** Unreachable from `cluster`, which still considers it alive. */
   peer: Cluster
   signal: AbortSignal
 }
 
-/** Everything that takes a signal, each waiting for what does not come. */
+/** Every call that accepts a signal, set up so that it never completes. */
 const WAITS: Record<string, (tools: Tools) => Promise<unknown>> = {
   'Cluster.start': ({ signal }) => Cluster.start({ seeds: ['127.0.0.1:9'], joinTimeoutMs: 600_000, signal }),
   join: ({ cluster, signal }) => cluster.join(['127.0.0.1:9'], { signal }),
@@ -39,8 +39,8 @@ const WAITS: Record<string, (tools: Tools) => Promise<unknown>> = {
 }
 
 for (const [name, wait] of Object.entries(WAITS)) {
-  test(`${name}: an aborted wait rejects with the reason and leaves nothing behind`, async (t) => {
-    // Patience so long that the one cut off is still believed in at the end, and that no join ends by itself.
+  test(`${name}: aborting rejects with the reason and removes the listener`, async (t) => {
+    // Use long timeouts, so that the unreachable peer stays alive and no join times out.
     await using tc = await createTestCluster(2, {
       failureDetector: { patienceMs: 60_000 },
       joinTimeoutMs: 60_000,
@@ -73,7 +73,7 @@ for (const [name, wait] of Object.entries(WAITS)) {
     t.is(error?.cause, reason)
     t.true(performance.now() - at < 10_000)
     t.is(getEventListeners(control.signal, 'abort').length, 0)
-    // On a busy machine this takes so long that the member notices the cut.
+    // On a busy machine the test may run long enough for the member to notice the partition.
     const problems = cluster
       .health()
       .problems.filter(({ code }) => !['isolated', 'no-lock-quorum'].includes(code))
@@ -82,7 +82,7 @@ for (const [name, wait] of Object.entries(WAITS)) {
   })
 }
 
-test('state.flush and converged, which end soon by themselves, reject too', async (t) => {
+test('state.flush() and converged() reject when aborted', async (t) => {
   const folder = await mkdtemp(join(tmpdir(), 'hearsay-abort-'))
   try {
     await using cluster = await Cluster.start({ storage: { path: folder } })
@@ -109,7 +109,7 @@ test('state.flush and converged, which end soon by themselves, reject too', asyn
   }
 })
 
-test('aborted waits make room for others: many more than may wait at once', async (t) => {
+test('aborted calls do not count toward the limit of pending calls', async (t) => {
   await using tc = await createTestCluster(2, { failureDetector: { patienceMs: 60_000 } })
   const [cluster, peer] = tc.clusters as [Cluster, Cluster]
   cluster.respond('disk-free', () => new Promise(() => {}))
@@ -133,7 +133,7 @@ function control(): { signal: AbortSignal; abort(): void } {
   return { signal: control.signal, abort: () => control.abort() }
 }
 
-test('a signal that outlives its waits gathers nothing', async (t) => {
+test('completed calls leave no listeners on a long-lived signal', async (t) => {
   await using cluster = await Cluster.start()
   const { signal } = new AbortController()
   for (let i = 0; i < 20; i++) {
@@ -154,7 +154,7 @@ test('a signal that outlives its waits gathers nothing', async (t) => {
   t.is(getEventListeners(signal, 'abort').length, 0)
 })
 
-test('many calls share a signal without a warning of a leak', async (t) => {
+test('many calls share one signal without a listener leak warning', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const warned: Error[] = []

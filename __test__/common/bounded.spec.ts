@@ -5,7 +5,7 @@ import { Store } from '../../ts/cache/store.js'
 import { BoundedMap } from '../../ts/common/bounded.js'
 import { Stream } from '../../ts/common/stream.js'
 
-test('a bounded map evicts as a list of the latest writes does', (t) => {
+test('BoundedMap evicts in write order, like a reference list', (t) => {
   let seed = 68
   const pick = (count: number) => {
     seed = (seed * 48_271) % 2_147_483_647
@@ -45,7 +45,10 @@ test('a bounded map evicts as a list of the latest writes does', (t) => {
   t.true(evicted.length > 100)
 })
 
-/** How many iterators over maps `work` creates. Each one walks over all entries that were deleted from the front of its map. */
+/**
+ * Counts the Map iterators that `work` creates. Each new one must skip all entries deleted from the front of
+ * its map.
+ */
 function iterators(work: () => void): number {
   let count = 0
   const names = ['keys', 'values', 'entries', Symbol.iterator] as const
@@ -75,7 +78,7 @@ test('a full cache evicts without iterating', (t) => {
   t.is(count, 0)
 })
 
-test('a full log of deletes evicts without iterating', (t) => {
+test('a full delete log evicts without iterating', (t) => {
   const log = new DropLog()
   const keys = Array.from({ length: 120_000 }, (_, n) => `k${n}`)
   t.is(
@@ -85,7 +88,7 @@ test('a full log of deletes evicts without iterating', (t) => {
   t.true(log.isAfter(4, 'never deleted', []))
 })
 
-test('the log of deletes follows the memory limit of its cache, and the length of the keys', (t) => {
+test('the size of the delete log depends on maxBytes and on the key length', (t) => {
   const overflows = (maxBytes: number, count: number, length: number): boolean => {
     const { drops } = new Memory(maxBytes, 0)
     const keys = Array.from({ length: count }, (_, n) => `${n}`.padEnd(length))
@@ -96,7 +99,7 @@ test('the log of deletes follows the memory limit of its cache, and the length o
   t.deepEqual([overflows(64e6, 20_000, 16), overflows(64e6, 20_000, 1_000)], [false, true])
 })
 
-test('a watcher that is far behind reads without iterating', async (t) => {
+test('a slow watcher reads its backlog without iterating', async (t) => {
   const stream = new Stream<number, number>({
     max: 1,
     map: (n) => n,

@@ -6,7 +6,7 @@ import type { Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 
-test('bytes have memory of their own, however short they are', async (t) => {
+test('decoded bytes own their ArrayBuffer, however short they are', async (t) => {
   await using tc = await createPatientCluster(2, { codec: 'bytes' })
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const alone = (what: string, given: unknown): void => {
@@ -28,7 +28,7 @@ test('bytes have memory of their own, however short they are', async (t) => {
   for await (const answer of a.query('q', value)) alone('an answer', answer.value)
 })
 
-test('errorMonitor hears errors that nobody else listens to', async (t) => {
+test('errorMonitor receives errors even if there is no error listener', async (t) => {
   await using tc = await createTestCluster(2, (i) => ({ codec: i === 0 ? 'bytes' : 'json' }))
   const [a, b] = tc.clusters as [Cluster, Cluster]
   b.subscribe('t', () => t.fail())
@@ -43,7 +43,7 @@ test('errorMonitor hears errors that nobody else listens to', async (t) => {
   t.deepEqual(both, ['monitor'], 'once, and before the listener')
 })
 
-test('what JSON would drop or replace is refused with its path, everything else is as JSON has it', (t) => {
+test('the JSON codec rejects values that JSON would drop or change, and names their path', (t) => {
   class Account {
     #cents = 5
     get cents(): number {
@@ -77,7 +77,7 @@ test('what JSON would drop or replace is refused with its path, everything else 
     [new URLSearchParams('a=1'), 'URLSearchParams'],
     [new FormData(), 'FormData'],
     [/x/, 'RegExp'],
-    // Node.js 22 has added the class `Iterator`.
+    // The `Iterator` class exists from Node.js 22.
     [[1].values(), 'Iterator' in globalThis ? 'Iterator' : 'Array Iterator'],
     [Promise.resolve(1), 'Promise'],
     [{ account: new Account() }, 'Account at account'],
@@ -107,14 +107,14 @@ test('what JSON would drop or replace is refused with its path, everything else 
     new Money(),
     new Ping(),
     Object.create(null),
-    // Of another realm, as in Jest.
+    // A value from another realm, as in Jest.
     runInNewContext('({ list: [1, {}] })'),
     'ab'.match(/a/),
   ]
   for (const value of taken) t.is(encode('json', 'the value', value), JSON.stringify(value))
 })
 
-test.serial('a bigint is taken if the application says how JSON has it', (t) => {
+test.serial('a bigint is accepted if BigInt.prototype.toJSON is defined', (t) => {
   const { prototype } = BigInt as unknown as { prototype: { toJSON?: () => string } }
   prototype.toJSON = function () {
     return String(this)
@@ -123,7 +123,7 @@ test.serial('a bigint is taken if the application says how JSON has it', (t) => 
   t.is(encode('json', 'the value', { id: 7n }), '{"id":"7"}')
 })
 
-test.serial('a value that can be encoded costs no stack trace', (t) => {
+test.serial('encoding a valid value creates no Error object', (t) => {
   const original = globalThis.Error
   let made = 0
   globalThis.Error = new Proxy(original, {

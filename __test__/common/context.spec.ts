@@ -7,7 +7,7 @@ import { createPatientCluster } from '../support/cluster.js'
 
 const store = new AsyncLocalStorage<string>()
 
-test('each callback runs in the context in which it was registered', async (t) => {
+test('each callback runs in the async context in which it was registered', async (t) => {
   await using tc = await store.run('start', () => createPatientCluster(2))
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const heard: Record<string, unknown> = {}
@@ -43,7 +43,7 @@ test('each callback runs in the context in which it was registered', async (t) =
   t.is(Object.keys(heard).length, 7)
 })
 
-test('listeners are removed, counted and listed as they were given', (t) => {
+test('bound listeners are removed, counted and listed by their original function', (t) => {
   class Emitter extends EventEmitter {}
   bindListeners(Emitter.prototype)
   const emitter = new Emitter()

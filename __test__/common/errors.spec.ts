@@ -4,27 +4,27 @@ import test from 'ava'
 import { AbortError, fromNative, HearsayError, messageOf, throwIfAborted } from '../../ts/common/errors.js'
 import { Cluster } from '../../ts/index.js'
 
-test('a code and a cause', (t) => {
+test('HearsayError has a code and a cause', (t) => {
   const cause = new Error('below')
   const error = new HearsayError('ERR_HEARSAY_BIND', 'no', { cause })
   t.true(error instanceof Error)
   t.like(error, { name: 'HearsayError', code: 'ERR_HEARSAY_BIND', message: 'no', cause })
 })
 
-test('what the addon throws keeps its code, anything else is internal', (t) => {
+test('fromNative keeps known codes and maps other errors to ERR_HEARSAY_INTERNAL', (t) => {
   const known = fromNative(Object.assign(new Error('m'), { code: 'ERR_HEARSAY_KEY' }))
   t.like(known, { code: 'ERR_HEARSAY_KEY', message: 'm' })
   const odd = new TypeError('x')
   t.like(fromNative(odd), { code: 'ERR_HEARSAY_INTERNAL', message: 'x', cause: odd })
   t.is(fromNative('text').message, 'text')
-  // Test runners give each file a context of its own; the addon's errors are of the process's.
+  // Some test runners run each file in its own realm, but the addon's errors belong to the main realm.
   const foreign = runInNewContext("Object.assign(new Error('m'), { code: 'ERR_HEARSAY_KEY' })")
   t.false(foreign instanceof Error)
   t.like(fromNative(foreign), { code: 'ERR_HEARSAY_KEY', message: 'm' })
   t.is(fromNative(known), known)
 })
 
-test('whatever is thrown has a text', (t) => {
+test('messageOf returns a string for any thrown value', (t) => {
   const thrown = [
     new Error('no'),
     7,
@@ -37,14 +37,14 @@ test('whatever is thrown has a text', (t) => {
   t.is(typeof texts[4], 'string')
 })
 
-test('an aborted signal', (t) => {
+test('throwIfAborted throws an AbortError with the reason as its cause', (t) => {
   throwIfAborted(undefined)
   throwIfAborted(new AbortController().signal)
   const error = t.throws(() => throwIfAborted(AbortSignal.abort('why')), { instanceOf: AbortError })
   t.like(error, { name: 'AbortError', code: 'ABORT_ERR', cause: 'why' })
 })
 
-test('every code is in the table, and every code of the runtime is known', (t) => {
+test('every error code is documented, and the list includes all codes of the runtime', (t) => {
   const source = readFileSync(new URL('../../ts/common/errors.ts', import.meta.url), 'utf8')
   const listed = [...source.matchAll(/^ {2}'(ERR_HEARSAY_\w+)',$/gm)].map((found) => found[1])
   const rows = [...source.matchAll(/^ \* \| `(ERR_HEARSAY_\w+)` \|/gm)].map((found) => found[1])
@@ -54,7 +54,7 @@ test('every code is in the table, and every code of the runtime is known', (t) =
   for (const [code] of runtime.matchAll(/ERR_HEARSAY_[A-Z_]+/g)) t.true(listed.includes(code), code)
 })
 
-/** Each call that waits, and what makes it fail. */
+/** Async calls, each set up to reject. */
 const calls: Record<string, (cluster: Cluster) => Promise<unknown>> = {
   async waitFor(cluster) {
     await cluster.waitFor({ members: 9, timeoutMs: 1 })
@@ -83,7 +83,7 @@ const calls: Record<string, (cluster: Cluster) => Promise<unknown>> = {
   },
 }
 
-test('the trace of a rejected call has the line that waits for it', async (t) => {
+test('the stack trace of a rejected call includes the awaiting line', async (t) => {
   const cluster = await Cluster.start()
   t.teardown(() => cluster.stop())
   cluster.respond('never', () => new Promise(() => {}))

@@ -2,10 +2,10 @@ import { readdirSync, readFileSync } from 'node:fs'
 import test from 'ava'
 import { Cluster } from '../../ts/index.js'
 
-/** What test runners fake, and what stands still then. */
+/** The globals that test runners replace with fake timers. */
 const faked = ['setTimeout', 'setInterval', 'setImmediate', 'queueMicrotask', 'performance', 'Date'] as const
 
-test.serial('members start, write, claim and hear each other under faked timers', async (t) => {
+test.serial('members start, write, claim and exchange messages under fake timers', async (t) => {
   const real = Object.fromEntries(faked.map((name) => [name, globalThis[name]]))
   const { nextTick } = process
   const still = (): void => {}
@@ -36,7 +36,7 @@ test.serial('members start, write, claim and hear each other under faked timers'
   }
 })
 
-test('no source but the command line uses the global timers and clocks', (t) => {
+test('only the command line uses the global timers and clocks', (t) => {
   const folder = new URL('../../ts/', import.meta.url)
   const names = [
     '(?:set|clear)(?:Timeout|Interval|Immediate)\\(',

@@ -17,11 +17,11 @@ function collect(lines: Line[]): Logger {
   return { debug: write('debug'), info: write('info'), warn: write('warn'), error: write('error') }
 }
 
-test('who was declared dead, by whom, and on what evidence', async (t) => {
+test('the log names a dead member, its accusers and their evidence', async (t) => {
   const lines: Line[] = []
   const failureDetector = { lines: false }
   await using tc = await createTestCluster(4, () => ({ logger: collect(lines), failureDetector }))
-  // Without heartbeats, the crash would be found by an unanswered handshake, and not by phi.
+  // Wait for heartbeats. Without them, an unanswered handshake would detect the crash instead of phi.
   await until(() => tc.clusters.slice(0, 3).every((cluster) => (cluster.phi('m3') ?? 0) > 0))
   await tc.kill(3)
   const of = (message: string) => lines.filter((line) => line.message === message)
@@ -36,7 +36,7 @@ test('who was declared dead, by whom, and on what evidence', async (t) => {
 
   t.like(of('suspecting a member: direct and relayed pings got no reply')[0]?.fields, { member: 'm3' })
 
-  // Each member decides for itself; one that hears of another's decision first says so.
+  // Each member logs the death, and whether a peer declared it first.
   t.is(of('memberDied').length, 3)
   const [first] = of('memberDied').filter((line) => line.fields.declaredDeadByOthers === false)
   t.like(first, { level: 'warn', fields: { member: 'm3' } })
@@ -44,7 +44,7 @@ test('who was declared dead, by whom, and on what evidence', async (t) => {
   t.true((first?.fields.questionsUnanswered as number) >= 1)
 })
 
-test('who saw a process end', async (t) => {
+test('the log names the accuser that saw a process exit', async (t) => {
   const lines: Line[] = []
   const failureDetector = { lines: true }
   await using tc = await createTestCluster(4, () => ({ logger: collect(lines), failureDetector }))
@@ -59,9 +59,9 @@ test('who saw a process end', async (t) => {
   )
 })
 
-test('why an entry was refused, once for all that come within a minute', async (t) => {
+test('rejected entries are logged with their reason, at most once a minute', async (t) => {
   const lines: Line[] = []
-  // Members should have one limit; this one has a smaller one.
+  // Give the first member a smaller limit than its peer.
   await using tc = await createTestCluster(2, (i) =>
     i === 0 ? { logger: collect(lines), limits: { entriesMax: 10 } } : {},
   )
@@ -76,14 +76,14 @@ test('why an entry was refused, once for all that come within a minute', async (
   t.regex(String(refused()[0]?.fields.key), /^k\/\d+$/)
   const full = () => a.health().problems.find((problem) => problem.code === 'store-full')
   await until(() => Number(full()?.evidence.refused) >= 20)
-  // Events arrive in order, so the log lines of those entries come before this change.
+  // Events arrive in order, so those entries have been logged once this change arrives.
   const changes = a.state.watch()
   a.state.set(a.state.keys()[0] ?? '', 'last')
   await changes.next()
   t.is(refused().length, 1)
 })
 
-test('problems are logged with a fixed message, and their text in a field', async (t) => {
+test('problems are logged with a fixed message and their description in a field', async (t) => {
   const lines: Line[] = []
   await using cluster = await Cluster.start({ logger: collect(lines) })
   const server = await cluster.listen({ port: 0, token: undefined })
@@ -98,7 +98,7 @@ test('problems are logged with a fixed message, and their text in a field', asyn
   ])
 })
 
-test('without a logger, stderr tells that a member has stopped by itself', async (t) => {
+test('without a logger, a fatal stop is reported on stderr', async (t) => {
   const { stderr } = await child(`
     const a = await Cluster.start({ name: 'twin' })
     const b = await Cluster.start({ name: 'twin' })
@@ -111,7 +111,7 @@ test('without a logger, stderr tells that a member has stopped by itself', async
   )
 })
 
-test('NODE_DEBUG prints the decisions, and nothing is printed without', async (t) => {
+test('log lines are printed only if NODE_DEBUG is set', async (t) => {
   const script = `
     const a = await Cluster.start({ name: 'a', profile: 'local' })
     const b = await Cluster.start({ name: 'b', profile: 'local', seeds: [a.self.address] })
@@ -129,7 +129,7 @@ test('NODE_DEBUG prints the decisions, and nothing is printed without', async (t
   }
 })
 
-test('a logger such as pino prints why the work of a leader failed, and its own name once', async (t) => {
+test('pino prints the error of a failed leader, and no duplicate name field', async (t) => {
   const lines: string[] = []
   const heard: Record<string, unknown>[] = []
   const printing = pino({ name: 'shop' }, { write: (line: string) => void lines.push(line) })
@@ -154,7 +154,7 @@ test('a logger such as pino prints why the work of a leader failed, and its own 
     task: 'digest',
     err: { type: 'Error', message: failure.message, stack: failure.stack },
   })
-  // Loggers of users may read both under these names.
+  // Existing loggers may read these two field names.
   t.is(heard[0]?.error, failure)
   t.is(heard[0]?.name, 'worker')
 })

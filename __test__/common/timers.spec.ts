@@ -3,10 +3,10 @@ import test from 'ava'
 
 const DAY_MS = 86_400_000
 
-test.serial('a time longer than a timer of Node.js holds comes when it should', async (t) => {
+test.serial('after() supports delays beyond the limit of setTimeout', async (t) => {
   mock.timers.enable({ apis: ['setTimeout'] })
   try {
-    // It keeps the timers that it finds when it is loaded.
+    // Import after mocking, because the module captures the timers when it loads.
     const { after } = await import('../../ts/common/timers.js')
     let came = 0
     after(60 * DAY_MS, () => came++)
@@ -17,7 +17,7 @@ test.serial('a time longer than a timer of Node.js holds comes when it should', 
     days(59)
     t.is(came, 0)
     cancelled.cancel()
-    // The mocked clock moves by days, and so may each part of the time.
+    // The mock clock advances by whole days, so each chained timer may fire up to a day late.
     days(4)
     t.is(came, 1)
     days(60)

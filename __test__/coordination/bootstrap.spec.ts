@@ -1,4 +1,4 @@
-// How a group of voters begins: by an operator's request, and after a restart of all members from disk.
+// Tests how the voter group is formed: by an operator, and after all members restart from disk.
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -29,7 +29,10 @@ test('a cluster with manual bootstrap grants locks only after bootstrap-locks', 
   t.is(problem(a, 'locks-not-bootstrapped'), undefined)
 })
 
-/** Three members take order numbers and leave one after another. The first two restart, and `start` starts the third. */
+/**
+ * Starts three members, runs updates and makes them leave in turn. Restarts the first two, and returns
+ * `start` for the third.
+ */
 async function withoutTheLastMember(t: ExecutionContext) {
   const directory = await mkdtemp(join(tmpdir(), 'hearsay-test-'))
   const started: Cluster[] = []

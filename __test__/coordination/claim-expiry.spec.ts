@@ -1,8 +1,8 @@
-// What becomes of a granted claim that is not in the state when somebody crashes or leaves, in virtual time.
+// Tests, in virtual time, claims that are granted but not yet in the state when a member crashes or leaves.
 import test from 'ava'
 import { type Member, World } from '../simulation/claim-model.js'
 
-/** A world in which so many members know each other after a second. */
+/** Creates a world with `members` members, which discover each other within a second. */
 function worldOf(members: number, seed = 1): World {
   const world = new World(seed)
   for (let n = 0; n < members; n++) world.start()
@@ -11,15 +11,15 @@ function worldOf(members: number, seed = 1): World {
 
 const at = (world: World, index: number): Member => world.members[index] as Member
 
-/** These members grant 'job' to an attempt of the named one. */
+/** Makes `members` grant 'job' to the member `name`, and returns the ID of the attempt. */
 function grant(members: readonly Member[], name: string, ttlMs: number): string {
   const id = `${name} run.0/1`
   for (const { claims } of members) void claims.answer({ ask: 'grant', key: 'job', id, ttlMs })
   return id
 }
 
-test('the claim of a crashed member ends with its lifetime, also where it was passed on', async (t) => {
-  // Those to which it is passed on have known it before, or have not.
+test('the claim of a crashed member expires after its TTL, even if it was handed over', async (t) => {
+  // Cover receivers that already know the claim, and receivers that do not.
   for (const knowing of [3, 1]) {
     const world = worldOf(3)
     world.at(1_000, () => grant(world.members.slice(0, knowing), 'crashed', 10_000))
@@ -31,7 +31,7 @@ test('the claim of a crashed member ends with its lifetime, also where it was pa
   }
 })
 
-test('a member that leaves passes on what it has granted a moment ago', async (t) => {
+test('a leaving member hands over a claim that it has just granted', async (t) => {
   const world = worldOf(4)
   world.at(1_000, () => {
     grant([at(world, 0)], 'crashed', 60_000)
@@ -42,7 +42,7 @@ test('a member that leaves passes on what it has granted a moment ago', async (t
   t.deepEqual([world.falses.get('job'), world.trues.get('job')], [1, undefined])
 })
 
-test('the claim of a member that has left holds until its write can have arrived, and no longer', async (t) => {
+test('the claim of a member that has left is kept only until its write could have arrived', async (t) => {
   for (const hasWritten of [true, false]) {
     const world = worldOf(4)
     world.at(1_000, () => {
@@ -58,7 +58,7 @@ test('the claim of a member that has left holds until its write can have arrived
   }
 })
 
-test('a member that leaves takes its claim back from all that minMembers has brought in', async (t) => {
+test('a leaving member withdraws its claim from the extra members that minMembers required', async (t) => {
   for (let seed = 1; seed <= 100; seed++) {
     const world = worldOf(8, seed)
     world.at(1_000, () => world.claim(at(world, 7), 'job', { minMembers: 7 }))
@@ -72,7 +72,7 @@ test('a member that leaves takes its claim back from all that minMembers has bro
   }
 })
 
-test('a member whose ring lags behind the members that it counts does not decide alone', async (t) => {
+test('a member does not decide alone while its ring lags behind its member list', async (t) => {
   const world = worldOf(3)
   world.at(1_000, () => {
     const member = Object.assign(at(world, 0), { owners: () => ['m0'], oldest: () => 'm0' })

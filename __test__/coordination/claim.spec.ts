@@ -6,7 +6,7 @@ import { type ClaimOptions, Cluster, type ClusterOptions } from '../../ts/index.
 import { createTestCluster } from '../../ts/testing.js'
 import { until } from '../support/until.js'
 
-/** Every member claims every key at once; who got each. */
+/** Makes every member claim every key concurrently. Returns the winners of each key. */
 async function claimAll(
   members: readonly Cluster[],
   keys: readonly string[],
@@ -23,7 +23,7 @@ async function claimAll(
 const jobs = (round: string, count = 100): string[] =>
   Array.from({ length: count }, (_, n) => `${round} ${n}`)
 
-test('all members claim 300 keys at once, before and after the owners of many have crashed', async (t) => {
+test('each of 300 contested keys has one winner, before, during and after a crash of their owners', async (t) => {
   await using tc = await createTestCluster(5)
   const before = await claimAll(tc.running, jobs('before'))
   t.true(before.every((got) => got.length === 1))
@@ -39,7 +39,7 @@ test('all members claim 300 keys at once, before and after the owners of many ha
   )
 })
 
-test('a cut cluster grants once on each side, and not at all where fewer than minMembers are', async (t) => {
+test('each side of a partition grants a claim once, unless it has fewer than minMembers', async (t) => {
   await using tc = await createTestCluster(5)
   const [a, , , d] = tc.clusters as [Cluster, Cluster, Cluster, Cluster]
   tc.partition([0, 1], [2, 3, 4])
@@ -56,7 +56,7 @@ test('a cut cluster grants once on each side, and not at all where fewer than mi
   t.false(await d.claim('most 0'))
 })
 
-test.serial('a member that has found one seed claims nothing before it has met the other', async (t) => {
+test.serial('a member that has reached one seed waits for the other before it claims', async (t) => {
   for (let tries = 0; tries < 10; tries++) {
     await using one = await createTestCluster(1, { name: 'far' })
     await using two = await createTestCluster(1)
@@ -71,7 +71,7 @@ test.serial('a member that has found one seed claims nothing before it has met t
     one.heal()
     await member.join([far.self.address])
     const results = [await hasty, await patient]
-    // After 5.25 s a member rightly waits no longer, and a busy machine may take so long.
+    // A member stops waiting after 5.25 s by design, and a busy machine can be that slow.
     if (performance.now() - began > 5_000) continue
     t.deepEqual(results, ['ERR_HEARSAY_TIMEOUT', false])
     return
@@ -79,7 +79,7 @@ test.serial('a member that has found one seed claims nothing before it has met t
   t.fail('each of ten attempts took more than 5 s')
 })
 
-test('with storage claims survive a restart of all, and without it those of single members', async (t) => {
+test('claims survive a full restart with storage, and a rolling restart without it', async (t) => {
   const folder = await mkdtemp(join(tmpdir(), 'hearsay-claims-'))
   const stored = (index: number): ClusterOptions => ({ storage: { path: join(folder, String(index)) } })
   try {
@@ -103,7 +103,7 @@ test('with storage claims survive a restart of all, and without it those of sing
   t.true((await claimAll(tc.running, jobs('kept', 20))).every((got) => got.length === 0))
 })
 
-test('each call counts, a lifetime ends, namespaces have keys of their own, wrong arguments', async (t) => {
+test('a claim succeeds once per TTL and namespace, and rejects invalid arguments', async (t) => {
   await using cluster = await Cluster.start()
   t.deepEqual([await cluster.claim('k', { ttlMs: 300 }), await cluster.claim('k')], [true, false])
   const space = cluster.namespace('x')
@@ -119,7 +119,7 @@ test('each call counts, a lifetime ends, namespaces have keys of their own, wron
   t.true(await cluster.claim('a'))
 })
 
-test('a full member that cannot back up claims reports no failing responder', async (t) => {
+test('a member whose store is too full to back up claims reports no failing responder', async (t) => {
   await using tc = await createTestCluster(1, { logger: {} })
   const [a] = tc.clusters as [Cluster]
   a.state.set('only', 1)

@@ -7,7 +7,7 @@ import { until } from '../support/until.js'
 type Three = [Cluster, Cluster, Cluster]
 const untilAborted = ({ signal }: Held): Promise<void> => sleep(1e6, undefined, { signal, ref: false })
 
-/** Resolves with what the function of a leader receives. The function runs until its signal is aborted. */
+/** Runs for leader and resolves with the lock once elected. Leads until the signal aborts. */
 const elected = (space: Pick<Cluster, 'lead'>, task: string): Promise<Held> =>
   new Promise((resolve) => {
     space.lead(task, (held) => {
@@ -47,7 +47,7 @@ test('a leader fences set, delete and update with its lock, in and across namesp
   }
 })
 
-test('a member that is no candidate sees each leader, also one that was elected before it joined', async (t) => {
+test('a non-candidate sees each leader, including one elected before it joined', async (t) => {
   await using tc = await createPatientCluster(3)
   const [a, b, c] = tc.clusters as Three
   const changes = c.watchLeader('scheduler')
@@ -71,7 +71,7 @@ test('a member that is no candidate sees each leader, also one that was elected 
   t.throws(() => c.leader('scheduler'), { code: 'ERR_HEARSAY_STOPPED' })
 })
 
-test('tasks with similar names and tasks of namespaces have their own leaders', async (t) => {
+test('tasks with similar names or in different namespaces have separate leaders', async (t) => {
   await using cluster = await Cluster.start()
   const space = cluster.namespace('n'.repeat(64))
   const long = 'é'.repeat(128)
@@ -86,7 +86,7 @@ test('tasks with similar names and tasks of namespaces have their own leaders', 
   )
 })
 
-test('a watch of a leader ends with its signal, its timeout or its loop, and bad arguments get typed errors', async (t) => {
+test('watchLeader() ends on abort, timeout or break, and rejects invalid arguments', async (t) => {
   await using cluster = await Cluster.start()
   const controller = new AbortController()
   const aborted = cluster.watchLeader('task', { signal: controller.signal })
@@ -110,7 +110,7 @@ test('a watch of a leader ends with its signal, its timeout or its loop, and bad
   t.throws(() => cluster.watchLeader('task', { timeout: 1 } as never), { code: 'ERR_HEARSAY_ARGUMENT' })
 })
 
-test('a member whose state is full still leads, but is not announced', async (t) => {
+test('a member whose store is full still leads, but is not announced', async (t) => {
   await using cluster = await Cluster.start({ limits: { entriesMax: 1 }, logger: {} })
   cluster.state.set('only', 1)
   t.true((await elected(cluster, 'task')).valid)

@@ -9,7 +9,10 @@ import { until } from '../support/until.js'
 
 const code = (error: unknown): unknown => (error as { code?: unknown }).code
 
-/** Locks on an addon that grants each request at once. `holds` is what its clock says; no event tells of a loss. */
+/**
+ * Creates `Locks` on a mock addon that grants every request. Setting `holds` to false expires the lease
+ * without an event.
+ */
 function locksAlone({ attendMs = 60_000 } = {}) {
   const addon = { holds: true, attended: 0, last: 0 }
   const native = {
@@ -29,7 +32,7 @@ function locksAlone({ attendMs = 60_000 } = {}) {
   return { addon, locks }
 }
 
-test('a function whose process stood still too long rejects, though no event has told of the loss yet', async (t) => {
+test('lock() rejects if the lease expired during the function, even before the loss event', async (t) => {
   const { addon, locks } = locksAlone()
   for (const space of ['', 'a namespace']) {
     addon.holds = true
@@ -56,7 +59,7 @@ test('a function whose process stood still too long rejects, though no event has
   t.false(await given, 'who gives the lock back has not lost it')
 })
 
-test('a call rejects whose member leaves or stops between the grant and its result', async (t) => {
+test('a pending acquire rejects if the member leaves or stops just after the grant', async (t) => {
   const why = new Error('ended')
   for (const end of [(locks: Locks) => locks.stepDown(why, 1_000), (locks: Locks) => locks.end(why)]) {
     const { addon, locks } = locksAlone()
@@ -67,7 +70,7 @@ test('a call rejects whose member leaves or stops between the grant and its resu
   }
 })
 
-test('the signal knows of a loss when it is asked, and tells it once', async (t) => {
+test('reading the signal detects a lost lock, and abort fires once', async (t) => {
   const { addon, locks } = locksAlone()
   const held = await locks.acquire('', 'key', {})
   let told = 0
@@ -82,7 +85,7 @@ test('the signal knows of a loss when it is asked, and tells it once', async (t)
   await t.throwsAsync(fetch('http://127.0.0.1:9', { signal: held.signal }), { code: 'ERR_HEARSAY_LOCK_LOST' })
 })
 
-test('a leader that stood still begins no further round of its loop', async (t) => {
+test('a leader whose lease expired during a pause starts no further iteration', async (t) => {
   const { addon, locks } = locksAlone()
   const host: LeadHost = { locks, self: () => ({ tags: {} }) as never, failed: () => t.fail() }
   const rounds: boolean[] = []
@@ -91,7 +94,7 @@ test('a leader that stood still begins no further round of its loop', async (t) 
       while (!signal.aborted) {
         rounds.push(addon.holds)
         await sleep(1)
-        // The process stands still here, and another member becomes leader.
+        // Simulate a pause during which another member becomes leader.
         addon.holds = rounds.length < 3
       }
       post.stop().then(resolve)
@@ -100,7 +103,9 @@ test('a leader that stood still begins no further round of its loop', async (t) 
   t.deepEqual(rounds, [true, true, true])
 })
 
-/** A member with these tags. `isChecked` resolves when a candidate has read them again and has acted on them. */
+/**
+ * Mocks a member with `tags`. `isChecked` resolves once the candidate has reread the tags and acted on them.
+ */
 function watchedTags(tags: Record<string, string>): { self: LeadHost['self']; isChecked(): Promise<void> } {
   let reads = 0
   return {
@@ -116,7 +121,7 @@ function watchedTags(tags: Record<string, string>): { self: LeadHost['self']; is
   }
 }
 
-test('only members with the tags of the filter lead, also when the tags change', async (t) => {
+test('lead() follows the tag filter when the tags change', async (t) => {
   const { locks } = locksAlone()
   const tags: Record<string, string> = { role: 'worker', zone: 'a' }
   const { self, isChecked } = watchedTags(tags)
@@ -131,7 +136,7 @@ test('only members with the tags of the filter lead, also when the tags change',
     '',
     'task',
     async ({ signal }) => {
-      // Ends with an AbortError.
+      // Rejects with an AbortError.
       await sleep(2 ** 30, undefined, { signal }).finally(() => reasons.push(code(signal.reason)))
     },
     { filter: { tags: { role: 'worker' } } },
@@ -153,7 +158,7 @@ test('only members with the tags of the filter lead, also when the tags change',
   t.is(reasons.length, 2)
 })
 
-test('who waits to lead and loses the tags waits no more', async (t) => {
+test('a candidate stops waiting for the lock when its tags no longer match', async (t) => {
   const waits: AbortSignal[] = []
   const acquire = (_space: string, _key: string, { signal }: { signal: AbortSignal }) => {
     waits.push(signal)
@@ -181,7 +186,7 @@ test('who waits to lead and loses the tags waits no more', async (t) => {
   t.is(getEventListeners(control.signal, 'abort').length, 0)
 })
 
-test('the engine hears as often as it wants that the event loop turns, while a lock is held', async (t) => {
+test('event loop liveness is reported to the engine only while a lock is held', async (t) => {
   const { addon, locks } = locksAlone({ attendMs: 10 })
   const held = await locks.acquire('', 'key', {})
   await until(() => addon.attended >= 5)
@@ -191,7 +196,7 @@ test('the engine hears as often as it wants that the event loop turns, while a l
   t.is(addon.attended, attended)
 })
 
-test('a lock is kept with the smallest blockedMaxMs while the event loop turns', async (t) => {
+test('a lock is kept with the smallest blockedMaxMs while the event loop runs', async (t) => {
   await using cluster = await Cluster.start({ locks: { blockedMaxMs: 1_000 } })
   let blocked = 0
   let last = performance.now()
@@ -199,7 +204,7 @@ test('a lock is kept with the smallest blockedMaxMs while the event loop turns',
     blocked = Math.max(blocked, performance.now() - last)
     last = performance.now()
   }, 20)
-  // On a busy machine the loop may really stand still for so long, and the lock ends rightly.
+  // Retry, because on a busy machine the event loop can really be blocked long enough to lose the lock.
   let isKept = false
   for (let tries = 0; tries < 20 && !isKept; tries++) {
     blocked = 0
@@ -212,7 +217,7 @@ test('a lock is kept with the smallest blockedMaxMs while the event loop turns',
   t.true(isKept)
 })
 
-test('calls that wait for a lock or a claim keep a process running whose cluster was unref`ed', async (t) => {
+test('a pending lock() or claim() keeps the process alive after unref()', async (t) => {
   await using server = await Cluster.start({ name: 'server', profile: 'local' })
   let joined = 0
   server.on('memberJoined', () => {
@@ -231,7 +236,7 @@ test('calls that wait for a lock or a claim keep a process running whose cluster
     t.is(code, 0)
     t.regex(stdout, /done\n$/)
   }
-  // A task is work in the background, so to stand for it keeps nothing running.
+  // lead() is background work, so a candidate does not keep the process alive.
   const standing = await child(`${start}; c.lead('task', () => {}); console.log('up')`)
   t.deepEqual([standing.code, standing.stdout], [0, 'up\n'])
 })

@@ -7,7 +7,7 @@ import { untilAllVote } from '../support/voters.js'
 
 type Fields = Record<string, unknown>
 
-/** A logger that keeps the lines about locks and leaders. */
+/** Returns a logger that records the lines about locks and leaders. */
 function logged() {
   const lines: Fields[] = []
   const keep = (level: string) => (fields: object, message: string) => {
@@ -61,7 +61,7 @@ test('a partitioned leader logs the lost lock and its step down, and the gauge m
   await c.stop()
 })
 
-test('each way to step down has its reason, and none counts as a lost lock', async (t) => {
+test('each kind of step-down is logged with its reason, and none counts as a lost lock', async (t) => {
   const { lines, logger } = logged()
   await using a = await Cluster.start({ name: 'a', logger, tags: { role: 'cron' } })
   await using alone = await Cluster.start({ name: 'alone', logger })
@@ -118,7 +118,7 @@ test('held and waiting locks are counted, and waits are timed by outcome', async
 })
 
 test.serial(
-  'a lock that expires while the event loop is blocked is logged, also if it is released first',
+  'a lock that expires while the event loop is blocked is logged once, even if it is released first',
   async (t) => {
     const { lines, logger } = logged()
     await using a = await Cluster.start({ name: 'a', logger, locks: { blockedMaxMs: 1_000 } })
@@ -126,7 +126,7 @@ test.serial(
     const blocker = new Int32Array(new SharedArrayBuffer(4))
     while (held.valid) Atomics.wait(blocker, 0, 0, 50)
     await held.release()
-    // The addon's event about the loss must not add a second line. It arrives before the next grant.
+    // The addon's loss event must not add a second line. It arrives before the next grant.
     await a.lock('next', () => {})
     t.like(lines, [{ message: 'lock lost', key: 'key' }])
     t.is(a.metrics().locks.lost, 1)

@@ -10,12 +10,12 @@ import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 import { untilAllVote } from '../support/voters.js'
 
-/** Generous: tests end when what they wait for has come. */
+/** Long enough for a busy machine. Passing tests never wait for it. */
 const timeoutMs = 60_000
 
 const code = (error: unknown): unknown => (error as { code?: unknown }).code
 
-test('a key has one holder at a time, in order, and its tokens grow', async (t) => {
+test('a key has one holder at a time, and its fencing tokens increase', async (t) => {
   await using members = await createTestCluster(3)
   let holders = 0
   const tokens: number[] = []
@@ -40,7 +40,7 @@ test('a key has one holder at a time, in order, and its tokens grow', async (t) 
   t.true(tokens.every(Number.isSafeInteger))
 })
 
-test('namespaces and leaders have keys of their own', async (t) => {
+test('locks, namespaced locks and leader tasks use separate keys', async (t) => {
   await using members = await createTestCluster(1)
   const [cluster] = members.clusters as [Cluster]
   await using _held = await cluster.lock('key', { timeoutMs })
@@ -64,7 +64,7 @@ test('namespaces and leaders have keys of their own', async (t) => {
   }
 })
 
-test.serial('who asks for a lock again that it has is told so', async (t) => {
+test.serial('locking a key that the member already holds times out with an explanation', async (t) => {
   await using members = await createTestCluster(2)
   const [a, b] = members.clusters as [Cluster, Cluster]
   await a.lock('key', async () => {
@@ -80,7 +80,7 @@ test.serial('who asks for a lock again that it has is told so', async (t) => {
   })
 })
 
-test('a lock is refused while somebody else has it, and passes on when it is given back or its member ends', async (t) => {
+test('a held lock times out for others, and passes on when it is released or its holder leaves', async (t) => {
   await using members = await createTestCluster(3)
   const [a, b, c] = members.clusters as [Cluster, Cluster, Cluster]
   const held = await a.lock('key', { timeoutMs })
@@ -115,7 +115,7 @@ test('a lock is refused while somebody else has it, and passes on when it is giv
   for (const wait of waits) await t.throwsAsync(wait, { name: 'AbortError' })
 })
 
-test('a member that joins gets a lock only when it has what earlier holders wrote', async (t) => {
+test('a new member gets a lock only after it has synced the writes of earlier holders', async (t) => {
   await using a = await Cluster.start()
   for (let i = 0; i < 10_000; i++) a.state.set(`fill/${i}`, 'x'.repeat(1_000))
   await a.lock('count', () => a.state.set('count', 1))
@@ -133,7 +133,7 @@ test('a member that joins gets a lock only when it has what earlier holders wrot
   t.deepEqual(await Promise.all(seen), Array(3).fill([1, 10_001]))
 })
 
-test('a member that was cut off gets a lock only when it has what holders wrote meanwhile', async (t) => {
+test('a member that was partitioned gets a lock only after it has synced the writes that it missed', async (t) => {
   await using tc = await createTestCluster(5)
   const [away, near] = tc.clusters as [Cluster, Cluster]
   const count = (cluster: Cluster): Promise<number> =>
@@ -157,7 +157,7 @@ test('a member that was cut off gets a lock only when it has what holders wrote 
   t.is(await waits, 21)
 })
 
-test('a lock that ends in the moment in which it is granted runs nothing', async (t) => {
+test('the function does not run if the lock is aborted or lost just as it is granted', async (t) => {
   const given: number[] = []
   const native = { lock: () => 7, unlock: (request: number) => given.push(request), holdsLock: () => true }
   const locks = new Locks({ native: () => native, isWhole: () => true } as unknown as LockHost)
@@ -173,7 +173,7 @@ test('a lock that ends in the moment in which it is granted runs nothing', async
   t.is(code(await t.throwsAsync(lost)), 'ERR_HEARSAY_LOCK_LOST')
 })
 
-test('who leads again and again leaves no listeners behind', async (t) => {
+test('repeated terms of a leader leak no listeners', async (t) => {
   const listeners: number[] = []
   const held = { signal: new AbortController().signal, release: async () => {} }
   const acquire = async (_space: string, _key: string, { signal }: { signal: AbortSignal }) => {
@@ -182,7 +182,7 @@ test('who leads again and again leaves no listeners behind', async (t) => {
   }
   const alias = (_lock: unknown, wrapper: unknown) => wrapper
   const host = { locks: { acquire, alias }, self: () => ({ tags: {} }), failed: () => t.fail() }
-  // No cluster keeps this process alive.
+  // There is no cluster to keep the process alive.
   const alive = setInterval(() => {}, 1_000)
   await new Promise<void>((resolve) => {
     const post = lead(host as unknown as LeadHost, '', 'task', () => {
@@ -194,7 +194,7 @@ test('who leads again and again leaves no listeners behind', async (t) => {
   t.is(getEventListeners(held.signal, 'abort').length, 0)
 })
 
-test('a member that is cut off loses its lock before another one gets it, and its function rejects', async (t) => {
+test('a partitioned member loses its lock before another member gets it, and its call rejects', async (t) => {
   await using members = await createTestCluster(3)
   const [a, b, c] = members.clusters as [Cluster, Cluster, Cluster]
   await a.lock('first', () => undefined, { timeoutMs })
@@ -223,7 +223,7 @@ test('a member that is cut off loses its lock before another one gets it, and it
   t.is(order.at(-1), 'again')
 })
 
-test('who cannot lock learns which voters are missing, and can give them up', async (t) => {
+test('the no-quorum error names the missing voters, and forceLeave() restores the quorum', async (t) => {
   await using members = await createTestCluster(5)
   const [a, b] = members.clusters as [Cluster, Cluster]
   await a.lock('key', () => undefined, { timeoutMs })
@@ -248,7 +248,7 @@ test('who cannot lock learns which voters are missing, and can give them up', as
   t.is(await problem(), '')
 })
 
-test('a task has one leader, and another one when that stands down or ends', async (t) => {
+test('a task has one leader, and gets a new one when the leader stops or leaves', async (t) => {
   await using members = await createTestCluster(3)
   const led: string[] = []
   const posts = members.clusters.map((cluster) =>
@@ -273,7 +273,7 @@ test('a task has one leader, and another one when that stands down or ends', asy
   await Promise.all(posts.map((post) => post.stop()))
 })
 
-test('who gives its task back leads no more', async (t) => {
+test('a leader that releases its lock stops leading', async (t) => {
   await using members = await createTestCluster(1)
   const [a] = members.clusters as [Cluster]
   const seen: boolean[] = []
@@ -288,8 +288,9 @@ test('who gives its task back leads no more', async (t) => {
   t.deepEqual(seen, [true, false])
 })
 
-// Serial, because the members of all tests in this file share one native thread, and a starved one loses its locks.
-test.serial('operators see who holds which lock and who leads, on every member', async (t) => {
+// Serial, because the members of all tests in this file share one native thread, and a starved one loses its
+// locks.
+test.serial('hearsay locks lists the lock holders and leaders of all members', async (t) => {
   await using members = await createPatientCluster(3)
   const [a, b, c] = members.clusters as [Cluster, Cluster, Cluster]
   const { url } = await a.listen({ port: 0 })
@@ -299,7 +300,10 @@ test.serial('operators see who holds which lock and who leads, on every member',
     leading = lock
     await new Promise((ended) => lock.signal.addEventListener('abort', ended, { once: true }))
   })
-  /** The output of a command during which both locks were held. If the machine stalls for 3 s, their leases expire. */
+  /**
+   * Runs the command until both locks were held throughout. Their leases expire if the machine stalls for 3
+   * s.
+   */
   const listed = async (...args: string[]): Promise<string> => {
     for (;;) {
       if (!held?.valid) held = await b.lock('order\u001b[2J', { timeoutMs })

@@ -12,7 +12,7 @@ const names = (count: number, prefix = 'n') =>
 const keys = (count: number) => Array.from({ length: count }, (_, i) => `user:${i}`)
 const owners = (ring: { owner(key: string): string | undefined }) => keys(2_000).map((key) => ring.owner(key))
 
-test('lookups here are those of the core, for keys of every length and alphabet', (t) => {
+test('lookups in JavaScript match those of the core, for keys of any length and script', (t) => {
   for (const [count, virtualNodes] of [
     [1, 1],
     [2, 1],
@@ -21,7 +21,7 @@ test('lookups here are those of the core, for keys of every length and alphabet'
   ] as const) {
     const members = names(count)
     const here = new HashRing(members, { virtualNodes })
-    // One more name than is walked to here is looked up by the addon.
+    // A zone-aware ring looks up its owners in the addon.
     const wide = new HashRing(members, { virtualNodes, zoneAware: true })
     const alphabet = ['a', '0', 'é', '漢', '😀', '\0', '\ud800']
     let compared = 0
@@ -40,7 +40,7 @@ test('lookups here are those of the core, for keys of every length and alphabet'
   }
 })
 
-test('shares deviate by 1/sqrt(V); a join moves its share and nothing between others', (t) => {
+test('shares deviate by 1/sqrt(V), and a join moves keys only to the new member', (t) => {
   const [count, virtualNodes, rounds] = [100, 100, 12]
   const all = keys(100_000)
   let [deviation, moved] = [0, 0]
@@ -51,7 +51,7 @@ test('shares deviate by 1/sqrt(V); a join moves its share and nothing between ot
     for (const name of before) held.set(name, (held.get(name) ?? 0) + 1)
     const mean = all.length / count
     const squares = [...held.values()].map((keys) => (keys / mean - 1) ** 2)
-    // What drawing so few keys adds is taken off: 1/mean.
+    // Subtract the sampling variance, 1/mean.
     deviation += Math.sqrt(squares.reduce((sum, x) => sum + x, 0) / count - 1 / mean) / rounds
     t.true(ring.add({ name: 'joiner' }))
     let between = 0
@@ -72,7 +72,7 @@ test('shares deviate by 1/sqrt(V); a join moves its share and nothing between ot
   t.true(Math.abs(part * (count + 1) - 1) < 0.1, `${part}`)
 })
 
-test('versions are those of the contents; weights and zones', (t) => {
+test('the version depends only on the members, and weights and zones affect ownership', (t) => {
   const a = new HashRing([{ name: 'a' }, { name: 'b', weight: 2 }, { name: 'c' }])
   const b = new HashRing([{ name: 'c' }, { name: 'x' }, { name: 'a' }])
   t.not(a.version, b.version)
@@ -100,7 +100,7 @@ test('versions are those of the contents; weights and zones', (t) => {
   t.deepEqual([empty.owner('k'), empty.owners('k', 3), empty.size], [undefined, [], 0])
 })
 
-test('wrong arguments name what is wrong and change nothing', (t) => {
+test('invalid arguments throw a specific error and leave the ring unchanged', (t) => {
   const option = { code: 'ERR_HEARSAY_OPTION' }
   const argument = { code: 'ERR_HEARSAY_ARGUMENT' }
   t.throws(() => new HashRing([], { virtualNodes: 0 }), { ...option, message: /^virtualNodes must be/ })
@@ -125,7 +125,7 @@ test('wrong arguments name what is wrong and change nothing', (t) => {
   t.deepEqual([ring.version, ring.size, ring.has('b')], [version, 1, false])
 })
 
-test('cluster.ring: filter, weights by tag, joins, tags, leaves, close and stop', async (t) => {
+test('cluster.ring() applies filter and weightTag, and follows the membership until it is closed', async (t) => {
   await using tc = await createTestCluster(4, (i) => ({
     ...fast,
     tags: { role: i === 3 ? 'api' : 'db', w: i === 0 ? '3' : 'heavy', zone: `z${i}` },
@@ -155,7 +155,7 @@ test('cluster.ring: filter, weights by tag, joins, tags, leaves, close and stop'
   await d.updateTags({ role: 'db' })
   t.like((await change)[0], { added: ['m3'], removed: [], version: ring.version })
   t.is((await elsewhere)[0].version, ring.version)
-  // A zone is nothing to a ring that does not look at zones.
+  // A zone change does not affect a ring that is not zone-aware.
   const seen = once(a, 'memberUpdated')
   await d.updateTags({ role: 'db', zone: 'elsewhere' })
   await seen
@@ -171,7 +171,7 @@ test('cluster.ring: filter, weights by tag, joins, tags, leaves, close and stop'
   t.is(other.version, alone.version)
   t.is(changes.length, 3)
 
-  // Whoever hears of an event finds the ring as it is after it.
+  // The ring is updated before event listeners run.
   const joined = once(a, 'memberJoined').then(() => whole.size)
   ring.close()
   ring.close()
@@ -185,7 +185,7 @@ test('cluster.ring: filter, weights by tag, joins, tags, leaves, close and stop'
   t.throws(() => a.ring(), { code: 'ERR_HEARSAY_STOPPED' })
 })
 
-test('a suspicion moves nothing; a death, a partition and its heal are one change per member each', async (t) => {
+test('a suspicion leaves the ring unchanged, and a partition removes and restores each member once', async (t) => {
   await using tc = await createTestCluster(5, fast)
   await tc.converged()
   const rings = tc.clusters.map((cluster) => cluster.ring({ virtualNodes: 20 }))
@@ -214,12 +214,12 @@ test('a suspicion moves nothing; a death, a partition and its heal are one chang
   tc.heal()
   await tc.converged({ timeoutMs: 30_000 })
   for (const [i, ring] of rings.entries()) {
-    // The ring follows with the events of the heal, a turn after the views.
+    // The ring is updated by events, which arrive after the member lists have converged.
     while (ring.version !== whole) await once(ring, 'change')
     t.deepEqual(owners(ring), before)
     const away = i < 2 ? ['m2', 'm3', 'm4'] : ['m0', 'm1']
     const list = changes[i] ?? []
-    // Each one who went is removed once and added once, and no event is empty or a repetition.
+    // Each unreachable member is removed once and added once, and no event is empty or repeated.
     t.deepEqual(list.flatMap(({ removed }) => removed).sort(), away, `m${i}`)
     t.deepEqual(list.flatMap(({ added }) => added).sort(), away, `m${i}`)
     t.true(list.every(({ added, removed }) => added.length + removed.length > 0))

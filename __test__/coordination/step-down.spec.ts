@@ -5,7 +5,7 @@ import { createTestCluster } from '../../ts/testing.js'
 import { gate } from '../support/gate.js'
 import { until } from '../support/until.js'
 
-/** Work that needs some time to end once it is told to. */
+/** Returns a task that keeps running for a while after its signal aborts. */
 const work =
   (name: string, events: string[], begun: () => void = () => {}) =>
   async ({ signal }: Held) => {
@@ -17,7 +17,7 @@ const work =
     return name
   }
 
-test('a lock and a task of a member that leaves pass on when its functions have settled', async (t) => {
+test('leave() passes locks and leadership on only after their functions have settled', async (t) => {
   await using tc = await createTestCluster(3)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const locked: string[] = []
@@ -43,7 +43,7 @@ test('a lock and a task of a member that leaves pass on when its functions have 
   t.deepEqual(led, ['a begins', 'a ends', 'b begins'])
 })
 
-test('a member that is about to leave waits for no lock, and takes none', async (t) => {
+test('a leaving member cancels its pending lock requests', async (t) => {
   await using tc = await createTestCluster(3)
   const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
   await new Promise<void>((resolve) => {
@@ -54,7 +54,7 @@ test('a member that is about to leave waits for no lock, and takes none', async 
   })
   const held = await b.lock('key')
   const waiting = t.throwsAsync(a.lock('key'), { code: 'ERR_HEARSAY_STOPPED' })
-  // The coordinator has the waiting request once it has granted a later one.
+  // Once a later request is granted, the coordinator has received the pending one.
   await a.lock('later', () => {})
   const leaving = a.leave({ timeoutMs: 2_000_000_000 })
   await waiting
@@ -64,7 +64,7 @@ test('a member that is about to leave waits for no lock, and takes none', async 
   await leaving
 })
 
-test('functions that do not end hold up a leave for timeoutMs, and a stop not at all', async (t) => {
+test('a function that never settles delays leave() by timeoutMs, and does not delay stop()', async (t) => {
   await using tc = await createTestCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const begun = [a, b].map(

@@ -4,7 +4,7 @@ import { hearsay } from '../support/cli.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
-/** Generous: tests end when what they wait for has come. */
+/** Long enough for a busy machine. Passing tests never wait for it. */
 const timeoutMs = 60_000
 
 const names = (cluster: Cluster) => cluster.voters().map(({ name }) => name)
@@ -42,7 +42,7 @@ test('every member, the HTTP API and hearsay locks list the voters with the coor
   )
 })
 
-test('the voters move until each of three zones has one', async (t) => {
+test('voters are rebalanced until each of three zones has one', async (t) => {
   await using members = await createPatientCluster(5)
   const [a] = members.clusters as [Cluster]
   await a.lock('job', () => {}, { timeoutMs })

@@ -41,7 +41,7 @@ test('both sides of a partition count, the sums merge, and leave loses nothing',
   t.throws(() => c.add('page/1'), { code: 'ERR_HEARSAY_STOPPED' })
 })
 
-test('concurrent deletes subtract once, and later additions stay', async (t) => {
+test('concurrent deletes subtract once and keep later additions', async (t) => {
   await using members = await createTestCluster(3, defaults)
   const sets = members.clusters.map((cluster) => counters(cluster, 'votes'))
   const [a, b, c] = sets as [Counters, Counters, Counters]
@@ -58,7 +58,7 @@ test('concurrent deletes subtract once, and later additions stay', async (t) => 
   t.true([10, 11].includes(a.get('yes')))
 })
 
-test('no sum is too high and none is lost through folds, partitions, leaves and restarts from disk', async (t) => {
+test('sums stay exact through folds, partitions, leaves and restarts from disk', async (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'hearsay-counters-'))
   const random = seeded(Number(process.env.SEED ?? 1))
   const members = await createTestCluster(3, (i) => ({
@@ -122,7 +122,7 @@ test('a member that is joining, or whose store has rejected entries, does not fo
   t.deepEqual([state.keys(), set.entries()], [['\0', 'hits\0'], [['hits', 11]]])
 })
 
-test('at its quota, a set folds all counters', async (t) => {
+test('a counter set at its quota folds all counters', async (t) => {
   await using cluster = await Cluster.start({ logger: {} })
   let now = Date.now()
   const set = new ClusterCounters(cluster, 'views', undefined, () => now)
@@ -162,7 +162,7 @@ test('counters that fill their quota before their first fold can be deleted, and
   t.notThrows(() => set.flush())
 })
 
-test('a failed delete keeps the unwritten additions, although the buffer has filled up meanwhile', async (t) => {
+test('a failed delete keeps the buffered additions, even if the buffer has filled up meanwhile', async (t) => {
   await using cluster = await Cluster.start({ logger: {} })
   const set = counters(cluster, 'views')
   cluster.namespace('counters/views', { quota: { entriesMax: 1 } })
@@ -190,7 +190,7 @@ test('counters that fill the store before their first fold expire, but not early
   }
 })
 
-test('delete returns what it subtracts, so concurrent readers lose no addition', async (t) => {
+test('delete() returns the amount that it subtracts, so concurrent callers lose no addition', async (t) => {
   await using members = await createTestCluster(3, defaults)
   const sets = members.clusters.map((cluster) => counters(cluster, 'usage'))
   let [added, saved] = [0, 0]
@@ -212,7 +212,7 @@ test('delete returns what it subtracts, so concurrent readers lose no addition',
   for (const set of sets) t.is(saved + set.get('acme'), added)
 })
 
-test('flush writes pending additions, and converged waits for them', async (t) => {
+test('flush() writes buffered additions, and converged() waits for them', async (t) => {
   await using members = await createTestCluster(3, { logger: {} })
   const [first] = members.clusters as [Cluster]
   const sets = members.clusters.map((cluster) => counters(cluster, 'usage'))
@@ -252,7 +252,7 @@ test('a member that leaves during process.exit writes its last additions', async
   await allHave([counters(cluster, 'views')], 'page', 5)
 })
 
-test('the usage quota of the guide is shared, and each side of a partition can use what is left', async (t) => {
+test('the usage quota example of the guide is shared, and each side of a partition can use the remainder', async (t) => {
   const guide = readFileSync(new URL('../../docs/counters.md', import.meta.url), 'utf8')
   const listing = /## Usage quotas.*?```js\s+import [^\n]*(.*?)```/s.exec(guide)?.[1]
   const load = new Function('counters', 'cluster', `return (async () => { ${listing}; return consume })()`)
@@ -270,7 +270,7 @@ test('the usage quota of the guide is shared, and each side of a partition can u
   t.deepEqual([allowed(0, 'acme', 20), allowed(0, 'other', 20)], [0, 10])
 })
 
-test('get does not read the parts again, and sums stay exact beyond 2^53', async (t) => {
+test('get() caches its sum, and sums stay exact beyond 2^53', async (t) => {
   await using cluster = await Cluster.start()
   const set = counters(cluster, 'bytes')
   const { state } = cluster.namespace('counters/bytes')
@@ -289,7 +289,7 @@ test('get does not read the parts again, and sums stay exact beyond 2^53', async
   t.is(set.get('big'), 2)
 })
 
-test('wrong arguments get a typed error and change nothing, and malformed entries are ignored', async (t) => {
+test('invalid arguments throw a typed error, and malformed entries are ignored', async (t) => {
   await using cluster = await Cluster.start()
   const set = counters(cluster, 'views', { ttlMs: DAY })
   const [key, argument] = [{ code: 'ERR_HEARSAY_KEY' }, { code: 'ERR_HEARSAY_ARGUMENT' }]

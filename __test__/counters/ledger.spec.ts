@@ -4,7 +4,10 @@ import { DAY, HOUR, type Member, World } from './model.js'
 
 const wait = () => ({})
 
-/** Hourly additions and folds with daily deployments, crashes in folds, restarts from old disks and partitions. */
+/**
+ * Simulates hourly additions and folds, with daily deployments, crashes during folds, restarts from old disks
+ * and partitions.
+ */
 async function history(
   seed: number,
   days: number,
@@ -62,7 +65,7 @@ test('no addition counts twice after partitions of up to 60 hours in which both 
   }
 })
 
-test('the check notices a reader that ignores which periods the base covers', async (t) => {
+test('the model detects a reader that ignores which periods the base covers', async (t) => {
   const naive = ({ rows }: Member) =>
     [...rows].reduce(
       (sum, [key, { value = 0 }]) => sum + (key === '\0' ? 0 : Number([value].flat().at(-1))),
@@ -79,7 +82,7 @@ async function pass(world: World, member: Member, days: number): Promise<void> {
   }
 }
 
-test('a fold that crashes before any one of its writes, or runs twice concurrently, changes no sum', async (t) => {
+test('a fold that crashes before any of its writes, or runs twice concurrently, changes no sum', async (t) => {
   for (let crashAt = 0; crashAt <= 6; crashAt++) {
     const world = new World()
     const [a, b, c] = [world.start(), world.start(), world.start()] as [Member, Member, Member]
@@ -119,7 +122,7 @@ test('a writer whose clock is days ahead or jumps back loses nothing', async (t)
   t.deepEqual(new Set(world.members.map((member) => member.sum())), new Set([10]))
 })
 
-test('a folding member whose clock is days ahead or behind loses nothing that it knows of', async (t) => {
+test('a folding member whose clock is days ahead or behind loses no known addition', async (t) => {
   const world = new World()
   const [writer, folder] = [world.start(), world.start()] as [Member, Member]
   for (const skewMs of [3 * DAY, 0, -3 * DAY, DAY, 0]) {
@@ -147,7 +150,7 @@ test('a deleted counter is removed, and a part that returns later does not count
   t.deepEqual([member.sum(), [...member.rows.keys()].sort()], [2, ['\0', 'views\0']])
 })
 
-test('with a TTL, daily counters last at least that long and at most two days longer', async (t) => {
+test('with a TTL, daily counters last at least the TTL and at most two days longer', async (t) => {
   const world = new World(7 * DAY)
   const member = world.start()
   for (let day = 0; day < 60; day++) {

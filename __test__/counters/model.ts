@@ -14,9 +14,9 @@ export class World {
   now = 20_000 * DAY
   order = 0
   members: Member[] = []
-  /** Members are reachable from those of the same side. */
+  /** The partition side of each member. Only members on the same side reach each other. */
   sides = new Map<Member, number>()
-  /** Called before each write of a fold. It may throw, as if the member had crashed. */
+  /** Called before each write of a fold. Throw to simulate a crash. */
   beforeWrite = (): void => {}
 
   readonly ttlMs: number | undefined
@@ -25,7 +25,7 @@ export class World {
     this.ttlMs = ttlMs
   }
 
-  /** Starts a process instance with the disk of another one, or empty. */
+  /** Starts a member with a copy of the data of `disk`, or with no data. */
   start(disk?: Member, side = 0): Member {
     const member = new Member(this, new Map(disk?.rows))
     this.members.push(member)
@@ -41,7 +41,7 @@ export class World {
     return this.members.filter((other) => this.sides.get(other) === this.sides.get(member))
   }
 
-  /** Anti-entropy on each side. `passes` can hold entries back, so that they arrive in any order. */
+  /** Runs anti-entropy on each side. `passes` can hold entries back, so that they arrive in any order. */
   sync(passes = (): boolean => true): void {
     for (const side of new Set(this.members.map((member) => this.sides.get(member)))) {
       const members = this.members.filter((member) => this.sides.get(member) === side)

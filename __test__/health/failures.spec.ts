@@ -24,7 +24,7 @@ test('failures are counted by kind and name, with the last error', (t) => {
   t.is(failureCount(other, 'leader'), 0)
 })
 
-test('the table of names has a maximum, and no failure is lost from the count', (t) => {
+test('the number of names is bounded, and the total count stays exact', (t) => {
   const failures = new Failures()
   for (let turn = 0; turn < 2; turn++) {
     for (let i = 0; i < 1_000; i++) failures.record('leader', `task ${i}`, new Error(`error ${i}`))
@@ -36,7 +36,7 @@ test('the table of names has a maximum, and no failure is lost from the count', 
   t.true(names.includes('') && names.includes('task 999') && !names.includes('task 0'))
 })
 
-test('an error that has no text is counted too', (t) => {
+test('an error without a message is counted', (t) => {
   const failures = new Failures()
   const error = Object.create(null)
   failures.record('responder', 'topic', error)

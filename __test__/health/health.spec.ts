@@ -11,7 +11,7 @@ import { until } from '../support/until.js'
 
 const key = (fill: number): Buffer => Buffer.alloc(32, fill)
 
-/** Resolves with the problem of this code, once it is told as an event. */
+/** Resolves with the problem when `cluster` emits the event `type` for `code`. */
 async function told(
   cluster: Cluster,
   code: ProblemCode,
@@ -23,7 +23,7 @@ async function told(
   }
 }
 
-test('the manual has a line for every code, and no other', (t) => {
+test('the manual documents exactly the existing problem codes', (t) => {
   const source = readFileSync(new URL('../../ts/health/health.ts', import.meta.url), 'utf8')
   const union = /type ProblemCode =([\s\S]*?)\n\n/.exec(source)?.[1] ?? ''
   const codes = [...union.matchAll(/'([\w-]+)'/g)].map(([, code]) => code)
@@ -34,8 +34,8 @@ test('the manual has a line for every code, and no other', (t) => {
   t.deepEqual(lines.sort(), codes.sort())
 })
 
-test('members whose seeds name only those that are ready get ready', async (t) => {
-  // A headless service of Kubernetes lists a pod once its readiness probe succeeds.
+test('members become ready even if the seed list contains only ready members', async (t) => {
+  // A Kubernetes headless service lists a pod only after its readiness probe succeeds.
   const listed = new Map<string, string>()
   const pods = await Promise.all(
     [0, 1, 2].map((i) =>
@@ -54,7 +54,7 @@ test('members whose seeds name only those that are ready get ready', async (t) =
   )
 })
 
-test('a member that finds no room in a full cluster says why, as do the others', async (t) => {
+test('a member rejected by a full cluster reports members-full, and so does its seed', async (t) => {
   const limits = { membersMax: 2 }
   const start = (name: string, ...seeds: string[]) => Cluster.start({ name, profile: 'local', limits, seeds })
   const first = await start('a')
@@ -80,7 +80,7 @@ test('a member that finds no room in a full cluster says why, as do the others',
   t.deepEqual(third.health().problems, [])
 })
 
-test('who hears nobody says so, while the others stay in its view, and when it is over', async (t) => {
+test('an isolated member reports the problem before its peers are declared dead, and reports its end', async (t) => {
   await using tc = await createTestCluster(3, { profile: 'lan' })
   const [, , cut] = tc.clusters as [Cluster, Cluster, Cluster]
   await cut.ready({ members: 3, timeoutMs: 60_000 })
@@ -97,7 +97,7 @@ test('who hears nobody says so, while the others stay in its view, and when it i
   t.true(cut.health().healthy)
 })
 
-test('members with the same wrong keys, who have found only each other, are not healthy, and the rest are', async (t) => {
+test('members that share the wrong keys are unhealthy, and the rest of the cluster stays healthy', async (t) => {
   const start = (seeds: string[], of: number) =>
     Cluster.start({ profile: 'local', seeds, keys: [key(of)], logger: {} })
   await using a = await start([], 1)
@@ -120,11 +120,11 @@ test('members with the same wrong keys, who have found only each other, are not 
 const strangers: [string, ClusterOptions, ClusterOptions, ProblemCode, ProblemCode][] = [
   ['another key', { keys: [key(1)] }, { keys: [key(2)] }, 'key-differs', 'key-differs'],
   ['no key', { keys: [key(1)] }, {}, 'key-missing-there', 'key-missing-here'],
-  ['a key where none is', {}, { keys: [key(2)] }, 'key-missing-here', 'key-missing-there'],
+  ['a key that its seed lacks', {}, { keys: [key(2)] }, 'key-missing-here', 'key-missing-there'],
   ['another label', { cluster: 'prod' }, { cluster: 'production' }, 'label-differs', 'label-differs'],
 ]
 for (const [what, one, two, seen, own] of strangers) {
-  test(`a newcomer with ${what} is named on both sides, once`, async (t) => {
+  test(`a new member with ${what} is reported once on both sides`, async (t) => {
     const lines: string[] = []
     const logger = { warn: (fields: object): unknown => 'code' in fields && lines.push(String(fields.code)) }
     await using seed = await Cluster.start({ name: 'seed', profile: 'local', logger, ...one })
@@ -146,7 +146,7 @@ for (const [what, one, two, seen, own] of strangers) {
   })
 }
 
-test('packets of an outsider fill nothing and leave the member healthy', async (t) => {
+test('a flood of foreign packets causes one warning and leaves the member healthy', async (t) => {
   const lines: string[] = []
   const logger = { warn: (_: object, message: string): unknown => lines.push(message) }
   await using cluster = await Cluster.start({ name: 'a', keys: [key(1)], logger })
@@ -169,7 +169,7 @@ test('packets of an outsider fill nothing and leave the member healthy', async (
   t.is(lines.length, 1)
 })
 
-test('a full store and a closed seed are named, and the sentence says what to do', async (t) => {
+test('a full store and a silent seed are reported with a remedy', async (t) => {
   const socket = createSocket('udp4').bind(0, '127.0.0.1')
   await once(socket, 'listening')
   t.teardown(() => socket.close())
@@ -187,8 +187,8 @@ test('a full store and a closed seed are named, and the sentence says what to do
   }
 })
 
-test('a seed whose process stands still is not taken for one with other keys', async (t) => {
-  // The system accepts connections for a stopped process, and keeps what is sent to it.
+test('a paused seed is not reported as a key mismatch', async (t) => {
+  // Mimic a paused process: the kernel still accepts its connections and buffers its datagrams.
   const streams = createServer(() => {}).listen(0, '127.0.0.1')
   await once(streams, 'listening')
   const { port } = streams.address() as AddressInfo
@@ -208,8 +208,8 @@ test('a seed whose process stands still is not taken for one with other keys', a
   t.false(cluster.health().problems.some(({ code }) => code.startsWith('key-')))
 })
 
-test('overload that lasts is named with how much was dropped, and a burst is not', async (t) => {
-  // What a second carries is far below what is written, so rumors are dropped in every sample.
+test('sustained overload is reported with the number of drops, but a burst is not', async (t) => {
+  // The bandwidth limit is far below the write rate, so rumors are dropped in every sample.
   const bandwidth = { bytesPerSecondMax: 16_000 }
   await using a = await Cluster.start({ name: 'a', profile: 'local', bandwidth })
   await using b = await Cluster.start({ name: 'b', profile: 'local', bandwidth, seeds: [a.self.address] })
@@ -221,7 +221,7 @@ test('overload that lasts is named with how much was dropped, and a burst is not
   burst()
   t.true(a.health().healthy)
   const writes = setInterval(burst, 500)
-  // Declared last, so it ends before the members do.
+  // Declared last, so that it is disposed before the members.
   using _ = { [Symbol.dispose]: () => clearInterval(writes) }
   const problem = await told(a, 'overload')
   t.like(problem, { severity: 'error' })
@@ -230,7 +230,7 @@ test('overload that lasts is named with how much was dropped, and a burst is not
   t.like(a.health(), { live: true, healthy: false })
 })
 
-test('a member that has ended by itself is not running, even before its event has come', async (t) => {
+test('health() reports a fatal stop even before the event is delivered', async (t) => {
   const cluster = await Cluster.start({ seeds: () => [] })
   nativeOf(cluster).stop()
   while (isRunning(cluster)) {

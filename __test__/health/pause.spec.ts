@@ -1,8 +1,8 @@
 import test from 'ava'
 import type { HealthHost } from '../../ts/health/health.js'
 
-test('after a pause of the process, health is checked only when its other thread could run', async (t) => {
-  // The library keeps the timers and the clock that it finds when it is loaded.
+test('after a process pause, the health check is delayed so that the native thread can catch up', async (t) => {
+  // Mock before importing, because the library captures the timers and the clock when it loads.
   const { setInterval, setTimeout } = globalThis
   const timer = { unref: () => timer, ref: () => timer }
   let now = 0
@@ -23,7 +23,7 @@ test('after a pause of the process, health is checked only when its other thread
   const { Failures } = await import('../../ts/health/failures.js')
   const { HealthWatch } = await import('../../ts/health/health.js')
   let checks = 0
-  // A member that does not run is not looked at further.
+  // Without an addon, each check returns right after it is counted.
   const host: Partial<HealthHost> = {
     native: () => {
       checks++

@@ -5,7 +5,7 @@ import { child } from '../support/child.js'
 import { hearsay } from '../support/cli.js'
 import { until } from '../support/until.js'
 
-/** The problem of this code, once the member has it. */
+/** Polls until `cluster` has a problem with `code`, and returns it. */
 async function problem(cluster: Cluster, code: ProblemCode): Promise<Problem> {
   let found: Problem | undefined
   await until(() => (found = cluster.health().problems.find((one) => one.code === code)), { everyMs: 50 })
@@ -14,11 +14,11 @@ async function problem(cluster: Cluster, code: ProblemCode): Promise<Problem> {
 
 const codes = (cluster: Cluster): string[] => cluster.health().problems.map(({ code }) => code)
 
-test('after a crash the command line says who is dead, since when, and what to do', async (t) => {
+test('after a crash, the command line shows the dead member, the time of death and a remedy', async (t) => {
   await using a = await Cluster.start({ name: 'a', profile: 'local' })
   const name = "b's; $(x)"
   const options = { name, profile: 'local', seeds: [a.self.address] } as const
-  // With nobody left, it would also say that it hears nobody.
+  // Keep a third member, or `a` would also report that it is isolated.
   await using _c = await Cluster.start({ name: 'c', profile: 'local', seeds: [a.self.address] })
   const b = await Cluster.start(options)
   const { url } = await a.listen({ port: 0 })
@@ -60,7 +60,7 @@ test('after a crash the command line says who is dead, since when, and what to d
   t.is(a.member(name)?.goneAt, undefined, 'it runs again')
 })
 
-test('a dead member is no problem once another one runs at its address, or it is known not to come back', async (t) => {
+test('member-dead ends when another member takes the address, or after forceLeave()', async (t) => {
   await using a = await Cluster.start({ name: 'a', profile: 'local' })
   const seeds = [a.self.address]
   const b = await Cluster.start({ name: 'b', profile: 'local', seeds })
@@ -69,7 +69,7 @@ test('a dead member is no problem once another one runs at its address, or it is
   await a.waitFor({ members: 4 })
   const { address } = b.self
   await Promise.all([b.stop(), c.stop()])
-  // Their closed ports may be problems of their own for a moment.
+  // Their closed ports may briefly cause other problems.
   const dead = () =>
     a.health().problems.flatMap(({ code, member }) => (code === 'member-dead' ? [member] : []))
   await until(() => dead().length >= 2, { everyMs: 50 })
@@ -81,7 +81,7 @@ test('a dead member is no problem once another one runs at its address, or it is
   t.true(Number(a.member('c')?.goneAt) > 0)
 })
 
-test('keys that are undefined where others reach the member are named on stderr and by health', async (t) => {
+test('undefined keys on a public address are reported on stderr and by health()', async (t) => {
   const start = (options: string): string => `
     const cluster = await Cluster.start(${options})
     const { healthy, problems } = cluster.health()
@@ -106,7 +106,7 @@ test('keys that are undefined where others reach the member are named on stderr 
   }
 })
 
-test('leaders and responders that fail again and again are counted by name, and named by health', async (t) => {
+test('leaders and responders that fail repeatedly are counted by name and reported by health()', async (t) => {
   await using a = await Cluster.start({ name: 'a', logger: {} })
   a.respond('ask', () => {
     throw new Error('no ink')
@@ -128,7 +128,7 @@ test('leaders and responders that fail again and again are counted by name, and 
   t.regex(a.prometheus(), /^hearsay_failures_total\{kind="responder",name="ask"\} 35$/m)
 })
 
-test('a member whose store is full says if it lacks keys that others have', async (t) => {
+test('store-full says whether the member is missing keys of its peers', async (t) => {
   await using a = await Cluster.start({ name: 'a', profile: 'local' })
   for (let i = 0; i < 1_000; i++) a.state.set(`key/${i}`, i)
   const limits = { entriesMax: 500 }
@@ -147,7 +147,7 @@ test('a member whose store is full says if it lacks keys that others have', asyn
   t.regex((await problem(c, 'store-full')).message, /^the store is full: new keys are rejected$/)
 })
 
-test('a listener for a misspelt event is refused, one for an event of the program is not', async (t) => {
+test('on() rejects a misspelled event name, but accepts custom events', async (t) => {
   await using a = await Cluster.start()
   const add = (name: string) => a.on(name as 'ready', () => {})
   for (const name of ['memberdied', 'member-died', 'memberDead', 'partitionHealled', 'Ready'])
@@ -160,7 +160,7 @@ test('a listener for a misspelt event is refused, one for an event of the progra
   for (const name of ['memberDied', 'mine', 'read', 'close']) t.notThrows(() => add(name), name)
 })
 
-test('ready() says why a member cannot join, once it is known', async (t) => {
+test('the timeout error of ready() says why the member cannot join', async (t) => {
   const key = (fill: number): string => Buffer.alloc(32, fill).toString('base64')
   await using a = await Cluster.start({ name: 'a', keys: [key(1)], logger: {} })
   await using b = await Cluster.start({ name: 'b', keys: [key(2)], seeds: [a.self.address], logger: {} })
@@ -172,7 +172,7 @@ test('ready() says why a member cannot join, once it is known', async (t) => {
   })
 })
 
-test('a problem whose severity changes ends before it begins anew, for those who keep problems by their code', async (t) => {
+test('a change of severity emits problemEnded before the new problem event', async (t) => {
   const seeds = () => {
     throw new Error('the registry is down')
   }
@@ -194,7 +194,7 @@ test('a problem whose severity changes ends before it begins anew, for those who
   t.deepEqual(told, ['error begins', 'error ends', 'warning begins'])
 })
 
-test('a leader that fails again and again is reported about a second after its third failure', async (t) => {
+test('a leader that fails repeatedly is reported about a second after its third failure', async (t) => {
   await using cluster = await Cluster.start({ logger: {} })
   const told = once(cluster, 'problem') as Promise<[Problem]>
   const post = cluster.lead('report', () => {
@@ -203,11 +203,11 @@ test('a leader that fails again and again is reported about a second after its t
   const [found] = await told
   await post.stop()
   t.like(found, { code: 'work-failing', evidence: { kind: 'leader', name: 'report' } })
-  // It runs again a second after each failure. The regular check comes ten seconds after the start.
+  // The leader is retried a second after each failure. The periodic check would run only after ten seconds.
   t.true(Number(found.evidence.failures) <= 6, `${found.evidence.failures} failures`)
 })
 
-test('without a logger and a listener the first message that cannot be decoded is printed', async (t) => {
+test('without a logger or an error listener, the first undecodable message is printed', async (t) => {
   const { stdout, stderr } = await child(
     `const a = await Cluster.start({ name: 'a', codec: 'bytes' })
     const b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
@@ -226,14 +226,14 @@ test('without a logger and a listener the first message that cannot be decoded i
   )
 })
 
-test('a problem that nobody can read on stderr does not end the process', async (t) => {
+test('printing a problem to a closed stderr does not crash the process', async (t) => {
   const script = `
     await Cluster.start({ bind: '0.0.0.0:0', keys: undefined })
     setTimeout(() => process.exit(7), 500)`
   t.like(await child(script, { closesStderr: true }), { code: 7, stderr: '' })
 })
 
-test('a member that advertises an address where nobody reaches it is told to correct that', async (t) => {
+test('a member that advertises an unreachable address reports udp-closed', async (t) => {
   await using a = await Cluster.start({ name: 'a', logger: {} })
   const options = { name: 'b', advertise: '127.0.0.1:9', seeds: [a.self.address], joinTimeoutMs: 10 }
   await using b = await Cluster.start({ ...options, logger: {} })

@@ -9,9 +9,9 @@ import { until } from '../support/until.js'
 
 const key = (fill: number): string => Buffer.alloc(32, fill).toString('base64')
 
-/** Options of members that find nobody, with what says why and the beginning of what helps. */
+/** Returns options with which a member cannot reach its seed, and the expected message and remedy. */
 async function lonely(): Promise<[what: string, options: ClusterOptions, why: RegExp, remedy: RegExp][]> {
-  // Takes datagrams and connections, and never answers.
+  // Accepts datagrams and connections, but never replies.
   const silent = createSocket('udp4').bind(0, '127.0.0.1')
   await once(silent, 'listening')
   const { port } = silent.address()
@@ -29,7 +29,7 @@ async function lonely(): Promise<[what: string, options: ClusterOptions, why: Re
       /nobody\.invalid:7946 cannot be used/,
       /^Check DNS/,
     ],
-    // Nothing is sent: a socket of the loopback address cannot reach others.
+    // Nothing is sent, because a socket bound to loopback cannot reach other hosts.
     ['bind on loopback', { seeds: ['192.0.2.1:7946'] }, /192\.0\.2\.1:7946 cannot be used: .*bind/, /`bind`/],
     ['another IP family', { seeds: ['[::1]:7946'] }, /\[::1\]:7946 cannot be used/, /`bind`/],
     [
@@ -47,7 +47,7 @@ async function lonely(): Promise<[what: string, options: ClusterOptions, why: Re
   ]
 }
 
-test('a member that is alone says why and what to do, by health() and on the command line', async (t) => {
+test('a member that cannot reach its seeds reports the cause and a remedy in health() and on the command line', async (t) => {
   for (const [what, options, why, remedy] of await lonely()) {
     await using member = await Cluster.start({ profile: 'local', joinTimeoutMs: 100, logger: {}, ...options })
     const own = () => member.health().problems.find(({ severity }) => severity === 'error')
@@ -69,7 +69,7 @@ test('a member that is alone says why and what to do, by health() and on the com
   }
 })
 
-test('it prints the same to stderr while it lasts, and once', async (t) => {
+test('a member that cannot reach its seeds prints the problem to stderr once', async (t) => {
   const { stderr } = await child(`
     const member = await Cluster.start({ name: 'lone', seeds: ['nobody.invalid:7946'], joinTimeoutMs: 100 })
     const write = process.stderr.write.bind(process.stderr)

@@ -6,7 +6,7 @@ import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
 import { until } from '../support/until.js'
 
-test('advertise: the address others are told, and reach', async (t) => {
+test('peers see and reach the advertise address', async (t) => {
   await using a = await Cluster.start({ name: 'a', profile: 'local' })
   await using probe = await Cluster.start()
   const free = Number(probe.self.address.split(':')[1])
@@ -28,12 +28,12 @@ test('advertise: the address others are told, and reach', async (t) => {
   })
 })
 
-test('observe: a live phi where there was none, until it is ended', async (t) => {
+test('observe() provides phi for an unmonitored member until it is cancelled', async (t) => {
   const failureDetector = { observeAllUpTo: 0, partners: 1, heartbeatIntervalMs: 100 }
   await using tc = await createTestCluster(8, { failureDetector })
   const [a] = tc.clusters as [Cluster]
   const others = tc.clusters.slice(1).map(({ self }) => self.name)
-  // With one partner each, nobody watches all seven others.
+  // With one partner each, no member monitors all seven peers.
   const unwatched = others.find((name) => a.phi(name) === null)
   if (unwatched === undefined) return t.fail('everybody is watched')
   const ends = [a.observe(unwatched), a.observe(unwatched)]
@@ -54,7 +54,7 @@ test('observe: a live phi where there was none, until it is ended', async (t) =>
   t.notThrows(later, 'ending it after the end is nothing')
 })
 
-test('logger: lines with the cluster and the name; one that throws does not hurt', async (t) => {
+test('log lines carry the cluster and the member name, and a logger that throws does not stop the member', async (t) => {
   const lines: [string, { cluster?: string; name?: string }, string][] = []
   const level = (name: string) => (fields: object, message: string) =>
     void lines.push([name, fields, message])
@@ -82,7 +82,7 @@ test('logger: lines with the cluster and the name; one that throws does not hurt
   t.is(ended.code, 0)
 })
 
-test('ref and unref: the last word counts', async (t) => {
+test('the last call of ref() or unref() decides whether the process stays alive', async (t) => {
   const held = child(`const c = await Cluster.start(); c.unref().ref(); console.log('up')`, {
     aliveMs: 2_000,
   })
@@ -91,7 +91,7 @@ test('ref and unref: the last word counts', async (t) => {
   t.like(await free, { code: 0, signal: null, stdout: 'up\n' })
 })
 
-test('calls that wait keep a process running whose cluster was unref`ed', async (t) => {
+test('pending calls keep the process alive after unref()', async (t) => {
   await using server = await Cluster.start({ name: 'server', profile: 'local' })
   server.respond('slow', () => new Promise((resolve) => setTimeout(resolve, 700, 1)))
   const calls = [
@@ -118,7 +118,7 @@ test('calls that wait keep a process running whose cluster was unref`ed', async 
   }
 })
 
-test('health: why not, and well again', async (t) => {
+test('health() reports a silent seed and a stop, and recovers after a join', async (t) => {
   await using a = await Cluster.start({ name: 'a', profile: 'local' })
   t.like(a.health(), { healthy: true, ready: true }, 'alone without seeds is as it should be')
   await using b = await Cluster.start({ name: 'b', profile: 'local', seeds: [a.self.address] })
@@ -144,7 +144,7 @@ test('health: why not, and well again', async (t) => {
   t.deepEqual(b.health().reasons, ['the member is stopped'])
 })
 
-test('join: several seeds, some dead; two clusters become one', async (t) => {
+test('join() merges two clusters even if some seeds are dead', async (t) => {
   await using one = await createTestCluster(2)
   await using other = await createTestCluster(2, (i) => ({ name: `o${i}` }))
   const [a] = one.clusters as [Cluster]
@@ -158,7 +158,7 @@ test('join: several seeds, some dead; two clusters become one', async (t) => {
   await a.join([])
 })
 
-test('updateTags: whole, at every member, and refused whole', async (t) => {
+test('updateTags() replaces all tags on every member, and changes nothing if they are invalid', async (t) => {
   await using tc = await createTestCluster(3, { tags: { role: 'api', zone: 'x' } })
   const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
   const heard = [b, c].map((cluster) => once(cluster, 'memberUpdated') as Promise<Member[]>)
@@ -176,7 +176,7 @@ test('updateTags: whole, at every member, and refused whole', async (t) => {
   t.is(a.self.zone, null)
 })
 
-test('codec: one of one’s own carries state, broadcasts, mail, questions and answers between members', async (t) => {
+test('a custom codec applies to state, broadcasts, direct messages, queries and replies', async (t) => {
   const codec = {
     encode: (value: unknown) =>
       Buffer.from(`!${JSON.stringify(value, (_, v) => (typeof v === 'bigint' ? `${v}n` : v))}`),
@@ -206,7 +206,7 @@ test('codec: one of one’s own carries state, broadcasts, mail, questions and a
   t.deepEqual(answers, [42n])
 })
 
-test.serial('a member is observed until all who asked for it have ended that', async (t) => {
+test.serial('a member stays observed until every observe() call is cancelled', async (t) => {
   const failureDetector = { observeAllUpTo: 0, partners: 1, heartbeatIntervalMs: 50 }
   await using tc = await createTestCluster(8, { failureDetector, logger: {} })
   const [a] = tc.clusters as [Cluster]

@@ -5,7 +5,7 @@ import { Cluster, type ClusterEvent, HearsayError, type Member } from '../../ts/
 import { createTestCluster } from '../../ts/testing.js'
 import { until } from '../support/until.js'
 
-test('alone: self, members, size, phi, root, metrics, health', async (t) => {
+test('a single member reports itself in members(), size, phi(), metrics() and health()', async (t) => {
   await using cluster = await Cluster.start({ name: 'solo', tags: { zone: 'eu', role: 'db' } })
   const { self } = cluster
   t.regex(self.id, /^[0-9a-f]{16}$/)
@@ -36,7 +36,7 @@ test('alone: self, members, size, phi, root, metrics, health', async (t) => {
   t.true(numbers(metrics))
 })
 
-test('two members join, see each other, and one leaves', async (t) => {
+test('two members join and see each other, and one sees the other leave', async (t) => {
   const a = await Cluster.start({ name: 'a', profile: 'local' })
   const b = await Cluster.start({ name: 'b', profile: 'local', seeds: [a.self.address] })
   await Promise.all([
@@ -65,7 +65,7 @@ test('two members join, see each other, and one leaves', async (t) => {
   await a.stop()
 })
 
-test('events before start resolves come in the first turn after it', async (t) => {
+test('events raised during start() are emitted in the first event loop iteration after it resolves', async (t) => {
   await using a = await Cluster.start({ name: 'a', profile: 'local' })
   const b = await Cluster.start({ name: 'b', profile: 'local', seeds: [a.self.address] })
   t.is(b.size, 2, 'the seed has answered')
@@ -77,7 +77,7 @@ test('events before start resolves come in the first turn after it', async (t) =
   await b.stop()
 })
 
-test('an `emit` put in place of the own one gets events that have no listener', async (t) => {
+test('a replaced emit() receives events that have no listener', async (t) => {
   await using a = await Cluster.start({ name: 'a', profile: 'local' })
   const joined = new Promise((resolve) => {
     const emit = a.emit
@@ -90,7 +90,7 @@ test('an `emit` put in place of the own one gets events that have no listener', 
   t.like(await joined, { name: 'b' })
 })
 
-test('a seed that answers nothing is an event, not a rejection', async (t) => {
+test('a silent seed emits seedFailed instead of rejecting start()', async (t) => {
   await using cluster = await Cluster.start({ seeds: ['127.0.0.1:9'], joinTimeoutMs: 300 })
   const [failure] = (await once(cluster, 'seedFailed')) as [{ seed: string; error: HearsayError }]
   t.is(failure.seed, '127.0.0.1:9')
@@ -99,13 +99,13 @@ test('a seed that answers nothing is an event, not a rejection', async (t) => {
   t.false(cluster.health().healthy)
 })
 
-test('a seed that does not resolve is an event', async (t) => {
+test('a seed that does not resolve emits seedFailed', async (t) => {
   await using cluster = await Cluster.start({ seeds: ['no-such-host.invalid:7946'], joinTimeoutMs: 500 })
   const [failure] = (await once(cluster, 'seedFailed')) as [{ seed: string }]
   t.is(failure.seed, 'no-such-host.invalid:7946')
 })
 
-test.serial('seeds from a function; one that throws is an event', async (t) => {
+test.serial('seeds may come from a function, and an error in it emits seedFailed', async (t) => {
   await using a = await Cluster.start({ name: 'a', profile: 'local' })
   await using b = await Cluster.start({ name: 'b', profile: 'local', seeds: async () => [a.self.address] })
   t.is(b.size, 2)
@@ -118,7 +118,7 @@ test.serial('seeds from a function; one that throws is an event', async (t) => {
   t.regex(failure.error.message, /no list/)
 })
 
-test('while alone, the function is asked again and names are resolved again', async (t) => {
+test('a member without peers calls the seed function and resolves seed names again', async (t) => {
   await using a = await Cluster.start({ name: 'a', profile: 'local' })
   let asked = 0
   const seeds = async () => (asked++ === 0 ? [] : [a.self.address])
@@ -137,7 +137,7 @@ test('while alone, the function is asked again and names are resolved again', as
   t.true(asked > 1)
 })
 
-test('join later, tags later', async (t) => {
+test('join() and updateTags() work after start', async (t) => {
   await using a = await Cluster.start({ name: 'a', profile: 'local' })
   await using b = await Cluster.start({ name: 'b', profile: 'local' })
   await t.throwsAsync(b.join(['nowhere']), { code: 'ERR_HEARSAY_OPTION', message: /^seeds\[0\]/ })
@@ -153,7 +153,7 @@ test('join later, tags later', async (t) => {
   })
 })
 
-test('start rejects: wrong option, port in use, not an address of this machine', async (t) => {
+test('start() rejects an invalid option, a port in use and a non-local address', async (t) => {
   await t.throwsAsync(Cluster.start({ profile: 'moon' } as never), { code: 'ERR_HEARSAY_OPTION' })
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
@@ -166,7 +166,7 @@ test('start rejects: wrong option, port in use, not an address of this machine',
   await t.throwsAsync(Cluster.start({ bind: '192.0.2.1:0' }), { code: 'ERR_HEARSAY_BIND' })
 })
 
-test('two members of one name: the newer does not start, or stops as soon as it is known', async (t) => {
+test('a new member with a name that is in use fails to start, or stops once it detects the conflict', async (t) => {
   await using a = await Cluster.start({ name: 'twin', profile: 'local' })
   const seeds = [a.self.address]
   try {
@@ -181,10 +181,10 @@ test('two members of one name: the newer does not start, or stops as soon as it 
   t.is(a.self.liveness, 'alive')
 })
 
-test('a name that turns out to be taken later ends the older member, whose calls then say so', async (t) => {
+test('a name conflict found after start stops the older member, and its calls report the cause', async (t) => {
   const a = await Cluster.start({ name: 'twin', profile: 'local' })
   await using b = await Cluster.start({ name: 'twin', profile: 'local' })
-  // Before that it would be the one that ends.
+  // Until `b` is ready, it would be the member that stops.
   await b.ready()
   const waiting = t.throwsAsync(a.waitFor({ members: 2 }), { code: 'ERR_HEARSAY_STOPPED' })
   b.join([a.self.address]).catch(() => {})
@@ -197,7 +197,7 @@ test('a name that turns out to be taken later ends the older member, whose calls
   t.is(b.size, 1)
 })
 
-test('signal: aborted before, during and after start', async (t) => {
+test('the signal aborts start(), and stops the member if it aborts later', async (t) => {
   await t.throwsAsync(Cluster.start({ signal: AbortSignal.abort('early') }), { name: 'AbortError' })
   const during = new AbortController()
   const starting = Cluster.start({ seeds: ['127.0.0.1:9'], signal: during.signal })
@@ -213,7 +213,7 @@ test('signal: aborted before, during and after start', async (t) => {
   t.throws(() => cluster.size, { code: 'ERR_HEARSAY_STOPPED' })
 })
 
-test('waitFor: there already, too few in time, aborted, stopped', async (t) => {
+test('waitFor() resolves if enough members exist, and rejects on timeout, abort and stop', async (t) => {
   const cluster = await Cluster.start()
   await cluster.waitFor({ members: 1 })
   const late = await t.throwsAsync(cluster.waitFor({ members: 2, timeoutMs: 50 }), {
@@ -229,7 +229,7 @@ test('waitFor: there already, too few in time, aborted, stopped', async (t) => {
   await t.throwsAsync(waiting, { code: 'ERR_HEARSAY_STOPPED' })
 })
 
-test('leave and stop, in any order and as often as one likes', async (t) => {
+test('leave() and stop() may be called repeatedly and in any order', async (t) => {
   const a = await Cluster.start({ name: 'a' })
   const { self } = a
   await Promise.all([a.leave(), a.stop(), a.leave({ timeoutMs: 10 }), a.stop()])
@@ -246,7 +246,7 @@ test('leave and stop, in any order and as often as one likes', async (t) => {
   await again.stop()
 })
 
-test('a crash is suspected, then known as death; phi follows', async (t) => {
+test('a crashed member is suspected, then declared dead with an infinite phi', async (t) => {
   await using tc = await createTestCluster(3, {
     failureDetector: { heartbeatIntervalMs: 200, patienceMs: 500, minStdDevMs: 20 },
   })
@@ -264,7 +264,7 @@ test('a crash is suspected, then known as death; phi follows', async (t) => {
   )
 })
 
-test('events(): one union, ends with the cluster, aborts', async (t) => {
+test('events() yields member events, rejects on abort and ends with the cluster', async (t) => {
   const a = await Cluster.start({ name: 'a', profile: 'local' })
   const seen: ClusterEvent[] = []
   const reading = (async () => {
@@ -283,7 +283,7 @@ test('events(): one union, ends with the cluster, aborts', async (t) => {
   t.deepEqual(about, ['memberJoined', 'memberLeft'])
 })
 
-test('a wrong key, another label: dropped and counted', async (t) => {
+test('packets with the wrong key or cluster label are dropped and counted', async (t) => {
   const key = (fill: number) => new Uint8Array(32).fill(fill)
   await using a = await Cluster.start({ name: 'a', cluster: 'x', keys: [key(1)] })
   await using b = await Cluster.start({
@@ -306,13 +306,13 @@ test('a wrong key, another label: dropped and counted', async (t) => {
   t.true((dropped.label ?? 0) > 0, 'other label')
 })
 
-test('sealed members join', async (t) => {
+test('members that share an encryption key join', async (t) => {
   const keys = [Buffer.alloc(32, 7).toString('base64')]
   await using tc = await createTestCluster(2, { keys })
   t.is(tc.clusters[0]?.size, 2)
 })
 
-test('binding to the world without keys logs one warning; a logger hears of it', async (t) => {
+test('binding a public address without keys logs one warning', async (t) => {
   const warnings: string[] = []
   const logger = { warn: (_: object, message: string) => warnings.push(message) }
   const open = await Cluster.start({ bind: '0.0.0.0:0', logger })
@@ -323,7 +323,7 @@ test('binding to the world without keys logs one warning; a logger hears of it',
   t.is(warnings.filter((message) => /without encryption keys/.test(message)).length, 1)
 })
 
-test('a blocked event loop keeps its heartbeats', async (t) => {
+test('heartbeats continue while the event loop is blocked', async (t) => {
   const detector = { heartbeatIntervalMs: 100, patienceMs: 300, minStdDevMs: 10 }
   await using tc = await createTestCluster(3, { failureDetector: detector })
   await until(() =>

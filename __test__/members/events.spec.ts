@@ -38,7 +38,7 @@ async function rest(made: AsyncIterableIterator<string>): Promise<string[]> {
   return items
 }
 
-test('items in order, those from before the first next too', async (t) => {
+test('a stream yields items in order, including those pushed before the first next()', async (t) => {
   const { made, seen } = stream()
   made.push('a')
   const first = await made.next()
@@ -54,7 +54,7 @@ test('items in order, those from before the first next too', async (t) => {
   t.deepEqual(seen, { dropped: 0, closed: 1 })
 })
 
-test('a full stream drops its oldest and counts', async (t) => {
+test('a full stream drops its oldest items and counts them', async (t) => {
   const { made, seen } = stream()
   for (const item of 'abcde') made.push(item)
   made.end()
@@ -62,7 +62,7 @@ test('a full stream drops its oldest and counts', async (t) => {
   t.is(seen.dropped, 2)
 })
 
-test('with keys, a full stream keeps the newest of each', async (t) => {
+test('a full stream with keyOf keeps the newest item of each key', async (t) => {
   const { made, seen } = stream({ keyOf: (item) => item[0] ?? '' })
   for (const item of ['a1', 'a2', 'b1', 'a3', 'c1', 'a4', 'a5', 'b2']) made.push(item)
   made.end()
@@ -70,7 +70,7 @@ test('with keys, a full stream keeps the newest of each', async (t) => {
   t.is(seen.dropped, 2)
 })
 
-test('many items through a small window', async (t) => {
+test('a stream keeps the order of thousands of items across interleaved reads and writes', async (t) => {
   const { made, seen } = stream({ max: 10_000 })
   for (let i = 0; i < 5_000; i++) made.push(String(i))
   const items: string[] = []
@@ -85,7 +85,7 @@ test('many items through a small window', async (t) => {
   t.is(seen.dropped, 0)
 })
 
-test('abort while waiting, and before', async (t) => {
+test('next() rejects if the signal aborts before or during the wait', async (t) => {
   const control = new AbortController()
   const { made, seen } = stream({ signal: control.signal })
   const waiting = made.next()
@@ -99,7 +99,7 @@ test('abort while waiting, and before', async (t) => {
   t.is(early.seen.closed, 1)
 })
 
-test('abort drops what waits', async (t) => {
+test('abort discards queued items', async (t) => {
   const control = new AbortController()
   const { made } = stream({ signal: control.signal })
   made.push('a')
@@ -107,7 +107,7 @@ test('abort drops what waits', async (t) => {
   await t.throwsAsync(made.next(), { name: 'AbortError' })
 })
 
-test('leaving the loop closes', async (t) => {
+test('breaking out of the loop closes the stream', async (t) => {
   const { made, seen } = stream()
   made.push('a')
   made.push('b')
@@ -116,7 +116,7 @@ test('leaving the loop closes', async (t) => {
   t.deepEqual(await made.next(), { done: true, value: undefined })
 })
 
-/** The addon's writer, in small. */
+/** A minimal copy of the addon's record encoder. */
 class Packer {
   bytes: number[] = []
   raw(...bytes: number[]): this {
@@ -152,7 +152,7 @@ const packedMember = (name: string, tags: [string, string][]) => {
   return packer
 }
 
-test('packed members', (t) => {
+test('readMembers decodes packed members', (t) => {
   const page = Buffer.concat([
     packedMember('ä', [
       ['zone', 'eu'],
@@ -180,7 +180,7 @@ test('packed members', (t) => {
   t.is(readMember(packedMember('c', []).record(0))?.name, 'c')
 })
 
-test('packed events, an unknown kind among them', (t) => {
+test('readEvents decodes packed events and skips unknown kinds', (t) => {
   const all = Buffer.concat([
     packedMember('m', []).record(4),
     new Packer().raw(1, 2, 3).record(99),
@@ -245,7 +245,7 @@ test('packed events, an unknown kind among them', (t) => {
   ])
 })
 
-test('packed pages of keys and entries', (t) => {
+test('readKeys and readEntries decode packed pages', (t) => {
   const keys = Buffer.concat(['a', 'é'].map((key) => new Packer().text(key).record(0)))
   t.deepEqual(readKeys(keys), ['a', 'é'])
   const entries = Buffer.concat(
@@ -264,7 +264,7 @@ async function count(loop: AsyncIterable<unknown>): Promise<number> {
   return items
 }
 
-test('loops over events and changes end when their time is over', async (t) => {
+test('events() and watch() end after timeoutMs', async (t) => {
   await using tc = await createTestCluster(1)
   const [a] = tc.clusters as [Cluster]
   const options = { timeoutMs: 100 }
@@ -277,7 +277,7 @@ test('loops over events and changes end when their time is over', async (t) => {
   t.throws(() => a.state.watch('', { timeoutMs: -1 }), { code: 'ERR_HEARSAY_ARGUMENT' })
 })
 
-test.serial('a slow loop over events is told once what it has missed', async (t) => {
+test.serial('a slow events() consumer gets one lagged event with the number of dropped events', async (t) => {
   const emitter = new EventEmitter<ClusterEvents>()
   const announcer = new Announcer(emitter, new Log({}, { name: 'a', cluster: '' }))
   announcer.release()

@@ -9,46 +9,61 @@ const ends = test.macro(async (t, script: string, stdout: string) => {
 })
 
 test(
-  'after stop',
+  'the process exits after stop()',
   ends,
   `const c = await Cluster.start(); await c.stop(); console.log('stopped')`,
   'stopped\n',
 )
-test('after leave', ends, `const c = await Cluster.start(); await c.leave(); console.log('left')`, 'left\n')
-test('unref lets go', ends, `const c = await Cluster.start(); c.unref(); console.log('up')`, 'up\n')
-test('process.exit while running', ends, `await Cluster.start(); console.log('up'); process.exit(0)`, 'up\n')
 test(
-  'process.exit while starting',
+  'the process exits after leave()',
+  ends,
+  `const c = await Cluster.start(); await c.leave(); console.log('left')`,
+  'left\n',
+)
+test(
+  'the process exits after unref()',
+  ends,
+  `const c = await Cluster.start(); c.unref(); console.log('up')`,
+  'up\n',
+)
+test(
+  'process.exit() is clean while a member runs',
+  ends,
+  `await Cluster.start(); console.log('up'); process.exit(0)`,
+  'up\n',
+)
+test(
+  'process.exit() is clean while a member starts',
   ends,
   `Cluster.start({ seeds: ['127.0.0.1:9'] }); setTimeout(() => process.exit(0), 20)`,
   '',
 )
 test(
-  'a start that fails',
+  'the process exits after a failed start',
   ends,
   `await Cluster.start({ bind: '192.0.2.1:0' }).catch((e) => console.log(e.code))`,
   'ERR_HEARSAY_BIND\n',
 )
 test(
-  'an aborted start',
+  'the process exits after an aborted start',
   ends,
   `const s = new AbortController(); const p = Cluster.start({ seeds: ['127.0.0.1:9'], signal: s.signal }); s.abort(); await p.catch((e) => console.log(e.name))`,
   'AbortError\n',
 )
 test(
-  'twenty members stopped at once',
+  'the process exits after twenty members stop concurrently',
   ends,
   `const all = await Promise.all(Array.from({ length: 20 }, () => Cluster.start())); await Promise.all(all.map((c) => c.stop())); console.log('stopped')`,
   'stopped\n',
 )
 
-test('a started cluster holds the process', async (t) => {
+test('a running member keeps the process alive', async (t) => {
   const ended = await child(`await Cluster.start(); console.log('up')`, { aliveMs: 2_000 })
   t.is(ended.signal, 'SIGKILL')
   t.is(ended.stdout, 'up\n')
 })
 
-test('what a listener throws comes up after the rest of the batch', async (t) => {
+test('an error thrown by a listener is rethrown after the rest of the event batch', async (t) => {
   const ended = await child(`
     const a = await Cluster.start({ name: 'a' })
     const b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
@@ -70,7 +85,7 @@ test('what a listener throws comes up after the rest of the batch', async (t) =>
   t.is(size, '3', 'the cluster stays whole')
 })
 
-test('an error nobody listens to is logged, not thrown', async (t) => {
+test('an error event without a listener is logged instead of thrown', async (t) => {
   const ended = await child(`
     const logger = { error: (_, message) => { console.log('logged:', message); setImmediate(() => c.stop()) } }
     const codec = { encode: (v) => Buffer.from(v), decode: () => { throw new Error('broken') } }
@@ -87,12 +102,12 @@ test('an error nobody listens to is logged, not thrown', async (t) => {
 const isUnix = process.platform !== 'win32'
 
 ;(isUnix ? test : test.skip)(
-  'without free file descriptors the system is named, not the address',
+  'running out of file descriptors is reported as ERR_HEARSAY_SYSTEM',
   async (t) => {
     const { code, stdout, stderr } = await child(
       `import { closeSync, openSync } from 'node:fs'
     const member = await Cluster.start({ logger: {} })
-    // What is loaded only now needs files of its own.
+    // Load the lazy modules first, because loading them needs file descriptors.
     await (await member.listen({ port: 0 })).close()
     const files = []
     for (;;) {

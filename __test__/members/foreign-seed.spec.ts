@@ -5,14 +5,14 @@ import { Cluster } from '../../ts/index.js'
 import { until } from '../support/until.js'
 
 for (const [title, serve, said] of [
-  ['a proxy with nobody behind it', (socket: Socket) => socket.destroy(), /a proxy listens there/],
+  ['a proxy without a backend', (socket: Socket) => socket.destroy(), /a proxy listens there/],
   [
     'a proxy that closes after the first bytes',
     (socket: Socket) => socket.once('data', () => socket.destroy()),
     /a proxy listens there/,
   ],
   [
-    'a server of HTTP',
+    'an HTTP server',
     (socket: Socket) => socket.once('data', () => socket.end('HTTP/1.1 400 Bad Request\r\n\r\n'.padEnd(64))),
     /another program or an incompatible version answers there/,
   ],
@@ -27,7 +27,7 @@ for (const [title, serve, said] of [
     /another program or an incompatible version answers there/,
   ],
 ] as const) {
-  test(`a seed that is ${title} is not taken for a member with other keys`, async (t) => {
+  test(`a seed that is ${title} is not reported as a key mismatch`, async (t) => {
     const server = createServer((socket) => serve(socket.on('error', () => {})))
     await once(server.listen(0, '127.0.0.1'), 'listening')
     t.teardown(() => server.close())

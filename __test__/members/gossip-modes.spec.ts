@@ -10,7 +10,7 @@ const variants: Record<string, NonNullable<ClusterOptions['gossip']>> = {
 }
 
 for (const [name, gossip] of Object.entries(variants)) {
-  test(`a cluster of mode ${name} converges, and its rumors grow cold`, async (t) => {
+  test(`a cluster converges in gossip mode ${name}`, async (t) => {
     await using test = await createTestCluster(5, { gossip })
     const [a, b] = test.clusters
     for (let key = 0; key < 20; key++) a?.state.set(`k${key}`, { key })

@@ -3,14 +3,14 @@ import test from 'ava'
 import { Cluster, type Problem } from '../../ts/index.js'
 import { until } from '../support/until.js'
 
-/** Waits until a problem with this code is there. */
+/** Polls until `cluster` has a problem with `code`, and returns it. */
 async function problem(cluster: Cluster, code: string): Promise<Problem> {
   let found: Problem | undefined
   await until(() => (found = cluster.health().problems.find((one) => one.code === code)), { everyMs: 50 })
   return found as Problem
 }
 
-test('the late answer of a slow seed function is used', async (t) => {
+test('the result of a slow seed function is used even after joinTimeoutMs', async (t) => {
   await using a = await Cluster.start({ name: 'a', profile: 'local' })
   let calls = 0
   let give = (_seeds: string[]): void => {}
@@ -38,7 +38,7 @@ test('the late answer of a slow seed function is used', async (t) => {
   )
 })
 
-test('blank seeds are skipped, wrong ones are a problem, and good ones are used', async (t) => {
+test('blank seeds are skipped, invalid ones are reported, and valid ones are used', async (t) => {
   await using a = await Cluster.start({ name: 'a', profile: 'local' })
   let more = ['', ' \r', 'nowhere']
   const seeds = () => [`${a.self.address}\r`, ...more]
@@ -54,7 +54,7 @@ test('blank seeds are skipped, wrong ones are a problem, and good ones are used'
   )
 })
 
-test('a seed function that gives nothing is a problem while the member is alone', async (t) => {
+test('an empty seed list is reported until the member has a peer', async (t) => {
   await using a = await Cluster.start({ name: 'a', profile: 'local', seeds: () => ['', '\n'] })
   t.like(await problem(a, 'seeds-empty'), { severity: 'warning' })
   t.true(a.health().healthy)
@@ -63,26 +63,23 @@ test('a seed function that gives nothing is a problem while the member is alone'
   t.deepEqual(a.health().problems, [])
 })
 
-test('who has a name for a seed that does not resolve is not ready because it is alone', async (t) => {
+test('a member whose seed name does not resolve is not ready', async (t) => {
   const seeds = ['no-such-host.invalid:7946']
   await using cluster = await Cluster.start({ profile: 'local', seeds, joinTimeoutMs: 100 })
   t.false(cluster.health().ready)
   await t.throwsAsync(cluster.claim('job', { timeoutMs: 100 }), { code: 'ERR_HEARSAY_TIMEOUT' })
 })
 
-test.serial(
-  'ready() resolves when a state that takes longer than a join is here, with a seed by name',
-  async (t) => {
-    await using a = await Cluster.start({ name: 'a' })
-    for (let i = 0; i < 5_000; i++) a.state.set(`key/${i}`, 'x'.repeat(200))
-    const seeds = [a.self.address.replace('127.0.0.1', 'localhost')]
-    await using b = await Cluster.start({ name: 'b', seeds, joinTimeoutMs: 100 })
-    await b.ready({ timeoutMs: 60_000 })
-    t.is(b.state.size, 5_000)
-  },
-)
+test.serial('ready() waits for a state sync that outlasts the join, with a host name as seed', async (t) => {
+  await using a = await Cluster.start({ name: 'a' })
+  for (let i = 0; i < 5_000; i++) a.state.set(`key/${i}`, 'x'.repeat(200))
+  const seeds = [a.self.address.replace('127.0.0.1', 'localhost')]
+  await using b = await Cluster.start({ name: 'b', seeds, joinTimeoutMs: 100 })
+  await b.ready({ timeoutMs: 60_000 })
+  t.is(b.state.size, 5_000)
+})
 
-test('a process of another service that gets the address of a dead member joins nothing', async (t) => {
+test('a member of another cluster that reuses the address of a dead member does not merge the clusters', async (t) => {
   let refused = (_fields: object): void => {}
   const met = new Promise<object>((resolve) => {
     refused = resolve
@@ -109,7 +106,7 @@ test('a process of another service that gets the address of a dead member joins 
     ['orders', 'mail', 'mail'],
   )
   t.is(orders.metrics().dropped.otherCluster, 1)
-  // A seed that a user names joins the two.
+  // An explicit `join` does merge the two clusters.
   await orders.join([mail.self.address])
   await Promise.all([orders, mail, reused].map((c) => c.waitFor({ members: 3 })))
 })

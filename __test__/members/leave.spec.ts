@@ -16,7 +16,7 @@ async function all(answers: AsyncIterable<Answer>): Promise<Answer[]> {
   return list
 }
 
-test('who leaves answers what it accepted, and what comes later is for others', async (t) => {
+test('a leaving member answers the queries it has accepted, and gets no new ones', async (t) => {
   await using tc = await createTestCluster(3)
   const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
   const [work, asked] = [gate(), gate()]
@@ -48,7 +48,7 @@ test('who leaves answers what it accepted, and what comes later is for others', 
   t.true(a.state.get('done'))
 })
 
-test('a wait ends when the member it waits for leaves in the middle of it', async (t) => {
+test('a pending call ends when its target leaves', async (t) => {
   await using tc = await createTestCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const asked = gate()
@@ -69,12 +69,12 @@ test('a wait ends when the member it waits for leaves in the middle of it', asyn
   t.deepEqual(await a.broadcast('t', 1).reached({ timeoutMs: 600_000 }), { members: 1, of: 1 })
 })
 
-test('a wait ends when the member it waits for dies', async (t) => {
+test('a pending call ends when its target dies', async (t) => {
   await using tc = await createTestCluster(3)
   const [a] = tc.clusters as [Cluster]
   tc.clusters[2]?.respond('work', () => new Promise(() => {}))
   const long = { timeoutMs: 600_000 }
-  // Opens the streams before the cut.
+  // Open the streams before the partition.
   await a.broadcast('t', 0).reached(long)
   tc.isolate(2)
   const answers = all(a.query('work', null, long))
@@ -99,7 +99,7 @@ test('spread also counts a member that starts after another one has died', async
   t.is(next.state.get('k'), 1)
 })
 
-test('who leaves says first what it has broadcast, however slow its streams are', async (t) => {
+test('leave() delivers earlier broadcasts even over slow streams', async (t) => {
   await using tc = await createTestCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const heard: unknown[] = []
@@ -109,12 +109,12 @@ test('who leaves says first what it has broadcast, however slow its streams are'
   const news = Array.from({ length: 50 }, (_, n) => n)
   for (const n of news) a.broadcast('news', n)
   await a.leave({ timeoutMs: 60_000 })
-  // The process has them all, and its subscribers get them in a later turn.
+  // The peer has received them all, but calls its subscribers in a later event loop iteration.
   await until(() => heard.length > news.length)
   t.deepEqual(heard, ['hello', ...news])
 })
 
-test('spread on a member that leaves says so, not that others are missing', async (t) => {
+test('leave() rejects a pending spread() with ERR_HEARSAY_STOPPED', async (t) => {
   await using tc = await createTestCluster(2)
   const [a] = tc.clusters as [Cluster]
   a.state.set('k', 1)
@@ -123,7 +123,7 @@ test('spread on a member that leaves says so, not that others are missing', asyn
   t.like(await waits, { code: 'ERR_HEARSAY_STOPPED' })
 })
 
-test('who leaves hands over large values, a backlog, and what a responder writes later', async (t) => {
+test('leave() replicates large values, the write backlog and the late writes of responders', async (t) => {
   await using tc = await createTestCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const [asked, left] = [gate(), once(a, 'memberLeft')]
@@ -142,7 +142,7 @@ test('who leaves hands over large values, a backlog, and what a responder writes
   t.true(a.state.get('large') === large && a.state.get('late') === large)
 })
 
-test('who leaves before its writes are confirmed says how many they are', async (t) => {
+test('a leave that times out logs the number of unacknowledged writes', async (t) => {
   const warnings: object[] = []
   const logger = { warn: (fields: object, message: string) => void warnings.push({ ...fields, message }) }
   await using a = await Cluster.start({ name: 'a' })
@@ -156,7 +156,7 @@ test('who leaves before its writes are confirmed says how many they are', async 
   t.like(warnings.at(-1), { message, writes: 2 })
 })
 
-test('no call waits for readiness, members or seeds while its member leaves', async (t) => {
+test('calls that wait for readiness, members or seeds settle immediately during a leave', async (t) => {
   await using tc = await createTestCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   await b.ready({ timeoutMs: 60_000 })
@@ -182,7 +182,7 @@ test('no call waits for readiness, members or seeds while its member leaves', as
   await leaving
 })
 
-test('a leave with the longest time takes no longer than it needs', async (t) => {
+test('leave() with the maximum timeout finishes as soon as it is done', async (t) => {
   const [a] = [await Cluster.start({ name: 'a', profile: 'local' })]
   await using b = await Cluster.start({ name: 'b', profile: 'local', seeds: [a.self.address] })
   await b.waitFor({ members: 2, timeoutMs: 2_147_483_647 })
@@ -193,7 +193,7 @@ test('a leave with the longest time takes no longer than it needs', async (t) =>
   t.is(b.member('a')?.liveness, 'left')
 })
 
-test('a signal, which other things that end take, does not keep a member from leaving', async (t) => {
+test('leave() works even if its options include a signal', async (t) => {
   await using members = await createTestCluster(1)
   const [cluster] = members.clusters as [Cluster]
   const ending = { timeoutMs: 200, signal: new AbortController().signal }
@@ -201,7 +201,7 @@ test('a signal, which other things that end take, does not keep a member from le
   t.throws(() => cluster.members(), { code: 'ERR_HEARSAY_STOPPED' })
 })
 
-test.serial('calls read no records of members that have left', async (t) => {
+test.serial('calls do not decode the records of members that have left', async (t) => {
   await using one = await Cluster.start({ name: 'one' })
   const seeds = [one.self.address]
   for (let n = 0; n < 5; n++) await (await Cluster.start({ name: `gone-${n}`, seeds })).leave()

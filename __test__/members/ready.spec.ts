@@ -9,7 +9,7 @@ import { Cluster } from '../../ts/index.js'
 import { Joining } from '../../ts/members/joining.js'
 import { until } from '../support/until.js'
 
-test('a first member without seeds is ready at once, and says so once', async (t) => {
+test('a member without seeds is ready immediately, and emits ready once', async (t) => {
   await using a = await Cluster.start({ name: 'a' })
   const told: string[] = []
   a.on('ready', (self) => told.push(self.name))
@@ -28,7 +28,7 @@ test('a first member without seeds is ready at once, and says so once', async (t
   await waiting
 })
 
-test('a first member whose seeds are a function that names nobody but itself is ready', async (t) => {
+test('a first member is ready if its seed function lists no other member', async (t) => {
   const listed = new Set<string>()
   await using a = await Cluster.start({ name: 'a', seeds: async () => [...listed] })
   await a.ready({ timeoutMs: 5_000 })
@@ -47,7 +47,7 @@ test('a member whose seeds do not answer is not ready yet', async (t) => {
   await t.throwsAsync(a.ready({ timeoutMs: 300 }), { code: 'ERR_HEARSAY_TIMEOUT', message: /no seed/ })
 })
 
-test('once ready, a newcomer holds every key', async (t) => {
+test('a new member has every key once it is ready', async (t) => {
   await using a = await Cluster.start({ name: 'a' })
   for (let i = 0; i < 5_000; i++) a.state.set(`key/${i}`, `value ${i} ${'x'.repeat(60)}`)
   await using b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
@@ -55,7 +55,7 @@ test('once ready, a newcomer holds every key', async (t) => {
   t.is(b.state.size, 5_000)
 })
 
-test('a start right after a crash finds the members that live, and their state', async (t) => {
+test('a member started right after a crash finds the live members and their state', async (t) => {
   await using a = await Cluster.start({ name: 'a' })
   await using b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
   a.state.set('config', 42)
@@ -68,7 +68,7 @@ test('a start right after a crash finds the members that live, and their state',
   t.true(b.size >= 2)
 })
 
-test('a seed that moved is found by members that have each other', async (t) => {
+test('members that still have peers find a seed whose address has changed', async (t) => {
   let address = ''
   const seeds = async () => [address]
   const old = await Cluster.start({ name: 'server', profile: 'local' })
@@ -83,7 +83,7 @@ test('a seed that moved is found by members that have each other', async (t) => 
   t.is(a.member('server')?.address, address)
 })
 
-test('who cannot learn its seeds yet is not ready because it is alone', async (t) => {
+test('a member whose seed function fails is not ready until it has joined', async (t) => {
   await using a = await Cluster.start({ name: 'a' })
   let asked = 0
   const seeds = async () => {
@@ -95,7 +95,7 @@ test('who cannot learn its seeds yet is not ready because it is alone', async (t
   t.is(b.size, 2)
 })
 
-test('a later join keeps the seeds of the start', async (t) => {
+test('a later join() keeps the seeds given to start()', async (t) => {
   const begun: string[][][] = []
   const host = {
     begin: (...seeds: string[][]) => void begun.push(seeds),
@@ -125,7 +125,7 @@ test('a first member whose only seed is a proxy without members passes its readi
   await t.throwsAsync(cluster.ready({ timeoutMs: 0 }), { code: 'ERR_HEARSAY_TIMEOUT' })
 })
 
-test('a member whose store is too small for the state is not ready before it has room', async (t) => {
+test('a member whose store is too small for the state does not become ready', async (t) => {
   await using a = await Cluster.start({ name: 'a', profile: 'local' })
   for (let i = 0; i < 1_000; i++) a.state.set(`key/${i}`, i)
   const seeds = [a.self.address]
@@ -138,7 +138,7 @@ test('a member whose store is too small for the state is not ready before it has
   await t.throwsAsync(small.ready({ timeoutMs: 3_000 }), { code: 'ERR_HEARSAY_TIMEOUT', message: /state/ })
   t.false(small.health().ready)
   t.true(small.health().problems.some(({ code }) => code === 'store-full'))
-  // It has all that it can take, and locks need no more.
+  // The member has synced as much as it can, which is enough for locks.
   await a.lock('key', () => 0)
   t.is(await small.lock('key', () => 'locked', { timeoutMs: 10_000 }), 'locked')
   await using exact = await Cluster.start({
@@ -151,7 +151,7 @@ test('a member whose store is too small for the state is not ready before it has
   t.is(exact.state.size, 1_000)
 })
 
-test('once ready, a member with a state from its disk has what was written right before its start', async (t) => {
+test('a member restarted from disk has the latest writes once it is ready', async (t) => {
   const path = mkdtempSync(join(tmpdir(), 'whole-'))
   t.teardown(() => rm(path, { recursive: true, force: true }))
   await using other = await Cluster.start({ name: 'other', profile: 'local' })

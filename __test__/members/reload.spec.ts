@@ -20,13 +20,13 @@ test('a thread that starts a second member with the same bind is warned once', a
   t.is(stderr.match(/HearsayWarning: this thread already runs a member at/g)?.length, 1)
 })
 
-test('a module that leaves before it starts again is not warned', async (t) => {
+test('a reloaded module that leaves before it starts again is not warned', async (t) => {
   const { code, stderr } = await child(reloads('await globalThis.hearsay?.leave()'))
   t.is(code, 0, stderr)
   t.notRegex(stderr, /HearsayWarning/)
 })
 
-test('another cluster is reported only if it has not merged with this one a moment later', async (t) => {
+test('another cluster is logged only if it has not merged with this one shortly after', async (t) => {
   const warned = await new Promise((resolve) => {
     const alive = setTimeout(() => {}, 60_000)
     t.teardown(() => clearTimeout(alive))

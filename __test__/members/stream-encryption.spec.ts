@@ -12,7 +12,10 @@ import { until } from '../support/until.js'
 const keys = [randomBytes(32)]
 const timeoutMs = 60_000
 
-/** Writes a recorded stream to a member, and resolves to the number of bytes that came back before the member closed it. */
+/**
+ * Replays a recorded stream to `port`. Resolves with the number of bytes received until the member closes the
+ * connection.
+ */
 function replay(stream: readonly Buffer[], port: number): Promise<number> {
   return new Promise((resolve) => {
     const socket = connect(port, '127.0.0.1')
@@ -21,7 +24,7 @@ function replay(stream: readonly Buffer[], port: number): Promise<number> {
   })
 }
 
-/** Starts a member that others reach through `advertise`, and returns its real port. */
+/** Starts a member that advertises `advertise`, and returns it with the port that it is bound to. */
 async function startBehind(advertise: string): Promise<[Cluster, number]> {
   for (;;) {
     let port: number
@@ -37,7 +40,7 @@ async function startBehind(advertise: string): Promise<[Cluster, number]> {
   }
 }
 
-test('a recorded stream reveals nothing, and its replay runs nothing and gets no reply at any member', async (t) => {
+test('a recorded stream contains no plaintext, and no member executes or answers its replay', async (t) => {
   let runs = 0
   const serve = (member: Cluster) => {
     member.respond('secret-topic', () => ++runs)
@@ -94,7 +97,7 @@ test('acknowledgements that are replayed to another member are dropped', async (
   for (const bytes of [...recorder.datagrams]) {
     await new Promise((sent) => socket.send(bytes, portOf(other.self.address), '127.0.0.1', sent))
   }
-  // A datagram that is too short marks the end of the replay.
+  // Mark the end of the replay with an undersized datagram.
   while (other.metrics().dropped.size === before.dropped.size) {
     socket.send('end', portOf(other.self.address), '127.0.0.1')
     await sleep(50)
@@ -105,7 +108,7 @@ test('acknowledgements that are replayed to another member are dropped', async (
   t.true(after.dropped.replay > before.dropped.replay)
 })
 
-test('idle connections do not keep a new member out, and health reports them', async (t) => {
+test('idle connections do not block a new member, and health() reports them', async (t) => {
   await using seed = await Cluster.start({ keys, name: 'seed' })
   // Too large for a datagram, so only a stream can carry it.
   const large = 'x'.repeat(50_000)
@@ -143,7 +146,7 @@ test('idle connections do not keep a new member out, and health reports them', a
   )
 })
 
-test('keys install sends the new key over a stream only, also when it is retried', async (t) => {
+test('keys install sends the new key only over a stream, even on retries', async (t) => {
   using recorder = await startRecorder()
   const [first, port] = await startBehind(recorder.address)
   await using receiver = first
@@ -156,7 +159,7 @@ test('keys install sends the new key over a stream only, also when it is retried
   recorder.holdsStreams = true
   await sender.send('receiver', 'other', key.toString('base64'), { timeoutMs })
   const installing = install()
-  // The query for the keys follows when all tries of the message are over.
+  // The key query is sent only after the last retry of the message.
   await until(() => sender.metrics().talk.queriesSent > 0)
   t.is(
     receiver.metrics().talk.mailReceived,

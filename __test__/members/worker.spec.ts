@@ -11,7 +11,7 @@ const worker = (body: string) => `
   const message = (w) => new Promise((resolve, reject) => { w.once('message', resolve); w.once('error', reject) })
 `
 
-test('members in workers, half of them terminated while they run', async (t) => {
+test('the process survives the termination of workers with running members', async (t) => {
   const ended = await child(
     `
     ${worker(`
@@ -37,7 +37,7 @@ test('members in workers, half of them terminated while they run', async (t) => 
   t.is(ended.stdout, 'true\n')
 })
 
-test('a worker terminated while its member starts or waits', async (t) => {
+test('the process survives the termination of a worker whose member is starting', async (t) => {
   const ended = await child(
     `
     ${worker(`

@@ -6,41 +6,38 @@ import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
-test.serial(
-  'every member gets each broadcast once, in the order of its sender, the sender too',
-  async (t) => {
-    await using tc = await createTestCluster(3)
-    const heard = tc.clusters.map(() => [] as string[])
-    for (const [i, cluster] of tc.clusters.entries()) {
-      cluster.subscribe('t', (payload, { from }) => heard[i]?.push(`${from}:${payload}`))
-      cluster.subscribe('other', () => t.fail())
+test.serial('every member, including the sender, receives each broadcast once and in order', async (t) => {
+  await using tc = await createTestCluster(3)
+  const heard = tc.clusters.map(() => [] as string[])
+  for (const [i, cluster] of tc.clusters.entries()) {
+    cluster.subscribe('t', (payload, { from }) => heard[i]?.push(`${from}:${payload}`))
+    cluster.subscribe('other', () => t.fail())
+  }
+  for (let n = 0; n < 50; n++) {
+    t.is(tc.clusters[0]?.broadcast('t', n).backlogged, false)
+    tc.clusters[1]?.broadcast('t', n)
+  }
+  await until(() => heard.every((list) => list.length >= 100))
+  // A duplicate would arrive before a later broadcast from the same sender.
+  let ends = 0
+  for (const cluster of tc.clusters) cluster.subscribe('end', () => ends++)
+  for (const cluster of tc.clusters.slice(0, 2)) cluster.broadcast('end')
+  await until(() => ends === 6)
+  for (const list of heard) {
+    t.is(list.length, 100)
+    for (const from of ['m0:', 'm1:']) {
+      const mine = list.filter((text) => text.startsWith(from))
+      t.deepEqual(
+        mine,
+        Array.from({ length: 50 }, (_, n) => `${from}${n}`),
+      )
     }
-    for (let n = 0; n < 50; n++) {
-      t.is(tc.clusters[0]?.broadcast('t', n).backlogged, false)
-      tc.clusters[1]?.broadcast('t', n)
-    }
-    await until(() => heard.every((list) => list.length >= 100))
-    // A duplicate would come before a later broadcast of its sender.
-    let ends = 0
-    for (const cluster of tc.clusters) cluster.subscribe('end', () => ends++)
-    for (const cluster of tc.clusters.slice(0, 2)) cluster.broadcast('end')
-    await until(() => ends === 6)
-    for (const list of heard) {
-      t.is(list.length, 100)
-      for (const from of ['m0:', 'm1:']) {
-        const mine = list.filter((text) => text.startsWith(from))
-        t.deepEqual(
-          mine,
-          Array.from({ length: 50 }, (_, n) => `${from}${n}`),
-        )
-      }
-    }
-    t.is(tc.clusters[2]?.state.size, 0)
-    t.is(tc.clusters[2]?.metrics().talk.broadcastsDelivered, 102)
-  },
-)
+  }
+  t.is(tc.clusters[2]?.state.size, 0)
+  t.is(tc.clusters[2]?.metrics().talk.broadcastsDelivered, 102)
+})
 
-test('several handlers, each until it is ended; none from before', async (t) => {
+test('each handler receives only the broadcasts sent while it is subscribed', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   await a.broadcast('t', 'before').reached()
@@ -60,7 +57,7 @@ test('several handlers, each until it is ended; none from before', async (t) => 
   t.deepEqual(heard, ['x 1', 'y 1', 'y 2', 'z 4'])
 })
 
-test('reached counts those that hold it, and never rejects for slowness', async (t) => {
+test('reached() counts the members that received a broadcast, and resolves on timeout', async (t) => {
   await using tc = await createTestCluster(3)
   const [a] = tc.clusters as [Cluster]
   t.deepEqual(await a.broadcast('t', 1).reached(), { members: 3, of: 3 })
@@ -75,7 +72,7 @@ test('reached counts those that hold it, and never rejects for slowness', async 
   t.deepEqual(await alone.broadcast('t', 1).reached(), { members: 1, of: 1 })
 })
 
-test('who was cut off gets them after the heal', async (t) => {
+test('a partitioned member receives the missed broadcasts after the partition heals', async (t) => {
   await using tc = await createTestCluster(3)
   const heard: unknown[] = []
   tc.clusters[2]?.subscribe('t', (payload) => heard.push(payload))
@@ -88,7 +85,7 @@ test('who was cut off gets them after the heal', async (t) => {
   t.deepEqual(heard, [0, 1, 2, 3, 4, 5, 6, 7, 8, 9])
 })
 
-test('a payload of 300 kB, and the small one behind it', async (t) => {
+test('a small broadcast does not overtake a 300 kB one', async (t) => {
   await using tc = await createPatientCluster(3, { codec: 'bytes' })
   const heard: number[] = []
   tc.clusters[2]?.subscribe('t', (payload) => heard.push((payload as Uint8Array).length))
@@ -98,7 +95,7 @@ test('a payload of 300 kB, and the small one behind it', async (t) => {
   t.deepEqual(heard, [300_000, 5])
 })
 
-test('limits and wrong arguments are named at the call', async (t) => {
+test('broadcast() and subscribe() throw on invalid arguments and exceeded limits', async (t) => {
   await using cluster = await Cluster.start({ limits: { valueBytesMax: 100 } })
   const topic = { code: 'ERR_HEARSAY_TOPIC', message: /1\.\.256 bytes, got 257/ }
   t.throws(() => cluster.broadcast('t'.repeat(257), 1), topic)
@@ -124,7 +121,7 @@ test('limits and wrong arguments are named at the call', async (t) => {
   })
 })
 
-test('what a handler throws comes up after the others have had theirs', async (t) => {
+test('an error thrown by a handler is rethrown after the other handlers have run', async (t) => {
   await using cluster = await Cluster.start()
   const heard: unknown[] = []
   cluster.subscribe('t', () => {
@@ -147,7 +144,7 @@ test('what a handler throws comes up after the others have had theirs', async (t
   t.is(cluster.size, 1)
 })
 
-test('a payload that cannot be decoded is an error event', async (t) => {
+test('a payload that cannot be decoded emits an error event', async (t) => {
   await using tc = await createTestCluster(2, (i) => ({ codec: i === 0 ? 'bytes' : 'json' }))
   const [a, b] = tc.clusters as [Cluster, Cluster]
   b.subscribe('t', () => t.fail())
@@ -158,24 +155,27 @@ test('a payload that cannot be decoded is an error event', async (t) => {
   t.regex(error.message, /^the payload of 't' from m0 cannot be decoded/)
 })
 
-test.serial('a subscriber that blocks the loop for long is told what it missed', async (t) => {
-  await using tc = await createTestCluster(2, { bandwidth: { bytesPerSecondMax: 100_000_000 } })
-  const [a, b] = tc.clusters as [Cluster, Cluster]
-  let heard = 0
-  const lags: Lagged[] = []
-  b.on('lagged', (lagged) => lags.push(lagged))
-  b.subscribe('t', () => heard++)
-  a.subscribe('t', () => {})
-  // One turn of the loop: nobody reads meanwhile, and both rings hold 8,192.
-  const sent = 12_000
-  for (let n = 0; n < sent; n++) a.broadcast('t', n)
-  const count = (): number => lags.reduce((sum, { dropped }) => sum + dropped, 0)
-  await until(() => heard + count() >= sent)
-  t.is(heard + count(), sent)
-  t.true(lags.every(({ source }) => source === 'broadcasts'))
-})
+test.serial(
+  'a subscriber that falls behind gets a lagged event with the number of missed broadcasts',
+  async (t) => {
+    await using tc = await createTestCluster(2, { bandwidth: { bytesPerSecondMax: 100_000_000 } })
+    const [a, b] = tc.clusters as [Cluster, Cluster]
+    let heard = 0
+    const lags: Lagged[] = []
+    b.on('lagged', (lagged) => lags.push(lagged))
+    b.subscribe('t', () => heard++)
+    a.subscribe('t', () => {})
+    // Send synchronously, so that nothing is read meanwhile. Both ring buffers hold 8,192 items.
+    const sent = 12_000
+    for (let n = 0; n < sent; n++) a.broadcast('t', n)
+    const count = (): number => lags.reduce((sum, { dropped }) => sum + dropped, 0)
+    await until(() => heard + count() >= sent)
+    t.is(heard + count(), sent)
+    t.true(lags.every(({ source }) => source === 'broadcasts'))
+  },
+)
 
-test('stop and abort leave nothing pending', async (t) => {
+test('stop and abort reject a pending reached()', async (t) => {
   const tc = await createTestCluster(2)
   const [a] = tc.clusters as [Cluster]
   tc.isolate(1)
@@ -194,7 +194,7 @@ test('stop and abort leave nothing pending', async (t) => {
   await t.throwsAsync(sent.reached(), { code: 'ERR_HEARSAY_STOPPED' })
 })
 
-test.serial('a sender need not wait for a slow member longer than it wants to', async (t) => {
+test.serial('drained() times out while a slow member has a backlog', async (t) => {
   await using tc = await createTestCluster(2, { codec: 'bytes' })
   const [a, b] = tc.clusters as [Cluster, Cluster]
   b.subscribe('t', () => {})

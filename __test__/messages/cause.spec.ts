@@ -28,7 +28,7 @@ test("a responder's error is the cause of ERR_HEARSAY_RESPONDER, with its name a
   }
 })
 
-test('whatever a responder throws, the caller gets a cause', async (t) => {
+test('any value thrown by a responder reaches the caller as the cause', async (t) => {
   await using a = await Cluster.start({ name: 'a' })
   await using b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
   const hostile = Object.defineProperty(new Error('getter'), 'code', {
@@ -49,7 +49,7 @@ test('whatever a responder throws, the caller gets a cause', async (t) => {
   }
 })
 
-test('an error with malformed name and code is still a typed error', (t) => {
+test('an error reply with a malformed name and code still becomes a typed error', (t) => {
   for (const bytes of [[255], [255, 9, 9], [255, 1, 0, 123, 65], [255, 1, 0, 49, 65]]) {
     const error = responderError(Buffer.from(bytes))
     t.deepEqual([error.code, error.cause], ['ERR_HEARSAY_RESPONDER', undefined])

@@ -5,7 +5,7 @@ import { Cluster, type TraceEvent } from '../../ts/index.js'
 
 const PHASES = ['start', 'end', 'asyncStart', 'asyncEnd', 'error'] as const
 
-/** Subscribes to a channel; returns each event with its phases. */
+/** Subscribes to a tracing channel, and returns a map from each event to its phases. */
 function record(t: ExecutionContext, name: string): Map<TraceEvent, string[]> {
   const events = new Map<TraceEvent, string[]>()
   const note = (phase: string) => (event: TraceEvent) => {
@@ -65,7 +65,7 @@ test.serial(
   },
 )
 
-test.serial('a store that is bound to the channel is active in the handler', async (t) => {
+test.serial('a store bound to the tracing channel is active in the handler', async (t) => {
   await using a = await Cluster.start({ name: 'a' })
   const store = new AsyncLocalStorage<string | undefined>()
   const { start } = tracingChannel<string | undefined, TraceEvent>('hearsay:handle')

@@ -21,7 +21,7 @@ const member = (name: string, tags: Record<string, string> = {}): Member => ({
   zone: tags.zone ?? null,
 })
 
-/** Members that take a millisecond or two for each request, and of which some die in the middle of it. */
+/** Simulates members that take 1 to 2 ms per request. Up to `deaths` of them die while they handle one. */
 function world(seed: number, count: number, options: { places: number; deaths: number }) {
   const random = seeded(seed)
   const members = Array.from({ length: count }, (_, n) => member(`m${n}`, { zone: n % 2 === 0 ? 'a' : 'b' }))
@@ -66,7 +66,7 @@ function world(seed: number, count: number, options: { places: number; deaths: n
   return { anyone, ask, runs, counts, members }
 }
 
-test('200 callers share 16 places: every request runs once, and few are refused', async (t) => {
+test('with 200 callers and 16 slots, every request runs once and few are rejected', async (t) => {
   for (const seed of [1, 2]) {
     const { anyone, ask, runs, counts } = world(seed, 4, { places: 4, deaths: 0 })
     let next = 0
@@ -83,7 +83,7 @@ test('200 callers share 16 places: every request runs once, and few are refused'
   }
 })
 
-test('while all are full, requests run in the order of the calls, whatever refuses them first', async (t) => {
+test('while all members are busy, requests run in call order regardless of the order of rejections', async (t) => {
   const members = [member('m0'), member('m1')]
   const places = new Map(members.map(({ name }) => [name, new Semaphore({ concurrency: 1, queueMax: 0 })]))
   const runs: number[] = []
@@ -100,7 +100,7 @@ test('while all are full, requests run in the order of the calls, whatever refus
     async (name) => {
       const place = places.get(name) as Semaphore
       if ((await place.acquire()) !== true) {
-        // At first one member refuses much later than the other, and each later request sooner than the one before.
+        // Reorder the first rejections: `m1` is much slower than `m0`, and rejects later requests sooner.
         if (!refused.has(request)) await sleep(name === 'm0' ? 1 : 2 * (40 - request))
         refused.add(request)
         throw new HearsayError('ERR_HEARSAY_BUSY', 'full')
@@ -122,7 +122,7 @@ test('while all are full, requests run in the order of the calls, whatever refus
   t.deepEqual(runs.slice(2), [...runs].sort((x, y) => x - y).slice(2))
 })
 
-test('members die: only what is idempotent runs again, and an error says whether it may have run', async (t) => {
+test('when members die, only idempotent requests are retried, and errors set mayHaveRun', async (t) => {
   for (const seed of [1, 2, 3]) {
     const { anyone, ask, runs } = world(seed, 8, { places: 4, deaths: 6 })
     const outcomes = await Promise.all(
@@ -144,7 +144,7 @@ test('members die: only what is idempotent runs again, and an error says whether
   }
 })
 
-test('requests that wait for a place do not run any more once the cluster has ended', async (t) => {
+test('queued requests do not run after the member has stopped', async (t) => {
   await using tc = await createTestCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const runs: string[] = []
@@ -161,7 +161,7 @@ test('requests that wait for a place do not run any more once the cluster has en
   const first = ask('first')
   await until(() => runs.length >= 1)
   const second = ask('second')
-  // A later request is refused, as the second one waits.
+  // A third request is rejected, which shows that the second one is queued.
   await t.throwsAsync(a.request(b.self.name, 'job', 'third'), { code: 'ERR_HEARSAY_BUSY' })
   await b.stop()
   finish()
@@ -170,7 +170,7 @@ test('requests that wait for a place do not run any more once the cluster has en
   t.deepEqual(runs, ['first'])
 })
 
-test('a request that is refused while the cluster ends waits for nobody', async (t) => {
+test('a request rejected as busy during shutdown is not retried', async (t) => {
   const { anyone } = world(1, 1, { places: 1, deaths: 0 })
   const stopped = new HearsayError('ERR_HEARSAY_STOPPED', 'the cluster has ended')
   const ask: SendRequest = async () => {
@@ -180,7 +180,7 @@ test('a request that is refused while the cluster ends waits for nobody', async 
   await t.throwsAsync(anyone.request({ tags: {} }, 't', { timeoutMs: 60_000 }, ask), { is: stopped })
 })
 
-test('near members first, as long as one of them has room', async (t) => {
+test("prefer: 'near' picks members in the same zone while one has capacity", async (t) => {
   const { anyone, ask } = world(5, 6, { places: 2, deaths: 0 })
   const near = await Promise.all(
     Array.from({ length: 3 }, (_, n) => anyone.request({ tags: {} }, 't', { prefer: 'near' }, ask(n))),
@@ -192,7 +192,7 @@ test('near members first, as long as one of them has room', async (t) => {
   t.true(many.some((name) => ['m1', 'm3', 'm5'].includes(name as string)))
 })
 
-test('a member with the tags answers; while all are full the request waits, and then says why', async (t) => {
+test('a request by tags goes to a matching member, waits while all are busy, and explains a timeout', async (t) => {
   await using tc = await createTestCluster(3)
   const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
   await Promise.all([b.updateTags({ role: 'pdf' }), c.updateTags({ role: 'pdf' })])
@@ -205,7 +205,7 @@ test('a member with the tags answers; while all are full the request waits, and 
   }
   b.respond('render', slow('m1'), { concurrency: 1, queueMax: 0 })
   const pdf = { tags: { role: 'pdf' } }
-  // m2 has no responder yet, so both go to m1, one after the other.
+  // m2 has no responder yet, so both requests go to m1 in turn.
   const first = a.request(pdf, 'render', 1, { timeoutMs: 60_000 })
   await until(() => begun.length >= 1)
   const busy = await t.throwsAsync(a.request(pdf, 'render', 2, { timeoutMs: 2_000 }))
@@ -233,7 +233,10 @@ test('a member with the tags answers; while all are full the request waits, and 
   t.like(await waits, { code: 'ERR_HEARSAY_STOPPED', mayHaveRun: false })
 })
 
-/** Two members with the tag `role=worker`, and the one that asks them. The first runs `long` requests until `release` is called. */
+/**
+ * Sets up a caller and two members tagged `role=worker`. The first worker blocks `long` requests until
+ * `release` is called.
+ */
 async function workers(tc: TestCluster, places: { concurrency: number; queueMax: number }) {
   const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
   let release = (): void => {}
@@ -246,15 +249,15 @@ async function workers(tc: TestCluster, places: { concurrency: number; queueMax:
   await until(() => a.members({ tags: { role: 'worker' } }).length >= 2)
   const ask = (what: string, timeoutMs = 5_000) =>
     a.request({ tags: { role: 'worker' } }, 'work', what, { timeoutMs })
-  /** Sends requests until the first worker answers one, for 20 s at most. */
+  /** Sends requests until the first worker answers one, for at most 20 s. */
   const first = () => until(async () => (await ask('short')) === 'b', { timeoutMs: 20_000 })
   return { a, ask, release, first }
 }
 
-test.serial('a member that was full gets requests again when it has dealt with them', async (t) => {
+test.serial('a member that was busy gets requests again once it has drained its queue', async (t) => {
   await using tc = await createPatientCluster(3)
   const { a, release, first } = await workers(tc, { concurrency: 4, queueMax: 4 })
-  // Eight are taken, and the refusals report them. Nobody hears later that the responder has finished.
+  // Eight are accepted, and the two rejections report that load. The caller never learns that it has dropped.
   const given = Array.from({ length: 10 }, () => a.request('m1', 'work', 'long', { timeoutMs: 200 }))
   const codes = (await Promise.allSettled(given)).map((one) => one.status === 'rejected' && one.reason.code)
   t.is(codes.filter((code) => code === 'ERR_HEARSAY_BUSY').length, 2)
@@ -262,50 +265,44 @@ test.serial('a member that was full gets requests again when it has dealt with t
   await t.notThrowsAsync(first())
 })
 
-test.serial(
-  'so does one that has refused a request, while others of the group are always in flight',
-  async (t) => {
-    await using tc = await createPatientCluster(3)
-    const { a, ask, release, first } = await workers(tc, { concurrency: 1, queueMax: 0 })
-    const long = a.request('m1', 'work', 'long')
-    const endless = ask('endless', 60_000)
-    endless.catch(() => {})
-    // Both have one request, so about half of these are offered to the first, which refuses them.
-    for (let n = 0; n < 100; n++) t.is(await ask('short'), 'c')
-    release()
-    await long
-    await t.notThrowsAsync(first())
-  },
-)
+test.serial('a member that rejected a request gets requests again while its peer stays loaded', async (t) => {
+  await using tc = await createPatientCluster(3)
+  const { a, ask, release, first } = await workers(tc, { concurrency: 1, queueMax: 0 })
+  const long = a.request('m1', 'work', 'long')
+  const endless = ask('endless', 60_000)
+  endless.catch(() => {})
+  // Each worker has one request in flight, so about half of these go to the first, which rejects them.
+  for (let n = 0; n < 100; n++) t.is(await ask('short'), 'c')
+  release()
+  await long
+  await t.notThrowsAsync(first())
+})
 
-test.serial(
-  'a member that lets requests run out of time is passed over, and gets some again when it answers',
-  async (t) => {
-    const members = ['a', 'b', 'c'].map((name) => member(name))
-    const groups = new LoadBalancer({ name: 'a', members: () => members, load: () => 0, random: seeded(1) })
-    let isBlocked = true
-    const ask: SendRequest = async (name, timeoutMs) => {
-      if (name !== 'c' || !isBlocked) return name
-      await sleep(timeoutMs)
-      throw new HearsayError('ERR_HEARSAY_TIMEOUT', 'no answer', { mayHaveRun: true })
-    }
-    const request = (): Promise<unknown> =>
-      groups.request({ tags: {} }, 'work', { timeoutMs: 20 }, ask).catch(() => 'late')
-    const answers: unknown[] = []
-    for (let n = 0; n < 500; n++) answers.push(await request())
-    const late = answers.filter((answer) => answer === 'late').length
-    t.true(late > 0 && late <= 10, `${late} of 500 were sent to the blocked member`)
-    t.true(answers.filter((answer) => answer === 'a').length > 100)
+test.serial('a member whose requests time out is avoided until it answers again', async (t) => {
+  const members = ['a', 'b', 'c'].map((name) => member(name))
+  const groups = new LoadBalancer({ name: 'a', members: () => members, load: () => 0, random: seeded(1) })
+  let isBlocked = true
+  const ask: SendRequest = async (name, timeoutMs) => {
+    if (name !== 'c' || !isBlocked) return name
+    await sleep(timeoutMs)
+    throw new HearsayError('ERR_HEARSAY_TIMEOUT', 'no answer', { mayHaveRun: true })
+  }
+  const request = (): Promise<unknown> =>
+    groups.request({ tags: {} }, 'work', { timeoutMs: 20 }, ask).catch(() => 'late')
+  const answers: unknown[] = []
+  for (let n = 0; n < 500; n++) answers.push(await request())
+  const late = answers.filter((answer) => answer === 'late').length
+  t.true(late > 0 && late <= 10, `${late} of 500 were sent to the blocked member`)
+  t.true(answers.filter((answer) => answer === 'a').length > 100)
 
-    isBlocked = false
-    await until(async () => (await request()) === 'c', { everyMs: 1 })
-    const after = await Promise.all(Array.from({ length: 300 }, request))
-    t.true(after.filter((answer) => answer === 'c').length > 50)
+  isBlocked = false
+  await until(async () => (await request()) === 'c', { everyMs: 1 })
+  const after = await Promise.all(Array.from({ length: 300 }, request))
+  t.true(after.filter((answer) => answer === 'c').length > 50)
 
-    // If nobody answers, all are asked all the same.
-    members.splice(0, 2)
-    groups.handleMemberEvent({ type: 'memberLeft' } as MemberEvent)
-    isBlocked = true
-    t.deepEqual([await request(), await request()], ['late', 'late'])
-  },
-)
+  // If all members time out, requests are still sent to them.
+  members.splice(0, 2)
+  groups.handleMemberEvent({ type: 'memberLeft' } as MemberEvent)
+  isBlocked = true
+  t.deepEqual([await request(), await request()], ['late', 'late'])
+})

@@ -11,7 +11,7 @@ import { until } from '../support/until.js'
 
 const numbers = (from: number, to: number): number[] => Array.from({ length: to - from }, (_, n) => from + n)
 
-/** What each member hears of a topic. */
+/** Subscribes each member to `topic`, and returns the payloads that each receives. */
 function listen(clusters: readonly Cluster[], topic = 't'): unknown[][] {
   return clusters.map((cluster) => {
     const heard: unknown[] = []
@@ -20,7 +20,7 @@ function listen(clusters: readonly Cluster[], topic = 't'): unknown[][] {
   })
 }
 
-test('a burst in one turn reaches everybody whole, the sender too', async (t) => {
+test('a synchronous burst reaches every member completely, including the sender', async (t) => {
   await using tc = await createPatientCluster(3)
   const heard = listen(tc.clusters)
   for (const n of numbers(0, 10_000)) tc.clusters[0]?.broadcast('t', n)
@@ -28,7 +28,7 @@ test('a burst in one turn reaches everybody whole, the sender too', async (t) =>
   for (const list of heard) t.deepEqual(list, numbers(0, 10_000))
 })
 
-test('who is cut off while much is said gets all of it after the heal, once', async (t) => {
+test('a partitioned member receives a large backlog exactly once after the partition heals', async (t) => {
   await using tc = await createTestCluster(3)
   const heard = listen(tc.clusters)
   let said = 0
@@ -48,7 +48,7 @@ test('who is cut off while much is said gets all of it after the heal, once', as
   for (const list of heard) t.deepEqual(list, numbers(0, said))
 })
 
-test('what was said outlives its sender', async (t) => {
+test('a partitioned member receives broadcasts even after their sender has crashed', async (t) => {
   await using tc = await createTestCluster(4)
   const heard = listen(tc.clusters)
   tc.isolate(3)
@@ -62,7 +62,7 @@ test('what was said outlives its sender', async (t) => {
   t.deepEqual(heard[3], numbers(0, 100))
 })
 
-test('who subscribes anew misses nothing from then on and hears nothing twice', async (t) => {
+test('a new subscription receives every later broadcast exactly once', async (t) => {
   await using tc = await createPatientCluster(4)
   const [a, , , d] = tc.clusters as [Cluster, Cluster, Cluster, Cluster]
   let said = 0
@@ -84,7 +84,7 @@ test('who subscribes anew misses nothing from then on and hears nothing twice', 
   }
 })
 
-test('a subscriber whose loop is blocked while 32 MB are said gets all of it, in order', async (t) => {
+test('a subscriber whose event loop is blocked during 32 MB of broadcasts receives them all in order', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'hearsay-'))
   t.teardown(() => rmSync(folder, { recursive: true }))
   const [said, count, bytes] = [join(folder, 'said'), 3_200, 10_000]
@@ -115,7 +115,7 @@ test('a subscriber whose loop is blocked while 32 MB are said gets all of it, in
   t.like(await ended, { stdout: 'whole\n', code: 0 })
 })
 
-test('callers see that a member is far behind, and when it is not any more', async (t) => {
+test('backlogged is set while a member is far behind, and drained() resolves when it catches up', async (t) => {
   await using tc = await createTestCluster(2, { codec: 'bytes' })
   const [a, b] = tc.clusters as [Cluster, Cluster]
   let heard = 0
@@ -136,7 +136,7 @@ test('callers see that a member is far behind, and when it is not any more', asy
   await until(() => heard === count)
 })
 
-test('a limit for all that a member sends holds for its messages too', async (t) => {
+test('bandwidth.bytesPerSecondMax also throttles messages', async (t) => {
   await using tc = await createPatientCluster(2, {
     codec: 'bytes',
     bandwidth: { bytesPerSecondMax: 400_000 },
@@ -149,10 +149,13 @@ test('a limit for all that a member sends holds for its messages too', async (t)
   t.true((a.metrics().messages.throttled ?? 0) > 0)
 })
 
-/** Lengths around the limits by which payloads are copied in different ways, and longer ones that come in parts. */
+/**
+ * Lengths around the thresholds at which payloads are copied differently, and lengths that are sent in
+ * chunks.
+ */
 const LENGTHS = [0, 1, 100, 4_095, 4_096, 10_000, 32_767, 32_768, 65_536, 300_000, 1_000_000]
 
-/** Bytes that differ from place to place and from payload to payload. */
+/** Returns bytes that vary with the position and with `seed`. */
 function payload(length: number, seed: number): Uint8Array {
   const bytes = new Uint8Array(length)
   for (let at = 0; at < length; at++) bytes[at] = (at * 31 + (at >> 8) + seed) & 0xff
@@ -161,7 +164,7 @@ function payload(length: number, seed: number): Uint8Array {
 
 for (const keys of [undefined, [Buffer.alloc(32, 1).toString('base64')]]) {
   test.serial(
-    `payloads of all lengths arrive whole ${keys ? 'with' : 'without'} keys, and later ones do not change them`,
+    `payloads of all lengths arrive intact ${keys ? 'with' : 'without'} keys, and later ones do not overwrite them`,
     async (t) => {
       await using tc = await createTestCluster(2, { codec: 'bytes', ...(keys && { keys }) })
       const [one, two] = tc.clusters
@@ -192,7 +195,7 @@ for (const keys of [undefined, [Buffer.alloc(32, 1).toString('base64')]]) {
       t.deepEqual(same(heard), all, 'broadcasts')
       t.deepEqual(same(asked), all, 'requests')
       t.deepEqual(same(answers), all, 'answers')
-      // Users may transfer each payload to a worker, which takes its whole buffer.
+      // Each payload needs its own buffer, because transferring it to a worker moves the whole buffer.
       const buffers = new Set([...heard, ...answers].map(({ buffer }) => buffer))
       t.is(buffers.size, heard.length + answers.length)
       t.true([...heard, ...answers].every(({ byteLength, buffer }) => byteLength === buffer.byteLength))

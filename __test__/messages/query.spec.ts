@@ -13,7 +13,7 @@ async function all(answers: AsyncIterable<Answer>): Promise<Answer[]> {
 
 const byName = (a: Answer, b: Answer): number => (a.from < b.from ? -1 : 1)
 
-test('every member answers once, self included, and the loop ends at once', async (t) => {
+test('every member answers a query once, including the sender, and the loop ends without a timeout', async (t) => {
   await using tc = await createTestCluster(3)
   for (const cluster of tc.clusters) {
     cluster.respond('sum', async (payload, { from }) => {
@@ -33,7 +33,7 @@ test('every member answers once, self included, and the loop ends at once', asyn
   t.is(asker.metrics().talk.answersReceived, 3)
 })
 
-test('a member whose queue is full says so', async (t) => {
+test('a member with a full queue answers a query with ERR_HEARSAY_BUSY', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   let release = (): void => {}
@@ -59,7 +59,7 @@ test('a member whose queue is full says so', async (t) => {
   t.deepEqual(await first, [{ from: 'm1', value: 1 }])
 })
 
-test('answers come as they arrive', async (t) => {
+test('query() yields answers as they arrive', async (t) => {
   await using tc = await createPatientCluster(3)
   let release = (): void => {}
   const held = new Promise<void>((resolve) => {
@@ -77,7 +77,7 @@ test('answers come as they arrive', async (t) => {
   t.deepEqual(await answers?.next(), { done: true, value: undefined })
 })
 
-test('a filter, a throw, no responder, silence', async (t) => {
+test('query() applies its filter, reports errors and timeouts, and skips members without a responder', async (t) => {
   await using tc = await createTestCluster(4, (i) => ({ tags: { role: i < 2 ? 'db' : 'api', n: String(i) } }))
   const [m0, m1, m2] = tc.clusters as [Cluster, Cluster, Cluster]
   let asked = 0
@@ -110,7 +110,7 @@ test('a filter, a throw, no responder, silence', async (t) => {
   t.true(performance.now() - began < 30_000)
 })
 
-test('an answer the codec or the limits refuse is an error of the responder', async (t) => {
+test('an unencodable or oversized answer is reported as ERR_HEARSAY_RESPONDER', async (t) => {
   await using tc = await createPatientCluster(2, { limits: { valueBytesMax: 1_000 } })
   const [a, b] = tc.clusters as [Cluster, Cluster]
   b.respond('nothing', () => new Map())
@@ -123,7 +123,7 @@ test('an answer the codec or the limits refuse is an error of the responder', as
   t.regex(long?.error?.message ?? '', /at most 1000 bytes, got 2002/)
 })
 
-test('a question and an answer of 300 kB', async (t) => {
+test('a query and its answer may each have 300 kB', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   b.respond('echo', (payload) => `${payload}!`)
@@ -133,7 +133,7 @@ test('a question and an answer of 300 kB', async (t) => {
   t.is(answer?.value, `${text}!`)
 })
 
-test.serial('a member that is cut off has not answered', async (t) => {
+test.serial('query() reports ERR_HEARSAY_NO_ANSWER for a partitioned member', async (t) => {
   await using tc = await createTestCluster(3)
   for (const cluster of tc.clusters) cluster.respond('q', () => 1)
   tc.isolate(2)
@@ -148,7 +148,7 @@ test.serial('a member that is cut off has not answered', async (t) => {
   t.is(answers[2]?.error?.code, 'ERR_HEARSAY_NO_ANSWER')
 })
 
-test('one responder per topic, until it is ended', async (t) => {
+test('a topic has one responder until it is removed', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const off = b.respond('q', () => 1)
@@ -162,7 +162,7 @@ test('one responder per topic, until it is ended', async (t) => {
   t.deepEqual(await all(a.query('q', null)), [{ from: 'm1', value: 3 }])
 })
 
-test('wrong arguments, abort, break and stop', async (t) => {
+test('query() rejects invalid arguments, and ends on abort, break and stop', async (t) => {
   const tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   let asked = 0

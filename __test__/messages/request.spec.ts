@@ -11,7 +11,7 @@ import { createTestCluster, faults } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
-test.serial('one member answers, oneself too; the responder serves queries as well', async (t) => {
+test.serial('request() reaches only the named member, which may be the caller', async (t) => {
   await using tc = await createPatientCluster(3)
   const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
   b.respond('double', (n, { from }) => [from, (n as number) * 2])
@@ -25,8 +25,8 @@ test.serial('one member answers, oneself too; the responder serves queries as we
   t.is(await a.request('m1', 'echo', long), long)
 })
 
-test('what a request rejects with', async (t) => {
-  // The fourth agrees that the second is dead: alone, the first would wait a minute with that.
+test('request() rejects with a specific code for each kind of failure', async (t) => {
+  // The fourth member confirms the death of the second. Without it, the first would wait a minute.
   await using tc = await createTestCluster(4)
   const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
   b.respond('fails', () => {
@@ -59,7 +59,7 @@ test('what a request rejects with', async (t) => {
   t.like(await rejects('m1', 'never'), { code: 'ERR_HEARSAY_UNKNOWN_MEMBER' })
 })
 
-test('an answer that is too long counts as a failure of its responder', async (t) => {
+test('an oversized reply counts as a responder failure', async (t) => {
   const failed: unknown[] = []
   const warn = ({ topic }: { topic?: string }, text: string): void => {
     if (text === 'a responder failed') failed.push(topic)
@@ -76,7 +76,7 @@ test('an answer that is too long counts as a failure of its responder', async (t
   t.deepEqual(failed, ['long', 'long'])
 })
 
-test('a responder that returns nothing answers with null, or with no bytes', async (t) => {
+test('a responder that returns undefined replies with null, or with empty bytes', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   let charged = 0
@@ -96,7 +96,7 @@ test('a responder that returns nothing answers with null, or with no bytes', asy
   t.deepEqual(await mine?.request('m1', 'charge', Buffer.from('x')), new Uint8Array(0))
 })
 
-test('a member that leaves answers what it has accepted, and nothing more', async (t) => {
+test('a leaving member answers the requests it has accepted, and rejects new ones', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   let finish = (): void => {}
@@ -122,7 +122,7 @@ test('a member that leaves answers what it has accepted, and nothing more', asyn
   t.is(a.state.get('done'), 7)
 })
 
-test.serial('while streams break each responder runs once, and every request is answered', async (t) => {
+test.serial('every request runs once and is answered while the connection breaks repeatedly', async (t) => {
   await using tc = await createTestCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const runs = new Map<number, number>()
@@ -146,7 +146,7 @@ test.serial('while streams break each responder runs once, and every request is 
   t.true([...runs.values()].every((count) => count === 1))
 })
 
-test('an answer that is too long for mail alone goes over the stream, and no late answer ends the process', async (t) => {
+test('a slow reply at the size limit arrives, and a late oversized reply does not crash the process', async (t) => {
   const valueBytesMax = 1_000
   await using tc = await createPatientCluster(3, { limits: { valueBytesMax } })
   const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
@@ -173,7 +173,7 @@ test('an answer that is too long for mail alone goes over the stream, and no lat
   await new Promise(setImmediate)
 })
 
-test('a request is for one run of a member: the next one under its name and address never has it', async (t) => {
+test('a request never runs again on a restarted member with the same name and address', async (t) => {
   const runs = new Map<number, string[]>()
   const start = async (run: string, bind: string, seeds: string[]): Promise<Cluster> => {
     const cluster = await Cluster.start({ name: 'b', bind, seeds })
@@ -191,7 +191,7 @@ test('a request is for one run of a member: the next one under its name and addr
   let b = await start('0', '127.0.0.1:0', [c.self.address])
   const { address } = b.self
   await a.ready({ members: 3 })
-  // The asker learns late of each restart.
+  // Delay the caller's network, so that it learns of each restart late.
   faults(a).delay(100)
   const failed: unknown[] = []
   const asked: Promise<unknown>[] = []
@@ -201,7 +201,7 @@ test('a request is for one run of a member: the next one under its name and addr
       asked.push(a.request('b', 'pay', number, { timeoutMs: 10_000 }).catch((error) => failed.push(error)))
       asked.push(a.send('b', 'mail', number + 1, { timeoutMs: 10_000 }).catch((error) => failed.push(error)))
     }
-    // Requests are repeated after half a second.
+    // Stop `b` around the time at which requests are retransmitted, after 500 ms.
     await sleep(400 + 30 * round)
     await b.stop()
     b = await start(`${round}`, address, [c.self.address])
@@ -217,7 +217,7 @@ test('a request is for one run of a member: the next one under its name and addr
   await b.stop()
 })
 
-test('the requests of others at this member count when any one of a group is chosen', async (t) => {
+test('the load of the local member includes the requests of other callers', async (t) => {
   const native = { request: () => 7, endRequest: () => {} } as unknown as NativeCluster
   const requests = new Requests({
     native: () => native,
@@ -231,7 +231,7 @@ test('the requests of others at this member count when any one of a group is cho
   requests.end()
 })
 
-test('a member that has left is forgotten with its last request', async (t) => {
+test('the load of a member that has left is dropped when its last request settles', async (t) => {
   const native = { request: () => 7 } as unknown as NativeCluster
   const requests = new Requests({
     native: () => native,
@@ -251,10 +251,13 @@ test('a member that has left is forgotten with its last request', async (t) => {
 
 const wait = { timeoutMs: 60_000 }
 const tags = { role: 'worker' }
-/** Another test may take the port that this one frees, and must then not become part of this cluster. */
+/** Use a unique label, because a member of another test may take the port that this test frees. */
 const options = { cluster: `starting members ${process.pid}`, tags }
 
-/** Starts the member `new`, which `old` sees. Its `Cluster.start` resolves only when the returned function is called. */
+/**
+ * Starts the member `new` and waits until `old` sees it. Its `Cluster.start` stays pending until the returned
+ * function is called.
+ */
 async function starting(old: Cluster): Promise<() => Promise<Cluster>> {
   for (let tries = 1; ; tries++) {
     const before = await Cluster.start(options)
@@ -262,7 +265,7 @@ async function starting(old: Cluster): Promise<() => Promise<Cluster>> {
     await before.stop()
     const seeds = deferred<string[]>()
     const isBound = deferred<void>()
-    // Seeds are asked for once the port is bound.
+    // The seed function is called once the port is bound.
     const later = (): Promise<string[]> => {
       isBound.resolve()
       return seeds.promise
@@ -283,7 +286,7 @@ async function starting(old: Cluster): Promise<() => Promise<Cluster>> {
 }
 
 test.serial(
-  'requests and deletes of a cache do not wait for a member that starts, and what is sent to it does',
+  'requests and cache deletes do not wait for a starting member, but sent messages are queued for it',
   async (t) => {
     await using old = await Cluster.start({ ...options, name: 'old' })
     old.respond('name', () => 'old')

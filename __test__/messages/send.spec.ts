@@ -4,7 +4,7 @@ import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
-test('to one member only, at most once, though datagrams are lost', async (t) => {
+test('send() delivers once and only to its target, despite packet loss', async (t) => {
   await using tc = await createTestCluster(3)
   const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
   const heard: unknown[] = []
@@ -15,7 +15,7 @@ test('to one member only, at most once, though datagrams are lost', async (t) =>
   const numbers = Array.from({ length: 50 }, (_, n) => n)
   await Promise.all(numbers.map((n) => a.send('m1', 'jobs', n, { timeoutMs: 20_000 })))
   tc.heal()
-  // A duplicate that is still queued comes before this message.
+  // A queued duplicate would arrive before this message.
   const last = new Promise((resolve) => b.subscribe('last', resolve))
   await Promise.all([last, a.send('m1', 'last', 1, { timeoutMs: 60_000 })])
   heard.sort((x, y) => Number((x as unknown[])[1]) - Number((y as unknown[])[1]))
@@ -25,7 +25,7 @@ test('to one member only, at most once, though datagrams are lost', async (t) =>
   )
 })
 
-test('300 kB; to oneself; to a member that does not subscribe', async (t) => {
+test('send() works with 300 kB, to the sender itself, and without a subscriber', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const lengths: number[] = []
@@ -39,7 +39,7 @@ test('300 kB; to oneself; to a member that does not subscribe', async (t) => {
   t.deepEqual(lengths, [300_000])
 })
 
-test('an unknown member, one that left, and one that does not answer', async (t) => {
+test('send() rejects if the member is unknown, has left or does not acknowledge', async (t) => {
   await using tc = await createTestCluster(3)
   const [a] = tc.clusters as [Cluster]
   await t.throwsAsync(a.send('nobody', 't', 1), { code: 'ERR_HEARSAY_UNKNOWN_MEMBER' })
@@ -55,7 +55,7 @@ test('an unknown member, one that left, and one that does not answer', async (t)
   await t.throwsAsync(a.send('m2', 't', 1), { code: 'ERR_HEARSAY_UNKNOWN_MEMBER' })
 })
 
-test('wrong arguments, abort and stop', async (t) => {
+test('send() rejects on invalid arguments, abort and stop', async (t) => {
   const tc = await createTestCluster(2)
   const [a] = tc.clusters as [Cluster]
   await t.throwsAsync(a.send('m1', 't'.repeat(257), 1), { code: 'ERR_HEARSAY_TOPIC' })
@@ -77,7 +77,7 @@ test('wrong arguments, abort and stop', async (t) => {
   await t.throwsAsync(a.send('m1', 't', 1), { code: 'ERR_HEARSAY_STOPPED' })
 })
 
-test.serial('thousands of messages that were sent in one turn all arrive', async (t) => {
+test.serial('thousands of messages sent synchronously all arrive', async (t) => {
   await using tc = await createPatientCluster(3)
   const [to, ...senders] = tc.clusters as [Cluster, Cluster, Cluster]
   let received = 0
@@ -92,7 +92,7 @@ test.serial('thousands of messages that were sent in one turn all arrive', async
   t.is(received, sent.length)
 })
 
-test('messages that come while a member starts wait for its subscribers, in order', async (t) => {
+test('messages that arrive while a member starts are queued in order for its subscribers', async (t) => {
   await using old = await Cluster.start({ name: 'old' })
   old.on('memberJoined', ({ name }) => {
     for (const n of [1, 2, 3]) old.send(name, n === 2 ? 'b' : 'a', n).catch((error) => t.fail(error.message))

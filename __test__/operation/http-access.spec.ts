@@ -14,7 +14,7 @@ const changes = routes
   .map(({ method, at }) => ({ method, at, path: at.endsWith('/') ? `${at}x` : at }))
 const codes = (cluster: Cluster) => cluster.health().problems.map(({ code }) => code)
 
-test('a page of another origin can change nothing, whatever admits its request', async (t) => {
+test('a cross-origin request cannot make changes, however it is authorized', async (t) => {
   await using a = await Cluster.start({ logger: {} })
   const foreign = [
     { origin: 'https://other.example', 'sec-fetch-site': 'cross-site' },
@@ -41,7 +41,7 @@ test('a page of another origin can change nothing, whatever admits its request',
   t.true(a.health().live)
 })
 
-test('own pages and allowed origins can make changes, as JSON, also behind a proxy', async (t) => {
+test('same-origin and allowed origins can make changes with a JSON body, even behind a proxy', async (t) => {
   await using a = await Cluster.start()
   const { port, url } = await a.listen({
     port: 0,
@@ -68,7 +68,7 @@ test('own pages and allowed origins can make changes, as JSON, also behind a pro
     await t.throwsAsync(a.requestHandler({ allowedOrigins: [wrong] }), { code: 'ERR_HEARSAY_OPTION' })
 })
 
-test('without a token, a request with a header of a known proxy is rejected', async (t) => {
+test('without a token, a request with a known proxy header is rejected', async (t) => {
   await using a = await Cluster.start()
   const { port } = await a.listen({ port: 0 })
   const status = async (headers: Record<string, string>) => (await ask(port, '/v1/state', { headers })).status
@@ -169,7 +169,7 @@ test('every change over HTTP is logged, without values and secrets', async (t) =
   )
 })
 
-test('an error of authorize is logged and not sent, and weak settings get one warning', async (t) => {
+test('an error in authorize is logged but not sent, and weak settings cause one warning each', async (t) => {
   const lines: Line[] = []
   await using a = await Cluster.start({ logger: collect(lines) })
   const error = new Error('postgres://app:SECRET@db')
@@ -196,7 +196,7 @@ test('an error of authorize is logged and not sent, and weak settings get one wa
   t.is(warnings[1]?.fields.err, error)
 })
 
-test('the internal topic of operators cannot be reached over HTTP', async (t) => {
+test('the internal operator topic cannot be reached over HTTP', async (t) => {
   await using a = await Cluster.start({ keys: [randomBytes(32)] })
   const { port } = await a.listen({ port: 0 })
   const body = { value: { install: randomBytes(32).toString('base64') } }

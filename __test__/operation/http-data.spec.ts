@@ -12,7 +12,7 @@ const bearer = (secret: string) => ({ authorization: `Bearer ${secret}` })
 const post = (port: number, path: string, body: unknown = {}, headers = {}) =>
   ask(port, path, { method: 'POST', body, headers })
 
-/** Starts a backup, and reads none of its body. */
+/** Starts a backup without reading its body. */
 const startBackup = (port: number): Promise<IncomingMessage> =>
   new Promise((resolve, reject) => {
     const options = { host: '127.0.0.1', port, path: '/v1/backup', method: 'POST', agent: false }
@@ -64,7 +64,7 @@ test('only exposed namespaces and counters are served', async (t) => {
   t.is((await get(`${base}/state/k`)).status, 404)
 })
 
-test('a page with values is limited in size, and marks values that JSON cannot show', async (t) => {
+test('a page with values is limited in size, and marks values that JSON cannot represent', async (t) => {
   await using a = await Cluster.start()
   for (const key of ['a', 'b', 'c']) a.state.set(key, 'x'.repeat(600_000))
   const decode = ([first]: Uint8Array): unknown => [new Map(), 1n][first ?? 0] ?? JSON.parse('damaged')
@@ -104,9 +104,9 @@ test('backup and restore need allowBackup and full access', async (t) => {
   }
 })
 
-test('a backup shows one instant while keys change, and a disconnect frees its snapshot', async (t) => {
+test('a backup is a consistent snapshot while keys change, and a disconnect frees it', async (t) => {
   await using a = await Cluster.start()
-  // More than the socket buffers hold, so that the backup waits for its reader.
+  // Write more than the socket buffers hold, so that the backup waits for its reader.
   for (let i = 0; i < 24; i++) a.state.set(`a/${i}`, 'x'.repeat(1_000_000))
   const { state } = a.namespace('n')
   for (const key of ['changed', 'deleted']) state.set(key, 'old')
@@ -143,7 +143,7 @@ test('a restored key keeps its expiry time, and an expired one is skipped', asyn
   t.true(Math.abs(saved.expiresAt - (entries[1]?.expiresAt ?? 0)) < 60_000)
 })
 
-test('a member that lacks keys rejects a backup', async (t) => {
+test('a member with incomplete state rejects a backup', async (t) => {
   await using a = await Cluster.start()
   await using small = await Cluster.start({
     seeds: [a.self.address],

@@ -17,7 +17,7 @@ interface Asked {
   body?: string | Buffer | object
 }
 
-/** A request with exactly this path and body. */
+/** Sends a request without normalizing its path or body. */
 function ask(port: number, path: string, asked: Asked = {}): Promise<Answered> {
   const { method = 'GET', type = 'application/json', headers = {}, body } = asked
   return new Promise((resolve, reject) => {
@@ -36,7 +36,7 @@ function ask(port: number, path: string, asked: Asked = {}): Promise<Answered> {
   })
 }
 
-test('a misspelt field or parameter is refused on every route, and nothing is done', async (t) => {
+test('a misspelled field or parameter is rejected on every route without side effects', async (t) => {
   await using a = await Cluster.start()
   a.respond('t', () => t.fail())
   a.subscribe('t', () => t.fail())
@@ -63,15 +63,15 @@ test('a misspelt field or parameter is refused on every route, and nothing is do
   }
   t.is(a.state.size, 0)
   t.is(a.size, 1)
-  // What clients add against caches, and a percent sign that stands for itself.
+  // A cache-busting parameter and a literal percent sign are accepted.
   a.state.set('100% sure', 1)
   t.deepEqual((await ask(port, '/v1/state?prefix=100%&_=1')).json.keys, ['100% sure'])
-  // The function `authorize` may read parameters of its own.
+  // `authorize` may read its own parameters.
   const open = await a.listen({ port: 0, authorize: ({ url = '' }) => url.includes('session=7') })
   t.is((await ask(open.port, '/v1/ring/k?session=7')).status, 200)
 })
 
-test('an option that is false is off', async (t) => {
+test('boolean parameters accept false and 0, and reject unknown values', async (t) => {
   await using tc = await createTestCluster(4, (i) => ({ tags: { zone: i === 3 ? 'west' : 'east' } }))
   const [a] = tc.clusters as [Cluster]
   const { port } = await a.listen({ port: 0 })
@@ -92,7 +92,7 @@ test('an option that is false is off', async (t) => {
   t.regex((await ask(port, '/v1/keys', forced)).json.error.message, /force must be true or false/)
 })
 
-test('text in another encoding than UTF-8 is refused, not changed', async (t) => {
+test('text in an encoding other than UTF-8 is rejected', async (t) => {
   await using a = await Cluster.start()
   const { port } = await a.listen({ port: 0 })
   const latin1 = Buffer.from('{"value":"café"}', 'latin1')
@@ -101,7 +101,7 @@ test('text in another encoding than UTF-8 is refused, not changed', async (t) =>
     ask(port, '/v1/state/k', { method: 'PUT', type, headers, body })
   t.is((await put(latin1)).status, 400)
   t.is((await put(latin1, 'application/json; charset=iso-8859-1')).status, 415)
-  // These bytes are also valid UTF-8, but mean something else.
+  // These bytes are valid UTF-8 too, but the declared charset gives them another meaning.
   t.is((await put(utf8, 'application/json; charset="ISO-8859-1"')).status, 415)
   t.is((await put(utf8, 'application/json', { 'content-encoding': 'gzip' })).status, 415)
   t.false(a.state.has('k'))
@@ -115,7 +115,7 @@ test('text in another encoding than UTF-8 is refused, not changed', async (t) =>
     t.is((await ask(port, '/v1/state/k', { method: 'PUT', body })).status, 400, JSON.stringify(body))
 })
 
-test('a default over HTTP keeps what is there, and loses to what comes', async (t) => {
+test('PUT /v1/default does not overwrite an existing value', async (t) => {
   await using a = await Cluster.start()
   const { port } = await a.listen({ port: 0 })
   const put = async (value: unknown) =>
@@ -125,7 +125,7 @@ test('a default over HTTP keeps what is there, and loses to what comes', async (
   t.is(a.state.get('config'), 'first')
 })
 
-test('a misspelt condition of a probe is refused, and what platforms add to it is not', async (t) => {
+test('/readyz rejects a misspelled condition, but ignores parameters that platforms add', async (t) => {
   await using a = await Cluster.start()
   const { url } = await a.listen({ port: 0 })
   const status = async (query: string) => (await fetch(`${url}/readyz?${query}`)).status
@@ -134,7 +134,7 @@ test('a misspelt condition of a probe is refused, and what platforms add to it i
   t.is(await status('verbose'), 200)
 })
 
-test('two values for one tag are refused, not answered as if one had been given', async (t) => {
+test('a filter with two different values for one tag is rejected', async (t) => {
   await using a = await Cluster.start({ tags: { role: 'web', zone: 'x' } })
   const { port } = await a.listen({ port: 0 })
   const [twice, both] = ['tag=role=db&tag=role=web', 'tag=role=web&tag=zone=x&tag=zone=x']
@@ -163,7 +163,7 @@ test('a tag filter named like a property of Object is applied', async (t) => {
   }
 })
 
-test('a number that is rounded gets a warning, and digits in strings do not', async (t) => {
+test('a number that loses precision causes a warning, but digits in a string do not', async (t) => {
   await using a = await Cluster.start()
   const { port } = await a.listen({ port: 0 })
   const put = (value: string) => ask(port, '/v1/state/k', { method: 'PUT', body: `{"value":${value}}` })
@@ -173,7 +173,7 @@ test('a number that is rounded gets a warning, and digits in strings do not', as
     t.like(await put(exact), { status: 200, json: { warning: undefined } })
 })
 
-test('the pages of a long listing do not count all keys again', async (t) => {
+test('later pages of a listing do not count all keys again', async (t) => {
   await using a = await Cluster.start()
   for (let i = 0; i < 12_000; i++) a.state.set(`k/${i}`, i)
   const { port } = await a.listen({ port: 0 })
@@ -216,7 +216,7 @@ test('a body that cannot hold a valid value gets 413 without being parsed', asyn
   await using a = await Cluster.start({ limits: { valueBytesMax } })
   const { port } = await a.listen({ port: 0 })
   const put = (body: string) => ask(port, '/v1/state/k', { method: 'PUT', body })
-  // Neither is complete JSON, so parsing would give 400.
+  // Neither body is complete JSON, so parsing it would return 400.
   for (const body of [`{"value":"${'a'.repeat(3 << 20)}`, `{"value":[${'{},'.repeat(100_000)}`]) {
     const { status, json } = await put(body)
     t.deepEqual([status, json.error.code], [413, 'ERR_HEARSAY_VALUE'])

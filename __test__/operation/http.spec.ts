@@ -15,7 +15,10 @@ import { until } from '../support/until.js'
 
 type Events = [type: string, data: Record<string, unknown>][]
 
-/** Resolves when a stream has begun; `found` with its events until `enough` says so, or until it ends. */
+/**
+ * Opens an event stream and resolves once it has started. `found` resolves with its events when `enough`
+ * returns true or the stream ends.
+ */
 async function follow(
   url: string,
   enough: (type: string, data: Events[0][1]) => boolean,
@@ -54,7 +57,7 @@ async function refused(
   t.true(['ERR_HEARSAY_OPTION', 'ERR_HEARSAY_BIND'].includes(error.code))
 }
 
-test('health, readiness, metrics, members, state, ring, info', async (t) => {
+test('the health, readiness, metrics, members, state, ring and info routes work', async (t) => {
   await using tc = await createTestCluster(2, (i) => ({ tags: { role: i === 0 ? 'api' : 'db' } }))
   const [a] = tc.clusters as [Cluster, Cluster]
   const { port, url } = await a.listen({ port: 0 })
@@ -124,7 +127,7 @@ test('health, readiness, metrics, members, state, ring, info', async (t) => {
   t.is((await ask(port, '/metrics', { method: 'HEAD' })).text, '')
 })
 
-test('broadcasts, queries and a force-leave over HTTP', async (t) => {
+test('broadcast, query and force-leave work over HTTP', async (t) => {
   await using tc = await createTestCluster(3)
   const [a, b] = tc.clusters as [Cluster, Cluster, Cluster]
   const { port, url } = await a.listen({ port: 0 })
@@ -162,7 +165,7 @@ test('broadcasts, queries and a force-leave over HTTP', async (t) => {
   t.is(a.member('m2')?.liveness, 'left')
 })
 
-test('events begin with a snapshot, changes of keys come as they happen', async (t) => {
+test('the event stream starts with a snapshot, and watch streams key changes', async (t) => {
   await using tc = await createPatientCluster(2, { tags: { note: '</script>\n<b>' } })
   const [a] = tc.clusters as [Cluster, Cluster]
   const { url } = await a.listen({ port: 0 })
@@ -174,7 +177,7 @@ test('events begin with a snapshot, changes of keys come as they happen', async 
     return type === 'reported' && answers >= 2
   })
   const changes = await follow(`${url}/v1/watch/a/`, (type) => type === 'delete')
-  // Middleware that compresses answers holds back what it may transform.
+  // Without `no-transform`, compression middleware would buffer the stream.
   const { headers, body } = await fetch(`${url}/v1/events`)
   t.regex(headers.get('cache-control') ?? '', /no-transform/)
   await body?.cancel()
@@ -200,7 +203,7 @@ test('events begin with a snapshot, changes of keys come as they happen', async 
   for (const [, data] of told) t.regex((data.value as { version: string }).version, /^\d+\.\d+/)
 })
 
-test('without a token only this machine is served, and no page of another site', async (t) => {
+test('without a token, only local requests that are not cross-site are served', async (t) => {
   await using a = await Cluster.start()
   const { port } = await a.listen({ port: 0 })
   t.is((await ask(port, '/v1/info', { headers: { host: `localhost:${port}` } })).status, 200)
@@ -219,7 +222,7 @@ test('without a token only this machine is served, and no page of another site',
   t.is(a.size, 1)
 })
 
-test('a token is needed for data, and compared whole', async (t) => {
+test('data routes require the exact token', async (t) => {
   await using a = await Cluster.start({ logger: {} })
   await refused(t, a, { host: '0.0.0.0', port: 0 }, /token is needed: other machines can reach 0\.0\.0\.0/)
   const { port } = await a.listen({ port: 0, token: 'let-me-in' })
@@ -237,7 +240,7 @@ test('a token is needed for data, and compared whole', async (t) => {
   for (const open of ['/', '/healthz', '/readyz']) t.is((await ask(port, open)).status, 200, open)
 })
 
-test('wrong options are refused by name, a port in use with its address', async (t) => {
+test('listen() names an invalid option, and the address of a port in use', async (t) => {
   await using a = await Cluster.start()
   await refused(t, a, { port: -1 }, /port must be an integer in 0\.\.65535/)
   await refused(t, a, { token: '' }, /token must be 1\.\.1024 visible/)
@@ -248,14 +251,14 @@ test('wrong options are refused by name, a port in use with its address', async 
   await refused(t, a, { port }, new RegExp(`cannot serve HTTP on 127\\.0\\.0\\.1:${port}: .*EADDRINUSE`))
 })
 
-test('a cluster that has ended is not served', async (t) => {
+test('listen() and requestHandler() reject after stop()', async (t) => {
   const a = await Cluster.start()
   await a.stop()
   await t.throwsAsync(a.listen({ port: 0 }), { code: 'ERR_HEARSAY_STOPPED' })
   await t.throwsAsync(a.requestHandler(), { code: 'ERR_HEARSAY_STOPPED' })
 })
 
-test.serial('a server that was closed, or could not listen, follows the log no more', async (t) => {
+test.serial('a server stops following the log when it closes or fails to listen', async (t) => {
   await using a = await Cluster.start()
   let follows = 0
   const { follow } = Log.prototype
@@ -280,7 +283,7 @@ test.serial('a server that was closed, or could not listen, follows the log no m
   }
 })
 
-test('the page is one file under a policy that admits nothing else', async (t) => {
+test('the status page is a single file with a strict Content-Security-Policy', async (t) => {
   await using a = await Cluster.start({ name: '<img src=x onerror=alert(1)>' })
   const { port } = await a.listen({ port: 0 })
   const { status, headers, text } = await ask(port, '/')
@@ -295,7 +298,7 @@ test('the page is one file under a policy that admits nothing else', async (t) =
   t.false(text.includes('onerror'))
 })
 
-test('as a handler it lives in a server of the application', async (t) => {
+test('requestHandler() can be mounted in the server of an application', async (t) => {
   await using a = await Cluster.start({ logger: {} })
   const handler = await a.requestHandler({ path: '/cluster/' })
   const guarded = await a.requestHandler({ authorize: ({ headers }) => headers.cookie === 'admin=1' })
@@ -323,7 +326,7 @@ test('as a handler it lives in a server of the application', async (t) => {
   await new Promise((resolve) => server.close(resolve))
 })
 
-test('a handler takes a body that Express or Fastify has parsed, and one that nobody has', async (t) => {
+test('requestHandler() accepts raw bodies and bodies parsed by Express or Fastify', async (t) => {
   await using a = await Cluster.start({ logger: {} })
   const app = express()
   const handler = await a.requestHandler()
@@ -348,7 +351,7 @@ test('a handler takes a body that Express or Fastify has parsed, and one that no
     t.is((await put(port, path)).status, 200, path)
     t.is(a.state.get('k'), path)
   }
-  // A parser leaves what is not of its type.
+  // A body parser skips other content types.
   t.is((await put(port, '/json', { 'content-type': 'text/plain' })).status, 200)
   t.regex((await put(port, '/lost')).json.error.message, /was read before/)
   const fast = (wrapped.server.address() as AddressInfo).port
@@ -361,7 +364,7 @@ test('a handler takes a body that Express or Fastify has parsed, and one that no
   server.closeAllConnections()
 })
 
-test('the face ends with the cluster and does not hold the process', async (t) => {
+test('the HTTP server closes with the cluster and does not keep the process alive', async (t) => {
   const a = await Cluster.start()
   const { port } = await a.listen({ port: 0 })
   const stream = await follow(`http://127.0.0.1:${port}/v1/events`, () => false)
@@ -381,7 +384,7 @@ test('the face ends with the cluster and does not hold the process', async (t) =
   t.like(ended, { code: 0, stdout: 'up\n' })
 })
 
-test('import loads none of this before it is used', async (t) => {
+test('node:http is not loaded before listen()', async (t) => {
   const ended = await child(
     `
     const cluster = await Cluster.start()
@@ -395,14 +398,14 @@ test('import loads none of this before it is used', async (t) => {
   t.is(ended.stdout, 'false true\n')
 })
 
-test('a client that reads nothing is let go, and the member goes on', async (t) => {
+test('a client that stops reading is disconnected, and the member keeps serving', async (t) => {
   await using a = await Cluster.start()
   const { port } = await a.listen({ port: 0 })
   const socket = connect(port, '127.0.0.1')
   const closed = new Promise((resolve) => socket.once('close', resolve))
   socket.on('error', () => {})
   socket.write(`GET /v1/watch HTTP/1.1\r\nHost: localhost\r\n\r\n`)
-  // The watch has begun once its headers arrive.
+  // The watch has started once its headers arrive.
   await new Promise((resolve) => socket.once('data', () => resolve(socket.pause())))
   const value = 'x'.repeat(500_000)
   for (let n = 0; n < 60; n++) {

@@ -10,7 +10,7 @@ import { until } from '../support/until.js'
 
 const [OLD, NEW] = [new Uint8Array(32).fill(1), new Uint8Array(32).fill(2)] as const
 
-/** Broadcasts, messages and writes from every member, without a pause, until they are counted. */
+/** Makes every member broadcast, send and write continuously until `count` is called. */
 function traffic(clusters: readonly Cluster[]) {
   const heard = clusters.map(() => [0, 0] as [broadcasts: number, sends: number])
   for (const [at, cluster] of clusters.entries()) {
@@ -26,13 +26,13 @@ function traffic(clusters: readonly Cluster[]) {
       cluster.broadcast('all', n)
       broadcasts++
       cluster.state.set(`${at}/${n % 50}`, n)
-      // Rejects if it is lost.
+      // Rejects if the message is lost.
       await cluster.send((clusters[next] as Cluster).self.name, 'one', n, { timeoutMs: 20_000 })
       sends++
       await sleep(5)
     }
   })
-  /** Resolves when so many more messages to one member have arrived. */
+  /** Resolves once `count` more direct messages have been acknowledged. */
   const more = async (count: number): Promise<void> => {
     const target = sends + count
     await until(() => sends >= target)
@@ -49,11 +49,11 @@ function traffic(clusters: readonly Cluster[]) {
   return { more, count }
 }
 
-test('three rounds under traffic lose nothing: rotateKeys', async (t) => {
+test('a three-step rotation with rotateKeys() loses no message', async (t) => {
   await using tc = await createTestCluster(4, { keys: [OLD] })
   const { more, count } = traffic(tc.clusters)
   for (const keys of [[OLD, NEW], [NEW, OLD], [NEW]]) {
-    // Not all at once: between two members any two neighbouring rounds meet.
+    // Rotate one member at a time, so that members in consecutive steps talk to each other.
     for (const cluster of tc.clusters) {
       await more(10)
       await cluster.rotateKeys(keys)
@@ -136,7 +136,7 @@ test('a rotation under load loses no request and no broadcast, and runs none twi
   }
 })
 
-test('a member that was unreachable during a rotation gets the broadcasts of the removed key', async (t) => {
+test('a member that was unreachable during a rotation receives the broadcasts sent under the removed key', async (t) => {
   await using tc = await createTestCluster(2, { keys: [OLD], profile: 'lan' })
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const heard: unknown[] = []
@@ -162,7 +162,7 @@ test('after the procedure for a leaked key, its holder can no longer send, read 
     cluster.respond('ask', note)
     cluster.subscribe('tell', (payload) => void note(payload))
   }
-  /** Uses every way from one member to another. */
+  /** Uses every channel from one member to another. */
   const reach = (from: Cluster, to: Cluster, text: string, timeoutMs: number) => {
     from.broadcast('tell', text)
     from.state.set(`${text}/small`, 1)
@@ -172,7 +172,7 @@ test('after the procedure for a leaked key, its holder can no longer send, read 
       from.send(to.self.name, 'tell', text, { timeoutMs }),
     ])
   }
-  // Streams of both kinds are open in both directions, and the holder has installed a key of its own.
+  // Open both kinds of stream in both directions, and let the key holder install a key of its own.
   await Promise.all([reach(holder, a, 'in', timeoutMs), reach(a, holder, 'out', timeoutMs)])
   await tc.converged({ timeoutMs })
   const planted = new Uint8Array(32).fill(3)
@@ -205,12 +205,12 @@ test('after the procedure for a leaked key, its holder can no longer send, read 
   t.deepEqual((await listKeys(a)).keys, [{ id: keyId(NEW), members: 2, sealing: 2 }])
 })
 
-test('a key that arrives before rotateKeys removes the key of its sender is not installed afterwards', async (t) => {
+test('a received key is not installed if rotateKeys() has since removed the key that it was sent under', async (t) => {
   await using tc = await createTestCluster(3, { keys: [OLD], profile: 'lan' })
   const [a, b, holder] = tc.clusters as [Cluster, Cluster, Cluster]
   const [planted, next] = [new Uint8Array(32).fill(3), new Uint8Array(32).fill(4)]
   for (const member of [a, b]) await member.rotateKeys([OLD, NEW])
-  // Subscribers run when the message has been decrypted, and before its key is installed.
+  // Subscribers run after the message is decrypted, but before the key in it is installed.
   const removed = [a, b].map(async (member) => {
     await new Promise((resolve) => {
       const stop = member.subscribe(OPERATOR_TOPIC, () => {
@@ -228,7 +228,7 @@ test('a key that arrives before rotateKeys removes the key of its sender is not 
   t.true((await changeKeys(a, { change: 'install', key: next })).complete, 'a current key can install')
 })
 
-test('the same for the whole cluster, with any codec; who missed a round is named', async (t) => {
+test('changeKeys() rotates the whole cluster with any codec, and names members that missed a step', async (t) => {
   await using tc = await createPatientCluster(3, { keys: [OLD], codec: 'bytes' })
   const [a, , c] = tc.clusters as [Cluster, Cluster, Cluster]
   const [old, fresh] = [keyId(OLD), keyId(NEW)]
@@ -246,7 +246,7 @@ test('the same for the whole cluster, with any codec; who missed a round is name
       { id: old, members: 3, sealing: 0 },
     ],
   })
-  // One member goes back, as one would that restarted with its old configuration.
+  // Revert one member, as if it had restarted with its old configuration.
   await c.rotateKeys([OLD, NEW])
   const early = (await t.throwsAsync(changeKeys(a, { change: 'remove', id: old }))) as HearsayError
   t.is(early.code, 'ERR_HEARSAY_KEYS')
@@ -256,7 +256,7 @@ test('the same for the whole cluster, with any codec; who missed a round is name
   t.is(forced.missing[0]?.name, 'm2')
 })
 
-test('what cannot be is refused with its cause', async (t) => {
+test('invalid key changes are rejected with their cause', async (t) => {
   await using open = await Cluster.start()
   await t.throwsAsync(open.rotateKeys([NEW]), { code: 'ERR_HEARSAY_KEYS', message: /started without keys/ })
   await t.throwsAsync(changeKeys(open, { change: 'install', key: NEW }), { code: 'ERR_HEARSAY_KEYS' })

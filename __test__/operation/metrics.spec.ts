@@ -16,7 +16,7 @@ import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
-/** Declares a test that is skipped unless a program of Debian's package prometheus is installed. */
+/** Returns a `test` that is skipped unless `program`, from Debian's prometheus package, is installed. */
 const needing = (program: string) =>
   spawnSync(program, ['--version']).error === undefined ? test : test.skip
 
@@ -47,12 +47,12 @@ const sampleOf = (text: string, sample: string): number => {
   return Number(line?.slice(sample.length + 1))
 }
 
-test('prometheus() has every family with help and type, and counts what happens', async (t) => {
+test('prometheus() has HELP and TYPE for every family, and counts events', async (t) => {
   await using tc = await createPatientCluster(3)
   const [a, b] = tc.clusters as [Cluster, Cluster, Cluster]
   b.state.set('k', 1)
   await b.leave()
-  // All three may have met and parted before the first heartbeat.
+  // The members may have joined and left before the first heartbeat.
   const hasBeats = (direction: string): boolean =>
     sampleOf(a.prometheus(), `hearsay_messages_total{kind="heartbeat",direction="${direction}"}`) > 0
   await until(() => a.size <= 2 && hasBeats('sent') && hasBeats('received'))
@@ -103,13 +103,13 @@ test('requests have a latency histogram with a bounded number of topics, also in
   }
 })
 
-test('text of a label or of a help stays text', (t) => {
+test('label values and help texts are escaped', (t) => {
   const samples = [{ labels: { l: 'a"b\\c\nd' }, value: 1 }]
   const text = exposition([{ name: 'm', help: 'x\ny\\z', type: 'gauge', samples }])
   t.is(text, '# HELP m x\\ny\\\\z\n# TYPE m gauge\nm{l="a\\"b\\\\c\\nd"} 1\n')
 })
 
-needing('promtool')('promtool check metrics has nothing to say', async (t) => {
+needing('promtool')('promtool check metrics reports no problems', async (t) => {
   await using tc = await createTestCluster(2)
   tc.clusters[0]?.lead('task', () => {})
   const checked = spawnSync('promtool', ['check', 'metrics'], { input: tc.clusters[0]?.prometheus() })
@@ -117,7 +117,7 @@ needing('promtool')('promtool check metrics has nothing to say', async (t) => {
   t.is(checked.status, 0)
 })
 
-test('a registry of prom-client takes the metrics over in one line', async (t) => {
+test('registerMetrics() adds the metrics to a prom-client registry, and can remove them', async (t) => {
   await using a = await Cluster.start({ name: 'a' })
   await using b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
   const registry = new Registry()
@@ -141,7 +141,7 @@ test('a registry of prom-client takes the metrics over in one line', async (t) =
   t.throws(() => a.registerMetrics({} as never), { message: /Registry of prom-client/ })
 })
 
-test('workers of node:cluster: what all see is not added up, what each does is', async (t) => {
+test('aggregation over node:cluster workers sums per-member counters but not cluster-wide gauges', async (t) => {
   await using a = await Cluster.start({ name: 'a' })
   await using b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
   await a.waitFor({ members: 2, timeoutMs: 20_000 })
@@ -153,7 +153,7 @@ test('workers of node:cluster: what all see is not added up, what each does is',
     cluster.registerMetrics(registry)
     return registry
   })
-  // As the primary process gets them.
+  // This is the form in which the primary process receives them.
   const told = await Promise.all(workers.map((registry) => registry.getMetricsAsJSON()))
   const text = await AggregatorRegistry.aggregate(told).metrics()
   t.is(sampleOf(text, 'hearsay_healthy'), 1)
@@ -164,12 +164,12 @@ test('workers of node:cluster: what all see is not added up, what each does is',
   t.is(sampleOf(text, 'hearsay_joins_total'), 2)
 })
 
-test('a registry still answers when a member has ended, which is no longer healthy then', async (t) => {
+test('a registry can be scraped after its member has stopped, and reports it as unhealthy', async (t) => {
   const a = await Cluster.start()
   const registry = new Registry()
   a.registerMetrics(registry)
   t.regex(await registry.metrics(), /^hearsay_healthy 1$/m)
-  // One read is one snapshot, which lasts until then.
+  // The snapshot of a scrape is reused until the next event loop iteration.
   await setImmediate()
   await a.stop()
   t.regex(await registry.metrics(), /^hearsay_healthy 0$/m)
@@ -202,7 +202,7 @@ needing('prometheus')('a real Prometheus scrapes /metrics with a token', async (
       },
     ],
   }
-  // JSON is YAML.
+  // JSON is valid YAML.
   writeFileSync(join(folder, 'prometheus.yml'), JSON.stringify(config))
   const args = [`--config.file=${folder}/prometheus.yml`, `--storage.tsdb.path=${folder}/data`]
   const server = spawn('prometheus', [...args, `--web.listen-address=${own}`], { stdio: 'ignore' })
@@ -251,11 +251,11 @@ test('alert rules and dashboard name only metrics and labels that exist', async 
 })
 
 needing('promtool')(
-  'promtool takes the alert rules, the queries of the dashboard, and rings for a split',
+  'promtool accepts the alert rules and dashboard queries, and the alerts fire as expected',
   (t) => {
     const folder = mkdtempSync(join(tmpdir(), 'hearsay-rules-'))
     const rules = fileURLToPath(new URL('prometheus/hearsay.rules.yml', docs))
-    // The variables that Grafana fills in.
+    // Substitute the Grafana variables.
     const filled = expressions().map((expr) => expr.replaceAll(/\$__\w+/g, '5m').replaceAll(/\$\w+/g, '.*'))
     const queries = filled.map((expr, at) => ({ record: `query:${at}`, expr }))
     writeFileSync(

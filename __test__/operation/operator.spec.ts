@@ -87,7 +87,7 @@ test('a malformed answer to an operator is counted, and its member is listed as 
   )
 })
 
-test('the problem of a member is told without its name', async (t) => {
+test('queryAll reports the problem of each member without repeating its name', async (t) => {
   const error = (message: string) => new HearsayError('ERR_HEARSAY_NO_ANSWER', message)
   const cluster = {
     members: () => [{ name: 'a' }, { name: 'b' }, { name: 'c' }],
@@ -105,7 +105,7 @@ test('the problem of a member is told without its name', async (t) => {
   ])
 })
 
-test('the list of locks names a member that counts as dead, because it may hold some', async (t) => {
+test('the lock listing names dead members, because they may still hold locks', async (t) => {
   await using tc = await createTestCluster(3)
   const [a] = tc.clusters as [Cluster]
   tc.isolate(2)

@@ -17,7 +17,7 @@ function storePath(t: ExecutionContext): string {
   return join(top, 'data', 'member')
 }
 
-test('keys of namespaces appear neither over HTTP nor in the log of a refused entry', async (t) => {
+test('keys of namespaces appear neither over HTTP nor in the log of a rejected entry', async (t) => {
   const lines: Line[] = []
   await using a = await Cluster.start()
   await using _b = await Cluster.start({

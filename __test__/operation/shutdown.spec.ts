@@ -10,7 +10,7 @@ import { WebSocket, WebSocketServer } from 'ws'
 import { Cluster } from '../../ts/index.js'
 import { until } from '../support/until.js'
 
-test('a server whose close throws does not keep the member from leaving', async (t) => {
+test('shutdown() leaves the cluster even if server.close() throws', async (t) => {
   const cluster = await Cluster.start()
   const server = {
     close(): void {
@@ -21,7 +21,7 @@ test('a server whose close throws does not keep the member from leaving', async 
   t.throws(() => cluster.size, { code: 'ERR_HEARSAY_STOPPED' })
 })
 
-test('shutdown: the probe fails, requests are served, HTTP closes, the member leaves', async (t) => {
+test('shutdown() fails readiness, keeps serving for delayMs, closes the server, then leaves', async (t) => {
   const cluster = await Cluster.start()
   const other = await Cluster.start({ seeds: [cluster.self.address] })
   const held: (() => void)[] = []
@@ -58,7 +58,7 @@ test('shutdown: the probe fails, requests are served, HTTP closes, the member le
   await other.stop()
 })
 
-test('shutdown closes the clients of Socket.IO before the member leaves', async (t) => {
+test('shutdown() disconnects Socket.IO clients before the member leaves', async (t) => {
   const cluster = await Cluster.start()
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
@@ -75,13 +75,13 @@ test('shutdown closes the clients of Socket.IO before the member leaves', async 
     })
   }
   const gone = new Promise((resolve) => client.once('disconnect', resolve))
-  // It would last a minute if the open connection held it up.
+  // This would take a minute if it waited for the open connection.
   await cluster.shutdown({ server: [server, io], delayMs: 0, timeoutMs: 60_000 })
   await gone
   t.is(members, 1)
 })
 
-test('shutdown cuts off what outlasts its time', async (t) => {
+test('shutdown() closes connections that outlast timeoutMs', async (t) => {
   const cluster = await Cluster.start()
   const server = createServer((_request, response) => void response.write('begun')).listen(0, '127.0.0.1')
   await once(server, 'listening')
@@ -91,12 +91,12 @@ test('shutdown cuts off what outlasts its time', async (t) => {
   t.throws(() => cluster.state.get('k'))
 })
 
-/** TLS by a key that both sides know, which needs no certificate. */
+/** TLS with a pre-shared key, which needs no certificate. */
 const SHARED = { ciphers: 'PSK', maxVersion: 'TLSv1.2' } as const
 const psk = Buffer.alloc(32, 7)
 
 for (const kind of ['http', 'https'] as const) {
-  test(`shutdown closes open WebSockets of ${kind} after the last answer and before the member leaves`, async (t) => {
+  test(`shutdown() closes WebSockets over ${kind} after the last response and before the member leaves`, async (t) => {
     const cluster = await Cluster.start()
     const held: (() => void)[] = []
     const answer = (_request: unknown, response: ServerResponse): void =>
@@ -126,7 +126,7 @@ for (const kind of ['http', 'https'] as const) {
     const asked = { ...tls, host: '127.0.0.1', port, agent: false as const }
     const slow = once((kind === 'http' ? get : getSecurely)(asked), 'response')
     await until(() => held.length > 0)
-    // It would last a minute if the open connection held it up.
+    // This would take a minute if it waited for the open connection.
     const ended = cluster.shutdown({ server, delayMs: 0, timeoutMs: 60_000 })
     await until(() => !server.listening)
     await sleep(500)
@@ -138,7 +138,7 @@ for (const kind of ['http', 'https'] as const) {
   })
 }
 
-test('shutdown tells the clients of a WebSocketServer in its list that the server goes away', async (t) => {
+test('shutdown() closes the clients of a listed WebSocketServer with code 1001', async (t) => {
   const cluster = await Cluster.start()
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
@@ -150,7 +150,7 @@ test('shutdown tells the clients of a WebSocketServer in its list that the serve
   t.is((await closed)[0], 1001)
 })
 
-test('a WebSocket ends although another server in the list waits for the HTTP server', async (t) => {
+test('shutdown() closes WebSockets even if another listed server waits for the HTTP server', async (t) => {
   const cluster = await Cluster.start()
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
@@ -158,7 +158,8 @@ test('a WebSocket ends although another server in the list waits for the HTTP se
   const client = new WebSocket(`ws://127.0.0.1:${(server.address() as AddressInfo).port}`)
   await once(client, 'open')
   const closed = once(client, 'close')
-  // As `io.close` of Socket.IO and `app.close` of Fastify do. It would last a minute if they waited for each other.
+  // Wait for the HTTP server, as Socket.IO's `io.close` and Fastify's `app.close` do. A deadlock would take a
+  // minute.
   const framework = { close: (done: () => void) => void server.once('close', done) }
   await cluster.shutdown({ server: [framework, server], delayMs: 0, timeoutMs: 60_000 })
   await closed

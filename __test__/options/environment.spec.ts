@@ -2,7 +2,7 @@ import test from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { environmentOptions, nameVariable } from '../../ts/options/environment.js'
 
-test('a member that the environment describes without keys says so if others reach it', async (t) => {
+test('a member configured from the environment reports missing keys on a public address', async (t) => {
   const codes = async (env: NodeJS.ProcessEnv): Promise<string[]> => {
     await using cluster = await Cluster.start({ ...environmentOptions(env), logger: {} })
     return cluster.health().problems.map(({ code }) => code)
@@ -19,7 +19,7 @@ test('a member that the environment describes without keys says so if others rea
   t.deepEqual(await codes({ HEARSAY_BIND: '0.0.0.0:0', HEARSAY_KEYS: keys }), [])
 })
 
-test('variables may have white space around them, and lists one item per line', (t) => {
+test('variables are trimmed, and lists may have one item per line', (t) => {
   const env = {
     HEARSAY_SEEDS: 'a:1\r\nb:2 c:3, d:4\n',
     HEARSAY_KEYS: 'one\ntwo\n',
@@ -38,7 +38,7 @@ test('variables may have white space around them, and lists one item per line', 
   })
 })
 
-test('the error for a wrong variable names it', async (t) => {
+test('the error for an invalid variable names it', async (t) => {
   for (const name of [
     'HEARSAY_KEYS',
     'HEARSAY_SEEDS',

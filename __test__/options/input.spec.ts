@@ -9,8 +9,8 @@ import { warnOfMistakes } from '../../ts/options/mistakes.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { ask, collect, type Line } from '../support/http.js'
 
-test('an object whose only content is in private fields is refused', (t) => {
-  // As Node.js runs it: the compiler of the tests makes something else of private fields.
+test('an object that keeps all its data in private fields is rejected', (t) => {
+  // Evaluate at run time, because the test compiler rewrites private fields.
   const [money, price, tick, empty] = runInThisContext(`
     class Money { #cents = 5; add(cents) { this.#cents += cents } }
     class Price extends Money {}
@@ -26,7 +26,7 @@ test('an object whose only content is in private fields is refused', (t) => {
   t.is(encode('json', 'it', [tick, empty]), '[{},{}]')
 })
 
-test('calls without options warn once that they leave some out', async (t) => {
+test('calls that take no options warn once if they are given some', async (t) => {
   const warnings: string[] = []
   const hear = ({ message }: Error): void => void warnings.push(message)
   process.on('warning', hear)
@@ -48,7 +48,7 @@ test('calls without options warn once that they leave some out', async (t) => {
   )
 })
 
-test('what is wrong with an address or a number is said', (t) => {
+test('errors explain what is wrong with an address or a number', (t) => {
   for (const bind of ['7946', ':7946']) {
     t.throws(() => checkClusterOptions({ bind }), {
       message: `bind must be 'host:port', got '${bind}': the host is missing, as in '127.0.0.1:7946'`,
@@ -81,14 +81,14 @@ test('seeds and tokens are trimmed', async (t) => {
   await t.throwsAsync(a.listen({ port: 0, token, readToken: `${token}\n` }), { message: /must differ/ })
 })
 
-test('a label with a line end and a storage path with ~ get a warning', async (t) => {
+test('a label with a line ending and a storage path with ~ cause a warning', async (t) => {
   const lines: Line[] = []
   await using _a = await Cluster.start({ cluster: 'prod\n', logger: collect(lines) })
   t.like(
     lines.find(({ level }) => level === 'warn'),
     { message: 'the cluster label has a line end or surrounding white space' },
   )
-  // Starting a member would create the directory.
+  // Call the check directly, because starting a member would create the directory.
   const messages: string[] = []
   const log = { advise: (_: object, message: string) => messages.push(message) } as never as Log
   for (const path of ['~/data', './~data', '/data'])

@@ -6,7 +6,7 @@ import { createPatientCluster } from '../support/cluster.js'
 const wait = { timeoutMs: 60_000 }
 const keys = (count: number): string[] => Array.from({ length: count }, (_, i) => `k${i}`)
 
-test.serial('a query may be as long as the largest limit allows', async (t) => {
+test.serial('a query payload may be as large as the maximum valueBytesMax', async (t) => {
   const valueBytesMax = 16_777_216
   await using tc = await createPatientCluster(2, { limits: { valueBytesMax }, codec: 'bytes' })
   const [a, b] = tc.clusters as [Cluster, Cluster]
@@ -18,7 +18,7 @@ test.serial('a query may be as long as the largest limit allows', async (t) => {
   t.deepEqual(answers, [String(valueBytesMax)])
 })
 
-test.serial('a claim is decided even if that takes longer than it lasts', async (t) => {
+test.serial('a claim is decided even if deciding takes longer than its TTL', async (t) => {
   await using tc = await createTestCluster(2)
   const [a] = tc.clusters as [Cluster]
   tc.delay(5)
@@ -26,15 +26,18 @@ test.serial('a claim is decided even if that takes longer than it lasts', async 
   t.deepEqual(got, [true, true, true, true])
 })
 
-test.serial('a claim whose messages cannot be sent is refused with the name of the limit', async (t) => {
-  await using tc = await createTestCluster(2, { limits: { valueBytesMax: 64 } })
-  const [a] = tc.clusters as [Cluster]
-  // Some of the keys belong to the claiming member, and some to the other one.
-  for (const key of keys(8))
-    await t.throwsAsync(a.claim(key, wait), { code: 'ERR_HEARSAY_VALUE', message: /limits\.valueBytesMax/ })
-})
+test.serial(
+  'a claim whose messages exceed valueBytesMax is rejected with the name of the limit',
+  async (t) => {
+    await using tc = await createTestCluster(2, { limits: { valueBytesMax: 64 } })
+    const [a] = tc.clusters as [Cluster]
+    // Use several keys, so that each member owns some.
+    for (const key of keys(8))
+      await t.throwsAsync(a.claim(key, wait), { code: 'ERR_HEARSAY_VALUE', message: /limits\.valueBytesMax/ })
+  },
+)
 
-test.serial('many claims at once are decided under a small limit, beside one that is too long', async (t) => {
+test.serial('concurrent claims succeed under a small limit, and only an oversized one fails', async (t) => {
   await using tc = await createTestCluster(2, { limits: { valueBytesMax: 256 } })
   const [a] = tc.clusters as [Cluster]
   const all = ['k'.repeat(200), ...keys(50)]

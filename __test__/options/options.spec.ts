@@ -17,7 +17,7 @@ const refused = test.macro((t, options: unknown, code: HearsayErrorCode, message
   else t.regex(error?.message ?? '', message)
 })
 
-test('nothing given: defaults', (t) => {
+test('omitted options get their defaults', (t) => {
   const options = checkClusterOptions(undefined)
   t.regex(options.name, /.+-[0-9a-f]{8}$/)
   t.like(options, {
@@ -34,31 +34,49 @@ test('nothing given: defaults', (t) => {
 
 const O = 'ERR_HEARSAY_OPTION'
 const threshold = (threshold: unknown) => ({ failureDetector: { threshold } })
-test('number', refused, threshold(-1), O, 'failureDetector.threshold must be > 0, got -1')
-test('NaN', refused, threshold(Number.NaN), O, 'failureDetector.threshold must be > 0, got NaN')
-test('string for number', refused, threshold('8'), O, "failureDetector.threshold must be > 0, got '8'")
 test(
-  'range',
+  'rejects a negative threshold',
+  refused,
+  threshold(-1),
+  O,
+  'failureDetector.threshold must be > 0, got -1',
+)
+test(
+  'rejects NaN as a number',
+  refused,
+  threshold(Number.NaN),
+  O,
+  'failureDetector.threshold must be > 0, got NaN',
+)
+test(
+  'rejects a string as a number',
+  refused,
+  threshold('8'),
+  O,
+  "failureDetector.threshold must be > 0, got '8'",
+)
+test(
+  'rejects an integer out of range',
   refused,
   { failureDetector: { windowSize: 1 } },
   O,
   'failureDetector.windowSize must be an integer in 2..10000, got 1',
 )
 test(
-  'fraction',
+  'rejects a fraction as an integer',
   refused,
   { gossip: { fanout: 1.5 } },
   O,
   'gossip.fanout must be an integer in 1..16, got 1.5',
 )
 test(
-  'seed',
+  'rejects a seed without a port',
   refused,
   { seeds: ['nowhere'] },
   O,
   "seeds[0] must be 'host:port' with a port of 1..65535, got 'nowhere': the port is missing, as in 'nowhere:7946'",
 )
-test('an address that is nearly right is refused with what to change', (t) => {
+test('rejects an almost valid address with a hint', (t) => {
   const hints: [string, string][] = [
     ['::1:7950', "an IPv6 address needs brackets, as in '[::1]:7950'"],
     ['fe80::1:7950', "an IPv6 address needs brackets, as in '[fe80::1]:7950'"],
@@ -74,52 +92,82 @@ test('an address that is nearly right is refused with what to change', (t) => {
   }
   t.throws(() => checkClusterOptions({ bind: 'a b' }), { message: "bind must be 'host:port', got 'a b'" })
 })
-test('seed port', refused, { seeds: ['a:1', 'b:0'] }, O, /^seeds\[1\] must be .* got 'b:0'$/)
-test('bind port', refused, { bind: '127.0.0.1:65536' }, O, "bind must be 'host:port', got '127.0.0.1:65536'")
-test('advertise port 0', refused, { advertise: 'me:0' }, O, /^advertise must be/)
-test('unknown at the top', refused, { seed: [] }, O, 'unknown option seed; did you mean seeds?')
+test('rejects a seed with port 0', refused, { seeds: ['a:1', 'b:0'] }, O, /^seeds\[1\] must be .* got 'b:0'$/)
 test(
-  'unknown below',
+  'rejects a bind port above 65535',
+  refused,
+  { bind: '127.0.0.1:65536' },
+  O,
+  "bind must be 'host:port', got '127.0.0.1:65536'",
+)
+test('rejects advertise with port 0', refused, { advertise: 'me:0' }, O, /^advertise must be/)
+test(
+  'rejects an unknown option with a suggestion',
+  refused,
+  { seed: [] },
+  O,
+  'unknown option seed; did you mean seeds?',
+)
+test(
+  'rejects an unknown nested option with a suggestion',
   refused,
   { failureDetector: { treshold: 8 } },
   O,
   'unknown option failureDetector.treshold; did you mean failureDetector.threshold?',
 )
 test(
-  'unknown limit',
+  'rejects an unknown limit with a suggestion',
   refused,
   { limits: { valueBytes: 1 } },
   O,
   'unknown option limits.valueBytes; did you mean limits.valueBytesMax?',
 )
 test(
-  'inherited names are unknown',
+  'rejects an option named like a property of Object',
   refused,
   { constructor: 1 },
   O,
   /^unknown option constructor; did you mean/,
 )
 test(
-  'port',
+  'rejects the option port and suggests bind',
   refused,
   { port: 7946 },
   O,
   "unknown option port; did you mean bind? It holds host and port, as in '0.0.0.0:7946'",
 )
-test('undefined tags are none', (t) => {
+test('undefined tags are omitted', (t) => {
   const { tags } = checkClusterOptions({ tags: { zone: undefined, role: 'db' } })
   t.deepEqual(tags, { role: 'db' })
   t.deepEqual(nativeOptions(checkClusterOptions({ tags: { zone: undefined } })).tags, [])
 })
-test('not an object', refused, null, O, 'options must be an object, got null')
-test('section not an object', refused, { gossip: 'fast' }, O, "gossip must be an object, got 'fast'")
-test('empty name', refused, { name: '' }, O, "name must be 1..128 bytes of printable UTF-8, got ''")
-test('long name', refused, { name: 'é'.repeat(65) }, O, /^name must be 1..128 bytes/)
-test('control character', refused, { name: 'a\nb' }, O, /^name must be/)
-test('half a surrogate', refused, { name: '\ud800' }, O, /^name must be/)
-test('profile', refused, { profile: 'moon' }, O, "profile must be 'local' or 'lan' or 'wan', got 'moon'")
+test('rejects options that are not an object', refused, null, O, 'options must be an object, got null')
 test(
-  'mode unknown',
+  'rejects a section that is not an object',
+  refused,
+  { gossip: 'fast' },
+  O,
+  "gossip must be an object, got 'fast'",
+)
+test(
+  'rejects an empty name',
+  refused,
+  { name: '' },
+  O,
+  "name must be 1..128 bytes of printable UTF-8, got ''",
+)
+test('rejects a name over 128 bytes', refused, { name: 'é'.repeat(65) }, O, /^name must be 1..128 bytes/)
+test('rejects a name with a control character', refused, { name: 'a\nb' }, O, /^name must be/)
+test('rejects a name with a lone surrogate', refused, { name: '\ud800' }, O, /^name must be/)
+test(
+  'rejects an unknown profile',
+  refused,
+  { profile: 'moon' },
+  O,
+  "profile must be 'local' or 'lan' or 'wan', got 'moon'",
+)
+test(
+  'rejects an unknown gossip mode',
   refused,
   { gossip: { mode: 'shout' } },
   O,
@@ -127,67 +175,89 @@ test(
 )
 const rumor = (rumor: unknown) => ({ gossip: { rumor } })
 const whole = /^gossip\.rumor must be 'adaptive' or \{ feedback, loss, k \}, got /
-test('rumor unknown', refused, rumor('cold'), O, whole)
-test('rumor in part', refused, rumor({ feedback: true, k: 2 }), O, whole)
+test('rejects an unknown rumor preset', refused, rumor('cold'), O, whole)
+test('rejects incomplete rumor settings', refused, rumor({ feedback: true, k: 2 }), O, whole)
 test(
-  'rumor k',
+  'rejects rumor.k out of range',
   refused,
   rumor({ feedback: true, loss: 'coin', k: 0 }),
   O,
   'gossip.rumor.k must be an integer in 1..255, got 0',
 )
 test(
-  'rumor loss',
+  'rejects an unknown rumor.loss',
   refused,
   rumor({ feedback: true, loss: 'dice', k: 1 }),
   O,
   "gossip.rumor.loss must be 'coin' or 'counter', got 'dice'",
 )
 test(
-  'rumor feedback',
+  'rejects a non-boolean rumor.feedback',
   refused,
   rumor({ feedback: 1, loss: 'coin', k: 1 }),
   O,
   'gossip.rumor.feedback must be true or false, got 1',
 )
-test('rumor field', refused, rumor({ feedbak: true }), O, /did you mean gossip\.rumor\.feedback\?$/)
+test(
+  'rejects a misspelled rumor field',
+  refused,
+  rumor({ feedbak: true }),
+  O,
+  /did you mean gossip\.rumor\.feedback\?$/,
+)
 
-test('modes and loss of interest reach the addon', (t) => {
+test('gossip.mode and gossip.rumor are passed to the addon', (t) => {
   const given = { mode: 'pull', rumor: { feedback: false, loss: 'coin', k: 3 } } as const
   const native = nativeOptions(checkClusterOptions({ gossip: given }))
   t.deepEqual(native.settings.slice(0, 4), ['gossip.mode', 'pull', 'gossip.rumor', 'false coin 3'])
 })
 
-test('storage', refused, { storage: '/tmp/x' }, O, /^storage must be an object/)
-test('storage path', refused, { storage: {} }, O, /^storage\.path must be the path of a directory/)
+test('rejects a string as storage', refused, { storage: '/tmp/x' }, O, /^storage must be an object/)
 test(
-  'storage path type',
+  'rejects storage without a path',
+  refused,
+  { storage: {} },
+  O,
+  /^storage\.path must be the path of a directory/,
+)
+test(
+  'rejects a storage path that is not a string',
   refused,
   { storage: { path: 7 } },
   O,
   /^storage\.path must be the path of a directory/,
 )
-test('storage field', refused, { storage: { pth: '/tmp/x' } }, O, /did you mean storage\.path/)
 test(
-  'key length',
+  'rejects a misspelled storage field',
+  refused,
+  { storage: { pth: '/tmp/x' } },
+  O,
+  /did you mean storage\.path/,
+)
+test(
+  'rejects a key of 31 bytes',
   refused,
   { keys: [new Uint8Array(31)] },
   O,
   'keys[0] must be 32 bytes or their base64, got 31 bytes',
 )
 for (const [title, text, got] of [
-  ['key text', 'secret', 'the base64 of 4 bytes'],
-  ['key of another length', Buffer.alloc(16).toString('base64'), 'the base64 of 16 bytes'],
-  ['key in hex', 'ab'.repeat(32), "64 hexadecimal digits: pass Buffer.from(text, 'hex')"],
-  ['key in quotes', `"${Buffer.alloc(32, 1).toString('base64')}"`, 'a string in quotes: remove them'],
-  ['key that is no base64', 'not this!', 'a string that is not base64'],
-  ['key unset', undefined, 'undefined: is its environment variable or file set?'],
-  ['key empty', ' \n', 'an empty string: is its environment variable or file set?'],
+  ['rejects a passphrase as a key', 'secret', 'the base64 of 4 bytes'],
+  ['rejects a base64 key of 16 bytes', Buffer.alloc(16).toString('base64'), 'the base64 of 16 bytes'],
+  ['rejects a key in hex', 'ab'.repeat(32), "64 hexadecimal digits: pass Buffer.from(text, 'hex')"],
+  [
+    'rejects a key in quotes',
+    `"${Buffer.alloc(32, 1).toString('base64')}"`,
+    'a string in quotes: remove them',
+  ],
+  ['rejects a key that is not base64', 'not this!', 'a string that is not base64'],
+  ['rejects an undefined key', undefined, 'undefined: is its environment variable or file set?'],
+  ['rejects an empty key', ' \n', 'an empty string: is its environment variable or file set?'],
 ] as const) {
   test(title, refused, { keys: [text] }, O, `keys[0] must be 32 bytes or their base64, got ${got}`)
 }
 
-test('keys as files hold them', (t) => {
+test('keys may have whitespace, a byte order mark or base64url encoding', (t) => {
   const text = Buffer.alloc(32, 7).toString('base64')
   const url = Buffer.alloc(32, 0xff).toString('base64url')
   for (const given of [`${text}\n`, `${text}\r\n`, `\ufeff${text}`, ` ${text}\t`, Buffer.from(`${text}\n`)]) {
@@ -196,47 +266,71 @@ test('keys as files hold them', (t) => {
   t.deepEqual(checkClusterOptions({ keys: [url] }).keys, [new Uint8Array(32).fill(0xff)])
 })
 
-test('no keys', refused, { keys: [] }, O, 'keys must be an array of 1..16 keys, got 0 keys')
-test('tags type', refused, { tags: { zone: 1 } }, O, 'tags.zone must be a string of at most 255 bytes, got 1')
+test('rejects an empty key list', refused, { keys: [] }, O, 'keys must be an array of 1..16 keys, got 0 keys')
 test(
-  'tags size',
+  'rejects a tag that is not a string',
+  refused,
+  { tags: { zone: 1 } },
+  O,
+  'tags.zone must be a string of at most 255 bytes, got 1',
+)
+test(
+  'rejects tags over 512 bytes',
   refused,
   { tags: { a: 'x'.repeat(255), b: 'y'.repeat(255) } },
   'ERR_HEARSAY_TAGS',
   'tags must have at most 512 bytes encoded, got 516',
 )
 test(
-  'settle',
+  'rejects a settleMs that is not whole seconds',
   refused,
   { antiEntropy: { settleMs: 1500 } },
   O,
   'antiEntropy.settleMs must be whole seconds in 1000..60000, got 1500',
 )
 test(
-  'codec',
+  'rejects an unknown codec',
   refused,
   { codec: 'xml' },
   O,
   "codec must be 'json' or 'bytes' or { encode, decode }, got 'xml'",
 )
-test('half a codec', refused, { codec: { encode() {} } }, O, /^codec must be/)
-test('logger', refused, { logger: { info: 1 } }, O, 'logger.info must be a function, got 1')
-test('a mere function as logger', refused, { logger: console.log }, O, /^logger must be an object with the/)
-test('signal', refused, { signal: {} }, O, 'signal must be an AbortSignal, got {}')
+test('rejects a codec without decode', refused, { codec: { encode() {} } }, O, /^codec must be/)
+test(
+  'rejects a logger method that is not a function',
+  refused,
+  { logger: { info: 1 } },
+  O,
+  'logger.info must be a function, got 1',
+)
+test(
+  'rejects a function as logger',
+  refused,
+  { logger: console.log },
+  O,
+  /^logger must be an object with the/,
+)
+test(
+  'rejects a signal that is not an AbortSignal',
+  refused,
+  { signal: {} },
+  O,
+  'signal must be an AbortSignal, got {}',
+)
 
-test('a key is never shown', (t) => {
+test('errors never include a key', (t) => {
   const key = Buffer.alloc(33, 'K').toString('base64')
   const error = t.throws(() => checkClusterOptions({ keys: [key] }))
   t.false(error?.message.includes(key.slice(0, 8)))
 })
 
-test('keys as bytes and as base64 are the same', (t) => {
+test('a key may be given as bytes or as base64', (t) => {
   const key = Uint8Array.from({ length: 32 }, (_, i) => i * 7)
   const text = Buffer.from(key).toString('base64')
   t.deepEqual(checkClusterOptions({ keys: [key] }).keys, checkClusterOptions({ keys: [text] }).keys)
 })
 
-test('what is given reaches the addon, what is not stays out', (t) => {
+test('only the given options are passed to the addon', (t) => {
   const native = nativeOptions(
     checkClusterOptions({
       name: 'a',
@@ -272,7 +366,7 @@ test('what is given reaches the addon, what is not stays out', (t) => {
   })
 })
 
-test('the addon knows every option of the manual, and takes its default', async (t) => {
+test('the addon accepts every numeric option of the manual with its documented default', async (t) => {
   const manual = readFileSync(new URL('../../docs/options.md', import.meta.url), 'utf8')
   const options: Record<string, object | number> = {}
   for (const [, path = '', value = ''] of manual.matchAll(/^\| `([\w.]+)` \| ([\d,]+)[^|]* \|/gm)) {
@@ -298,14 +392,14 @@ test('the addon knows every option of the manual, and takes its default', async 
   await cluster.stop()
 })
 
-test('undefined is as not given', (t) => {
+test('an undefined option is treated as omitted', (t) => {
   t.deepEqual(
     checkClusterOptions({ name: 'a', cluster: undefined, gossip: undefined }),
     checkClusterOptions({ name: 'a' }),
   )
 })
 
-test('addresses of both families', (t) => {
+test('IPv4 and IPv6 addresses are accepted, and malformed ones are rejected', (t) => {
   t.deepEqual(seedList(['[::1]:7946', '10.0.0.1:7946', 'a-b.c_d:1'], 'seeds'), [
     '[::1]:7946',
     '10.0.0.1:7946',
@@ -325,12 +419,12 @@ test('tags are copied', (t) => {
   t.is(checked.a, '1')
 })
 
-test('the nearest name', (t) => {
+test('nearest() suggests the closest name', (t) => {
   t.is(nearest('fanuot', ['mode', 'fanout', 'rumor']), 'fanout')
   t.is(nearest('JOINTIMEOUT', ['joinTimeoutMs', 'profile']), 'joinTimeoutMs')
 })
 
-test('options of a detector', (t) => {
+test('PhiAccrualDetector validates its options', (t) => {
   t.notThrows(() => new PhiAccrualDetector({ windowSize: 10 }))
   t.throws(() => new PhiAccrualDetector({ windowSize: 0 }), {
     message: 'windowSize must be an integer in 1..65536, got 0',
@@ -340,7 +434,7 @@ test('options of a detector', (t) => {
   })
 })
 
-test('options of a wait', (t) => {
+test('checkWait validates timeoutMs and suggests known options', (t) => {
   t.throws(() => checkWait({ timeoutMs: -1 }, 'waitFor'), {
     message: /^waitFor\.timeoutMs must be an integer in 0\.\./,
   })
@@ -352,20 +446,20 @@ test('options of a wait', (t) => {
   })
 })
 
-test('filter of members', (t) => {
+test('checkMembers validates the liveness filter', (t) => {
   t.deepEqual([...checkMembers(undefined).liveness], ['alive', 'suspect'])
   t.deepEqual([...checkMembers({ liveness: 'all' }).liveness], ['alive', 'suspect', 'dead', 'left'])
   t.deepEqual([...checkMembers({ liveness: ['dead', 'left'] }).liveness], ['dead', 'left'])
   t.throws(() => checkMembers({ liveness: 'faulty' }), { message: /^members\.liveness must be 'all' or/ })
 })
 
-test('calls that wait take the same options; misspelt ones are refused', (t) => {
+test('checkWait rejects misspelled options and omits undefined ones', (t) => {
   t.throws(() => checkWait({ timeOut: 2 }, 'send'), { code: O, message: /^unknown option send\.timeOut/ })
   t.deepEqual(checkWait({ timeoutMs: undefined, signal: undefined }, 'send'), {})
   t.deepEqual(checkMembers({ tags: { role: 'db', zone: undefined } }).tags, { role: 'db' })
 })
 
-test('members is accepted with one warning where it has no effect, and never suggested', async (t) => {
+test('the members option causes one warning where it has no effect, and is never suggested', async (t) => {
   const warnings: string[] = []
   const collect = ({ message }: Error) => warnings.push(message)
   process.on('warning', collect)
@@ -381,7 +475,7 @@ test('members is accepted with one warning where it has no effect, and never sug
   }
 })
 
-test('what the addon refuses names the option too', async (t) => {
+test('an error from the addon names the option', async (t) => {
   const refused = { advertise: 'no-such-interface', bind: 'name.invalid:0' }
   for (const [name, value] of Object.entries(refused)) {
     const message = new RegExp(`^${name}: ${value} does not resolve`)

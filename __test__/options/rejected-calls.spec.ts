@@ -5,7 +5,7 @@ import { Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 
-test('lock refuses a function that comes after the options, and keeps no lock', async (t) => {
+test('lock() rejects a function after the options, and holds no lock afterwards', async (t) => {
   await using tc = await createTestCluster(1)
   const [a] = tc.clusters as [Cluster]
   for (const first of [{ timeoutMs: 0 }, undefined]) {
@@ -17,7 +17,7 @@ test('lock refuses a function that comes after the options, and keeps no lock', 
   t.is(await a.lock('k', () => 'free', { timeoutMs: 5_000 }), 'free')
 })
 
-test('request refuses a record of members(), as send does', async (t) => {
+test('request() and send() reject a member object instead of a name', async (t) => {
   await using tc = await createTestCluster(1)
   const [a] = tc.clusters as [Cluster]
   a.respond('echo', (value) => value)
@@ -27,7 +27,7 @@ test('request refuses a record of members(), as send does', async (t) => {
   t.is(await a.request({ tags: {} }, 'echo', 1), 1)
 })
 
-test('errors name keys of a namespace as they were given', async (t) => {
+test('errors show the keys of a namespace without its prefix', async (t) => {
   await using tc = await createTestCluster(1)
   const [a] = tc.clusters as [Cluster]
   const { state } = a.namespace('library')
@@ -75,7 +75,7 @@ test('mayHaveRun of an aborted query says whether it was sent', async (t) => {
   t.true(unsent instanceof AbortError && !unsent.mayHaveRun)
 })
 
-test('tags that are given without a filter are told where they belong', async (t) => {
+test('a tags option outside of filter is rejected with a hint', async (t) => {
   await using cluster = await Cluster.start()
   const message =
     /; did you mean \w+\.filter\? It holds tags, as in \{ filter: \{ tags: \{ role: \.\.\. \} \} \}$/

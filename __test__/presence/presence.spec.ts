@@ -11,21 +11,21 @@ import { until as poll } from '../support/until.js'
 
 const GRACE_MS = 300
 
-/** Opens presence on each member, and waits until they know each other's people. */
+/** Opens presence on each member, and waits until all have synced. */
 async function online({ clusters }: TestCluster): Promise<Presence<string>[]> {
   const all = clusters.map((cluster) => presence<string>(cluster, { graceMs: GRACE_MS }))
   await Promise.all(all.map(({ ready }) => ready))
   return all
 }
 
-/** Resolves when `look` gives what is wanted. */
+/** Waits until `look` returns `wanted`, and asserts it. */
 async function until<T>(t: import('ava').ExecutionContext, look: () => T, wanted: T): Promise<void> {
   // After a timeout, the assertion shows the difference.
   await poll(() => JSON.stringify(look()) === JSON.stringify(wanted)).catch(() => {})
   t.deepEqual(look(), wanted)
 }
 
-test('a person has one place in a room, however many tabs and servers', async (t) => {
+test('a person is listed once per room, regardless of the number of tabs and servers', async (t) => {
   await using tc = await createTestCluster(3)
   const all = await online(tc)
   const [first, second, third] = all as [Presence<string>, Presence<string>, Presence<string>]
@@ -55,7 +55,7 @@ test('a person has one place in a room, however many tabs and servers', async (t
   t.deepEqual([told[0]?.joined[0]?.id, told.at(-1)?.left], ['ada', ['ada']])
 })
 
-test('who is on a server that ends leaves once, and may come back', async (t) => {
+test('a person whose server leaves is reported as left once, and can rejoin', async (t) => {
   await using tc = await createTestCluster(2)
   const all = await online(tc)
   const [first, second] = all as [Presence<string>, Presence<string>]
@@ -69,12 +69,12 @@ test('who is on a server that ends leaves once, and may come back', async (t) =>
   await until(t, () => told, ['ada joined', 'ada left'])
   second.add('lobby', 'ada')
   await until(t, () => told, ['ada joined', 'ada left', 'ada joined'])
-  // The sockets of a server close after its cluster.
+  // An application may close its sockets after the cluster has stopped.
   tab.remove()
   first.add('lobby', 'eve').remove()
 })
 
-test('a person without tabs stays for a while, and is not told of who comes back', (t) => {
+test('a person without tabs stays listed for the grace period, and a return is not reported as a join', (t) => {
   const rooms = new Rooms<string>(1_000)
   rooms.watch('lobby', () => {})
   const put = (now: number, at: string, tabs: number): void => {
@@ -97,7 +97,7 @@ test('a person without tabs stays for a while, and is not told of who comes back
   t.deepEqual([rooms.list('lobby'), told()], [[], [{ joined: [], updated: [], left: ['ada'] }]])
 })
 
-test('a new member learns of everybody, also from members that have no presence', async (t) => {
+test('a new member syncs all people, even if some members have not opened presence', async (t) => {
   await using tc = await createPatientCluster(2)
   const first = presence(tc.clusters[0] as never)
   await first.ready
@@ -109,7 +109,7 @@ test('a new member learns of everybody, also from members that have no presence'
   t.deepEqual(third.get('room 3', 'person 3'), { id: 'person 3', meta: { name: 'Person 3' }, tabs: 1 })
 })
 
-test('a tab without meta keeps what the person shows, when the tab that gave it has closed', async (t) => {
+test("a person's meta stays after the tab that set it closes, while other tabs remain", async (t) => {
   await using tc = await createPatientCluster(2)
   const all = await online(tc)
   const [first, second] = all as [Presence<string>, Presence<string>]
@@ -123,7 +123,7 @@ test('a tab without meta keeps what the person shows, when the tab that gave it 
   for (const one of all) await until(t, () => one.get('lobby', 'ada'), { id: 'ada', meta: 'Ada', tabs: 1 })
 })
 
-test('a listener that another one has ended is not called any more', async (t) => {
+test('a listener removed by another listener is not called', async (t) => {
   await using tc = await createTestCluster(1)
   const [one] = (await online(tc)) as [Presence<string>]
   const told: string[] = []
@@ -138,7 +138,7 @@ test('a listener that another one has ended is not called any more', async (t) =
   t.throws(() => one.watch('lobby', undefined as never), { code: 'ERR_HEARSAY_ARGUMENT' })
 })
 
-test('who reads the list in parts misses nobody, also if a late question comes between', (t) => {
+test('a paged sync misses no person, even if a stale request arrives in between', (t) => {
   let answer: (asked: Uint8Array, sender: { from: string }) => Uint8Array = () => Buffer.of()
   const me = { name: 'a', id: 'a1' }
   const cluster = {
@@ -171,20 +171,20 @@ test('who reads the list in parts misses nobody, also if a late question comes b
   t.deepEqual([...heard], people)
 })
 
-test('messages that are too long for the cluster are told of', async (t) => {
+test('a presence message that exceeds valueBytesMax causes a warning', async (t) => {
   await using tc = await createTestCluster(1, { limits: { valueBytesMax: 10_000 } })
   const [one] = (await online(tc)) as [Presence<string>]
   const warnings: string[] = []
   const warned = ({ message }: Error): unknown => warnings.push(message)
   process.on('warning', warned)
   t.teardown(() => process.off('warning', warned))
-  // Random names, as messages are compressed.
+  // Use random names, because messages are compressed.
   for (let i = 0; i < 1_000; i++) one.add('lobby', randomBytes(100).toString('hex'))
   await poll(() => warnings.some((text) => text.includes('limits.valueBytesMax')))
   t.is(one.count('lobby'), 1_000)
 })
 
-test('wrong input is refused with the reason', async (t) => {
+test('invalid input is rejected with the reason', async (t) => {
   await using tc = await createTestCluster(1)
   const all = await online(tc)
   const [cluster] = tc.clusters

@@ -9,7 +9,7 @@ import { createTestCluster } from '../../ts/testing.js'
 import { seeded } from '../support/seeded.js'
 import { until } from '../support/until.js'
 
-test('a list that is read at any moment and then follows the changes ends up right', (t) => {
+test('a list read at any time and then updated from the changes matches the final list', (t) => {
   for (let seed = 0; seed < 300; seed++) {
     const random = seeded(seed)
     const below = (count: number): number => Math.floor(random() * count)
@@ -40,7 +40,7 @@ test('a list that is read at any moment and then follows the changes ends up rig
   }
 })
 
-test('changing a meta that presence returned changes nothing in presence', async (t) => {
+test('mutating a returned meta does not affect presence', async (t) => {
   await using tc = await createTestCluster(1)
   const online = presence<{ name?: string; roles: string[] }>(tc.clusters[0] as Cluster)
   const changes = new Promise<Changes<{ name?: string; roles: string[] }>>((resolve) =>
@@ -55,7 +55,7 @@ test('changing a meta that presence returned changes nothing in presence', async
   t.deepEqual(online.get('room', 'ann')?.meta, { name: 'Ann', roles: ['admin'] })
 })
 
-test('the listing that watches the rooms of Socket.IO takes any room', async (t) => {
+test('the documented example that watches Socket.IO rooms accepts any room name', async (t) => {
   await using tc = await createTestCluster(1)
   const page = readFileSync(new URL('../../docs/presence.md', import.meta.url), 'utf8')
   const listing = page.split(/```(?:js)?/).find((part) => part.includes("'create-room'")) ?? ''

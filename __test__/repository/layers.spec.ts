@@ -3,13 +3,13 @@ import { posix } from 'node:path'
 import test from 'ava'
 
 const folder = new URL('../../ts/', import.meta.url)
-/** Paths below `ts/`, with `/` on every system. */
+/** The source files, named by their path below `ts/` with `/` on every platform. */
 const sources = readdirSync(folder, { recursive: true, encoding: 'utf8' })
   .map((name) => name.replaceAll('\\', '/'))
   .filter((name) => name.endsWith('.ts'))
   .map((name) => ({ name, text: readFileSync(new URL(name, folder), 'utf8') }))
 
-/** Files that may call the addon. `import type` is free: it says a shape and brings nothing. */
+/** Files that may call the addon. `import type` is allowed anywhere, because it loads no code. */
 const CALLERS = [
   'cli/doctor.ts',
   'cluster.ts',
@@ -20,7 +20,10 @@ const CALLERS = [
   'tools/simulate.ts',
 ]
 
-/** The folders of `ts/` as docs/architecture.md lists them: files import only from their own folder and from those before it. */
+/**
+ * The directories of `ts/` in the order of docs/architecture.md. A file may import only from its own
+ * directory and earlier ones.
+ */
 const FOLDERS = [
   'common',
   'addon',
@@ -43,7 +46,7 @@ const FOLDERS = [
 /** Any directory may import this file, so it must load no code from above `common`. */
 const INTERNALS = 'internals.ts'
 
-/** What a file imports of `ts/`, by path below `ts/`. */
+/** Returns the imports of a file, as paths below `ts/`. */
 function imports({ name, text }: { name: string; text: string }): { from: string; typeOnly: boolean }[] {
   const found = text.matchAll(
     /^(?:import|export)\s+(type\s)?[^'"]*?from\s+'(\.[^']+)'|(typeof )?\bimport\('(\.[^']+)'\)/gms,
@@ -54,7 +57,7 @@ function imports({ name, text }: { name: string; text: string }): { from: string
   })
 }
 
-test('only native.ts knows the binding', (t) => {
+test('only native.ts loads the binding, and only the listed files call it', (t) => {
   for (const { name, text } of sources) {
     if (name === 'native.ts') continue
     t.notRegex(text, /hearsay\.cjs/, name)
@@ -75,8 +78,8 @@ test('internals.ts imports only types from the directories above common', (t) =>
   for (const { from, typeOnly } of imported) t.true(typeOnly || from.startsWith('common/'), from)
 })
 
-test('folders import one way too', (t) => {
-  // `native.ts` finds the package from its own place, and is otherwise a part of `addon`.
+test('directories import only from lower layers', (t) => {
+  // `native.ts` belongs to `addon`. It is at the top level because it locates the package relative to itself.
   const placeOf = (name: string): number =>
     FOLDERS.indexOf(name === 'native.ts' ? 'addon' : (posix.dirname(name).split('/')[0] ?? ''))
   for (const source of sources) {

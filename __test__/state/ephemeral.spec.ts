@@ -8,7 +8,7 @@ const fast = {
   antiEntropy: { settleMs: 1_000, confirmMs: 100 },
 }
 
-/** The next changes, as `type key`, in order of key. */
+/** Returns the next `count` changes as sorted `type key` strings. */
 async function next(changes: AsyncIterator<StateChange>, count: number): Promise<string[]> {
   const told: string[] = []
   while (told.length < count) {
@@ -18,7 +18,7 @@ async function next(changes: AsyncIterator<StateChange>, count: number): Promise
   return told.sort()
 }
 
-test('they end when their writer is stopped or leaves, and are told as expired', async (t) => {
+test('ephemeral values expire when their writer leaves or crashes', async (t) => {
   await using tc = await createTestCluster(4, fast)
   const [a, b, c, d] = tc.clusters as [Cluster, Cluster, Cluster, Cluster]
   const changes = a.state.watch('online/')
@@ -38,12 +38,12 @@ test('they end when their writer is stopped or leaves, and are told as expired',
   t.deepEqual(await crashed, ['expire online/2', 'expire online/3'])
   t.deepEqual([a.state.keys(), a.state.entries(), a.state.size], [['kept'], [['kept', 'd']], 1])
   t.deepEqual([a.state.has('online/1'), a.state.get('online/1')], [false, undefined])
-  // The key is free: whoever writes it next has it.
+  // Any member may write the key afterwards.
   d.state.set('online/1', 'd')
   t.deepEqual(await next(changes, 1), ['set online/1'])
 })
 
-test('a writer that was cut off has its values back, but for what was written since', async (t) => {
+test('ephemeral values return after a partition heals, unless they were overwritten or deleted', async (t) => {
   await using tc = await createTestCluster(3, fast)
   const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
   for (const key of ['x', 'y', 'z']) c.state.set(key, 'c', { ephemeral: true })
@@ -67,7 +67,7 @@ test('a writer that was cut off has its values back, but for what was written si
     ])
 })
 
-test('a restart under the same name has nothing of its earlier run', async (t) => {
+test('a member restarted under the same name does not inherit its ephemeral values', async (t) => {
   await using tc = await createTestCluster(2, fast)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   b.state.set('old', 1, { ephemeral: true })
@@ -82,7 +82,7 @@ test('a restart under the same name has nothing of its earlier run', async (t) =
   for (const { state } of [a, again]) t.deepEqual(state.entries(), [['both', 2]])
 })
 
-test('options that do not fit are refused', async (t) => {
+test('set() rejects a non-boolean ephemeral, and ephemeral with ttlMs', async (t) => {
   await using tc = await createTestCluster(1)
   const { state } = tc.clusters[0] as Cluster
   const refused = { code: 'ERR_HEARSAY_ARGUMENT' }

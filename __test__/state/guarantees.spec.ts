@@ -1,4 +1,4 @@
-// The entries of the shared state and of storage in docs/guarantees.md, with default options.
+// Tests the guarantees about shared state and storage in docs/guarantees.md, with default options.
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -8,7 +8,7 @@ import { Cluster, type StateChange } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { until } from '../support/until.mjs'
 
-/** Test clusters have the profile `local` unless told otherwise. */
+/** Test clusters default to the `local` profile, so select the production default. */
 const DEFAULTS = { profile: 'lan' } as const
 const PATIENT = { timeoutMs: 60_000 }
 
@@ -20,7 +20,7 @@ async function converge(clusters: readonly Cluster[], expected: Record<string, u
   await until('convergence', 120_000, async () => isDone() || JSON.stringify(states()))
 }
 
-/** Waits for the next millisecond, so that the next write is later than all before it. */
+/** Spins until the clock has advanced, so that the next write has a later timestamp than all earlier ones. */
 function tick(): void {
   const now = Date.now()
   while (Date.now() <= now + 1);

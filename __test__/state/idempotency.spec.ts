@@ -1,4 +1,4 @@
-// Runs the listing of docs/idempotency.md.
+// Runs the code example of docs/idempotency.md.
 import { createHash, randomUUID } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import test from 'ava'

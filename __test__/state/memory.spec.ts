@@ -3,7 +3,7 @@ import { Cluster } from '../../ts/index.js'
 
 const MEGABYTE = 1_000_000
 
-test.serial('a loop over large values keeps no copies of them', async (t) => {
+test.serial('reading large values in a loop does not accumulate copies', async (t) => {
   await using cluster = await Cluster.start({ codec: 'bytes' })
   const { state } = cluster
   for (let i = 0; i < 20; i++) state.set(`k${i}`, new Uint8Array(MEGABYTE).fill(i))

@@ -6,7 +6,7 @@ import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
-test('its keys are its own, in lists, counts and watchers', async (t) => {
+test('the keys of a namespace are separate in lists, counts and watchers', async (t) => {
   await using tc = await createTestCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const [ours, theirs] = [a.namespace('cache', { codec: 'bytes' }), b.namespace('cache', { codec: 'bytes' })]
@@ -45,7 +45,7 @@ test('its keys are its own, in lists, counts and watchers', async (t) => {
   t.deepEqual(theirs.state.entries({ prefix: 'p' }), [['page/1', new Uint8Array(Buffer.from('<p>'))]])
 })
 
-test('no key or topic of the application reaches into a namespace', async (t) => {
+test('the application cannot access a namespace through a crafted key or topic', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a] = tc.clusters as [Cluster]
   const space = a.namespace('x')
@@ -68,7 +68,7 @@ test('no key or topic of the application reaches into a namespace', async (t) =>
   t.deepEqual(space.state.entries(), [['k', 1]])
 })
 
-test('keys of the application may begin with the last characters of Unicode, and namespaces stay hidden among them', async (t) => {
+test('application keys may start with U+10FFFF, and namespace keys stay hidden among them', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   a.namespace('x').state.set('k', 1)
@@ -85,7 +85,7 @@ test('keys of the application may begin with the last characters of Unicode, and
   t.true(a.state.delete('\u{10ffff}'))
 })
 
-test('the same name is the same namespace; wrong names, options and codecs', async (t) => {
+test('namespace() returns one instance per name, and rejects invalid names, options and codecs', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a] = tc.clusters as [Cluster]
   const space = a.namespace('x', { codec: 'bytes' })
@@ -101,7 +101,7 @@ test('the same name is the same namespace; wrong names, options and codecs', asy
   t.throws(() => a.namespace('x'), { code: 'ERR_HEARSAY_STOPPED' })
 })
 
-test('who opens a namespace for each tenant learns how many there can be, and what to do instead', async (t) => {
+test('opening too many namespaces throws with the limit and an alternative', async (t) => {
   await using cluster = await Cluster.start()
   const open = (): void => {
     for (let i = 0; i <= 1_024; i++) cluster.namespace(`tenant-${i}`)
@@ -112,7 +112,7 @@ test('who opens a namespace for each tenant learns how many there can be, and wh
   })
 })
 
-test('messages of each kind carry bytes, beside those of the application', async (t) => {
+test('all kinds of message use the codec of their namespace and bypass application handlers', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const [ours, theirs] = [a.namespace('io', { codec: 'bytes' }), b.namespace('io', { codec: 'bytes' })]
@@ -128,7 +128,7 @@ test('messages of each kind carry bytes, beside those of the application', async
   ours.broadcast('t', Uint8Array.of(1))
   await ours.send('m1', 't', Uint8Array.of(2))
   await two
-  // They take different ways.
+  // A broadcast and a direct message may arrive in either order.
   heard.sort(([, a], [, b]) => Number(a[0]) - Number(b[0]))
   t.deepEqual(heard, [
     ['m0', Uint8Array.of(1)],
@@ -140,7 +140,7 @@ test('messages of each kind carry bytes, beside those of the application', async
   t.true((await answers.next()).done)
 })
 
-test('in a cluster with a codec of its own a namespace may have any other', async (t) => {
+test('a namespace may use another codec than a cluster with a custom one', async (t) => {
   const text: Codec = {
     encode: (value) => Buffer.from(`${value}`),
     decode: (bytes) => Buffer.from(bytes).toString(),
@@ -163,7 +163,7 @@ const QUOTA = { code: 'ERR_HEARSAY_QUOTA' }
 const problems = (cluster: Cluster, code: string) =>
   cluster.health().problems.filter((one) => one.code === code)
 
-test('a quota stops only its own namespace from growing, and health says so', async (t) => {
+test('a quota limits only its own namespace, and health() reports it', async (t) => {
   await using tc = await createTestCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const { state } = a.namespace('drafts', { quota: { entriesMax: 2 } })
@@ -218,7 +218,7 @@ test('claims count towards the quota of their namespace until they expire', asyn
   await until(() => brief.claim('2').catch(() => false))
 })
 
-test('a quota that tombstones fill gets no advice to delete keys', async (t) => {
+test('the error for a quota filled by tombstones does not advise deleting keys', async (t) => {
   await using tc = await createTestCluster(1)
   const [cluster] = tc.clusters as [Cluster]
   const { state } = cluster.namespace('drafts', { quota: { bytesMax: 1_000 } })
@@ -249,7 +249,7 @@ test('with shortTombstones, expired and deleted keys leave the state soon after 
   t.throws(() => a.namespace('nonces', { shortTombstones: 1 as never }), { code: 'ERR_HEARSAY_OPTION' })
 })
 
-test('health warns before the store is full, with a remedy that fits what fills it', async (t) => {
+test('health() warns before the store is full, with a remedy that depends on its contents', async (t) => {
   await using tc = await createTestCluster(1, { limits: { entriesMax: 10 }, logger: {} })
   const [cluster] = tc.clusters as [Cluster]
   const codes = Array.from({ length: 8 }, (_, n) => {

@@ -21,7 +21,7 @@ async function take<T>(from: AsyncIterable<T>, count: number): Promise<T[]> {
   return items
 }
 
-test('set, get, has, delete, size', async (t) => {
+test('set(), get(), has(), delete() and size work on a single member', async (t) => {
   await using cluster = await Cluster.start()
   const { state } = cluster
   const first = state.set('a', { n: 1, list: [null, 'x'] })
@@ -43,25 +43,25 @@ test('set, get, has, delete, size', async (t) => {
   t.true(state.has('a'))
 })
 
-test('writes beyond what the budget carries are told backlogged and counted', async (t) => {
+test('writes beyond the bandwidth budget are marked as backlogged and counted', async (t) => {
   await using tc = await createPatientCluster(2, { bandwidth: { bytesPerSecondMax: 10_000 } })
   const [writer, other] = tc.clusters
   if (writer === undefined || other === undefined) return t.fail()
   t.false(writer.state.set('first', 1).backlogged)
-  // 4,096 own entries may wait for their first leave. Some leave while others are written.
+  // Up to 4,096 local entries can wait to be sent. Some are sent while the loop is still writing.
   const dropped = () => writer.metrics().rumors.unflushedDropped
   let [written, told] = [0, 0]
   while (dropped() < 100 && written < 100_000) {
     for (let i = 0; i < 100; i++) if (writer.state.set(`k${written++}`, 1).backlogged) told++
   }
   t.true(dropped() >= 100)
-  // `first` may wait with them.
+  // `first` may still be in the queue too.
   t.true(1 + written >= 4_096 + dropped(), `${written}`)
-  // On a slow machine, writes are told backlogged sooner, because the oldest has waited for too long.
+  // On a slow machine, writes are marked as backlogged earlier, because the oldest has waited too long.
   t.true(told >= dropped(), `${told}`)
 })
 
-test('keys and entries by prefix, in key order, over many pages', async (t) => {
+test('keys() and entries() filter by prefix and keep key order across pages', async (t) => {
   await using cluster = await Cluster.start()
   const { state } = cluster
   const names = Array.from({ length: 2_500 }, (_, i) => `n/${String(i).padStart(5, '0')}`)
@@ -76,7 +76,7 @@ test('keys and entries by prefix, in key order, over many pages', async (t) => {
   )
   t.deepEqual(state.entries({ prefix: 'nowhere' }), [])
   t.is(state.size, 2_502)
-  // A page holds 1,024 keys and about 1 MiB.
+  // A page holds at most 1,024 keys and about 1 MiB.
   t.is(state.keys({ prefix: 'n/00' }).length, 1_000)
   for (let i = 1_000; i < 1_024; i++) state.set(`n/00${i}`, 0)
   t.is(state.keys({ prefix: 'n/00' }).length, 1_024)
@@ -87,7 +87,7 @@ test('keys and entries by prefix, in key order, over many pages', async (t) => {
   )
 })
 
-test('limits and wrong arguments name what is wrong', async (t) => {
+test('invalid arguments and exceeded limits throw a specific error', async (t) => {
   await using cluster = await Cluster.start({ limits: { valueBytesMax: 100, keyBytesMax: 10 } })
   const { state } = cluster
   t.throws(() => state.set('k', 'x'.repeat(99)), {
@@ -109,7 +109,7 @@ test('limits and wrong arguments name what is wrong', async (t) => {
   t.is(state.size, 0)
 })
 
-test('a full store refuses new keys at the call, and the member is unhealthy', async (t) => {
+test('set() throws for a new key when the store is full, and the member is unhealthy', async (t) => {
   await using cluster = await Cluster.start({ limits: { entriesMax: 2 } })
   const { state } = cluster
   const first = state.set('a', 1).version
@@ -120,7 +120,7 @@ test('a full store refuses new keys at the call, and the member is unhealthy', a
   t.deepEqual(state.keys(), ['a', 'b'])
 })
 
-test('json refuses what it would lose', async (t) => {
+test('the JSON codec rejects values that it cannot represent', async (t) => {
   await using cluster = await Cluster.start()
   const { state } = cluster
   const cycle: { self?: unknown } = {}
@@ -136,7 +136,7 @@ test('json refuses what it would lose', async (t) => {
   t.deepEqual(state.get('k'), { at: '1970-01-01T00:00:00.000Z' })
 })
 
-test('bytes and a codec of one’s own', async (t) => {
+test('state works with the bytes codec and with a custom codec', async (t) => {
   await using bytes = await Cluster.start({ codec: 'bytes' })
   bytes.state.set('k', Uint8Array.of(0, 255, 1))
   t.deepEqual(bytes.state.get('k'), Uint8Array.of(0, 255, 1))
@@ -160,7 +160,7 @@ test('bytes and a codec of one’s own', async (t) => {
   })
 })
 
-test('a value of a megabyte comes back whole', async (t) => {
+test('a 1 MiB value is read and watched intact', async (t) => {
   await using cluster = await Cluster.start({ codec: 'bytes' })
   const value = Buffer.alloc(1 << 20, 'ab')
   const changes = cluster.state.watch()
@@ -170,7 +170,7 @@ test('a value of a megabyte comes back whole', async (t) => {
   t.is(Buffer.compare(change?.value as Uint8Array, value), 0)
 })
 
-test('watch: own writes, by prefix, in order per key', async (t) => {
+test('watch() yields local writes under its prefix, in order per key', async (t) => {
   await using cluster = await Cluster.start({ name: 'writer' })
   const { state } = cluster
   const changes = state.watch('a/')
@@ -194,7 +194,7 @@ test('watch: own writes, by prefix, in order per key', async (t) => {
   t.true((seen[1]?.version ?? '') < (seen[2]?.version ?? ''))
 })
 
-test('watch: nested and equal prefixes each get their changes, and one that ends leaves the others', async (t) => {
+test('watchers with nested or equal prefixes each get their changes, and end independently', async (t) => {
   await using cluster = await Cluster.start()
   const { state } = cluster
   const prefixes = ['', 'user/', 'user/1/', 'user/1/', 'user/10/', 'user/\u{1f600}']
@@ -218,7 +218,7 @@ test('watch: nested and equal prefixes each get their changes, and one that ends
   }
 })
 
-test('watch: who begins later gets nothing from before', async (t) => {
+test('watch() yields no changes from before the call', async (t) => {
   await using cluster = await Cluster.start()
   await cluster.ready()
   const { state } = cluster
@@ -234,7 +234,7 @@ test('watch: who begins later gets nothing from before', async (t) => {
   t.like(await second.next(), { value: { value: 3 } })
 })
 
-test('watch: an entry whose lifetime ends', async (t) => {
+test('watch() yields an expire change when a TTL ends', async (t) => {
   await using cluster = await Cluster.start()
   const changes = cluster.state.watch()
   cluster.state.set('k', 'v', { ttlMs: 500 })
@@ -244,7 +244,7 @@ test('watch: an entry whose lifetime ends', async (t) => {
   t.false(cluster.state.has('k'))
 })
 
-test('a blocked reader gets the newest value of every key, and is told', async (t) => {
+test('a slow watcher gets the newest value of every key, and a lagged event', async (t) => {
   await using cluster = await Cluster.start({ codec: 'bytes' })
   const { state } = cluster
   const lagged = new Promise<{ source: string; dropped: number }>((resolve) =>
@@ -272,7 +272,7 @@ test('a blocked reader gets the newest value of every key, and is told', async (
   t.true(lag.dropped > 0 && count + lag.dropped <= writes)
 })
 
-test('watch ends with the signal and with the cluster', async (t) => {
+test('watch() rejects on abort and ends when the member stops', async (t) => {
   const cluster = await Cluster.start()
   const control = new AbortController()
   const aborted = take(cluster.state.watch('', { signal: control.signal }), 1)
@@ -300,7 +300,7 @@ test('a write is read and watched on every other member', async (t) => {
   t.false(a.state.has('flags/beta'))
 })
 
-test('spread resolves when so many others hold this version or a newer one', async (t) => {
+test('spread() resolves when the requested number of peers have the version or a newer one', async (t) => {
   await using tc = await createTestCluster(3)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   t.is(a.metrics().talk.pollsSent, 0, 'nothing is sent unless somebody waits')
@@ -328,7 +328,7 @@ test('spread resolves when so many others hold this version or a newer one', asy
   await a.state.spread('k', { members: 2, timeoutMs: 20_000 })
 })
 
-test('spread without a number waits for all that live, who may come and go meanwhile', async (t) => {
+test('spread() without a count waits for all live members, even as they join and leave', async (t) => {
   await using tc = await createTestCluster(4)
   const [a] = tc.clusters as [Cluster]
   a.state.set('k', 1)
@@ -347,7 +347,7 @@ test('spread without a number waits for all that live, who may come and go meanw
   await Promise.all([tc.clusters[1]?.leave(), a.state.spread('k', { timeoutMs: 60_000 })])
 })
 
-test('spread: wrong arguments, abort and stop', async (t) => {
+test('spread() rejects on invalid arguments, abort and stop', async (t) => {
   const cluster = await Cluster.start()
   const { state } = cluster
   await t.throwsAsync(state.spread('k', { members: 1 }), { code: 'ERR_HEARSAY_KEY', message: /known/ })
@@ -369,7 +369,7 @@ test('spread: wrong arguments, abort and stop', async (t) => {
   await t.throwsAsync(state.spread('k', { members: 1 }), { code: 'ERR_HEARSAY_STOPPED' })
 })
 
-test('a default loses to values and deletes that it did not know of, and applies where there is none', async (t) => {
+test('setDefault() loses to concurrent writes and deletes, and applies if there are none', async (t) => {
   await using a = await Cluster.start({ name: 'a', profile: 'local' })
   await using b = await Cluster.start({ name: 'b', profile: 'local', seeds: [a.self.address] })
   await a.waitFor({ members: 2 })
@@ -381,7 +381,7 @@ test('a default loses to values and deletes that it did not know of, and applies
   a.state.set('config', 'real')
   a.state.set('gone', 'real')
   a.state.delete('gone')
-  // Written later, by a member that has not heard of the others.
+  // These defaults are written later, by a member that has not seen those writes.
   t.true(b.state.setDefault('config', 'default'))
   t.true(b.state.setDefault('gone', 'default'))
   t.true(b.state.setDefault('new', 'default'))

@@ -33,7 +33,7 @@ function refused(path: string): { instanceOf: typeof HearsayError; code: string;
   return { instanceOf: HearsayError, code: 'ERR_HEARSAY_STORAGE', message: new RegExp(escaped) }
 }
 
-test('one member comes back with its state and a higher generation', async (t) => {
+test('a member restarts with its state and a higher generation', async (t) => {
   const first = await start(t, 'a')
   first.state.set('kept', { n: 1 })
   first.state.set('gone', 'x')
@@ -43,7 +43,7 @@ test('one member comes back with its state and a higher generation', async (t) =
   t.true(first.metrics().storage.batches > 0)
   const { generation, id } = first.self
   const version = first.state.set('kept', { n: 2 }).version
-  // A stop saves what a flush was not asked for.
+  // stop() also saves writes that were not flushed.
   await first.stop()
   await new Promise((resolve) => setTimeout(resolve, 60))
   const second = await start(t, 'a')
@@ -57,7 +57,7 @@ test('one member comes back with its state and a higher generation', async (t) =
   t.true(third.self.generation > second.self.generation)
 })
 
-test('a whole cluster restarted together comes back with its state, without seeds', async (t) => {
+test('a fully restarted cluster recovers its state and its members without seeds', async (t) => {
   const names = ['a', 'b', 'c', 'd']
   const binds = await Promise.all(names.map(async () => `127.0.0.1:${await freePort()}`))
   const each = (make: (name: string, i: number) => ClusterOptions): Promise<Cluster[]> =>
@@ -79,7 +79,7 @@ test('a whole cluster restarted together comes back with its state, without seed
   }
 })
 
-test('what a member missed while it was away it gets, deletes included', async (t) => {
+test('a restarted member receives the writes and deletes that it missed', async (t) => {
   const a = await start(t, 'a')
   const b = await start(t, 'b', { seeds: [a.self.address] })
   for (let i = 0; i < 50; i++) a.state.set(`k${i}`, i)
@@ -95,7 +95,7 @@ test('what a member missed while it was away it gets, deletes included', async (
   t.false(a.state.has('k7'), 'the delete stays')
 })
 
-test('what a process saved while another one with its path still ran is there at the next start', async (t) => {
+test('writes of a process that overlapped with its predecessor on one path survive the next restart', async (t) => {
   const bind = `127.0.0.1:${await freePort()}`
   const options = { bind, seeds: [bind], storage: { path: join(t.context.folder, 'api') } }
   const old = await start(t, 'api', options)
@@ -110,7 +110,7 @@ test('what a process saved while another one with its path still ran is there at
   t.is(last.state.get('version'), 2)
 })
 
-test('a path in use, another cluster, damage: refused with the cause, and nothing is lost', async (t) => {
+test('start() rejects a store that is in use, damaged or from another cluster, and leaves it intact', async (t) => {
   const a = await start(t, 'a')
   a.state.set('k', 'v')
   await a.state.flush()
@@ -136,13 +136,13 @@ test('a path in use, another cluster, damage: refused with the cause, and nothin
   t.is(again.state.get('k'), 'v')
 })
 
-test('a path that cannot be a folder is refused', async (t) => {
+test('start() rejects a storage path that cannot be a directory', async (t) => {
   const file = join(t.context.folder, 'file')
   await writeFile(file, '')
   await t.throwsAsync(start(t, 'a', { storage: { path: join(file, 'below') } }), refused(file))
 })
 
-test('flush: without storage, aborted, stopped', async (t) => {
+test('flush() rejects without storage, on abort and after stop', async (t) => {
   const plain = await Cluster.start()
   t.context.clusters.push(plain)
   await t.throwsAsync(plain.state.flush(), { code: 'ERR_HEARSAY_STORAGE', message: /without it/ })
@@ -155,9 +155,11 @@ test('flush: without storage, aborted, stopped', async (t) => {
 })
 
 const withUlimit = process.platform === 'linux' ? test : test.skip
-withUlimit('a disk that is full: one error, the member lives on, and nothing saved is lost', async (t) => {
-  const path = join(t.context.folder, 'full')
-  const script = `
+withUlimit(
+  'a full disk causes one error event, keeps the member running and loses no saved data',
+  async (t) => {
+    const path = join(t.context.folder, 'full')
+    const script = `
     const c = await Cluster.start({ name: 'full', storage: { path: ${JSON.stringify(path)} } })
     const errors = []
     c.on('error', (error) => errors.push(error.code))
@@ -168,7 +170,7 @@ withUlimit('a disk that is full: one error, the member lives on, and nothing sav
       try { await c.state.flush({ timeoutMs: 30_000 }); saved = n } catch (e) { code = e.code }
     }
     c.state.set('after', 1)
-    // Saving what is missing is tried again and again, and that is no new error.
+    // Retries of the failed save must not emit further errors.
     while (code !== undefined && c.metrics().storage.failures < 3) await new Promise((resolve) => setTimeout(resolve, 50))
     const { healthy, problems: found } = c.health()
     const problems = found.map((problem) => problem.code)
@@ -176,22 +178,23 @@ withUlimit('a disk that is full: one error, the member lives on, and nothing sav
     await c.stop()
     console.log(JSON.stringify({ code, errors, saved, healthy, problems, held }))
   `
-  const ended = await child(script, { fileBlocksMax: 8_192 })
-  t.is(ended.code, 0, ended.stderr)
-  const { code, errors, saved, healthy, problems, held } = JSON.parse(ended.stdout)
-  t.is(code, 'ERR_HEARSAY_STORAGE')
-  t.deepEqual(errors, ['ERR_HEARSAY_STORAGE'])
-  t.true(saved > 5, `${saved}`)
-  t.false(healthy)
-  t.deepEqual(problems, ['storage-failing'])
-  t.is(held, saved + 3)
-  const again = await start(t, 'full')
-  for (let n = 0; n <= saved; n++) t.is((again.state.get(`k${n}`) as string | undefined)?.length, 20_000)
-})
+    const ended = await child(script, { fileBlocksMax: 8_192 })
+    t.is(ended.code, 0, ended.stderr)
+    const { code, errors, saved, healthy, problems, held } = JSON.parse(ended.stdout)
+    t.is(code, 'ERR_HEARSAY_STORAGE')
+    t.deepEqual(errors, ['ERR_HEARSAY_STORAGE'])
+    t.true(saved > 5, `${saved}`)
+    t.false(healthy)
+    t.deepEqual(problems, ['storage-failing'])
+    t.is(held, saved + 3)
+    const again = await start(t, 'full')
+    for (let n = 0; n <= saved; n++) t.is((again.state.get(`k${n}`) as string | undefined)?.length, 20_000)
+  },
+)
 
-// On Windows chmod does not protect a folder.
+// On Windows, chmod does not protect a directory.
 const withModes = process.platform === 'win32' ? test.skip : test
-withModes('a folder that may not be written is refused', async (t) => {
+withModes('start() rejects a storage directory that is not writable', async (t) => {
   if (process.getuid?.() !== 0 || process.platform !== 'linux') {
     const { chmod, mkdir } = await import('node:fs/promises')
     const path = join(t.context.folder, 'locked')
@@ -200,32 +203,29 @@ withModes('a folder that may not be written is refused', async (t) => {
     await t.throwsAsync(start(t, 'a', { storage: { path } }), refused(path))
     return
   }
-  // Permissions do not hold root back: a folder of the system does.
+  // Root ignores permissions, so use a directory that the kernel does not let it create.
   await t.throwsAsync(start(t, 'a', { storage: { path: '/proc/hearsay' } }), refused('/proc/hearsay'))
 })
 
-// Windows keeps the name of a file that is open.
+// Windows cannot rename an open file.
 const renamingOpenFiles = process.platform === 'win32' ? test.skip : test
-renamingOpenFiles(
-  'a member that leaves saves what failed before, if the disk works again since',
-  async (t) => {
-    const first = await start(t, 'a', { logger: {} })
-    const [file, away] = [join(t.context.folder, 'a', 'hearsay.log'), join(t.context.folder, 'away')]
-    await rename(file, away)
-    first.state.set('kept', 1)
-    await t.throwsAsync(first.state.flush(), refused(file))
-    await rename(away, file)
-    first.state.set('later', 2)
-    await first.leave()
-    const second = await start(t, 'a')
-    t.deepEqual(second.state.entries(), [
-      ['kept', 1],
-      ['later', 2],
-    ])
-  },
-)
+renamingOpenFiles('leave() saves writes that failed earlier, if the disk has recovered', async (t) => {
+  const first = await start(t, 'a', { logger: {} })
+  const [file, away] = [join(t.context.folder, 'a', 'hearsay.log'), join(t.context.folder, 'away')]
+  await rename(file, away)
+  first.state.set('kept', 1)
+  await t.throwsAsync(first.state.flush(), refused(file))
+  await rename(away, file)
+  first.state.set('later', 2)
+  await first.leave()
+  const second = await start(t, 'a')
+  t.deepEqual(second.state.entries(), [
+    ['kept', 1],
+    ['later', 2],
+  ])
+})
 
-renamingOpenFiles('a member that ends with unsaved writes says how many keys they concern', async (t) => {
+renamingOpenFiles('a member that stops with unsaved writes logs the number of affected keys', async (t) => {
   const told: object[] = []
   const warn = (fields: object, message: string): void => {
     if (message === 'stopped before all writes were saved') told.push(fields)

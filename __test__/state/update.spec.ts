@@ -10,7 +10,7 @@ const codeOf = (result: PromiseSettledResult<unknown>) =>
     : ((result.reason as HearsayError).code ?? result.reason.message)
 
 test.serial(
-  'concurrent updates on all members each get a number of their own, and every member can read the last',
+  'concurrent updates on all members return distinct numbers, and every member reads the latest',
   async (t) => {
     await using cluster = await createTestCluster(3)
     const count = async ({ state }: Cluster) => {
@@ -40,7 +40,7 @@ test('exactly one of the callers that take a value concurrently gets it', async 
   for (const { state } of cluster.clusters) t.false(state.has('token'))
 })
 
-test('a call that fails in a shared round changes nothing, and the other calls succeed', async (t) => {
+test('a failing update in a batch changes nothing, and the other updates succeed', async (t) => {
   await using cluster = await Cluster.start()
   const { state } = cluster
   const append =
@@ -106,7 +106,7 @@ test('each function runs in the async context of its caller', async (t) => {
   t.deepEqual(await Promise.all([context.run('a', read), context.run('b', read)]), ['a', 'b'])
 })
 
-test.serial('more keys than are served concurrently are all updated', async (t) => {
+test.serial('updates of more keys than the concurrency limit all complete', async (t) => {
   await using cluster = await createTestCluster(2)
   const keys = Array.from({ length: 600 }, (_, i) => `k${i}`)
   await Promise.all(cluster.clusters.flatMap(({ state }) => keys.map((key) => state.update(key, increment))))
@@ -116,7 +116,7 @@ test.serial('more keys than are served concurrently are all updated', async (t) 
   )
 })
 
-test('bad arguments of update get a typed error and change nothing', async (t) => {
+test('update() rejects invalid arguments with a typed error and changes nothing', async (t) => {
   await using cluster = await Cluster.start()
   await using other = await Cluster.start()
   await using foreign = await other.lock('job')

@@ -1,7 +1,7 @@
 import test from 'ava'
 import { MerkleTree } from '../../ts/index.js'
 
-test('equal content, equal root, whatever the order', (t) => {
+test('trees with equal content have the same root, regardless of insertion order', (t) => {
   const [a, b] = [new MerkleTree(), new MerkleTree()]
   const empty = a.root()
   t.regex(empty, /^[0-9a-f]{64}$/)
@@ -15,7 +15,7 @@ test('equal content, equal root, whatever the order', (t) => {
   t.is(a.size, 0)
 })
 
-test('a root stays what it is from version to version, so that processes of two versions can compare theirs', (t) => {
+test('root hashes are stable across releases, so that different versions can compare them', (t) => {
   const tree = new MerkleTree()
   const roots: Record<number, string> = { 0: tree.root() }
   for (let i = 0; i < 50_000; i++) {
@@ -33,7 +33,7 @@ test('a root stays what it is from version to version, so that processes of two 
   t.is(tree.root(), roots[17] ?? '')
 })
 
-test('diff names the keys that differ, in key order', (t) => {
+test('diff() lists the keys that differ, in key order', (t) => {
   const [a, b] = [new MerkleTree(), new MerkleTree()]
   for (let i = 0; i < 1_000; i++) {
     a.set(`k${i}`, 'same')
@@ -51,7 +51,7 @@ test('diff names the keys that differ, in key order', (t) => {
   t.true(a.has('k7') && !a.has('k500'))
 })
 
-test('wrong arguments', (t) => {
+test('MerkleTree rejects invalid arguments', (t) => {
   const tree = new MerkleTree()
   t.throws(() => tree.set(1 as never, 'x'), { code: 'ERR_HEARSAY_ARGUMENT' })
   t.throws(() => tree.set('\ud800', 'x'), { code: 'ERR_HEARSAY_ARGUMENT' })

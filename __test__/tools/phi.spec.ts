@@ -15,28 +15,28 @@ test('phi is 0 before two heartbeats and rises with silence', (t) => {
   t.is(detector.samples, 19)
   const [early, due, late] = [detector.phi(20_100), detector.phi(21_000), detector.phi(21_500)]
   t.true(early < due && due < late)
-  // At the mean the tail is one half.
+  // At the mean, the tail probability is 0.5.
   t.true(Math.abs(due - Math.log10(2)) < 1e-12)
-  // Five deviations of 100 ms: -log10 of the tail beyond 5 sigma, 2.866515718791939e-7.
+  // Five standard deviations of 100 ms. The tail probability beyond 5 sigma is 2.866515718791939e-7.
   t.true(Math.abs(late + Math.log10(2.866515718791939e-7)) < 1e-9)
   t.true(detector.isAvailable(21_500))
   t.false(detector.isAvailable(21_600))
 })
 
-test('the deviation is that of the population', (t) => {
+test('stdDev is the population standard deviation', (t) => {
   const detector = new PhiAccrualDetector({ windowSize: 2 })
   for (const now of [0, 5_000, 6_000, 9_000]) detector.heartbeat(now)
   t.is(detector.mean, 2_000)
   t.is(detector.stdDev, 1_000)
 })
 
-test('the exponential model looks at the mean only', (t) => {
+test('the exponential model depends only on the mean', (t) => {
   const detector = new PhiAccrualDetector({ model: 'exponential' })
   for (let now = 0; now <= 5_000; now += 1_000) detector.heartbeat(now)
   t.true(Math.abs(detector.phi(8_000) - 3 * Math.LOG10E) < 1e-12)
 })
 
-test('times that cannot be are refused and change nothing', (t) => {
+test('invalid timestamps are rejected and change nothing', (t) => {
   const detector = new PhiAccrualDetector()
   detector.heartbeat(1_000)
   detector.heartbeat(2_000)
@@ -49,7 +49,7 @@ test('times that cannot be are refused and change nothing', (t) => {
   t.is(detector.samples, 1)
 })
 
-test('wrong options', (t) => {
+test('PhiAccrualDetector rejects invalid options', (t) => {
   t.throws(() => new PhiAccrualDetector({ threshold: 0 }), {
     code: 'ERR_HEARSAY_OPTION',
     message: 'threshold must be > 0, got 0',
@@ -60,7 +60,7 @@ test('wrong options', (t) => {
   })
 })
 
-test('phiAll is phi of each, in their order', (t) => {
+test('phiAll() returns the phi of each detector, in order', (t) => {
   const detectors = Array.from({ length: 50 }, (_, i) => {
     const detector = new PhiAccrualDetector(i % 3 === 0 ? { model: 'exponential' } : {})
     for (let now = 0; now <= 10_000; now += 500 + i) detector.heartbeat(now)
@@ -71,7 +71,7 @@ test('phiAll is phi of each, in their order', (t) => {
   const expected = all.map((detector) => detector.phi(11_000))
   t.deepEqual([...PhiAccrualDetector.phiAll(all, 11_000)], expected)
   t.is(expected.at(-1), 0)
-  // Into an array of the caller's, which may be longer.
+  // The caller may pass an output array, which may be longer.
   const into = new Float64Array(60).fill(-1)
   t.is(PhiAccrualDetector.phiAll(all, 11_000, into), into)
   t.deepEqual([...into.slice(0, 51)], expected)
@@ -79,7 +79,7 @@ test('phiAll is phi of each, in their order', (t) => {
   t.is(PhiAccrualDetector.phiAll([], 0).length, 0)
 })
 
-test('phiAll refuses what phi refuses', (t) => {
+test('phiAll() rejects invalid timestamps, detectors and output arrays', (t) => {
   const detector = new PhiAccrualDetector()
   detector.heartbeat(1_000)
   const all = (...args: unknown[]) => (PhiAccrualDetector.phiAll as (...args: unknown[]) => unknown)(...args)
@@ -94,7 +94,7 @@ test('phiAll refuses what phi refuses', (t) => {
   t.throws(() => all([detector], 2_000, [0]), { code: 'ERR_HEARSAY_ARGUMENT', message: /^into/ })
 })
 
-test('phi on this side is what the addon computes, for every model and silence', (t) => {
+test('phi in JavaScript matches the addon, for every model and elapsed time', (t) => {
   const changed = new Float64Array(3)
   for (const model of ['normal', 'exponential', 'pekko'] satisfies PhiModel[]) {
     for (const minStdDevMs of [0, 3, 100]) {
@@ -107,7 +107,7 @@ test('phi on this side is what the addon computes, for every model and silence',
       let before = 0
       for (let silence = 0; silence < 1e15; silence = silence * 1.01 + 0.7) {
         const [ours, theirs] = [phiOf(model, changed, last + silence), native.phi(last + silence)]
-        // Far below the mean both are next to nothing.
+        // Far below the mean both values are almost 0, so the tolerance has a floor.
         const near = Math.abs(ours - theirs) <= 1e-12 * Math.max(theirs, 1e-3)
         t.true(near, `${model}, floor ${minStdDevMs}, after ${silence} ms: ${ours}, not ${theirs}`)
         t.true(ours >= before - 1e-13 * before, `${model} falls at ${silence} ms`)

@@ -5,7 +5,7 @@ import { child } from '../support/child.js'
 const times = (t: SimulatedTimes, count: number): boolean =>
   t.count === count && t.median !== null && t.max !== null && t.median > 0 && t.median <= t.max
 
-test('a write reaches everybody, and says what it cost', async (t) => {
+test('the rumor scenario reaches every member and reports its cost', async (t) => {
   const { kind, members, figures, failures, simulatedMs } = await simulate({
     members: 50,
     scenario: { kind: 'rumor', writes: 5 },
@@ -19,7 +19,7 @@ test('a write reaches everybody, and says what it cost', async (t) => {
   t.true(simulatedMs > 10_000)
 })
 
-test('broadcasts and queries have their figures', async (t) => {
+test('the broadcast and query scenarios report their figures', async (t) => {
   const said = await simulate({
     members: 20,
     scenario: { kind: 'broadcast', broadcasts: 4, payloadBytes: 100 },
@@ -31,7 +31,7 @@ test('broadcasts and queries have their figures', async (t) => {
   t.true(times(asked.figures.allMs, 4))
 })
 
-test('the same seed gives the same figures, another one others', async (t) => {
+test('results are deterministic for a seed and differ between seeds', async (t) => {
   const run = (seed: number) =>
     simulate({ members: 20, seed, loss: 0.05, scenario: { kind: 'rumor', writes: 3 } })
   const [first, again, other] = await Promise.all([run(7), run(7), run(8)])
@@ -40,7 +40,7 @@ test('the same seed gives the same figures, another one others', async (t) => {
   t.is(first.loss, 0.05)
 })
 
-test('keys cost bytes, a slow network time', async (t) => {
+test('encryption increases the traffic, and network delay increases the latency', async (t) => {
   const run = (config: SimulateOptions['config'], delayMs?: number) =>
     simulate({ members: 10, delayMs, config, scenario: { kind: 'rumor', writes: 3 } })
   const plain = await run({})
@@ -50,7 +50,7 @@ test('keys cost bytes, a slow network time', async (t) => {
   t.true((slow.figures.allMs.median ?? 0) > (plain.figures.allMs.median ?? 0) + 80)
 })
 
-test('wrong options are refused with their path', async (t) => {
+test('invalid options are rejected with their path', async (t) => {
   const good = { members: 5, scenario: { kind: 'rumor' } }
   const cases: [object, RegExp][] = [
     [{ scenario: { kind: 'rumor' } }, /^members must be an integer in 2\.\.2000, got undefined/],
@@ -81,7 +81,7 @@ test('wrong options are refused with their path', async (t) => {
   }
 })
 
-test('JavaScript goes on meanwhile, and an aborted signal ends it', async (t) => {
+test('simulate() does not block the event loop, and rejects on abort', async (t) => {
   const controller = new AbortController()
   let turns = 0
   const timer = setInterval(() => {
@@ -104,7 +104,7 @@ test('JavaScript goes on meanwhile, and an aborted signal ends it', async (t) =>
 const door = JSON.stringify(new URL('../../ts/index.ts', import.meta.url).href)
 const built = JSON.stringify(new URL('../../dist/index.js', import.meta.url).href)
 
-test('a simulation holds the process until its end', async (t) => {
+test('a running simulation keeps the process alive', async (t) => {
   const ended = await child(`
     const { simulate } = await import(${door})
     simulate({ members: 20, scenario: { kind: 'crash', crashes: 1 } }).then((done) => console.log(done.kind))
@@ -112,7 +112,7 @@ test('a simulation holds the process until its end', async (t) => {
   t.deepEqual([ended.stderr, ended.code, ended.stdout], ['', 0, 'crash\n'])
 })
 
-test('neither an exit nor the end of a worker waits for a simulation', async (t) => {
+test('neither process.exit() nor terminating a worker waits for a simulation', async (t) => {
   const exit = await child(`
     const { simulate } = await import(${door})
     simulate({ members: 1000, scenario: { kind: 'crash', crashes: 1000 } })

@@ -12,7 +12,7 @@ const fast = {
   antiEntropy: { settleMs: 1_000, confirmMs: 100 },
 }
 
-test('five members, full view, equal roots', async (t) => {
+test('createTestCluster() starts members that see each other and converge', async (t) => {
   await using tc = await createTestCluster(5)
   t.deepEqual(
     tc.clusters.map(({ self }) => self.name),
@@ -25,7 +25,7 @@ test('five members, full view, equal roots', async (t) => {
   t.is(new Set(tc.clusters.map((cluster) => cluster.root())).size, 1)
 })
 
-test('options for each member by its index, and for one added', async (t) => {
+test('options may depend on the member index, and add() can override them', async (t) => {
   await using tc = await createTestCluster(2, (i) => ({ name: `db-${i}`, tags: { n: String(i) } }))
   t.deepEqual(
     tc.clusters.map(({ self }) => [self.name, self.tags.n]),
@@ -79,7 +79,7 @@ test('a member restarts from its disk, with other options, and on another port i
   t.not(restarted.self.address, before.self.address)
 })
 
-test('a partition divides the views, a heal unites them and their keys', async (t) => {
+test('partition() splits the member lists, and heal() merges them and their keys', async (t) => {
   await using tc = await createTestCluster(4, fast)
   const [a, b, c, d] = tc.clusters as [Cluster, Cluster, Cluster, Cluster]
   const divided = Promise.all(
@@ -107,7 +107,7 @@ test('a partition divides the views, a heal unites them and their keys', async (
   t.deepEqual([...report.members].sort(), ['m2', 'm3'])
 })
 
-test('isolated, healed', async (t) => {
+test('an isolated member rejoins after heal()', async (t) => {
   await using tc = await createTestCluster(3, fast)
   const alone = once(tc.clusters[0] as Cluster, 'memberDied')
   tc.isolate(2)
@@ -117,7 +117,7 @@ test('isolated, healed', async (t) => {
   t.is(tc.clusters[2]?.size, 3)
 })
 
-test('a cut between two is bridged by the third', async (t) => {
+test('a third member relays between two members that are cut apart', async (t) => {
   await using tc = await createTestCluster(3, fast)
   tc.cut(0, 1)
   tc.clusters[0]?.state.set('k', 'v')
@@ -127,7 +127,7 @@ test('a cut between two is bridged by the third', async (t) => {
   t.is(tc.clusters[1]?.size, 3)
 })
 
-test('loss and delay hold nobody up for good', async (t) => {
+test('a cluster converges despite packet loss and delay', async (t) => {
   await using tc = await createTestCluster(3)
   tc.loss(0.2)
   tc.delay(50)
@@ -137,7 +137,7 @@ test('loss and delay hold nobody up for good', async (t) => {
   tc.heal()
 })
 
-test('kill: the others find out; converged looks at the living', async (t) => {
+test('peers detect a killed member, and converged() ignores it', async (t) => {
   await using tc = await createTestCluster(3, fast)
   const died = once(tc.clusters[0] as Cluster, 'memberDied')
   await tc.kill(1)
@@ -145,7 +145,7 @@ test('kill: the others find out; converged looks at the living', async (t) => {
   await tc.converged({ timeoutMs: 20_000 })
   t.is(tc.running.length, 2)
   t.throws(() => tc.cut(0, 3), { code: 'ERR_HEARSAY_ARGUMENT', message: 'no member has the index 3' })
-  // Faults pass over members that have stopped, also by themselves.
+  // Fault injection skips members that have stopped, including those that left by themselves.
   await tc.clusters[2]?.leave()
   tc.cut(0, 1)
   tc.partition([0], [1, 2])
@@ -158,7 +158,7 @@ test('kill: the others find out; converged looks at the living', async (t) => {
   await tc.stopAll()
 })
 
-test('faults of one member', async (t) => {
+test('faults() injects faults into one member and validates its arguments', async (t) => {
   await using tc = await createTestCluster(2, fast)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const died = once(a, 'memberDied')
@@ -178,7 +178,7 @@ test('faults of one member', async (t) => {
   t.throws(() => faults({} as Cluster).heal(), { code: 'ERR_HEARSAY_ARGUMENT' })
 })
 
-test('wrong counts', async (t) => {
+test('createTestCluster() rejects an invalid member count', async (t) => {
   await t.throwsAsync(createTestCluster(0), { code: 'ERR_HEARSAY_ARGUMENT' })
   await t.throwsAsync(createTestCluster(1.5), { code: 'ERR_HEARSAY_ARGUMENT' })
 })

@@ -1,7 +1,7 @@
 import { deflateRawSync, inflateRawSync } from 'node:zlib'
 import { attempt } from '../../../ts/common/errors.js'
 
-/** Values of each type, at the edges of what a field could expect. */
+/** Boundary values of each type. */
 const SCALARS = [undefined, null, true, 0, -1, 1.5, 7, 2 ** 53, 1e300, '', 'text', '__proto__']
 const ODD: unknown[] = [
   ...SCALARS,
@@ -14,10 +14,10 @@ const ODD: unknown[] = [
   { toString: 1 },
   { length: 1e9 },
 ]
-/** Those that only the codec of integrations carries. */
+/** Values that only the codec of the integrations can encode. */
 const RICH = [Buffer.alloc(0), Buffer.from([255, 0, 7]), 1n, new Date(0)]
 
-/** A copy of a valid payload in which one part is replaced, removed or damaged. */
+/** Returns a copy of a valid payload with one part replaced, removed or corrupted. */
 export function mutate(value: unknown, random: () => number, isJson: boolean): unknown {
   const below = (count: number): number => Math.floor(random() * count)
   if (Buffer.isBuffer(value) && random() < 0.9) return mutateBytes(value, random)
@@ -36,7 +36,10 @@ export function mutate(value: unknown, random: () => number, isJson: boolean): u
 const mutateJson = (text: Buffer, random: () => number): Buffer =>
   Buffer.from(JSON.stringify(mutate(JSON.parse(text.toString()), random, true)) ?? '')
 
-/** Damages bytes. JSON that is compressed, or follows its length, is changed within, or no mutation would get past the outer check. */
+/**
+ * Corrupts `bytes`. Compressed or length-prefixed JSON is mutated inside its wrapper, because raw corruption
+ * would rarely pass the outer check.
+ */
 export function mutateBytes(bytes: Buffer, random: () => number): Buffer {
   const within =
     attempt(() => deflateRawSync(mutateJson(inflateRawSync(bytes), random))) ??

@@ -24,15 +24,21 @@ import { queryLocks } from '../../../ts/operation/operator/query.js'
 import { presence } from '../../../ts/presence/index.js'
 
 export interface Everything {
-  /** Calls of each integration that cause traffic or read what other members wrote. `round` makes keys new. */
+  /**
+   * Calls into each integration that send messages or read the writes of other members. `round` makes their
+   * keys unique.
+   */
   uses: Record<string, (round: number) => unknown>
   close(): Promise<void>
 }
 
-/** The ids of all Socket.IO servers, which clients name when they recover. */
+/** The IDs of all Socket.IO servers, which clients send when they recover a session. */
 const uids: string[] = []
 
-/** Opens every integration on a member, with real clients. An integration that listens on a topic must be added here. */
+/**
+ * Opens every integration on a member, with real clients. An integration that listens on a topic must be
+ * added here.
+ */
 export async function openEverything(cluster: Cluster): Promise<Everything> {
   const { name } = cluster.self
 
@@ -48,7 +54,7 @@ export async function openEverything(cluster: Cluster): Promise<Everything> {
   )
   await Promise.all(sockets.map((socket) => once(socket as never, 'connect')))
   sockets[0]?.on('ask', (ack) => typeof ack === 'function' && ack(1))
-  // Its session is handed over when the server closes.
+  // This session is handed over when the server closes.
   sockets[1]?.io.engine.close()
   // Without recovery each room is a topic.
   const plain = new Server(createServer(), { adapter: createAdapter(cluster, { name: 'plain' }) })
@@ -106,7 +112,8 @@ export async function openEverything(cluster: Cluster): Promise<Everything> {
     recover: () => Promise.all(uids.map((uid) => io.sockets.adapter.restoreSession('pid', `${uid} 0`))),
     fetchSockets: () => io.fetchSockets().catch(() => {}),
     serverSideEmit: () => io.serverSideEmit('ask', () => {}),
-    // Payloads are the application's, and aedes disconnects a subscriber for one that is neither text nor bytes.
+    // Payloads are the application's, and aedes disconnects a subscriber for one that is neither text nor
+    // bytes.
     mqtt: (round) =>
       Promise.race([mqtt.publishAsync('rooms/1', `${round}`, { qos: 2, retain: true }), closed]),
     async mqttLogin() {

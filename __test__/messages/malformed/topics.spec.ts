@@ -15,7 +15,7 @@ import { type Listened, Traffic } from './traffic.js'
 
 const SEED = Number(process.env.SEED ?? 1)
 const MUTATIONS = Number(process.env.MUTATIONS ?? 60)
-/** Topics whose payload is ignored or belongs to the application, so that every shape is valid. */
+/** Topics whose payload is ignored or defined by the application, so that every shape is valid. */
 const OPAQUE = [
   /^(socket\.io|plain) alive$/,
   /^graphql-/,
@@ -29,7 +29,7 @@ const traffic = new Traffic()
 const errors: unknown[] = []
 const clusters: Cluster[] = []
 const servers: Everything[] = []
-/** A member without integrations, which stands for another version. */
+/** A member without integrations, which plays the part of another release. */
 let other: Cluster
 let raw: MessageRouter
 let rounds = 0
@@ -63,7 +63,7 @@ async function exercise(server: Everything): Promise<void> {
   }
 }
 
-/** Sends bytes to the first member, or to all. */
+/** Sends `bytes` on a topic: as a request to the first member, or as a broadcast. */
 async function feed(listened: Listened, bytes: Uint8Array): Promise<void> {
   const { kind, topic } = listened
   if (kind === 'subscribe')
@@ -71,7 +71,7 @@ async function feed(listened: Listened, bytes: Uint8Array): Promise<void> {
   else await raw.request('a', topic, bytes, { timeoutMs: 2_000 }, rawSpace(listened)).catch(() => {})
 }
 
-/** The bytes of a mutation of one of the samples. */
+/** Returns an encoded mutation of a random sample. */
 function mutated({ space }: Listened, samples: unknown[], random: () => number): Uint8Array {
   const sample = samples[Math.floor(random() * samples.length)]
   const codec = space?.codec ?? 'json'
@@ -81,14 +81,14 @@ function mutated({ space }: Listened, samples: unknown[], random: () => number):
   )
 }
 
-/** Topics that are open as long as the first member runs. */
+/** Returns the topics that stay open for the lifetime of the first member. */
 const lasting = (): Listened[] =>
   [...traffic.listened.values()].filter(
     ({ topic }) => !/:rs:chunk:|:rs:request:[^a]|^topic room\d/.test(topic),
   )
 
 test.before(async () => {
-  // Yjs logs the damaged updates that it rejects.
+  // Yjs logs the corrupt updates that it rejects.
   console.error = () => {}
   for (const name of ['a', 'b', 'c']) {
     const cluster = await start(name)
@@ -96,7 +96,7 @@ test.before(async () => {
     servers.push(await openEverything(cluster))
   }
   for (let i = 0; i < 3; i++) for (const server of servers) await exercise(server)
-  // A member that leaves hands over sessions, events, counts and values.
+  // Make one member leave, to record the handover of sessions, events, counts and values.
   await servers.pop()?.close()
   await clusters.pop()?.leave()
   traffic.isRecording = false
@@ -110,7 +110,7 @@ test.after.always(async () => {
 })
 
 test.serial(
-  'every call of subscribe and respond in the sources goes through the wrapper, and is exercised here',
+  'every subscribe and respond call in the sources uses the validating wrapper and is exercised here',
   (t) => {
     const root = new URL('../../../ts/', import.meta.url)
     for (const path of readdirSync(root, { recursive: true, encoding: 'utf8' })) {
@@ -118,7 +118,7 @@ test.serial(
       if (!file.endsWith('.ts') || file.startsWith('messages/')) continue
       const code = readFileSync(new URL(file, root), 'utf8').replace(/^\s*(\/?\*|\/\/).*$/gm, '')
       const receivers = [...code.matchAll(/(\w*)\s*\.(?:subscribe|respond)[(<]/g)].map(([, name]) => name)
-      // The event log and the client for resumable-stream have a method of the same name.
+      // The event log and the resumable-stream client have unrelated methods with the same name.
       const calls = receivers.filter((name) => name !== 'log' && name !== 'subscriber')
       if (file !== 'operation/operator/attach.ts') for (const name of calls) t.is(name, 'inbound', file)
       t.is(traffic.callers.get(file)?.size ?? 0, calls.length, `open the topics of ${file} in server.ts`)
@@ -163,7 +163,7 @@ test.serial('mutations of valid answers cause only typed errors', async (t) => {
       const answer = (): Uint8Array => mutated(listened, listened.answers, random)
       return attempt(() => raw.respond(listened.topic, answer, undefined, rawSpace(listened)))
     })
-  // The limiters ask only members that have announced themselves.
+  // Rate limiters query only members that have announced themselves.
   await other.namespace('rate-limit', { codec: 'json' }).broadcast('here').reached()
   for (let i = 0; i < MUTATIONS / 10; i++) await exercise(servers[0] as Everything)
   for (const end of ends) end?.()

@@ -3,26 +3,32 @@ import { MessageRouter } from '../../../ts/messages/router.js'
 import type { Space } from '../../../ts/messages/topic.js'
 import { State } from '../../../ts/state/state.js'
 
-/** A topic on which hearsay itself listens. */
+/** A topic that the library itself listens on. */
 export interface Listened {
   kind: 'subscribe' | 'respond'
   topic: string
   space: Space | undefined
-  /** Valid payloads and answers that were seen on it. */
+  /** Valid payloads and replies recorded on the topic. */
   payloads: unknown[]
   answers: unknown[]
 }
 
-/** Samples that are kept of each topic. */
+/** Maximum number of samples per topic. */
 const SAMPLES_MAX = 40
 
-/** Observes all members of this process: their topics, the places in `ts/` that open them, and samples of valid traffic. */
+/**
+ * Records the internal topics of all members in this process, their call sites in `ts/`, and samples of valid
+ * traffic.
+ */
 export class Traffic {
   readonly listened = new Map<string, Listened>()
-  /** By source file: the positions of its calls of `subscribe` and `respond` that have run. */
+  /** The positions of the `subscribe` and `respond` calls that have run, by source file. */
   readonly callers = new Map<string, Set<string>>()
   readonly values: { state: State; key: string; value: unknown }[] = []
-  /** What responders threw other than a `HearsayError`. A responder's error ends no process, but shows a missing check. */
+  /**
+   * Errors other than `HearsayError` that responders threw. They do not crash the process, but indicate a
+   * missing check.
+   */
   readonly untyped: unknown[] = []
   /** The `MessageRouter` of the member that started last. */
   newest!: MessageRouter
