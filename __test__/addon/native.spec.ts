@@ -73,14 +73,14 @@ test('a load error names the platform, the package and the chain of causes', (t)
   t.regex(explain({ ...glibc, arch: 's390x' }, absent), /no binary for this platform, only for linux-x64-gnu/)
 })
 
-async function failure(folder: string): Promise<{ code: string; message: string; depth: number }> {
+async function failure(cwd: string): Promise<{ code: string; message: string; depth: number }> {
   const script = `import { Cluster } from 'hearsay'
     const e = await Cluster.start().catch((e) => e)
     let depth = 0
     for (let at = e.cause; at; at = at.cause) depth++
     console.log(JSON.stringify({ code: e.code, message: e.message, depth }))`
   const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '--eval', script], {
-    cwd: folder,
+    cwd,
   })
   return JSON.parse(stdout)
 }
@@ -122,11 +122,17 @@ test('the committed loader and types match the built addon', (t) => {
     const built = addon[name] as { prototype: object }
     const members = (of: object, without: string[]): string[] =>
       Object.getOwnPropertyNames(of).filter((member) => !without.includes(member))
-    const there = [
+    const builtMembers = [
       ...members(built.prototype, ['constructor']),
       ...members(built, ['length', 'name', 'prototype', 'arguments', 'caller']),
     ]
-    const said = [...body.matchAll(/^ {2}(?:static |get |set )?(\w+)\(/gm)].map((found) => found[1] ?? '')
-    t.deepEqual(sorted(said.filter((member) => member !== 'constructor')), sorted(there), name)
+    const declaredMembers = [...body.matchAll(/^ {2}(?:static |get |set )?(\w+)\(/gm)].map(
+      (found) => found[1] ?? '',
+    )
+    t.deepEqual(
+      sorted(declaredMembers.filter((member) => member !== 'constructor')),
+      sorted(builtMembers),
+      name,
+    )
   }
 })

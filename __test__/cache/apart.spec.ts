@@ -11,7 +11,7 @@ type Known = Reply & { is: 'known' }
 /**
  * Runs the handshakes of the member `me` with `others` and records each step. `answer` returns their replies.
  */
-function greets(
+function handshakes(
   others: readonly string[],
   answer: (name: string, times: number) => Known | Promise<Known>,
   isDead: (name: string) => boolean = () => false,
@@ -63,7 +63,7 @@ const known = (name: string, names: string[]): Known => ({
 })
 
 test('a new member caches nothing until all peers know each other', async (t) => {
-  const { peers, steps } = greets(['a', 'b', 'alone'], (name, times) => {
+  const { peers, steps } = handshakes(['a', 'b', 'alone'], (name, times) => {
     if (name === 'alone') return known(name, times < 3 ? [] : ['a', 'b'])
     return known(name, [name === 'a' ? 'b' : 'a'])
   })
@@ -80,7 +80,7 @@ test('a new member waits at most 3 s for its peers to discover each other', asyn
   clock.pause = async (ms) => {
     waitedMs += ms
   }
-  await greets(['a', 'b'], (name) => known(name, []), undefined, clock).peers.settled
+  await handshakes(['a', 'b'], (name) => known(name, []), undefined, clock).peers.settled
   t.is(waitedMs, 3_000)
 })
 
@@ -93,7 +93,7 @@ test('a member that is paused during its handshakes repeats them', async (t) => 
   const isHanging = new Promise<void>((resolve) => {
     goOn = resolve
   })
-  const { peers, steps } = greets(['a', 'hanging'], async (name, times) => {
+  const { peers, steps } = handshakes(['a', 'hanging'], async (name, times) => {
     if (name === 'hanging' && times === 1) await isHanging
     return known(name, [name === 'a' ? 'hanging' : 'a'])
   })
@@ -112,14 +112,14 @@ test('a member caches nothing while a peer still lists a member that it consider
     if (name === 'a') asked = times
     return known(name, [name === 'a' ? 'back' : 'a'])
   }
-  const { peers, steps } = greets(['a', 'back'], answer, (name) => name === 'back' && asked < 2)
+  const { peers, steps } = handshakes(['a', 'back'], answer, (name) => name === 'back' && asked < 2)
   await peers.settled
   t.deepEqual(steps.slice(0, 4), ['hello a', 'hello a', 'hello back', 'open'])
 })
 
 test('a member stops waiting for a dead member once its peers no longer list it', async (t) => {
   const answer = (name: string, times: number): Known => known(name, times < 2 ? ['dead'] : [])
-  const { peers, steps } = greets(['a', 'dead'], answer, (name) => name === 'dead')
+  const { peers, steps } = handshakes(['a', 'dead'], answer, (name) => name === 'dead')
   await peers.settled
   t.deepEqual(steps.slice(0, 3), ['hello a', 'hello a', 'open'])
 })

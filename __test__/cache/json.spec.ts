@@ -5,7 +5,7 @@ import { createTestCluster } from '../../ts/testing.js'
 
 /** True only if `A` and `B` are the same type. */
 type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false
-const sure = <T extends true>(): T | undefined => undefined
+const assertType = <T extends true>(): T | undefined => undefined
 
 interface Plain {
   id: number
@@ -33,21 +33,21 @@ class Repository<T> {
 async function typed(cluster: Cluster, plain: Plain, user: User): Promise<void> {
   // A JSON round trip does not change these types.
   const plains: Cache<Plain> = cache(cluster, 'plain', { load: () => plain })
-  sure<Same<Awaited<ReturnType<typeof plains.get>>, Plain>>()
+  assertType<Same<Awaited<ReturnType<typeof plains.get>>, Plain>>()
   const named = cache<Plain>(cluster, 'plain', { load: async () => plain })
-  sure<Same<typeof named, Cache<Plain>>>()
+  assertType<Same<typeof named, Cache<Plain>>>()
   const anything = cache(cluster, 'any', { load: async () => JSON.parse('1') })
   // biome-ignore lint/suspicious/noExplicitAny: this is what is checked
-  sure<Same<typeof anything, Cache<any>>>()
+  assertType<Same<typeof anything, Cache<any>>>()
   const unknowns = cache(cluster, 'unknown', { load: (): unknown => 1 })
-  sure<Same<typeof unknowns, Cache<unknown>>>()
+  assertType<Same<typeof unknowns, Cache<unknown>>>()
   const repository = new Repository(cluster, () => plain)
-  sure<Same<Awaited<ReturnType<typeof repository.find>>, Plain>>()
+  assertType<Same<Awaited<ReturnType<typeof repository.find>>, Plain>>()
 
   const users = cache(cluster, 'users', { ttlMs: 1_000, load: async () => user })
   const found = await users.get('1')
-  sure<Same<typeof found.since, string>>()
-  sure<Same<typeof found.seen, readonly string[]>>()
+  assertType<Same<typeof found.since, string>>()
+  assertType<Same<typeof found.seen, readonly string[]>>()
   // @ts-expect-error it is a string
   found.since.getTime()
   new Date(found.since)
@@ -58,14 +58,14 @@ async function typed(cluster: Cluster, plain: Plain, user: User): Promise<void> 
   const sessions = cache<User>(cluster, 'sessions')
   await sessions.set('1', user)
   const session = await sessions.get('1')
-  sure<Same<NonNullable<typeof session>['since'], string>>()
-  for await (const [, { since }] of sessions.entries()) sure<Same<typeof since, string>>()
-  sure<Same<ReturnType<typeof cache<Plain>>, Cache<Plain | undefined>>>()
+  assertType<Same<NonNullable<typeof session>['since'], string>>()
+  for await (const [, { since }] of sessions.entries()) assertType<Same<typeof since, string>>()
+  assertType<Same<ReturnType<typeof cache<Plain>>, Cache<Plain | undefined>>>()
   const texts = cache<string>(cluster, 'texts', { ttlMs: 1_000 })
-  sure<Same<typeof texts, Cache<string | undefined>>>()
-  for await (const [, text] of texts.entries()) sure<Same<typeof text, string>>()
+  assertType<Same<typeof texts, Cache<string | undefined>>>()
+  for await (const [, text] of texts.entries()) assertType<Same<typeof text, string>>()
   const free = cache(cluster, 'free')
-  sure<Same<typeof free, Cache<unknown>>>()
+  assertType<Same<typeof free, Cache<unknown>>>()
   const later = <T>(): Promise<T | undefined> => cache<T>(cluster, 'later').get('1')
   await later<Plain>()
 }

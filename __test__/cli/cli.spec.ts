@@ -15,7 +15,7 @@ import { until } from '../support/until.js'
 
 let cluster: TestCluster
 let http: string
-const folder = mkdtempSync(join(tmpdir(), 'hearsay-cli-'))
+const directory = mkdtempSync(join(tmpdir(), 'hearsay-cli-'))
 
 test.before(async () => {
   cluster = await createTestCluster(3, (i) => ({
@@ -26,7 +26,7 @@ test.before(async () => {
 })
 test.after.always(async () => {
   await cluster?.stopAll()
-  rmSync(folder, { recursive: true, force: true })
+  rmSync(directory, { recursive: true, force: true })
 })
 
 const at = (...args: string[]): Promise<Told> => hearsay(args, { HEARSAY_HTTP: http })
@@ -284,7 +284,7 @@ test('keygen, version and doctor work without a member', async (t) => {
 })
 
 test('simulate prints a table and a plot, and reads --config', async (t) => {
-  const config = join(folder, 'options.json')
+  const config = join(directory, 'options.json')
   writeFileSync(config, JSON.stringify({ profile: 'local' }))
   const args = ['simulate', 'crash', '--members', '4,8', '--config', config]
   const { code, stdout, stderr } = await hearsay(args)
@@ -301,7 +301,7 @@ test('simulate prints a table and a plot, and reads --config', async (t) => {
 })
 
 test('keys install, use and remove update the keys file of an agent', async (t) => {
-  const file = join(folder, 'keys')
+  const file = join(directory, 'keys')
   const old = (await hearsay(['keygen'])).stdout
   writeFileSync(file, `# of the test\n${old}`)
   chmodSync(file, 0o600)

@@ -116,16 +116,16 @@ test('durations accept a unit in every command, and an out-of-range duration is 
 })
 
 test('files with a byte order mark or in UTF-16 are read', async (t) => {
-  const folder = mkdtempSync(join(tmpdir(), 'hearsay-text-'))
-  t.teardown(() => rmSync(folder, { recursive: true, force: true }))
-  const file = join(folder, 'file')
+  const directory = mkdtempSync(join(tmpdir(), 'hearsay-text-'))
+  t.teardown(() => rmSync(directory, { recursive: true, force: true }))
+  const file = join(directory, 'file')
   writeFileSync(file, '\uFEFF{"profile":"local"}\r\n')
   const simulated = await hearsay(['simulate', '--members', '2', '--config', file, '--json'])
   t.is(simulated.code, 0, simulated.stderr)
   const key = Buffer.alloc(32, 7).toString('base64')
   writeFileSync(file, `\uFEFF${key}\r\n`, 'utf16le')
   t.deepEqual(readKeys(file), [key])
-  t.throws(() => readKeys(join(folder, 'none')), { message: /the keys file cannot be read: ENOENT.*none/ })
+  t.throws(() => readKeys(join(directory, 'none')), { message: /the keys file cannot be read: ENOENT.*none/ })
 })
 
 test('stdin may be UTF-16, and text that looks like malformed JSON causes a warning', async (t) => {

@@ -23,13 +23,13 @@ import { hearsay, type Running, start } from '../support/cli.js'
 import { afterSignal, unix } from '../support/signals.js'
 import { until } from '../support/until.js'
 
-const folder = mkdtempSync(join(tmpdir(), 'hearsay-keys-'))
-test.after.always(() => rmSync(folder, { recursive: true, force: true }))
+const directory = mkdtempSync(join(tmpdir(), 'hearsay-keys-'))
+test.after.always(() => rmSync(directory, { recursive: true, force: true }))
 const keys = [new Uint8Array(32).fill(1), new Uint8Array(32).fill(2)]
 const text = keys.map((key) => `${Buffer.from(key).toString('base64')}\n`).join('')
 
 unix('writeKeys follows a symbolic link and keeps the file mode', (t) => {
-  const [file, link] = [join(folder, 'real'), join(folder, 'link')]
+  const [file, link] = [join(directory, 'real'), join(directory, 'link')]
   writeFileSync(file, 'old\n')
   chmodSync(file, 0o640)
   symlinkSync('real', link)
@@ -42,12 +42,12 @@ unix('writeKeys follows a symbolic link and keeps the file mode', (t) => {
 /** Whether this process may mount. That needs root and a capability that most containers lack. */
 const canMount =
   process.getuid?.() === 0 &&
-  spawnSync('mount', ['--bind', folder, folder]).status === 0 &&
-  spawnSync('umount', [folder]).status === 0
+  spawnSync('mount', ['--bind', directory, directory]).status === 0 &&
+  spawnSync('umount', [directory]).status === 0
 const mounting = canMount ? test : test.skip
 
 mounting('a bind-mounted keys file is written in place', (t) => {
-  const [source, file] = [join(folder, 'source'), join(folder, 'mounted')]
+  const [source, file] = [join(directory, 'source'), join(directory, 'mounted')]
   // Longer than the new content, so the write must truncate the file.
   writeFileSync(source, 'old\n'.repeat(100))
   writeFileSync(file, '')
@@ -63,7 +63,7 @@ mounting('a bind-mounted keys file is written in place', (t) => {
 
 test('a key change reports dead members, and an agent that cannot write its keys file until it can', async (t) => {
   const [old = '', fresh = ''] = text.split('\n')
-  const file = join(folder, 'agent')
+  const file = join(directory, 'agent')
   writeFileSync(file, `${old}\n`, { mode: 0o600 })
   await using a = await Cluster.start({ name: 'a', keys: [old], profile: 'local', logger: {} })
   const { url } = await a.listen({ port: 0 })
@@ -122,7 +122,7 @@ const slow = { bandwidth: { bytesPerSecondMax: 50_000 }, logger: {} }
 
 test('a key installed while an agent is starting is saved to its keys file', async (t) => {
   const [old = '', fresh = ''] = text.split('\n')
-  const file = join(folder, 'starting')
+  const file = join(directory, 'starting')
   writeFileSync(file, `${old}\n`, { mode: 0o600 })
   await using a = await Cluster.start({ keys: [old], ...slow })
   const agent = await starting(a, file)
@@ -135,7 +135,7 @@ test('a key installed while an agent is starting is saved to its keys file', asy
 
 unix('SIGHUP reloads the keys of an agent that is still starting', async (t) => {
   const [old = ''] = text.split('\n')
-  const file = join(folder, 'hangup')
+  const file = join(directory, 'hangup')
   writeFileSync(file, `${old}\n`, { mode: 0o600 })
   await using a = await Cluster.start({ keys: [old], ...slow })
   const agent = await starting(a, file)
@@ -147,7 +147,7 @@ unix('SIGHUP reloads the keys of an agent that is still starting', async (t) => 
 
 unix('an agent never overwrites a keys file that was edited since it read it', async (t) => {
   const [leaked = '', fresh = ''] = text.split('\n')
-  const file = join(folder, 'edited')
+  const file = join(directory, 'edited')
   writeFileSync(file, `${leaked}\n`, { mode: 0o600 })
   await using holder = await Cluster.start({ keys: [leaked], logger: {} })
   const addresses = ['--join', holder.self.address, '--bind', '127.0.0.1:0', '--http', '127.0.0.1:0']

@@ -16,11 +16,11 @@ import { onTerminal, startOnTerminal } from '../support/terminal.js'
 const ECHO = ['--', process.execPath, '-p', '"runs"']
 
 test('lock runs nothing and does not join if the contacted member has not found its cluster', async (t) => {
-  const nobody = createServer()
-  await new Promise<void>((resolve) => nobody.listen(0, '127.0.0.1', resolve))
-  const { port } = nobody.address() as AddressInfo
+  const silentSeed = createServer()
+  await new Promise<void>((resolve) => silentSeed.listen(0, '127.0.0.1', resolve))
+  const { port } = silentSeed.address() as AddressInfo
   // The seed's port is open but does not speak the protocol, so a cluster that holds the lock may exist.
-  t.teardown(() => nobody.close())
+  t.teardown(() => silentSeed.close())
   await using waits = await Cluster.start({ seeds: [`127.0.0.1:${port}`], joinTimeoutMs: 10, logger: {} })
   const { url } = await waits.listen({ port: 0 })
   const lock = await hearsay(['lock', 'backup', '--wait', '2', ...ECHO], { HEARSAY_HTTP: url })
@@ -162,13 +162,21 @@ test('the arguments of a batch file are quoted for cmd.exe', (t) => {
 
 const windows = process.platform === 'win32' ? test : test.skip
 windows('lock passes the arguments of a batch file literally', async (t) => {
-  const folder = mkdtempSync(join(tmpdir(), 'hearsay batch-'))
-  t.teardown(() => rmSync(folder, { recursive: true, force: true }))
-  writeFileSync(join(folder, 'show.cjs'), 'console.log(JSON.stringify(process.argv.slice(2)))')
-  writeFileSync(join(folder, 'show.cmd'), `@"${process.execPath}" "%~dp0show.cjs" %*\r\n`)
+  const directory = mkdtempSync(join(tmpdir(), 'hearsay batch-'))
+  t.teardown(() => rmSync(directory, { recursive: true, force: true }))
+  writeFileSync(join(directory, 'show.cjs'), 'console.log(JSON.stringify(process.argv.slice(2)))')
+  writeFileSync(join(directory, 'show.cmd'), `@"${process.execPath}" "%~dp0show.cjs" %*\r\n`)
   await using a = await Cluster.start()
   const words = ['a b', '', 'a&b|c', '" & echo', '%PATH%', '!PATH!', 'C:\\dir\\']
-  const ran = await hearsay(['lock', '--join', a.self.address, 'job', '--', join(folder, 'show'), ...words])
+  const ran = await hearsay([
+    'lock',
+    '--join',
+    a.self.address,
+    'job',
+    '--',
+    join(directory, 'show'),
+    ...words,
+  ])
   t.is(ran.code, 0, ran.stderr)
   t.deepEqual(JSON.parse(ran.stdout), words)
 })

@@ -83,9 +83,9 @@ for (const [name, wait] of Object.entries(WAITS)) {
 }
 
 test('state.flush() and converged() reject when aborted', async (t) => {
-  const folder = await mkdtemp(join(tmpdir(), 'hearsay-abort-'))
+  const directory = await mkdtemp(join(tmpdir(), 'hearsay-abort-'))
   try {
-    await using cluster = await Cluster.start({ storage: { path: folder } })
+    await using cluster = await Cluster.start({ storage: { path: directory } })
     const control = new AbortController()
     cluster.state.set('k', 1)
     const flushing = t.throwsAsync(cluster.state.flush({ signal: control.signal }), { name: 'AbortError' })
@@ -105,7 +105,7 @@ test('state.flush() and converged() reject when aborted', async (t) => {
     t.is((await wait)?.cause, 'enough')
     t.is(getEventListeners(looking.signal, 'abort').length, 0)
   } finally {
-    await rm(folder, { recursive: true, force: true })
+    await rm(directory, { recursive: true, force: true })
   }
 })
 

@@ -10,25 +10,25 @@ const store = new AsyncLocalStorage<string>()
 test('each callback runs in the async context in which it was registered', async (t) => {
   await using tc = await store.run('start', () => createPatientCluster(2))
   const [a, b] = tc.clusters as [Cluster, Cluster]
-  const heard: Record<string, unknown> = {}
-  const hear = (name: string) => (): void => {
-    heard[name] = store.getStore()
+  const contexts: Record<string, unknown> = {}
+  const recordContext = (name: string) => (): void => {
+    contexts[name] = store.getStore()
   }
-  store.run('subscriber', () => a.subscribe('t', hear('subscriber')))
-  store.run('responder', () => a.respond('q', () => hear('responder')()))
-  const responded = hear('asked')
+  store.run('subscriber', () => a.subscribe('t', recordContext('subscriber')))
+  store.run('responder', () => a.respond('q', () => recordContext('responder')()))
+  const responded = recordContext('asked')
   store.run('asked', () =>
     a.respond('q2', () => {
       responded()
       return 1
     }),
   )
-  store.run('listener', () => a.on('memberLeft', hear('listener')))
-  store.run('once', () => a.once('memberLeft', hear('once')))
+  store.run('listener', () => a.on('memberLeft', recordContext('listener')))
+  store.run('once', () => a.once('memberLeft', recordContext('once')))
   const ring = a.ring()
-  store.run('ring', () => ring.on('change', hear('ring')))
+  store.run('ring', () => ring.on('change', recordContext('ring')))
   const watched = store.run('watcher', async () => {
-    for await (const _ of a.state.watch('k')) return hear('watcher')()
+    for await (const _ of a.state.watch('k')) return recordContext('watcher')()
   })
   b.broadcast('t')
   a.broadcast('t')
@@ -39,8 +39,8 @@ test('each callback runs in the async context in which it was registered', async
   const left = once(a, 'memberLeft')
   await b.leave()
   await left
-  t.deepEqual(heard, Object.fromEntries(Object.keys(heard).map((name) => [name, name])))
-  t.is(Object.keys(heard).length, 7)
+  t.deepEqual(contexts, Object.fromEntries(Object.keys(contexts).map((name) => [name, name])))
+  t.is(Object.keys(contexts).length, 7)
 })
 
 test('bound listeners are removed, counted and listed by their original function', (t) => {

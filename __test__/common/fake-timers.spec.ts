@@ -37,7 +37,7 @@ test.serial('members start, write, claim and exchange messages under fake timers
 })
 
 test('only the command line uses the global timers and clocks', (t) => {
-  const folder = new URL('../../ts/', import.meta.url)
+  const directory = new URL('../../ts/', import.meta.url)
   const names = [
     '(?:set|clear)(?:Timeout|Interval|Immediate)\\(',
     'queueMicrotask\\(',
@@ -46,9 +46,9 @@ test('only the command line uses the global timers and clocks', (t) => {
     'process\\.nextTick\\(',
     'new Date\\(\\)',
   ]
-  for (const name of readdirSync(folder, { recursive: true, encoding: 'utf8' })) {
+  for (const name of readdirSync(directory, { recursive: true, encoding: 'utf8' })) {
     if (!name.endsWith('.ts') || name.startsWith('cli') || name.endsWith('timers.ts')) continue
-    const text = readFileSync(new URL(name.replaceAll('\\', '/'), folder), 'utf8')
+    const text = readFileSync(new URL(name.replaceAll('\\', '/'), directory), 'utf8')
     const code = text.replace(/\/\*[\s\S]*?\*\/|\/\/.*/g, '')
     const imported = /import \{([^}]*)\} from '[^']*\/timers\.js'/.exec(code)?.[1] ?? ''
     for (const [used = ''] of code.matchAll(new RegExp(`(?<![.\\w#])(?:${names.join('|')})`, 'g'))) {

@@ -80,8 +80,8 @@ test.serial('a member that has reached one seed waits for the other before it cl
 })
 
 test('claims survive a full restart with storage, and a rolling restart without it', async (t) => {
-  const folder = await mkdtemp(join(tmpdir(), 'hearsay-claims-'))
-  const stored = (index: number): ClusterOptions => ({ storage: { path: join(folder, String(index)) } })
+  const directory = await mkdtemp(join(tmpdir(), 'hearsay-claims-'))
+  const stored = (index: number): ClusterOptions => ({ storage: { path: join(directory, String(index)) } })
   try {
     const first = await createTestCluster(3, stored)
     t.true((await claimAll(first.running, jobs('stored', 20))).every((got) => got.length === 1))
@@ -92,7 +92,7 @@ test('claims survive a full restart with storage, and a rolling restart without 
     t.true((await claimAll(second.running, jobs('stored', 20))).every((got) => got.length === 0))
     t.true((await claimAll(second.running, jobs('new', 20))).every((got) => got.length === 1))
   } finally {
-    await rm(folder, { recursive: true, force: true })
+    await rm(directory, { recursive: true, force: true })
   }
   await using tc = await createTestCluster(3)
   t.true((await claimAll(tc.running, jobs('kept', 20))).every((got) => got.length === 1))

@@ -13,7 +13,7 @@ const code = (error: unknown): unknown => (error as { code?: unknown }).code
  * Creates `Locks` on a mock addon that grants every request. Setting `holds` to false expires the lease
  * without an event.
  */
-function locksAlone({ attendMs = 60_000 } = {}) {
+function mockLocks({ attendMs = 60_000 } = {}) {
   const addon = { holds: true, attended: 0, last: 0 }
   const native = {
     lock: () => {
@@ -33,7 +33,7 @@ function locksAlone({ attendMs = 60_000 } = {}) {
 }
 
 test('lock() rejects if the lease expired during the function, even before the loss event', async (t) => {
-  const { addon, locks } = locksAlone()
+  const { addon, locks } = mockLocks()
   for (const space of ['', 'a namespace']) {
     addon.holds = true
     const lost = locks.lock(space, 'key', async () => {
@@ -62,7 +62,7 @@ test('lock() rejects if the lease expired during the function, even before the l
 test('a pending acquire rejects if the member leaves or stops just after the grant', async (t) => {
   const why = new Error('ended')
   for (const end of [(locks: Locks) => locks.stepDown(why, 1_000), (locks: Locks) => locks.end(why)]) {
-    const { addon, locks } = locksAlone()
+    const { addon, locks } = mockLocks()
     const asked = locks.acquire('', 'key', {})
     locks.deliver({ type: 'lockGranted', request: addon.last, token: 1 })
     void end(locks)
@@ -71,33 +71,33 @@ test('a pending acquire rejects if the member leaves or stops just after the gra
 })
 
 test('reading the signal detects a lost lock, and abort fires once', async (t) => {
-  const { addon, locks } = locksAlone()
+  const { addon, locks } = mockLocks()
   const held = await locks.acquire('', 'key', {})
-  let told = 0
-  held.signal.addEventListener('abort', () => told++)
+  let aborts = 0
+  held.signal.addEventListener('abort', () => aborts++)
   t.false(held.signal.aborted)
   t.notThrows(() => held.signal.throwIfAborted())
   addon.holds = false
   t.throws(() => held.signal.throwIfAborted(), { code: 'ERR_HEARSAY_LOCK_LOST' })
   t.true(held.signal.aborted)
   locks.deliver({ type: 'lockLost', request: addon.last })
-  t.deepEqual([told, code(held.signal.reason)], [1, 'ERR_HEARSAY_LOCK_LOST'])
+  t.deepEqual([aborts, code(held.signal.reason)], [1, 'ERR_HEARSAY_LOCK_LOST'])
   await t.throwsAsync(fetch('http://127.0.0.1:9', { signal: held.signal }), { code: 'ERR_HEARSAY_LOCK_LOST' })
 })
 
 test('a leader whose lease expired during a pause starts no further iteration', async (t) => {
-  const { addon, locks } = locksAlone()
+  const { addon, locks } = mockLocks()
   const host: LeadHost = { locks, self: () => ({ tags: {} }) as never, failed: () => t.fail() }
   const rounds: boolean[] = []
   await new Promise<void>((resolve) => {
-    const post = lead(host, '', 'task', async ({ signal }) => {
+    const candidacy = lead(host, '', 'task', async ({ signal }) => {
       while (!signal.aborted) {
         rounds.push(addon.holds)
         await sleep(1)
         // Simulate a pause during which another member becomes leader.
         addon.holds = rounds.length < 3
       }
-      post.stop().then(resolve)
+      candidacy.stop().then(resolve)
     })
   })
   t.deepEqual(rounds, [true, true, true])
@@ -122,7 +122,7 @@ function watchedTags(tags: Record<string, string>): { self: LeadHost['self']; is
 }
 
 test('lead() follows the tag filter when the tags change', async (t) => {
-  const { locks } = locksAlone()
+  const { locks } = mockLocks()
   const tags: Record<string, string> = { role: 'worker', zone: 'a' }
   const { self, isChecked } = watchedTags(tags)
   const host: LeadHost = {
@@ -131,7 +131,7 @@ test('lead() follows the tag filter when the tags change', async (t) => {
     failed: (_, error) => t.fail(String(error)),
   }
   const reasons: unknown[] = []
-  const post: Leading = lead(
+  const candidacy: Leading = lead(
     host,
     '',
     'task',
@@ -142,19 +142,19 @@ test('lead() follows the tag filter when the tags change', async (t) => {
     { filter: { tags: { role: 'worker' } } },
   )
   const untilLeads = async (leads: boolean): Promise<void> => {
-    await until(() => post.leads === leads)
+    await until(() => candidacy.leads === leads)
   }
   await untilLeads(true)
   tags.zone = 'b'
   await isChecked()
-  t.deepEqual([post.leads, reasons], [true, []], 'other tags do not matter')
+  t.deepEqual([candidacy.leads, reasons], [true, []], 'other tags do not matter')
   tags.role = 'draining'
   await untilLeads(false)
   await isChecked()
-  t.deepEqual([post.leads, reasons], [false, ['ERR_HEARSAY_LOCK_LOST']])
+  t.deepEqual([candidacy.leads, reasons], [false, ['ERR_HEARSAY_LOCK_LOST']])
   tags.role = 'worker'
   await untilLeads(true)
-  await post.stop()
+  await candidacy.stop()
   t.is(reasons.length, 2)
 })
 
@@ -173,7 +173,7 @@ test('a candidate stops waiting for the lock when its tags no longer match', asy
   const host = { locks: { acquire }, self, failed: () => t.fail() } as unknown as LeadHost
   const control = new AbortController()
   const options = { filter: { tags: { role: 'worker' } }, signal: control.signal }
-  const post = lead(host, '', 'task', () => t.fail(), options)
+  const candidacy = lead(host, '', 'task', () => t.fail(), options)
   await until(() => waits.length > 0)
   delete tags.role
   await until(() => waits[0]?.aborted)
@@ -181,13 +181,13 @@ test('a candidate stops waiting for the lock when its tags no longer match', asy
   t.is(waits.length, 1)
   tags.role = 'worker'
   await until(() => waits.length !== 1)
-  await post.stop()
+  await candidacy.stop()
   t.true(waits[1]?.aborted)
   t.is(getEventListeners(control.signal, 'abort').length, 0)
 })
 
 test('event loop liveness is reported to the engine only while a lock is held', async (t) => {
-  const { addon, locks } = locksAlone({ attendMs: 10 })
+  const { addon, locks } = mockLocks({ attendMs: 10 })
   const held = await locks.acquire('', 'key', {})
   await until(() => addon.attended >= 5)
   await held.release()

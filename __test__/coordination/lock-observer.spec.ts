@@ -68,7 +68,7 @@ test('each kind of step-down is logged with its reason, and none counts as a los
   a.lead('returns', () => {})
   a.lead('throws', () => Promise.reject(new Error('no')))
   const stopped = a.namespace('jobs').lead('stops', untilAborted)
-  const posts = [
+  const candidacies = [
     stopped,
     a.lead('tagged', untilAborted, { filter: { tags: { role: 'cron' } } }),
     a.lead('leaves', untilAborted),
@@ -76,7 +76,7 @@ test('each kind of step-down is logged with its reason, and none counts as a los
   ]
   const reasons = () =>
     Object.fromEntries(lines.filter((line) => line.reason).map((line) => [line.task, line.reason]))
-  await until(() => posts.every((post) => post.leads) && Object.keys(reasons()).length === 2)
+  await until(() => candidacies.every((candidacy) => candidacy.leads) && Object.keys(reasons()).length === 2)
   t.is(a.metrics().leaders['jobs/stops'], 1)
   await stopped.stop()
   t.false('jobs/stops' in a.metrics().leaders)
@@ -135,8 +135,8 @@ test.serial(
 
 test('the leader gauge has a bounded number of series', async (t) => {
   await using a = await Cluster.start({ name: 'a' })
-  const posts = Array.from({ length: 300 }, (_, n) => a.lead(`shard ${n}`, untilAborted))
-  await until(() => posts.every((post) => post.leads))
+  const candidacies = Array.from({ length: 300 }, (_, n) => a.lead(`shard ${n}`, untilAborted))
+  await until(() => candidacies.every((candidacy) => candidacy.leads))
   const { leaders } = a.metrics()
   t.deepEqual([Object.keys(leaders).length, leaders['']], [257, 44])
 })

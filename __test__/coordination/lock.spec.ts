@@ -46,17 +46,17 @@ test('locks, namespaced locks and leader tasks use separate keys', async (t) => 
   await using _held = await cluster.lock('key', { timeoutMs })
   await using _other = await cluster.namespace('other').lock('key', { timeoutMs: 0 })
   const led = new Promise<void>((resolve) => {
-    const post = cluster.lead('key', () => resolve())
-    t.false(post.leads)
+    const candidacy = cluster.lead('key', () => resolve())
+    t.false(candidacy.leads)
   })
   await led
   t.is(code(await t.throwsAsync(cluster.lock('key', { timeoutMs: 0 }))), 'ERR_HEARSAY_TIMEOUT')
   const leads = new Promise<void>((resolve) => {
-    const post = cluster.lead('task', async ({ signal }) => {
+    const candidacy = cluster.lead('task', async ({ signal }) => {
       resolve()
       await new Promise((ended) => signal.addEventListener('abort', ended, { once: true }))
     })
-    t.teardown(() => post.stop())
+    t.teardown(() => candidacy.stop())
   })
   await leads
   for (const key of ['lead\0task', '\0lead\0task', '\0leadtask', 'other\0key']) {
@@ -185,8 +185,8 @@ test('repeated terms of a leader leak no listeners', async (t) => {
   // There is no cluster to keep the process alive.
   const alive = setInterval(() => {}, 1_000)
   await new Promise<void>((resolve) => {
-    const post = lead(host as unknown as LeadHost, '', 'task', () => {
-      if (listeners.length === 2) post.stop().then(resolve)
+    const candidacy = lead(host as unknown as LeadHost, '', 'task', () => {
+      if (listeners.length === 2) candidacy.stop().then(resolve)
     })
   })
   clearInterval(alive)
@@ -251,7 +251,7 @@ test('the no-quorum error names the missing voters, and forceLeave() restores th
 test('a task has one leader, and gets a new one when the leader stops or leaves', async (t) => {
   await using members = await createTestCluster(3)
   const led: string[] = []
-  const posts = members.clusters.map((cluster) =>
+  const candidacies = members.clusters.map((cluster) =>
     cluster.lead('task', async ({ signal }) => {
       led.push(cluster.self.name)
       await new Promise((resolve) => signal.addEventListener('abort', resolve, { once: true }))
@@ -259,18 +259,18 @@ test('a task has one leader, and gets a new one when the leader stops or leaves'
   )
   const leader = async (count: number): Promise<number> => {
     await until(() => led.length >= count)
-    t.is(posts.filter((post) => post.leads).length, 1)
-    return posts.findIndex((post) => post.leads)
+    t.is(candidacies.filter((candidacy) => candidacy.leads).length, 1)
+    return candidacies.findIndex((candidacy) => candidacy.leads)
   }
   const first = await leader(1)
-  await posts[first]?.stop()
-  t.false(posts[first]?.leads)
+  await candidacies[first]?.stop()
+  t.false(candidacies[first]?.leads)
   const second = await leader(2)
   t.not(second, first)
   await members.clusters[second]?.leave()
   const third = await leader(3)
   t.is(new Set([first, second, third]).size, 3)
-  await Promise.all(posts.map((post) => post.stop()))
+  await Promise.all(candidacies.map((candidacy) => candidacy.stop()))
 })
 
 test('a leader that releases its lock stops leading', async (t) => {
@@ -278,10 +278,10 @@ test('a leader that releases its lock stops leading', async (t) => {
   const [a] = members.clusters as [Cluster]
   const seen: boolean[] = []
   await new Promise<void>((resolve) => {
-    const post = a.lead('task', async (held) => {
-      seen.push(post.leads)
+    const candidacy = a.lead('task', async (held) => {
+      seen.push(candidacy.leads)
       await held.release()
-      seen.push(post.leads)
+      seen.push(candidacy.leads)
       resolve()
     })
   })

@@ -109,7 +109,7 @@ test('a fold that crashes before any of its writes, or runs twice concurrently, 
 
 test('a writer whose clock is days ahead or jumps back loses nothing', async (t) => {
   const world = new World()
-  const [writer, folder] = [world.start(), world.start()] as [Member, Member]
+  const [writer, folding] = [world.start(), world.start()] as [Member, Member]
   for (const skewMs of [0, -5 * DAY, DAY, 0, -DAY]) {
     writer.skewMs = skewMs
     writer.add(1)
@@ -117,22 +117,22 @@ test('a writer whose clock is days ahead or jumps back loses nothing', async (t)
     restarted.skewMs = skewMs
     restarted.add(1)
     world.sync()
-    await pass(world, folder, 2)
+    await pass(world, folding, 2)
   }
   t.deepEqual(new Set(world.members.map((member) => member.sum())), new Set([10]))
 })
 
 test('a folding member whose clock is days ahead or behind loses no known addition', async (t) => {
   const world = new World()
-  const [writer, folder] = [world.start(), world.start()] as [Member, Member]
+  const [writer, folding] = [world.start(), world.start()] as [Member, Member]
   for (const skewMs of [3 * DAY, 0, -3 * DAY, DAY, 0]) {
-    folder.skewMs = skewMs
+    folding.skewMs = skewMs
     writer.add(1)
     writer.add(1, `new at ${world.now}`)
     world.sync()
-    await pass(world, folder, 1)
+    await pass(world, folding, 1)
   }
-  t.deepEqual([...folder.ledger.keys()].map((key) => folder.sum(key)).sort(), [1, 1, 1, 1, 1, 5])
+  t.deepEqual([...folding.ledger.keys()].map((key) => folding.sum(key)).sort(), [1, 1, 1, 1, 1, 5])
 })
 
 test('a deleted counter is removed, and a part that returns later does not count', async (t) => {

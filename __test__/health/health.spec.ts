@@ -12,7 +12,7 @@ import { until } from '../support/until.js'
 const key = (fill: number): Buffer => Buffer.alloc(32, fill)
 
 /** Resolves with the problem when `cluster` emits the event `type` for `code`. */
-async function told(
+async function problemEvent(
   cluster: Cluster,
   code: ProblemCode,
   type: 'problem' | 'problemEnded' = 'problem',
@@ -60,10 +60,10 @@ test('a member rejected by a full cluster reports members-full, and so does its 
   const first = await start('a')
   const second = await start('b', first.self.address)
   await second.ready({ members: 2, timeoutMs: 60_000 })
-  const refused = told(first, 'members-full')
+  const refused = problemEvent(first, 'members-full')
   const third = await start('c', first.self.address)
   t.teardown(() => Promise.all([first, second, third].map((cluster) => cluster.stop())))
-  const own = await told(third, 'members-full')
+  const own = await problemEvent(third, 'members-full')
   t.is(own.severity, 'error')
   t.regex(own.message, /membersMax/)
   t.deepEqual(
@@ -84,14 +84,14 @@ test('an isolated member reports the problem before its peers are declared dead,
   await using tc = await createTestCluster(3, { profile: 'lan' })
   const [, , cut] = tc.clusters as [Cluster, Cluster, Cluster]
   await cut.ready({ members: 3, timeoutMs: 60_000 })
-  const isolated = told(cut, 'isolated')
+  const isolated = problemEvent(cut, 'isolated')
   tc.isolate(2)
   const problem = await isolated
   t.is(cut.size, 3, 'nobody is known to be dead yet')
   t.like(problem, { severity: 'error', evidence: { living: 2, dead: 0 } })
   t.like(cut.health(), { healthy: false, live: true, ready: true })
   t.is(cut.metrics().healthy, 0)
-  const ended = told(cut, 'isolated', 'problemEnded')
+  const ended = problemEvent(cut, 'isolated', 'problemEnded')
   tc.heal()
   await ended
   t.true(cut.health().healthy)
@@ -117,18 +117,18 @@ test('members that share the wrong keys are unhealthy, and the rest of the clust
   t.true([a, b, c].every((cluster) => cluster.health().healthy))
 })
 
-const strangers: [string, ClusterOptions, ClusterOptions, ProblemCode, ProblemCode][] = [
+const mismatches: [string, ClusterOptions, ClusterOptions, ProblemCode, ProblemCode][] = [
   ['another key', { keys: [key(1)] }, { keys: [key(2)] }, 'key-differs', 'key-differs'],
   ['no key', { keys: [key(1)] }, {}, 'key-missing-there', 'key-missing-here'],
   ['a key that its seed lacks', {}, { keys: [key(2)] }, 'key-missing-here', 'key-missing-there'],
   ['another label', { cluster: 'prod' }, { cluster: 'production' }, 'label-differs', 'label-differs'],
 ]
-for (const [what, one, two, seen, own] of strangers) {
+for (const [what, one, two, seen, own] of mismatches) {
   test(`a new member with ${what} is reported once on both sides`, async (t) => {
     const lines: string[] = []
     const logger = { warn: (fields: object): unknown => 'code' in fields && lines.push(String(fields.code)) }
     await using seed = await Cluster.start({ name: 'seed', profile: 'local', logger, ...one })
-    const at = told(seed, seen)
+    const at = problemEvent(seed, seen)
     await using newcomer = await Cluster.start({
       name: 'newcomer',
       profile: 'local',
@@ -136,7 +136,7 @@ for (const [what, one, two, seen, own] of strangers) {
       ...two,
     })
     const { address } = seed.self
-    const [there, here] = await Promise.all([at, told(newcomer, own)])
+    const [there, here] = await Promise.all([at, problemEvent(newcomer, own)])
     t.like(there, { severity: 'warning', address: newcomer.self.address })
     t.like(here, { severity: 'error', address })
     t.true(seed.health().healthy, 'what strangers send makes nobody unhealthy')
@@ -155,7 +155,7 @@ test('a flood of foreign packets causes one warning and leaves the member health
   t.teardown(() => socket.close())
   const packet = Buffer.alloc(200, 7)
   packet[0] = 1
-  const problem = told(cluster, 'label-differs')
+  const problem = problemEvent(cluster, 'label-differs')
   for (let i = 0; i < 2_000; i++) {
     packet.writeUInt32LE(i, 4)
     socket.send(packet, port, '127.0.0.1')
@@ -175,7 +175,7 @@ test('a full store and a silent seed are reported with a remedy', async (t) => {
   t.teardown(() => socket.close())
   const seed = `127.0.0.1:${socket.address().port}`
   await using cluster = await Cluster.start({ profile: 'local', seeds: [seed], limits: { entriesMax: 1 } })
-  const silent = await told(cluster, 'seed-silent')
+  const silent = await problemEvent(cluster, 'seed-silent')
   t.like(silent, { severity: 'error', address: seed })
   cluster.state.set('a', 1)
   t.throws(() => cluster.state.set('b', 1), { code: 'ERR_HEARSAY_STORE_FULL' })
@@ -223,7 +223,7 @@ test('sustained overload is reported with the number of drops, but a burst is no
   const writes = setInterval(burst, 500)
   // Declared last, so that it is disposed before the members.
   using _ = { [Symbol.dispose]: () => clearInterval(writes) }
-  const problem = await told(a, 'overload')
+  const problem = await problemEvent(a, 'overload')
   t.like(problem, { severity: 'error' })
   t.true(Number(problem.evidence.dropped) > 0)
   t.regex(problem.remedy, /bytesPerSecondMax/)

@@ -177,31 +177,31 @@ test('a change of severity emits problemEnded before the new problem event', asy
     throw new Error('the registry is down')
   }
   await using a = await Cluster.start({ name: 'a', seeds, joinTimeoutMs: 10, logger: {} })
-  const told: string[] = []
+  const emitted: string[] = []
   const changed = new Promise<void>((resolve) => {
     a.on('problem', ({ code, severity }) => {
       if (code !== 'seeds-failing') return
-      told.push(`${severity} begins`)
+      emitted.push(`${severity} begins`)
       if (severity === 'warning') resolve()
     })
     a.on('problemEnded', ({ code, severity }) => {
-      if (code === 'seeds-failing') told.push(`${severity} ends`)
+      if (code === 'seeds-failing') emitted.push(`${severity} ends`)
     })
   })
-  await until(() => told.length > 0)
+  await until(() => emitted.length > 0)
   await using _b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
   await changed
-  t.deepEqual(told, ['error begins', 'error ends', 'warning begins'])
+  t.deepEqual(emitted, ['error begins', 'error ends', 'warning begins'])
 })
 
 test('a leader that fails repeatedly is reported about a second after its third failure', async (t) => {
   await using cluster = await Cluster.start({ logger: {} })
-  const told = once(cluster, 'problem') as Promise<[Problem]>
-  const post = cluster.lead('report', () => {
+  const emitted = once(cluster, 'problem') as Promise<[Problem]>
+  const candidacy = cluster.lead('report', () => {
     throw new Error('no database')
   })
-  const [found] = await told
-  await post.stop()
+  const [found] = await emitted
+  await candidacy.stop()
   t.like(found, { code: 'work-failing', evidence: { kind: 'leader', name: 'report' } })
   // The leader is retried a second after each failure. The periodic check would run only after ten seconds.
   t.true(Number(found.evidence.failures) <= 6, `${found.evidence.failures} failures`)

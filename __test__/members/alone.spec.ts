@@ -10,7 +10,9 @@ import { until } from '../support/until.js'
 const key = (fill: number): string => Buffer.alloc(32, fill).toString('base64')
 
 /** Returns options with which a member cannot reach its seed, and the expected message and remedy. */
-async function lonely(): Promise<[what: string, options: ClusterOptions, why: RegExp, remedy: RegExp][]> {
+async function unreachableSeeds(): Promise<
+  [what: string, options: ClusterOptions, why: RegExp, remedy: RegExp][]
+> {
   // Accepts datagrams and connections, but never replies.
   const silent = createSocket('udp4').bind(0, '127.0.0.1')
   await once(silent, 'listening')
@@ -48,7 +50,7 @@ async function lonely(): Promise<[what: string, options: ClusterOptions, why: Re
 }
 
 test('a member that cannot reach its seeds reports the cause and a remedy in health() and on the command line', async (t) => {
-  for (const [what, options, why, remedy] of await lonely()) {
+  for (const [what, options, why, remedy] of await unreachableSeeds()) {
     await using member = await Cluster.start({ profile: 'local', joinTimeoutMs: 100, logger: {}, ...options })
     const own = () => member.health().problems.find(({ severity }) => severity === 'error')
     await until(() => why.test(own()?.message ?? ''), { everyMs: 50 })

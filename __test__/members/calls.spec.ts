@@ -187,10 +187,10 @@ test('a custom codec applies to state, broadcasts, direct messages, queries and 
   }
   await using tc = await createTestCluster(2, { codec })
   const [a, b] = tc.clusters as [Cluster, Cluster]
-  const said: unknown[] = []
+  const received: unknown[] = []
   const heard = new Promise<void>((resolve) => {
     b.subscribe('jobs', (payload) => {
-      if (said.push(payload) === 2) resolve()
+      if (received.push(payload) === 2) resolve()
     })
   })
   b.respond('double', (payload) => (payload as { n: bigint }).n * 2n)
@@ -200,7 +200,7 @@ test('a custom codec applies to state, broadcasts, direct messages, queries and 
   await heard
   await tc.converged()
   t.deepEqual(b.state.get('k'), { n: 7n })
-  t.deepEqual(said.map((payload) => (payload as { n: bigint }).n).sort(), [8n, 9n])
+  t.deepEqual(received.map((payload) => (payload as { n: bigint }).n).sort(), [8n, 9n])
   const answers: unknown[] = []
   for await (const { value } of a.query('double', { n: 21n })) answers.push(value)
   t.deepEqual(answers, [42n])

@@ -231,8 +231,8 @@ test('readEvents decodes packed events and skips unknown kinds', (t) => {
     { type: 'lagged', events: 5, changes: 6, messages: 7 },
     { type: 'stopped' },
   ] as NativeEvent[])
-  const told = events.map((event) => toClusterEvent(event)?.type)
-  t.deepEqual(told, [
+  const types = events.map((event) => toClusterEvent(event)?.type)
+  t.deepEqual(types, [
     'memberDied',
     undefined,
     undefined,

@@ -4,7 +4,7 @@ import test from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { until } from '../support/until.js'
 
-for (const [title, serve, said] of [
+for (const [title, serve, expected] of [
   ['a proxy without a backend', (socket: Socket) => socket.destroy(), /a proxy listens there/],
   [
     'a proxy that closes after the first bytes',
@@ -39,7 +39,7 @@ for (const [title, serve, said] of [
         joinTimeoutMs: 10,
         logger: {},
       })
-      const found = () => cluster.health().problems.find(({ message }) => said.test(message))
+      const found = () => cluster.health().problems.find(({ message }) => expected.test(message))
       await until(found, { everyMs: 50 })
       t.like(cluster.health().problems, [{ code: 'seed-silent' }])
     }

@@ -11,12 +11,12 @@ import { until } from '../support/until.js'
 
 test('a member without seeds is ready immediately, and emits ready once', async (t) => {
   await using a = await Cluster.start({ name: 'a' })
-  const told: string[] = []
-  a.on('ready', (self) => told.push(self.name))
+  const emitted: string[] = []
+  a.on('ready', (self) => emitted.push(self.name))
   await a.ready({ timeoutMs: 5_000 })
   await using b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
   await b.ready({ members: 2, timeoutMs: 10_000 })
-  t.deepEqual(told, ['a'])
+  t.deepEqual(emitted, ['a'])
   await t.throwsAsync(a.ready({ members: 3, timeoutMs: 20 }), {
     code: 'ERR_HEARSAY_TIMEOUT',
     message: 'waited 20 ms for 3 members, there are 2',

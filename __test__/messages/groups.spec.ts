@@ -22,19 +22,19 @@ const member = (name: string, tags: Record<string, string> = {}): Member => ({
 })
 
 /** Simulates members that take 1 to 2 ms per request. Up to `deaths` of them die while they handle one. */
-function world(seed: number, count: number, options: { places: number; deaths: number }) {
+function world(seed: number, count: number, options: { slots: number; deaths: number }) {
   const random = seeded(seed)
   const members = Array.from({ length: count }, (_, n) => member(`m${n}`, { zone: n % 2 === 0 ? 'a' : 'b' }))
-  const places = new Map(
-    members.map(({ name }) => [name, new Semaphore({ concurrency: options.places, queueMax: 0 })]),
+  const slots = new Map(
+    members.map(({ name }) => [name, new Semaphore({ concurrency: options.slots, queueMax: 0 })]),
   )
   const runs = new Map<number, string[]>()
   const counts = { asked: 0, refused: 0 }
   let deaths = options.deaths
-  const anyone = new LoadBalancer({
+  const balancer = new LoadBalancer({
     name: 'm0',
     members: () => members.map((one) => ({ ...one })),
-    load: (name) => places.get(name)?.load ?? 0,
+    load: (name) => slots.get(name)?.load ?? 0,
     random,
   })
   const ask =
@@ -42,38 +42,38 @@ function world(seed: number, count: number, options: { places: number; deaths: n
     async (name) => {
       counts.asked++
       await sleep(random())
-      const place = places.get(name) as Semaphore
+      const slot = slots.get(name) as Semaphore
       if (members.every((one) => one.name !== name))
         throw new HearsayError('ERR_HEARSAY_UNKNOWN_MEMBER', 'dead')
-      if ((await place.acquire()) !== true) {
+      if ((await slot.acquire()) !== true) {
         counts.refused++
         throw new HearsayError('ERR_HEARSAY_BUSY', 'full')
       }
       runs.set(request, [...(runs.get(request) ?? []), name])
       await sleep(1 + random())
-      place.release()
+      slot.release()
       if (deaths > 0 && random() < 0.05) {
         deaths--
         members.splice(
           members.findIndex((one) => one.name === name),
           1,
         )
-        anyone.handleMemberEvent({ type: 'memberDied' } as MemberEvent)
+        balancer.handleMemberEvent({ type: 'memberDied' } as MemberEvent)
         throw new HearsayError('ERR_HEARSAY_UNKNOWN_MEMBER', 'died', { mayHaveRun: true })
       }
       return name
     }
-  return { anyone, ask, runs, counts, members }
+  return { balancer, ask, runs, counts, members }
 }
 
 test('with 200 callers and 16 slots, every request runs once and few are rejected', async (t) => {
   for (const seed of [1, 2]) {
-    const { anyone, ask, runs, counts } = world(seed, 4, { places: 4, deaths: 0 })
+    const { balancer, ask, runs, counts } = world(seed, 4, { slots: 4, deaths: 0 })
     let next = 0
     const caller = async (): Promise<void> => {
       while (next < 1_500) {
         const request = next++
-        await anyone.request({ tags: {} }, 't', { timeoutMs: 60_000 }, ask(request))
+        await balancer.request({ tags: {} }, 't', { timeoutMs: 60_000 }, ask(request))
       }
     }
     await Promise.all(Array.from({ length: 200 }, caller))
@@ -85,21 +85,21 @@ test('with 200 callers and 16 slots, every request runs once and few are rejecte
 
 test('while all members are busy, requests run in call order regardless of the order of rejections', async (t) => {
   const members = [member('m0'), member('m1')]
-  const places = new Map(members.map(({ name }) => [name, new Semaphore({ concurrency: 1, queueMax: 0 })]))
+  const slots = new Map(members.map(({ name }) => [name, new Semaphore({ concurrency: 1, queueMax: 0 })]))
   const runs: number[] = []
   const finish: (() => void)[] = []
   const refused = new Set<number>()
-  const anyone = new LoadBalancer({
+  const balancer = new LoadBalancer({
     name: 'm0',
     members: () => members,
-    load: (name) => places.get(name)?.load ?? 0,
+    load: (name) => slots.get(name)?.load ?? 0,
     random: seeded(7),
   })
   const ask =
     (request: number): SendRequest =>
     async (name) => {
-      const place = places.get(name) as Semaphore
-      if ((await place.acquire()) !== true) {
+      const slot = slots.get(name) as Semaphore
+      if ((await slot.acquire()) !== true) {
         // Reorder the first rejections: `m1` is much slower than `m0`, and rejects later requests sooner.
         if (!refused.has(request)) await sleep(name === 'm0' ? 1 : 2 * (40 - request))
         refused.add(request)
@@ -107,11 +107,11 @@ test('while all members are busy, requests run in call order regardless of the o
       }
       runs.push(request)
       await new Promise<void>((resolve) => finish.push(resolve))
-      place.release()
+      slot.release()
       return name
     }
   const all = Array.from({ length: 40 }, (_, n) =>
-    anyone.request({ tags: {} }, 't', { timeoutMs: 60_000 }, ask(n)),
+    balancer.request({ tags: {} }, 't', { timeoutMs: 60_000 }, ask(n)),
   )
   await until(() => refused.size >= 38, { everyMs: 1 })
   for (let n = 0; n < all.length; n++) {
@@ -124,11 +124,11 @@ test('while all members are busy, requests run in call order regardless of the o
 
 test('when members die, only idempotent requests are retried, and errors set mayHaveRun', async (t) => {
   for (const seed of [1, 2, 3]) {
-    const { anyone, ask, runs } = world(seed, 8, { places: 4, deaths: 6 })
+    const { balancer, ask, runs } = world(seed, 8, { slots: 4, deaths: 6 })
     const outcomes = await Promise.all(
       Array.from({ length: 300 }, (_, request) => {
         const idempotent = request % 2 === 0
-        const asked = anyone.request({ tags: {} }, 't', { timeoutMs: 60_000, idempotent }, ask(request))
+        const asked = balancer.request({ tags: {} }, 't', { timeoutMs: 60_000, idempotent }, ask(request))
         return asked.then(
           () => 'answered',
           (error: HearsayError) => `${error.code} ${error.mayHaveRun}`,
@@ -171,23 +171,23 @@ test('queued requests do not run after the member has stopped', async (t) => {
 })
 
 test('a request rejected as busy during shutdown is not retried', async (t) => {
-  const { anyone } = world(1, 1, { places: 1, deaths: 0 })
+  const { balancer } = world(1, 1, { slots: 1, deaths: 0 })
   const stopped = new HearsayError('ERR_HEARSAY_STOPPED', 'the cluster has ended')
   const ask: SendRequest = async () => {
-    anyone.end(stopped)
+    balancer.end(stopped)
     throw new HearsayError('ERR_HEARSAY_BUSY', 'full')
   }
-  await t.throwsAsync(anyone.request({ tags: {} }, 't', { timeoutMs: 60_000 }, ask), { is: stopped })
+  await t.throwsAsync(balancer.request({ tags: {} }, 't', { timeoutMs: 60_000 }, ask), { is: stopped })
 })
 
 test("prefer: 'near' picks members in the same zone while one has capacity", async (t) => {
-  const { anyone, ask } = world(5, 6, { places: 2, deaths: 0 })
+  const { balancer, ask } = world(5, 6, { slots: 2, deaths: 0 })
   const near = await Promise.all(
-    Array.from({ length: 3 }, (_, n) => anyone.request({ tags: {} }, 't', { prefer: 'near' }, ask(n))),
+    Array.from({ length: 3 }, (_, n) => balancer.request({ tags: {} }, 't', { prefer: 'near' }, ask(n))),
   )
   t.true(near.every((name) => ['m0', 'm2', 'm4'].includes(name as string)))
   const many = await Promise.all(
-    Array.from({ length: 60 }, (_, n) => anyone.request({ tags: {} }, 't', { prefer: 'near' }, ask(n))),
+    Array.from({ length: 60 }, (_, n) => balancer.request({ tags: {} }, 't', { prefer: 'near' }, ask(n))),
   )
   t.true(many.some((name) => ['m1', 'm3', 'm5'].includes(name as string)))
 })
@@ -237,14 +237,14 @@ test('a request by tags goes to a matching member, waits while all are busy, and
  * Sets up a caller and two members tagged `role=worker`. The first worker blocks `long` requests until
  * `release` is called.
  */
-async function workers(tc: TestCluster, places: { concurrency: number; queueMax: number }) {
+async function workers(tc: TestCluster, slots: { concurrency: number; queueMax: number }) {
   const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
   let release = (): void => {}
   const released = new Promise<void>((resolve) => {
     release = resolve
   })
   await Promise.all([b, c].map((worker) => worker.updateTags({ role: 'worker' })))
-  b.respond('work', (what) => (what === 'long' ? released : 'b'), places)
+  b.respond('work', (what) => (what === 'long' ? released : 'b'), slots)
   c.respond('work', (what) => (what === 'endless' ? new Promise(() => {}) : 'c'))
   await until(() => a.members({ tags: { role: 'worker' } }).length >= 2)
   const ask = (what: string, timeoutMs = 5_000) =>

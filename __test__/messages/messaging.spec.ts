@@ -31,21 +31,21 @@ test('a synchronous burst reaches every member completely, including the sender'
 test('a partitioned member receives a large backlog exactly once after the partition heals', async (t) => {
   await using tc = await createTestCluster(3)
   const heard = listen(tc.clusters)
-  let said = 0
+  let sent = 0
   const say = async (turns: number): Promise<void> => {
     for (let turn = 0; turn < turns; turn++) {
-      for (let i = 0; i < 10; i++) tc.clusters[0]?.broadcast('t', said++)
+      for (let i = 0; i < 10; i++) tc.clusters[0]?.broadcast('t', sent++)
       await sleep(5)
     }
   }
   await say(20)
   tc.isolate(2)
   await say(100)
-  t.true((heard[2]?.length ?? 0) < said)
+  t.true((heard[2]?.length ?? 0) < sent)
   tc.heal()
   await say(20)
-  await until(() => heard.every((list) => list.length >= said))
-  for (const list of heard) t.deepEqual(list, numbers(0, said))
+  await until(() => heard.every((list) => list.length >= sent))
+  for (const list of heard) t.deepEqual(list, numbers(0, sent))
 })
 
 test('a partitioned member receives broadcasts even after their sender has crashed', async (t) => {
@@ -65,29 +65,29 @@ test('a partitioned member receives broadcasts even after their sender has crash
 test('a new subscription receives every later broadcast exactly once', async (t) => {
   await using tc = await createPatientCluster(4)
   const [a, , , d] = tc.clusters as [Cluster, Cluster, Cluster, Cluster]
-  let said = 0
+  let sent = 0
   for (let round = 0; round < 30; round++) {
     const heard: number[] = []
-    const first = said
+    const first = sent
     const off = d.subscribe('t', (payload) => heard.push(payload as number))
     for (let i = 0; i < 20; i++) {
-      a.broadcast('t', said++)
+      a.broadcast('t', sent++)
       a.broadcast('another', 0)
       if (i % 5 === 0) await sleep(1)
     }
-    await until(() => heard.at(-1) === said - 1)
-    t.deepEqual(heard.slice(heard.indexOf(first)), numbers(first, said), `round ${round}`)
+    await until(() => heard.at(-1) === sent - 1)
+    t.deepEqual(heard.slice(heard.indexOf(first)), numbers(first, sent), `round ${round}`)
     t.true(heard.length <= 20 + 20, 'nothing from long before')
     off()
-    a.broadcast('t', said++)
+    a.broadcast('t', sent++)
     await sleep(round % 3)
   }
 })
 
 test('a subscriber whose event loop is blocked during 32 MB of broadcasts receives them all in order', async (t) => {
-  const folder = mkdtempSync(join(tmpdir(), 'hearsay-'))
-  t.teardown(() => rmSync(folder, { recursive: true }))
-  const [said, count, bytes] = [join(folder, 'said'), 3_200, 10_000]
+  const directory = mkdtempSync(join(tmpdir(), 'hearsay-'))
+  t.teardown(() => rmSync(directory, { recursive: true }))
+  const [doneFile, count, bytes] = [join(directory, 'done'), 3_200, 10_000]
   const sender = await Cluster.start({ name: 'sender', codec: 'bytes' })
   t.teardown(() => sender.stop())
   const ended = child(`
@@ -99,7 +99,7 @@ test('a subscriber whose event loop is blocked during 32 MB of broadcasts receiv
       const number = new DataView(payload.buffer, payload.byteOffset).getUint32(0)
       if (number !== next++) console.log('expected', next - 1, 'and got', number)
       const word = new Int32Array(new SharedArrayBuffer(4))
-      while (!existsSync(${JSON.stringify(said)})) Atomics.wait(word, 0, 0, 20)
+      while (!existsSync(${JSON.stringify(doneFile)})) Atomics.wait(word, 0, 0, 20)
       if (next === ${count}) slow.stop().then(() => console.log('whole'))
     })
     slow.state.set('ready', new Uint8Array(1))
@@ -111,7 +111,7 @@ test('a subscriber whose event loop is blocked during 32 MB of broadcasts receiv
     sender.broadcast('t', payload)
     if (n % 50 === 0) await sleep(1)
   }
-  writeFileSync(said, '')
+  writeFileSync(doneFile, '')
   t.like(await ended, { stdout: 'whole\n', code: 0 })
 })
 

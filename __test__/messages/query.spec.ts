@@ -22,15 +22,15 @@ test('every member answers a query once, including the sender, and the loop ends
     })
   }
   const began = performance.now()
-  const [, asker] = tc.clusters as [Cluster, Cluster]
-  const answers = await all(asker.query('sum', [1, 2, 3], { timeoutMs: 60_000 }))
+  const [, caller] = tc.clusters as [Cluster, Cluster]
+  const answers = await all(caller.query('sum', [1, 2, 3], { timeoutMs: 60_000 }))
   t.true(performance.now() - began < 30_000)
   t.deepEqual(answers.sort(byName), [
     { from: 'm0', value: { from: 'm1', sum: 6 } },
     { from: 'm1', value: { from: 'm1', sum: 6 } },
     { from: 'm2', value: { from: 'm1', sum: 6 } },
   ])
-  t.is(asker.metrics().talk.answersReceived, 3)
+  t.is(caller.metrics().talk.answersReceived, 3)
 })
 
 test('a member with a full queue answers a query with ERR_HEARSAY_BUSY', async (t) => {
@@ -137,8 +137,8 @@ test.serial('query() reports ERR_HEARSAY_NO_ANSWER for a partitioned member', as
   await using tc = await createTestCluster(3)
   for (const cluster of tc.clusters) cluster.respond('q', () => 1)
   tc.isolate(2)
-  const [asker] = tc.clusters as [Cluster]
-  const answers = await all(asker.query('q', null, { timeoutMs: 1_000 }))
+  const [caller] = tc.clusters as [Cluster]
+  const answers = await all(caller.query('q', null, { timeoutMs: 1_000 }))
   t.is(answers.length, 3)
   t.deepEqual(answers.slice(0, 2).sort(byName), [
     { from: 'm0', value: 1 },

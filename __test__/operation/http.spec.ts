@@ -198,9 +198,9 @@ test('the event stream starts with a snapshot, and watch streams key changes', a
       ['delete', 'a/x'],
     ],
   )
-  const told = (await reports.found).filter(([type, data]) => type === 'report' && 'value' in data)
-  t.true(told.length >= 2)
-  for (const [, data] of told) t.regex((data.value as { version: string }).version, /^\d+\.\d+/)
+  const answered = (await reports.found).filter(([type, data]) => type === 'report' && 'value' in data)
+  t.true(answered.length >= 2)
+  for (const [, data] of answered) t.regex((data.value as { version: string }).version, /^\d+\.\d+/)
 })
 
 test('without a token, only local requests that are not cross-site are served', async (t) => {

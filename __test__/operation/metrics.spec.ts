@@ -154,8 +154,8 @@ test('aggregation over node:cluster workers sums per-member counters but not clu
     return registry
   })
   // This is the form in which the primary process receives them.
-  const told = await Promise.all(workers.map((registry) => registry.getMetricsAsJSON()))
-  const text = await AggregatorRegistry.aggregate(told).metrics()
+  const snapshots = await Promise.all(workers.map((registry) => registry.getMetricsAsJSON()))
+  const text = await AggregatorRegistry.aggregate(snapshots).metrics()
   t.is(sampleOf(text, 'hearsay_healthy'), 1)
   t.is(sampleOf(text, 'hearsay_members{liveness="alive"}'), 2)
   t.is(sampleOf(text, 'hearsay_store_keys'), 1)
@@ -190,7 +190,7 @@ test('a registry can be scraped after its member has stopped, and reports it as 
 needing('prometheus')('a real Prometheus scrapes /metrics with a token', async (t) => {
   await using tc = await createTestCluster(2)
   const { port } = await (tc.clusters[0] as Cluster).listen({ port: 0, token: 'let-me-in' })
-  const folder = mkdtempSync(join(tmpdir(), 'hearsay-prometheus-'))
+  const directory = mkdtempSync(join(tmpdir(), 'hearsay-prometheus-'))
   const own = `127.0.0.1:${await freePort()}`
   const config = {
     global: { scrape_interval: '1s' },
@@ -203,8 +203,8 @@ needing('prometheus')('a real Prometheus scrapes /metrics with a token', async (
     ],
   }
   // JSON is valid YAML.
-  writeFileSync(join(folder, 'prometheus.yml'), JSON.stringify(config))
-  const args = [`--config.file=${folder}/prometheus.yml`, `--storage.tsdb.path=${folder}/data`]
+  writeFileSync(join(directory, 'prometheus.yml'), JSON.stringify(config))
+  const args = [`--config.file=${directory}/prometheus.yml`, `--storage.tsdb.path=${directory}/data`]
   const server = spawn('prometheus', [...args, `--web.listen-address=${own}`], { stdio: 'ignore' })
   const ended = new Promise((resolve) => server.once('exit', resolve))
   try {
@@ -221,7 +221,7 @@ needing('prometheus')('a real Prometheus scrapes /metrics with a token', async (
   } finally {
     server.kill()
     await ended
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
   }
 })
 
@@ -253,13 +253,13 @@ test('alert rules and dashboard name only metrics and labels that exist', async 
 needing('promtool')(
   'promtool accepts the alert rules and dashboard queries, and the alerts fire as expected',
   (t) => {
-    const folder = mkdtempSync(join(tmpdir(), 'hearsay-rules-'))
+    const directory = mkdtempSync(join(tmpdir(), 'hearsay-rules-'))
     const rules = fileURLToPath(new URL('prometheus/hearsay.rules.yml', docs))
     // Substitute the Grafana variables.
     const filled = expressions().map((expr) => expr.replaceAll(/\$__\w+/g, '5m').replaceAll(/\$\w+/g, '.*'))
     const queries = filled.map((expr, at) => ({ record: `query:${at}`, expr }))
     writeFileSync(
-      join(folder, 'dashboard.yml'),
+      join(directory, 'dashboard.yml'),
       JSON.stringify({ groups: [{ name: 'dashboard', rules: queries }] }),
     )
     const members = (instance: string, values: string, cluster = 'c') => {
@@ -331,14 +331,14 @@ needing('promtool')(
         },
       ],
     }
-    writeFileSync(join(folder, 'test.yml'), JSON.stringify(unit))
+    writeFileSync(join(directory, 'test.yml'), JSON.stringify(unit))
     for (const args of [
-      ['check', 'rules', rules, join(folder, 'dashboard.yml')],
-      ['test', 'rules', join(folder, 'test.yml')],
+      ['check', 'rules', rules, join(directory, 'dashboard.yml')],
+      ['test', 'rules', join(directory, 'test.yml')],
     ]) {
       const checked = spawnSync('promtool', args, { encoding: 'utf8' })
       t.is(checked.status, 0, checked.stdout + checked.stderr)
     }
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
   },
 )

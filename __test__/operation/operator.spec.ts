@@ -96,9 +96,9 @@ test('queryAll reports the problem of each member without repeating its name', a
       yield { from: 'b', error: error('no answer from b within 5 ms') }
     },
   }
-  const told: unknown[] = []
-  for await (const answer of queryAll(cluster as never, { ask: 'locks' }, 5)) told.push(answer)
-  t.deepEqual(told, [
+  const answers: unknown[] = []
+  for await (const answer of queryAll(cluster as never, { ask: 'locks' }, 5)) answers.push(answer)
+  t.deepEqual(answers, [
     { from: 'a', problem: 'left or died before it answered' },
     { from: 'b', problem: 'no answer from b within 5 ms' },
     { from: 'c', problem: 'does not answer operators: its version is older' },

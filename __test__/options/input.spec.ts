@@ -28,9 +28,9 @@ test('an object that keeps all its data in private fields is rejected', (t) => {
 
 test('calls that take no options warn once if they are given some', async (t) => {
   const warnings: string[] = []
-  const hear = ({ message }: Error): void => void warnings.push(message)
-  process.on('warning', hear)
-  t.teardown(() => process.off('warning', hear))
+  const onWarning = ({ message }: Error): void => void warnings.push(message)
+  process.on('warning', onWarning)
+  t.teardown(() => process.off('warning', onWarning))
   await using tc = await createTestCluster(1)
   const [a] = tc.clusters as [Cluster]
   type Untyped = Record<string, (...given: unknown[]) => unknown>
@@ -41,9 +41,9 @@ test('calls that take no options warn once if they are given some', async (t) =>
     cluster.subscribe?.('t', () => {}, { signal: undefined })
   }
   await new Promise(setImmediate)
-  const told = warnings.filter((text) => text.includes('takes no options, and ignores {'))
+  const ignored = warnings.filter((text) => text.includes('takes no options, and ignores {'))
   t.deepEqual(
-    told.map((text) => text.split(' ')[0]),
+    ignored.map((text) => text.split(' ')[0]),
     ['setDefault', 'broadcast', 'subscribe'],
   )
 })

@@ -29,8 +29,8 @@ test('a person is listed once per room, regardless of the number of tabs and ser
   await using tc = await createTestCluster(3)
   const all = await online(tc)
   const [first, second, third] = all as [Presence<string>, Presence<string>, Presence<string>]
-  const told: Changes<string>[] = []
-  third.watch('lobby', (changes) => told.push(changes))
+  const reported: Changes<string>[] = []
+  third.watch('lobby', (changes) => reported.push(changes))
   const tab = first.add('lobby', 'ada', 'at home')
   const other = first.add('lobby', 'ada')
   t.deepEqual(first.list('lobby'), [{ id: 'ada', meta: 'at home', tabs: 2 }])
@@ -48,27 +48,27 @@ test('a person is listed once per room, regardless of the number of tabs and ser
   other.remove()
   away.remove()
   for (const one of all) await until(t, () => one.list('lobby'), [])
-  await until(t, () => told.flatMap(({ joined, left }) => [...joined.map(({ id }) => id), ...left]), [
+  await until(t, () => reported.flatMap(({ joined, left }) => [...joined.map(({ id }) => id), ...left]), [
     'ada',
     'ada',
   ])
-  t.deepEqual([told[0]?.joined[0]?.id, told.at(-1)?.left], ['ada', ['ada']])
+  t.deepEqual([reported[0]?.joined[0]?.id, reported.at(-1)?.left], ['ada', ['ada']])
 })
 
 test('a person whose server leaves is reported as left once, and can rejoin', async (t) => {
   await using tc = await createTestCluster(2)
   const all = await online(tc)
   const [first, second] = all as [Presence<string>, Presence<string>]
-  const told: string[] = []
+  const reported: string[] = []
   second.watch('lobby', ({ joined, left }) => {
-    told.push(...joined.map(({ id }) => `${id} joined`), ...left.map((id) => `${id} left`))
+    reported.push(...joined.map(({ id }) => `${id} joined`), ...left.map((id) => `${id} left`))
   })
   const tab = first.add('lobby', 'ada')
-  await until(t, () => told, ['ada joined'])
+  await until(t, () => reported, ['ada joined'])
   await tc.clusters[0]?.leave()
-  await until(t, () => told, ['ada joined', 'ada left'])
+  await until(t, () => reported, ['ada joined', 'ada left'])
   second.add('lobby', 'ada')
-  await until(t, () => told, ['ada joined', 'ada left', 'ada joined'])
+  await until(t, () => reported, ['ada joined', 'ada left', 'ada joined'])
   // An application may close its sockets after the cluster has stopped.
   tab.remove()
   first.add('lobby', 'eve').remove()
@@ -80,21 +80,21 @@ test('a person without tabs stays listed for the grace period, and a return is n
   const put = (now: number, at: string, tabs: number): void => {
     rooms.put(now, 'lobby', 'ada', new ServerPresence(at, tabs, tabs, `${at} ${tabs}`))
   }
-  const told = (): unknown[] => rooms.takeChanges().map(({ changes }) => changes)
+  const reported = (): unknown[] => rooms.takeChanges().map(({ changes }) => changes)
   put(0, 'a', 1)
   const ada = { id: 'ada', meta: 'a 1', tabs: 1 }
-  t.deepEqual(told(), [{ joined: [ada], updated: [], left: [] }])
+  t.deepEqual(reported(), [{ joined: [ada], updated: [], left: [] }])
   put(100, 'a', 0)
-  t.deepEqual([rooms.get('lobby', 'ada'), rooms.nextAt, told()], [{ ...ada, tabs: 0 }, 1_100, []])
+  t.deepEqual([rooms.get('lobby', 'ada'), rooms.nextAt, reported()], [{ ...ada, tabs: 0 }, 1_100, []])
   put(1_000, 'b', 1)
   rooms.expire(1_200)
   t.deepEqual([rooms.count('lobby'), rooms.nextAt], [1, undefined])
-  t.deepEqual(told(), [{ joined: [], updated: [{ id: 'ada', meta: 'b 1', tabs: 1 }], left: [] }])
+  t.deepEqual(reported(), [{ joined: [], updated: [{ id: 'ada', meta: 'b 1', tabs: 1 }], left: [] }])
   rooms.drop(2_000, 'b')
   rooms.expire(2_999)
   t.is(rooms.count('lobby'), 1)
   rooms.expire(3_000)
-  t.deepEqual([rooms.list('lobby'), told()], [[], [{ joined: [], updated: [], left: ['ada'] }]])
+  t.deepEqual([rooms.list('lobby'), reported()], [[], [{ joined: [], updated: [], left: ['ada'] }]])
 })
 
 test('a new member syncs all people, even if some members have not opened presence', async (t) => {
@@ -126,15 +126,15 @@ test("a person's meta stays after the tab that set it closes, while other tabs r
 test('a listener removed by another listener is not called', async (t) => {
   await using tc = await createTestCluster(1)
   const [one] = (await online(tc)) as [Presence<string>]
-  const told: string[] = []
+  const reported: string[] = []
   one.watch('lobby', () => {
-    told.push('first')
+    reported.push('first')
     end()
   })
-  const end = one.watch('lobby', () => told.push('second'))
-  one.watch('lobby', () => told.push('third'))
+  const end = one.watch('lobby', () => reported.push('second'))
+  one.watch('lobby', () => reported.push('third'))
   one.add('lobby', 'ada')
-  await until(t, () => told, ['first', 'third'])
+  await until(t, () => reported, ['first', 'third'])
   t.throws(() => one.watch('lobby', undefined as never), { code: 'ERR_HEARSAY_ARGUMENT' })
 })
 
@@ -163,9 +163,9 @@ test('a paged sync misses no person, even if a stale request arrives in between'
   ask('old')
   const heard = new Set<string | undefined>()
   for (let part = 0, more = true; more; part++) {
-    const told = ask('new')
-    for (const [, id] of told.said) heard.add(id)
-    more = told.more
+    const reported = ask('new')
+    for (const [, id] of reported.said) heard.add(id)
+    more = reported.more
     if (part === 2) ask('old')
   }
   t.deepEqual([...heard], people)

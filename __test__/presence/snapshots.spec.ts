@@ -16,10 +16,11 @@ test('a list read at any time and then updated from the changes matches the fina
     const rooms = new Rooms<number>(0)
     const listed = (): Map<string, number> => new Map(rooms.list('room').map(({ id, meta }) => [id, meta]))
     const browsers = [listed()]
-    const told = new Set<string>()
+    const reported = new Set<string>()
     rooms.watch('room', ({ joined, updated, left }) => {
-      for (const { id } of joined) t.true(!told.has(id) && told.add(id).has(id), 'joined and left alternate')
-      for (const id of left) t.true(told.delete(id), 'joined and left alternate')
+      for (const { id } of joined)
+        t.true(!reported.has(id) && reported.add(id).has(id), 'joined and left alternate')
+      for (const id of left) t.true(reported.delete(id), 'joined and left alternate')
       for (const people of browsers) {
         for (const { id, meta } of [...joined, ...updated]) people.set(id, meta)
         for (const id of left) people.delete(id)
@@ -60,16 +61,16 @@ test('the documented example that watches Socket.IO rooms accepts any room name'
   const page = readFileSync(new URL('../../docs/presence.md', import.meta.url), 'utf8')
   const listing = page.split(/```(?:js)?/).find((part) => part.includes("'create-room'")) ?? ''
   const [io, online] = [new Server(createServer()), presence(tc.clusters[0] as Cluster)]
-  const told: unknown[] = []
+  const reported: unknown[] = []
   const { adapter } = io.of('/')
-  adapter.broadcast = ({ data }) => void told.push(data[1])
+  adapter.broadcast = ({ data }) => void reported.push(data[1])
   new Function('io', 'online', listing)(io, online)
   adapter.addAll(
     'id',
     new Set([42, '', 'x'.repeat(300), `room:${'é'.repeat(200)}`, 'room:\ud800', 'room:42'] as string[]),
   )
   online.add('room:42', 'ann')
-  await until(() => told.length > 0)
+  await until(() => reported.length > 0)
   adapter.delAll('id')
-  t.deepEqual(told, ['room:42'])
+  t.deepEqual(reported, ['room:42'])
 })

@@ -2,12 +2,12 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { posix } from 'node:path'
 import test from 'ava'
 
-const folder = new URL('../../ts/', import.meta.url)
+const root = new URL('../../ts/', import.meta.url)
 /** The source files, named by their path below `ts/` with `/` on every platform. */
-const sources = readdirSync(folder, { recursive: true, encoding: 'utf8' })
+const sources = readdirSync(root, { recursive: true, encoding: 'utf8' })
   .map((name) => name.replaceAll('\\', '/'))
   .filter((name) => name.endsWith('.ts'))
-  .map((name) => ({ name, text: readFileSync(new URL(name, folder), 'utf8') }))
+  .map((name) => ({ name, text: readFileSync(new URL(name, root), 'utf8') }))
 
 /** Files that may call the addon. `import type` is allowed anywhere, because it loads no code. */
 const CALLERS = [
@@ -24,7 +24,7 @@ const CALLERS = [
  * The directories of `ts/` in the order of docs/architecture.md. A file may import only from its own
  * directory and earlier ones.
  */
-const FOLDERS = [
+const LAYERS = [
   'common',
   'addon',
   'options',
@@ -80,16 +80,16 @@ test('internals.ts imports only types from the directories above common', (t) =>
 
 test('directories import only from lower layers', (t) => {
   // `native.ts` belongs to `addon`. It is at the top level because it locates the package relative to itself.
-  const placeOf = (name: string): number =>
-    FOLDERS.indexOf(name === 'native.ts' ? 'addon' : (posix.dirname(name).split('/')[0] ?? ''))
+  const layerOf = (name: string): number =>
+    LAYERS.indexOf(name === 'native.ts' ? 'addon' : (posix.dirname(name).split('/')[0] ?? ''))
   for (const source of sources) {
-    t.true(placeOf(source.name) >= 0, `${source.name} is in an unknown folder`)
+    t.true(layerOf(source.name) >= 0, `${source.name} is in an unknown directory`)
     for (const { from } of imports(source)) {
       if (from.startsWith('..') || from === INTERNALS) continue
-      t.true(placeOf(from) <= placeOf(source.name), `${source.name} imports ${from}`)
+      t.true(layerOf(from) <= layerOf(source.name), `${source.name} imports ${from}`)
     }
   }
   const manual = readFileSync(new URL('../../docs/architecture.md', import.meta.url), 'utf8')
-  const listed = [...manual.matchAll(/^\| `ts\/(\w*)\/?` \|/gm)].map(([, folder]) => folder || '.')
-  t.deepEqual(listed, FOLDERS)
+  const listed = [...manual.matchAll(/^\| `ts\/(\w*)\/?` \|/gm)].map(([, layer]) => layer || '.')
+  t.deepEqual(listed, LAYERS)
 })

@@ -10,24 +10,24 @@ const fast = {
 
 /** Returns the next `count` changes as sorted `type key` strings. */
 async function next(changes: AsyncIterator<StateChange>, count: number): Promise<string[]> {
-  const told: string[] = []
-  while (told.length < count) {
+  const seen: string[] = []
+  while (seen.length < count) {
     const { value } = (await changes.next()) as { value: StateChange }
-    told.push(`${value.type} ${value.key}`)
+    seen.push(`${value.type} ${value.key}`)
   }
-  return told.sort()
+  return seen.sort()
 }
 
 test('ephemeral values expire when their writer leaves or crashes', async (t) => {
   await using tc = await createTestCluster(4, fast)
   const [a, b, c, d] = tc.clusters as [Cluster, Cluster, Cluster, Cluster]
   const changes = a.state.watch('online/')
-  const told = next(changes, 3)
+  const seen = next(changes, 3)
   b.state.set('online/1', 'b', { ephemeral: true })
   c.state.set('online/2', 'c', { ephemeral: true })
   c.state.set('online/3', 'c', { ephemeral: true })
   d.state.set('kept', 'd')
-  t.deepEqual(await told, ['set online/1', 'set online/2', 'set online/3'])
+  t.deepEqual(await seen, ['set online/1', 'set online/2', 'set online/3'])
   await tc.converged()
   t.is(d.state.get('online/1'), 'b')
   const left = next(changes, 1)

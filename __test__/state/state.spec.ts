@@ -50,15 +50,15 @@ test('writes beyond the bandwidth budget are marked as backlogged and counted', 
   t.false(writer.state.set('first', 1).backlogged)
   // Up to 4,096 local entries can wait to be sent. Some are sent while the loop is still writing.
   const dropped = () => writer.metrics().rumors.unflushedDropped
-  let [written, told] = [0, 0]
+  let [written, backlogged] = [0, 0]
   while (dropped() < 100 && written < 100_000) {
-    for (let i = 0; i < 100; i++) if (writer.state.set(`k${written++}`, 1).backlogged) told++
+    for (let i = 0; i < 100; i++) if (writer.state.set(`k${written++}`, 1).backlogged) backlogged++
   }
   t.true(dropped() >= 100)
   // `first` may still be in the queue too.
   t.true(1 + written >= 4_096 + dropped(), `${written}`)
   // On a slow machine, writes are marked as backlogged earlier, because the oldest has waited too long.
-  t.true(told >= dropped(), `${told}`)
+  t.true(backlogged >= dropped(), `${backlogged}`)
 })
 
 test('keys() and entries() filter by prefix and keep key order across pages', async (t) => {

@@ -8,21 +8,21 @@ import { Cluster, type ClusterOptions, HearsayError } from '../../ts/index.js'
 import { child } from '../support/child.js'
 import { until } from '../support/until.js'
 
-const test = anyTest as TestFn<{ folder: string; clusters: Cluster[] }>
+const test = anyTest as TestFn<{ directory: string; clusters: Cluster[] }>
 
 test.beforeEach(async (t) => {
-  t.context = { folder: await mkdtemp(join(tmpdir(), 'hearsay-test-')), clusters: [] }
+  t.context = { directory: await mkdtemp(join(tmpdir(), 'hearsay-test-')), clusters: [] }
 })
 
 test.afterEach.always(async (t) => {
   await Promise.all(t.context.clusters.map((cluster) => cluster.stop()))
-  await rm(t.context.folder, { recursive: true, force: true })
+  await rm(t.context.directory, { recursive: true, force: true })
 })
 
-type Context = { context: { folder: string; clusters: Cluster[] } }
+type Context = { context: { directory: string; clusters: Cluster[] } }
 
 async function start(t: Context, name: string, options: ClusterOptions = {}): Promise<Cluster> {
-  const storage = { path: join(t.context.folder, name) }
+  const storage = { path: join(t.context.directory, name) }
   const cluster = await Cluster.start({ name, storage, ...options })
   t.context.clusters.push(cluster)
   return cluster
@@ -97,7 +97,7 @@ test('a restarted member receives the writes and deletes that it missed', async 
 
 test('writes of a process that overlapped with its predecessor on one path survive the next restart', async (t) => {
   const bind = `127.0.0.1:${await freePort()}`
-  const options = { bind, seeds: [bind], storage: { path: join(t.context.folder, 'api') } }
+  const options = { bind, seeds: [bind], storage: { path: join(t.context.directory, 'api') } }
   const old = await start(t, 'api', options)
   old.state.set('version', 1)
   await old.state.flush()
@@ -114,7 +114,7 @@ test('start() rejects a store that is in use, damaged or from another cluster, a
   const a = await start(t, 'a')
   a.state.set('k', 'v')
   await a.state.flush()
-  const path = join(t.context.folder, 'a')
+  const path = join(t.context.directory, 'a')
   await t.throwsAsync(start(t, 'b', { storage: { path } }), refused(path))
   await t.throwsAsync(start(t, 'b', { storage: { path } }), { message: /in use/ })
   t.is(a.state.get('k'), 'v')
@@ -137,7 +137,7 @@ test('start() rejects a store that is in use, damaged or from another cluster, a
 })
 
 test('start() rejects a storage path that cannot be a directory', async (t) => {
-  const file = join(t.context.folder, 'file')
+  const file = join(t.context.directory, 'file')
   await writeFile(file, '')
   await t.throwsAsync(start(t, 'a', { storage: { path: join(file, 'below') } }), refused(file))
 })
@@ -158,7 +158,7 @@ const withUlimit = process.platform === 'linux' ? test : test.skip
 withUlimit(
   'a full disk causes one error event, keeps the member running and loses no saved data',
   async (t) => {
-    const path = join(t.context.folder, 'full')
+    const path = join(t.context.directory, 'full')
     const script = `
     const c = await Cluster.start({ name: 'full', storage: { path: ${JSON.stringify(path)} } })
     const errors = []
@@ -197,7 +197,7 @@ const withModes = process.platform === 'win32' ? test.skip : test
 withModes('start() rejects a storage directory that is not writable', async (t) => {
   if (process.getuid?.() !== 0 || process.platform !== 'linux') {
     const { chmod, mkdir } = await import('node:fs/promises')
-    const path = join(t.context.folder, 'locked')
+    const path = join(t.context.directory, 'locked')
     await mkdir(path)
     await chmod(path, 0o500)
     await t.throwsAsync(start(t, 'a', { storage: { path } }), refused(path))
@@ -211,7 +211,7 @@ withModes('start() rejects a storage directory that is not writable', async (t) 
 const renamingOpenFiles = process.platform === 'win32' ? test.skip : test
 renamingOpenFiles('leave() saves writes that failed earlier, if the disk has recovered', async (t) => {
   const first = await start(t, 'a', { logger: {} })
-  const [file, away] = [join(t.context.folder, 'a', 'hearsay.log'), join(t.context.folder, 'away')]
+  const [file, away] = [join(t.context.directory, 'a', 'hearsay.log'), join(t.context.directory, 'away')]
   await rename(file, away)
   first.state.set('kept', 1)
   await t.throwsAsync(first.state.flush(), refused(file))
@@ -226,17 +226,17 @@ renamingOpenFiles('leave() saves writes that failed earlier, if the disk has rec
 })
 
 renamingOpenFiles('a member that stops with unsaved writes logs the number of affected keys', async (t) => {
-  const told: object[] = []
+  const warnings: object[] = []
   const warn = (fields: object, message: string): void => {
-    if (message === 'stopped before all writes were saved') told.push(fields)
+    if (message === 'stopped before all writes were saved') warnings.push(fields)
   }
   const a = await start(t, 'a', { logger: { warn } })
-  const file = join(t.context.folder, 'a', 'hearsay.log')
+  const file = join(t.context.directory, 'a', 'hearsay.log')
   a.state.set('saved', 1)
   await a.state.flush()
-  await rename(file, join(t.context.folder, 'away'))
+  await rename(file, join(t.context.directory, 'away'))
   for (const key of ['x', 'y', 'x', 'z']) a.state.set(key, 1)
   await t.throwsAsync(a.state.flush(), refused(file))
   await a.leave()
-  t.like(told, [{ changes: 3 }])
+  t.like(warnings, [{ changes: 3 }])
 })

@@ -20,12 +20,12 @@ test('the rumor scenario reaches every member and reports its cost', async (t) =
 })
 
 test('the broadcast and query scenarios report their figures', async (t) => {
-  const said = await simulate({
+  const broadcast = await simulate({
     members: 20,
     scenario: { kind: 'broadcast', broadcasts: 4, payloadBytes: 100 },
   })
-  t.deepEqual(said.failures, [])
-  t.true(times(said.figures.allMs, 4))
+  t.deepEqual(broadcast.failures, [])
+  t.true(times(broadcast.figures.allMs, 4))
   const asked = await simulate({ members: 20, scenario: { kind: 'query', queries: 4 } })
   t.deepEqual([asked.failures, asked.figures.silent], [[], 0])
   t.true(times(asked.figures.allMs, 4))
@@ -101,12 +101,12 @@ test('simulate() does not block the event loop, and rejects on abort', async (t)
   })
 })
 
-const door = JSON.stringify(new URL('../../ts/index.ts', import.meta.url).href)
+const entryPoint = JSON.stringify(new URL('../../ts/index.ts', import.meta.url).href)
 const built = JSON.stringify(new URL('../../dist/index.js', import.meta.url).href)
 
 test('a running simulation keeps the process alive', async (t) => {
   const ended = await child(`
-    const { simulate } = await import(${door})
+    const { simulate } = await import(${entryPoint})
     simulate({ members: 20, scenario: { kind: 'crash', crashes: 1 } }).then((done) => console.log(done.kind))
   `)
   t.deepEqual([ended.stderr, ended.code, ended.stdout], ['', 0, 'crash\n'])
@@ -114,7 +114,7 @@ test('a running simulation keeps the process alive', async (t) => {
 
 test('neither process.exit() nor terminating a worker waits for a simulation', async (t) => {
   const exit = await child(`
-    const { simulate } = await import(${door})
+    const { simulate } = await import(${entryPoint})
     simulate({ members: 1000, scenario: { kind: 'crash', crashes: 1000 } })
     setTimeout(() => process.exit(3), 50)
   `)
