@@ -481,8 +481,8 @@ export class Peers {
 
   /**
    * Completes a handshake, and detects pairs of peers that do not know each other. Both are kept off the ring
-   * until they do. Of each pair, `unmerged` receives the one that knows fewer members, which will learn of the
-   * other first.
+   * until they do. Of each pair, `unmerged` receives the one that knows fewer members, which will learn of
+   * the other first.
    */
   async #handshakeWith(
     name: string,

@@ -93,8 +93,8 @@ function webSocketsOf({ clients }: ClosableServer): { close(code: number): void;
 
 /**
  * Closes a server. Resolves after its last response, or after force-closing the connections that remain at
- * `timeoutMs`. WebSockets are destroyed after the last response, but not before `gracefulClose` settles, so that
- * other servers can close them gracefully.
+ * `timeoutMs`. WebSockets are destroyed after the last response, but not before `gracefulClose` settles, so
+ * that other servers can close them gracefully.
  */
 async function close(
   server: ClosableServer,
