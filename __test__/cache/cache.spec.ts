@@ -1,4 +1,4 @@
-import { setTimeout as sleep } from 'node:timers/promises'
+import { setTimeout as sleep, setImmediate as turn } from 'node:timers/promises'
 import test from 'ava'
 import { createCache } from 'cache-manager'
 import { Keyv } from 'keyv'
@@ -49,13 +49,19 @@ test.serial(
   async (t) => {
     await using tc = await createTestCluster(4)
     let [loads, version] = [0, 1]
-    const caches = await open(tc.clusters, 'users', async (id: string, loading) => {
-      loads++
-      loading.tags.push('team')
-      const value = { id, version }
-      await sleep(20)
-      return value
-    })
+    const waiting = (): number => caches.reduce((sum, one) => sum + one.metrics().waits, 0)
+    const caches: Cache<{ id: string; version: number }>[] = await open(
+      tc.clusters,
+      'users',
+      async (id: string, loading) => {
+        loads++
+        loading.tags.push('team')
+        const value = { id, version }
+        // Hold the first load until the other three members wait for it.
+        await until(() => waiting() >= 3)
+        return value
+      },
+    )
     const all = (): Promise<number[]> => Promise.all(caches.map(async (one) => (await one.get('42')).version))
     t.deepEqual(await all(), [1, 1, 1, 1])
     t.is(loads, 1)
@@ -247,9 +253,15 @@ test.serial('a second leave() does not interrupt the handover', async (t) => {
     end = resolve
   })
   const metrics = cache(cluster, 'other').metrics
-  attach(cluster, { name: 'slow', metrics, handOver: () => handedOver, close: () => {} })
+  let isHandingOver = false
+  const handOver = (): Promise<void> => {
+    isHandingOver = true
+    return handedOver
+  }
+  attach(cluster, { name: 'slow', metrics, handOver, close: () => {} })
   const leaving = [cluster.leave(), cluster.leave()]
-  await sleep(20)
+  await until(() => isHandingOver)
+  await turn()
   t.true(cluster.health().ready)
   end()
   await Promise.all(leaving)
@@ -454,24 +466,29 @@ test.serial('a closed cache stores nothing and rejects writes', async (t) => {
 
 test.serial('a delete waits if the handshakes restart', async (t) => {
   let settle = (): void => {}
-  const greeting = (): Promise<void> => new Promise((resolve) => (settle = resolve))
+  const startHandshakes = (): Promise<void> => new Promise((resolve) => (settle = resolve))
+  let handshakes = startHandshakes()
+  let awaited: Promise<void> | undefined
   const stamp = () => ({ run: 'a', number: 1 })
   const peers = {
     me: 'a',
     instances: new Map(),
     ownerOf: () => 'a',
     isSettled: false,
-    settled: greeting(),
+    get settled() {
+      awaited = handshakes
+      return handshakes
+    },
     stamp,
-    catchUp: (): Promise<void> => peers.settled,
+    catchUp: (): Promise<void> => handshakes,
   }
   const deletes = new Deletes(new Clock(), new Memory(1_000, 0), peers as unknown as Peers)
   const done = deletes.drop((batch) => batch.keys.add('x'), 60_000)
-  await sleep(10)
+  await until(() => awaited === handshakes)
   const first = settle
-  peers.settled = greeting()
+  handshakes = startHandshakes()
   first()
-  await sleep(10)
+  await until(() => awaited === handshakes)
   peers.isSettled = true
   settle()
   await t.notThrowsAsync(done)

@@ -192,7 +192,10 @@ test('event loop liveness is reported to the engine only while a lock is held', 
   await until(() => addon.attended >= 5)
   await held.release()
   const { attended } = addon
-  await sleep(100)
+  // A lock of a second instance measures five more intervals.
+  const other = mockLocks({ attendMs: 10 })
+  await using _held = await other.locks.acquire('', 'key', {})
+  await until(() => other.addon.attended > 5)
   t.is(addon.attended, attended)
 })
 

@@ -1,7 +1,6 @@
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { ClusterCounters } from '../../ts/counters/counters.js'
 import { type Counters, counters } from '../../ts/counters/index.js'
@@ -82,7 +81,7 @@ test('sums stay exact through folds, partitions, leaves and restarts from disk',
     for (const set of sets()) set.add('hits', 2)
     added += 6
     if (step % 4 === 3) await cluster.leave({ timeoutMs }).then(() => restart(place))
-    await sleep(150)
+    for (const set of sets()) set.flush()
     members.heal()
     await allHave(sets(), 'hits', added)
     const folded = Promise.all(sets().map((set) => set.foldIfDue()))

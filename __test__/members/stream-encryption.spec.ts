@@ -102,10 +102,9 @@ test('acknowledgements that are replayed to another member are dropped', async (
     socket.send('end', portOf(other.self.address), '127.0.0.1')
     await sleep(50)
   }
-  await sleep(50)
+  await until(() => other.metrics().dropped.replay > before.dropped.replay)
   const after = other.metrics()
   t.is(after.messagesReceived.seen, before.messagesReceived.seen)
-  t.true(after.dropped.replay > before.dropped.replay)
 })
 
 test('idle connections do not block a new member, and health() reports them', async (t) => {

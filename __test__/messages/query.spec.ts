@@ -1,4 +1,4 @@
-import { setTimeout as sleep } from 'node:timers/promises'
+import { setImmediate as turn } from 'node:timers/promises'
 import test from 'ava'
 import type { Answer, Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
@@ -17,7 +17,7 @@ test('every member answers a query once, including the sender, and the loop ends
   await using tc = await createTestCluster(3)
   for (const cluster of tc.clusters) {
     cluster.respond('sum', async (payload, { from }) => {
-      await sleep(20)
+      await turn()
       return { from, sum: (payload as number[]).reduce((a, b) => a + b) }
     })
   }

@@ -39,13 +39,14 @@ test('a member restarts with its state and a higher generation', async (t) => {
   first.state.set('gone', 'x')
   first.state.delete('gone')
   first.state.set('short', 'x', { ttlMs: 50 })
+  const expiresAt = Date.now() + 50
   await first.state.flush()
   t.true(first.metrics().storage.batches > 0)
   const { generation, id } = first.self
   const version = first.state.set('kept', { n: 2 }).version
   // stop() also saves writes that were not flushed.
   await first.stop()
-  await new Promise((resolve) => setTimeout(resolve, 60))
+  await until(() => Date.now() > expiresAt + 1)
   const second = await start(t, 'a')
   t.deepEqual(second.state.entries(), [['kept', { n: 2 }]])
   t.true(second.self.generation > generation)
@@ -58,16 +59,22 @@ test('a member restarts with its state and a higher generation', async (t) => {
 })
 
 test('a fully restarted cluster recovers its state and its members without seeds', async (t) => {
-  const names = ['a', 'b', 'c', 'd']
+  const names = ['member-a', 'member-b', 'member-c', 'member-d']
   const binds = await Promise.all(names.map(async () => `127.0.0.1:${await freePort()}`))
   const each = (make: (name: string, i: number) => ClusterOptions): Promise<Cluster[]> =>
     Promise.all(names.map((name, i) => start(t, name, { bind: binds[i], ...make(name, i) })))
   const first = await each((_, i) => (i === 0 ? {} : { seeds: [binds[0] as string] }))
   await Promise.all(first.map((cluster) => cluster.waitFor({ members: 4 })))
+  // Members are saved periodically, not by flush(). Wait before writing keys, which also carry member names.
+  for (const name of names) {
+    const file = join(t.context.directory, name, 'hearsay.log')
+    await until(async () => {
+      const saved = await readFile(file)
+      return names.every((peer) => peer === name || saved.includes(peer))
+    })
+  }
   for (const [i, cluster] of first.entries()) cluster.state.set(`of/${i}`, 'x'.repeat(i * 1_000))
   await until(() => first.every((cluster) => cluster.state.size === 4))
-  // Members are saved within two seconds of their coming.
-  await new Promise((resolve) => setTimeout(resolve, 2_500))
   await Promise.all(first.map((cluster) => cluster.state.flush()))
   await Promise.all(first.map((cluster) => cluster.stop()))
   const second = await each(() => ({}))
