@@ -23,13 +23,13 @@ import { hearsay, type Running, start } from '../support/cli.js'
 import { afterSignal, unix } from '../support/signals.js'
 import { until } from '../support/until.js'
 
-const folder = mkdtempSync(join(tmpdir(), 'hearsay-keys-'))
-test.after.always(() => rmSync(folder, { recursive: true, force: true }))
+const directory = mkdtempSync(join(tmpdir(), 'hearsay-keys-'))
+test.after.always(() => rmSync(directory, { recursive: true, force: true }))
 const keys = [new Uint8Array(32).fill(1), new Uint8Array(32).fill(2)]
 const text = keys.map((key) => `${Buffer.from(key).toString('base64')}\n`).join('')
 
-unix('new keys reach the file behind a link, and its mode stays, for others that read it too', (t) => {
-  const [file, link] = [join(folder, 'real'), join(folder, 'link')]
+unix('writeKeys follows a symbolic link and keeps the file mode', (t) => {
+  const [file, link] = [join(directory, 'real'), join(directory, 'link')]
   writeFileSync(file, 'old\n')
   chmodSync(file, 0o640)
   symlinkSync('real', link)
@@ -39,16 +39,16 @@ unix('new keys reach the file behind a link, and its mode stays, for others that
   t.is(statSync(file).mode & 0o777, 0o640)
 })
 
-/** Whether this process may mount, which needs root and a privilege that most containers lack. */
+/** Whether this process may mount. That needs root and a capability that most containers lack. */
 const canMount =
   process.getuid?.() === 0 &&
-  spawnSync('mount', ['--bind', folder, folder]).status === 0 &&
-  spawnSync('umount', [folder]).status === 0
+  spawnSync('mount', ['--bind', directory, directory]).status === 0 &&
+  spawnSync('umount', [directory]).status === 0
 const mounting = canMount ? test : test.skip
 
-mounting('a file that is mounted by itself, as into a container, is written in place', (t) => {
-  const [source, file] = [join(folder, 'source'), join(folder, 'mounted')]
-  // More than the new keys, so that its end has to go.
+mounting('a bind-mounted keys file is written in place', (t) => {
+  const [source, file] = [join(directory, 'source'), join(directory, 'mounted')]
+  // Longer than the new content, so the write must truncate the file.
   writeFileSync(source, 'old\n'.repeat(100))
   writeFileSync(file, '')
   t.is(spawnSync('mount', ['--bind', source, file]).status, 0)
@@ -61,9 +61,9 @@ mounting('a file that is mounted by itself, as into a container, is written in p
   }
 })
 
-test('a round of new keys names an agent that could not write its file, and dead members, until they have them', async (t) => {
+test('a key change reports dead members, and an agent that cannot write its keys file until it can', async (t) => {
   const [old = '', fresh = ''] = text.split('\n')
-  const file = join(folder, 'agent')
+  const file = join(directory, 'agent')
   writeFileSync(file, `${old}\n`, { mode: 0o600 })
   await using a = await Cluster.start({ name: 'a', keys: [old], profile: 'local', logger: {} })
   const { url } = await a.listen({ port: 0 })
@@ -84,7 +84,7 @@ test('a round of new keys names an agent that could not write its file, and dead
   await Promise.all([a.waitFor({ members: 3 }), agent?.printed(/member agent at/)])
   lost?.process.kill('SIGKILL')
   await once(a, 'memberDied')
-  // Nobody can write there, whoever runs the test.
+  // Removing the file makes the write fail even if the test runs as root.
   rmSync(file)
   const install = await run('install', fresh)
   t.is(install.code, 1)
@@ -96,7 +96,7 @@ test('a round of new keys names an agent that could not write its file, and dead
     /agent would restart with other keys/,
   )
   writeFileSync(file, '')
-  // A file that has only just been emptied may be in the middle of a write.
+  // Backdate the file, because the agent treats a recently emptied file as partly written.
   utimesSync(file, 0, 0)
   await agent?.printed(/saved the changed keys to the keys file/)
   t.is(readFileSync(file, 'utf8'), `${fresh}\n${old}\n`)
@@ -106,7 +106,10 @@ test('a round of new keys names an agent that could not write its file, and dead
   t.is((await agent?.ended)?.code, afterSignal(0))
 })
 
-/** Starts an agent whose start goes on after `a` has seen it, because it has to get a large value. */
+/**
+ * Starts an agent and resolves once it has joined. It is then still starting, because it must sync a large
+ * value.
+ */
 async function starting(a: Cluster, file: string): Promise<Running> {
   a.state.set('large', 'x'.repeat(900_000))
   const joined = once(a, 'memberJoined')
@@ -117,9 +120,9 @@ async function starting(a: Cluster, file: string): Promise<Running> {
 }
 const slow = { bandwidth: { bytesPerSecondMax: 50_000 }, logger: {} }
 
-test('a key that is installed while an agent starts reaches its file', async (t) => {
+test('a key installed while an agent is starting is saved to its keys file', async (t) => {
   const [old = '', fresh = ''] = text.split('\n')
-  const file = join(folder, 'starting')
+  const file = join(directory, 'starting')
   writeFileSync(file, `${old}\n`, { mode: 0o600 })
   await using a = await Cluster.start({ keys: [old], ...slow })
   const agent = await starting(a, file)
@@ -130,9 +133,9 @@ test('a key that is installed while an agent starts reaches its file', async (t)
   t.is(readFileSync(file, 'utf8'), text)
 })
 
-unix('SIGHUP lets an agent that still starts read its keys again', async (t) => {
+unix('SIGHUP reloads the keys of an agent that is still starting', async (t) => {
   const [old = ''] = text.split('\n')
-  const file = join(folder, 'hangup')
+  const file = join(directory, 'hangup')
   writeFileSync(file, `${old}\n`, { mode: 0o600 })
   await using a = await Cluster.start({ keys: [old], ...slow })
   const agent = await starting(a, file)
@@ -144,7 +147,7 @@ unix('SIGHUP lets an agent that still starts read its keys again', async (t) => 
 
 unix('an agent never overwrites a keys file that was edited since it read it', async (t) => {
   const [leaked = '', fresh = ''] = text.split('\n')
-  const file = join(folder, 'edited')
+  const file = join(directory, 'edited')
   writeFileSync(file, `${leaked}\n`, { mode: 0o600 })
   await using holder = await Cluster.start({ keys: [leaked], logger: {} })
   const addresses = ['--join', holder.self.address, '--bind', '127.0.0.1:0', '--http', '127.0.0.1:0']

@@ -2,10 +2,10 @@ import { readdirSync, readFileSync } from 'node:fs'
 import test from 'ava'
 import { Cluster } from '../../ts/index.js'
 
-/** What test runners fake, and what stands still then. */
+/** The globals that test runners replace with fake timers. */
 const faked = ['setTimeout', 'setInterval', 'setImmediate', 'queueMicrotask', 'performance', 'Date'] as const
 
-test.serial('members start, write, claim and hear each other under faked timers', async (t) => {
+test.serial('members start, write, claim and exchange messages under fake timers', async (t) => {
   const real = Object.fromEntries(faked.map((name) => [name, globalThis[name]]))
   const { nextTick } = process
   const still = (): void => {}
@@ -36,8 +36,8 @@ test.serial('members start, write, claim and hear each other under faked timers'
   }
 })
 
-test('no source but the command line uses the global timers and clocks', (t) => {
-  const folder = new URL('../../ts/', import.meta.url)
+test('only the command line uses the global timers and clocks', (t) => {
+  const directory = new URL('../../ts/', import.meta.url)
   const names = [
     '(?:set|clear)(?:Timeout|Interval|Immediate)\\(',
     'queueMicrotask\\(',
@@ -46,9 +46,9 @@ test('no source but the command line uses the global timers and clocks', (t) => 
     'process\\.nextTick\\(',
     'new Date\\(\\)',
   ]
-  for (const name of readdirSync(folder, { recursive: true, encoding: 'utf8' })) {
+  for (const name of readdirSync(directory, { recursive: true, encoding: 'utf8' })) {
     if (!name.endsWith('.ts') || name.startsWith('cli') || name.endsWith('timers.ts')) continue
-    const text = readFileSync(new URL(name.replaceAll('\\', '/'), folder), 'utf8')
+    const text = readFileSync(new URL(name.replaceAll('\\', '/'), directory), 'utf8')
     const code = text.replace(/\/\*[\s\S]*?\*\/|\/\/.*/g, '')
     const imported = /import \{([^}]*)\} from '[^']*\/timers\.js'/.exec(code)?.[1] ?? ''
     for (const [used = ''] of code.matchAll(new RegExp(`(?<![.\\w#])(?:${names.join('|')})`, 'g'))) {

@@ -9,8 +9,11 @@ import { until } from '../support/until.js'
 
 const code = (error: unknown): unknown => (error as { code?: unknown }).code
 
-/** Locks on an addon that grants each request at once. `holds` is what its clock says; no event tells of a loss. */
-function locksAlone({ attendMs = 60_000 } = {}) {
+/**
+ * Creates `Locks` on a mock addon that grants every request. Setting `holds` to false expires the lease
+ * without an event.
+ */
+function mockLocks({ attendMs = 60_000 } = {}) {
   const addon = { holds: true, attended: 0, last: 0 }
   const native = {
     lock: () => {
@@ -29,8 +32,8 @@ function locksAlone({ attendMs = 60_000 } = {}) {
   return { addon, locks }
 }
 
-test('a function whose process stood still too long rejects, though no event has told of the loss yet', async (t) => {
-  const { addon, locks } = locksAlone()
+test('lock() rejects if the lease expired during the function, even before the loss event', async (t) => {
+  const { addon, locks } = mockLocks()
   for (const space of ['', 'a namespace']) {
     addon.holds = true
     const lost = locks.lock(space, 'key', async () => {
@@ -56,10 +59,10 @@ test('a function whose process stood still too long rejects, though no event has
   t.false(await given, 'who gives the lock back has not lost it')
 })
 
-test('a call rejects whose member leaves or stops between the grant and its result', async (t) => {
+test('a pending acquire rejects if the member leaves or stops just after the grant', async (t) => {
   const why = new Error('ended')
   for (const end of [(locks: Locks) => locks.stepDown(why, 1_000), (locks: Locks) => locks.end(why)]) {
-    const { addon, locks } = locksAlone()
+    const { addon, locks } = mockLocks()
     const asked = locks.acquire('', 'key', {})
     locks.deliver({ type: 'lockGranted', request: addon.last, token: 1 })
     void end(locks)
@@ -67,40 +70,42 @@ test('a call rejects whose member leaves or stops between the grant and its resu
   }
 })
 
-test('the signal knows of a loss when it is asked, and tells it once', async (t) => {
-  const { addon, locks } = locksAlone()
+test('reading the signal detects a lost lock, and abort fires once', async (t) => {
+  const { addon, locks } = mockLocks()
   const held = await locks.acquire('', 'key', {})
-  let told = 0
-  held.signal.addEventListener('abort', () => told++)
+  let aborts = 0
+  held.signal.addEventListener('abort', () => aborts++)
   t.false(held.signal.aborted)
   t.notThrows(() => held.signal.throwIfAborted())
   addon.holds = false
   t.throws(() => held.signal.throwIfAborted(), { code: 'ERR_HEARSAY_LOCK_LOST' })
   t.true(held.signal.aborted)
   locks.deliver({ type: 'lockLost', request: addon.last })
-  t.deepEqual([told, code(held.signal.reason)], [1, 'ERR_HEARSAY_LOCK_LOST'])
+  t.deepEqual([aborts, code(held.signal.reason)], [1, 'ERR_HEARSAY_LOCK_LOST'])
   await t.throwsAsync(fetch('http://127.0.0.1:9', { signal: held.signal }), { code: 'ERR_HEARSAY_LOCK_LOST' })
 })
 
-test('a leader that stood still begins no further round of its loop', async (t) => {
-  const { addon, locks } = locksAlone()
+test('a leader whose lease expired during a pause starts no further iteration', async (t) => {
+  const { addon, locks } = mockLocks()
   const host: LeadHost = { locks, self: () => ({ tags: {} }) as never, failed: () => t.fail() }
   const rounds: boolean[] = []
   await new Promise<void>((resolve) => {
-    const post = lead(host, '', 'task', async ({ signal }) => {
+    const candidacy = lead(host, '', 'task', async ({ signal }) => {
       while (!signal.aborted) {
         rounds.push(addon.holds)
         await sleep(1)
-        // The process stands still here, and another member becomes leader.
+        // Simulate a pause during which another member becomes leader.
         addon.holds = rounds.length < 3
       }
-      post.stop().then(resolve)
+      candidacy.stop().then(resolve)
     })
   })
   t.deepEqual(rounds, [true, true, true])
 })
 
-/** A member with these tags. `isChecked` resolves when a candidate has read them again and has acted on them. */
+/**
+ * Mocks a member with `tags`. `isChecked` resolves once the candidate has reread the tags and acted on them.
+ */
 function watchedTags(tags: Record<string, string>): { self: LeadHost['self']; isChecked(): Promise<void> } {
   let reads = 0
   return {
@@ -116,8 +121,8 @@ function watchedTags(tags: Record<string, string>): { self: LeadHost['self']; is
   }
 }
 
-test('only members with the tags of the filter lead, also when the tags change', async (t) => {
-  const { locks } = locksAlone()
+test('lead() follows the tag filter when the tags change', async (t) => {
+  const { locks } = mockLocks()
   const tags: Record<string, string> = { role: 'worker', zone: 'a' }
   const { self, isChecked } = watchedTags(tags)
   const host: LeadHost = {
@@ -126,34 +131,34 @@ test('only members with the tags of the filter lead, also when the tags change',
     failed: (_, error) => t.fail(String(error)),
   }
   const reasons: unknown[] = []
-  const post: Leading = lead(
+  const candidacy: Leading = lead(
     host,
     '',
     'task',
     async ({ signal }) => {
-      // Ends with an AbortError.
+      // Rejects with an AbortError.
       await sleep(2 ** 30, undefined, { signal }).finally(() => reasons.push(code(signal.reason)))
     },
     { filter: { tags: { role: 'worker' } } },
   )
   const untilLeads = async (leads: boolean): Promise<void> => {
-    await until(() => post.leads === leads)
+    await until(() => candidacy.leads === leads)
   }
   await untilLeads(true)
   tags.zone = 'b'
   await isChecked()
-  t.deepEqual([post.leads, reasons], [true, []], 'other tags do not matter')
+  t.deepEqual([candidacy.leads, reasons], [true, []], 'other tags do not matter')
   tags.role = 'draining'
   await untilLeads(false)
   await isChecked()
-  t.deepEqual([post.leads, reasons], [false, ['ERR_HEARSAY_LOCK_LOST']])
+  t.deepEqual([candidacy.leads, reasons], [false, ['ERR_HEARSAY_LOCK_LOST']])
   tags.role = 'worker'
   await untilLeads(true)
-  await post.stop()
+  await candidacy.stop()
   t.is(reasons.length, 2)
 })
 
-test('who waits to lead and loses the tags waits no more', async (t) => {
+test('a candidate stops waiting for the lock when its tags no longer match', async (t) => {
   const waits: AbortSignal[] = []
   const acquire = (_space: string, _key: string, { signal }: { signal: AbortSignal }) => {
     waits.push(signal)
@@ -168,7 +173,7 @@ test('who waits to lead and loses the tags waits no more', async (t) => {
   const host = { locks: { acquire }, self, failed: () => t.fail() } as unknown as LeadHost
   const control = new AbortController()
   const options = { filter: { tags: { role: 'worker' } }, signal: control.signal }
-  const post = lead(host, '', 'task', () => t.fail(), options)
+  const candidacy = lead(host, '', 'task', () => t.fail(), options)
   await until(() => waits.length > 0)
   delete tags.role
   await until(() => waits[0]?.aborted)
@@ -176,22 +181,25 @@ test('who waits to lead and loses the tags waits no more', async (t) => {
   t.is(waits.length, 1)
   tags.role = 'worker'
   await until(() => waits.length !== 1)
-  await post.stop()
+  await candidacy.stop()
   t.true(waits[1]?.aborted)
   t.is(getEventListeners(control.signal, 'abort').length, 0)
 })
 
-test('the engine hears as often as it wants that the event loop turns, while a lock is held', async (t) => {
-  const { addon, locks } = locksAlone({ attendMs: 10 })
+test('event loop liveness is reported to the engine only while a lock is held', async (t) => {
+  const { addon, locks } = mockLocks({ attendMs: 10 })
   const held = await locks.acquire('', 'key', {})
   await until(() => addon.attended >= 5)
   await held.release()
   const { attended } = addon
-  await sleep(100)
+  // A lock of a second instance measures five more intervals.
+  const other = mockLocks({ attendMs: 10 })
+  await using _held = await other.locks.acquire('', 'key', {})
+  await until(() => other.addon.attended > 5)
   t.is(addon.attended, attended)
 })
 
-test('a lock is kept with the smallest blockedMaxMs while the event loop turns', async (t) => {
+test('a lock is kept with the smallest blockedMaxMs while the event loop runs', async (t) => {
   await using cluster = await Cluster.start({ locks: { blockedMaxMs: 1_000 } })
   let blocked = 0
   let last = performance.now()
@@ -199,7 +207,7 @@ test('a lock is kept with the smallest blockedMaxMs while the event loop turns',
     blocked = Math.max(blocked, performance.now() - last)
     last = performance.now()
   }, 20)
-  // On a busy machine the loop may really stand still for so long, and the lock ends rightly.
+  // Retry, because on a busy machine the event loop can really be blocked long enough to lose the lock.
   let isKept = false
   for (let tries = 0; tries < 20 && !isKept; tries++) {
     blocked = 0
@@ -212,7 +220,7 @@ test('a lock is kept with the smallest blockedMaxMs while the event loop turns',
   t.true(isKept)
 })
 
-test('calls that wait for a lock or a claim keep a process running whose cluster was unref`ed', async (t) => {
+test('a pending lock() or claim() keeps the process alive after unref()', async (t) => {
   await using server = await Cluster.start({ name: 'server', profile: 'local' })
   let joined = 0
   server.on('memberJoined', () => {
@@ -231,7 +239,7 @@ test('calls that wait for a lock or a claim keep a process running whose cluster
     t.is(code, 0)
     t.regex(stdout, /done\n$/)
   }
-  // A task is work in the background, so to stand for it keeps nothing running.
+  // lead() is background work, so a candidate does not keep the process alive.
   const standing = await child(`${start}; c.lead('task', () => {}); console.log('up')`)
   t.deepEqual([standing.code, standing.stdout], [0, 'up\n'])
 })

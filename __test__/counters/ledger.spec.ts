@@ -4,7 +4,10 @@ import { DAY, HOUR, type Member, World } from './model.js'
 
 const wait = () => ({})
 
-/** Hourly additions and folds with daily deployments, crashes in folds, restarts from old disks and partitions. */
+/**
+ * Simulates hourly additions and folds, with daily deployments, crashes during folds, restarts from old disks
+ * and partitions.
+ */
 async function history(
   seed: number,
   days: number,
@@ -62,7 +65,7 @@ test('no addition counts twice after partitions of up to 60 hours in which both 
   }
 })
 
-test('the check notices a reader that ignores which periods the base covers', async (t) => {
+test('the model detects a reader that ignores which periods the base covers', async (t) => {
   const naive = ({ rows }: Member) =>
     [...rows].reduce(
       (sum, [key, { value = 0 }]) => sum + (key === '\0' ? 0 : Number([value].flat().at(-1))),
@@ -79,7 +82,7 @@ async function pass(world: World, member: Member, days: number): Promise<void> {
   }
 }
 
-test('a fold that crashes before any one of its writes, or runs twice concurrently, changes no sum', async (t) => {
+test('a fold that crashes before any of its writes, or runs twice concurrently, changes no sum', async (t) => {
   for (let crashAt = 0; crashAt <= 6; crashAt++) {
     const world = new World()
     const [a, b, c] = [world.start(), world.start(), world.start()] as [Member, Member, Member]
@@ -106,7 +109,7 @@ test('a fold that crashes before any one of its writes, or runs twice concurrent
 
 test('a writer whose clock is days ahead or jumps back loses nothing', async (t) => {
   const world = new World()
-  const [writer, folder] = [world.start(), world.start()] as [Member, Member]
+  const [writer, folding] = [world.start(), world.start()] as [Member, Member]
   for (const skewMs of [0, -5 * DAY, DAY, 0, -DAY]) {
     writer.skewMs = skewMs
     writer.add(1)
@@ -114,22 +117,22 @@ test('a writer whose clock is days ahead or jumps back loses nothing', async (t)
     restarted.skewMs = skewMs
     restarted.add(1)
     world.sync()
-    await pass(world, folder, 2)
+    await pass(world, folding, 2)
   }
   t.deepEqual(new Set(world.members.map((member) => member.sum())), new Set([10]))
 })
 
-test('a folding member whose clock is days ahead or behind loses nothing that it knows of', async (t) => {
+test('a folding member whose clock is days ahead or behind loses no known addition', async (t) => {
   const world = new World()
-  const [writer, folder] = [world.start(), world.start()] as [Member, Member]
+  const [writer, folding] = [world.start(), world.start()] as [Member, Member]
   for (const skewMs of [3 * DAY, 0, -3 * DAY, DAY, 0]) {
-    folder.skewMs = skewMs
+    folding.skewMs = skewMs
     writer.add(1)
     writer.add(1, `new at ${world.now}`)
     world.sync()
-    await pass(world, folder, 1)
+    await pass(world, folding, 1)
   }
-  t.deepEqual([...folder.ledger.keys()].map((key) => folder.sum(key)).sort(), [1, 1, 1, 1, 1, 5])
+  t.deepEqual([...folding.ledger.keys()].map((key) => folding.sum(key)).sort(), [1, 1, 1, 1, 1, 5])
 })
 
 test('a deleted counter is removed, and a part that returns later does not count', async (t) => {
@@ -147,7 +150,7 @@ test('a deleted counter is removed, and a part that returns later does not count
   t.deepEqual([member.sum(), [...member.rows.keys()].sort()], [2, ['\0', 'views\0']])
 })
 
-test('with a TTL, daily counters last at least that long and at most two days longer', async (t) => {
+test('with a TTL, daily counters last at least the TTL and at most two days longer', async (t) => {
   const world = new World(7 * DAY)
   const member = world.start()
   for (let day = 0; day < 60; day++) {

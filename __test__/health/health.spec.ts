@@ -11,8 +11,8 @@ import { until } from '../support/until.js'
 
 const key = (fill: number): Buffer => Buffer.alloc(32, fill)
 
-/** Resolves with the problem of this code, once it is told as an event. */
-async function told(
+/** Resolves with the problem when `cluster` emits the event `type` for `code`. */
+async function problemEvent(
   cluster: Cluster,
   code: ProblemCode,
   type: 'problem' | 'problemEnded' = 'problem',
@@ -23,7 +23,7 @@ async function told(
   }
 }
 
-test('the manual has a line for every code, and no other', (t) => {
+test('the manual documents exactly the existing problem codes', (t) => {
   const source = readFileSync(new URL('../../ts/health/health.ts', import.meta.url), 'utf8')
   const union = /type ProblemCode =([\s\S]*?)\n\n/.exec(source)?.[1] ?? ''
   const codes = [...union.matchAll(/'([\w-]+)'/g)].map(([, code]) => code)
@@ -34,8 +34,8 @@ test('the manual has a line for every code, and no other', (t) => {
   t.deepEqual(lines.sort(), codes.sort())
 })
 
-test('members whose seeds name only those that are ready get ready', async (t) => {
-  // A headless service of Kubernetes lists a pod once its readiness probe succeeds.
+test('members become ready even if the seed list contains only ready members', async (t) => {
+  // A Kubernetes headless service lists a pod only after its readiness probe succeeds.
   const listed = new Map<string, string>()
   const pods = await Promise.all(
     [0, 1, 2].map((i) =>
@@ -54,16 +54,16 @@ test('members whose seeds name only those that are ready get ready', async (t) =
   )
 })
 
-test('a member that finds no room in a full cluster says why, as do the others', async (t) => {
+test('a member rejected by a full cluster reports members-full, and so does its seed', async (t) => {
   const limits = { membersMax: 2 }
   const start = (name: string, ...seeds: string[]) => Cluster.start({ name, profile: 'local', limits, seeds })
   const first = await start('a')
   const second = await start('b', first.self.address)
   await second.ready({ members: 2, timeoutMs: 60_000 })
-  const refused = told(first, 'members-full')
+  const refused = problemEvent(first, 'members-full')
   const third = await start('c', first.self.address)
   t.teardown(() => Promise.all([first, second, third].map((cluster) => cluster.stop())))
-  const own = await told(third, 'members-full')
+  const own = await problemEvent(third, 'members-full')
   t.is(own.severity, 'error')
   t.regex(own.message, /membersMax/)
   t.deepEqual(
@@ -80,24 +80,24 @@ test('a member that finds no room in a full cluster says why, as do the others',
   t.deepEqual(third.health().problems, [])
 })
 
-test('who hears nobody says so, while the others stay in its view, and when it is over', async (t) => {
+test('an isolated member reports the problem before its peers are declared dead, and reports its end', async (t) => {
   await using tc = await createTestCluster(3, { profile: 'lan' })
   const [, , cut] = tc.clusters as [Cluster, Cluster, Cluster]
   await cut.ready({ members: 3, timeoutMs: 60_000 })
-  const isolated = told(cut, 'isolated')
+  const isolated = problemEvent(cut, 'isolated')
   tc.isolate(2)
   const problem = await isolated
   t.is(cut.size, 3, 'nobody is known to be dead yet')
   t.like(problem, { severity: 'error', evidence: { living: 2, dead: 0 } })
   t.like(cut.health(), { healthy: false, live: true, ready: true })
   t.is(cut.metrics().healthy, 0)
-  const ended = told(cut, 'isolated', 'problemEnded')
+  const ended = problemEvent(cut, 'isolated', 'problemEnded')
   tc.heal()
   await ended
   t.true(cut.health().healthy)
 })
 
-test('members with the same wrong keys, who have found only each other, are not healthy, and the rest are', async (t) => {
+test('members that share the wrong keys are unhealthy, and the rest of the cluster stays healthy', async (t) => {
   const start = (seeds: string[], of: number) =>
     Cluster.start({ profile: 'local', seeds, keys: [key(of)], logger: {} })
   await using a = await start([], 1)
@@ -117,18 +117,18 @@ test('members with the same wrong keys, who have found only each other, are not 
   t.true([a, b, c].every((cluster) => cluster.health().healthy))
 })
 
-const strangers: [string, ClusterOptions, ClusterOptions, ProblemCode, ProblemCode][] = [
+const mismatches: [string, ClusterOptions, ClusterOptions, ProblemCode, ProblemCode][] = [
   ['another key', { keys: [key(1)] }, { keys: [key(2)] }, 'key-differs', 'key-differs'],
   ['no key', { keys: [key(1)] }, {}, 'key-missing-there', 'key-missing-here'],
-  ['a key where none is', {}, { keys: [key(2)] }, 'key-missing-here', 'key-missing-there'],
+  ['a key that its seed lacks', {}, { keys: [key(2)] }, 'key-missing-here', 'key-missing-there'],
   ['another label', { cluster: 'prod' }, { cluster: 'production' }, 'label-differs', 'label-differs'],
 ]
-for (const [what, one, two, seen, own] of strangers) {
-  test(`a newcomer with ${what} is named on both sides, once`, async (t) => {
+for (const [what, one, two, seen, own] of mismatches) {
+  test(`a new member with ${what} is reported once on both sides`, async (t) => {
     const lines: string[] = []
     const logger = { warn: (fields: object): unknown => 'code' in fields && lines.push(String(fields.code)) }
     await using seed = await Cluster.start({ name: 'seed', profile: 'local', logger, ...one })
-    const at = told(seed, seen)
+    const at = problemEvent(seed, seen)
     await using newcomer = await Cluster.start({
       name: 'newcomer',
       profile: 'local',
@@ -136,7 +136,7 @@ for (const [what, one, two, seen, own] of strangers) {
       ...two,
     })
     const { address } = seed.self
-    const [there, here] = await Promise.all([at, told(newcomer, own)])
+    const [there, here] = await Promise.all([at, problemEvent(newcomer, own)])
     t.like(there, { severity: 'warning', address: newcomer.self.address })
     t.like(here, { severity: 'error', address })
     t.true(seed.health().healthy, 'what strangers send makes nobody unhealthy')
@@ -146,7 +146,7 @@ for (const [what, one, two, seen, own] of strangers) {
   })
 }
 
-test('packets of an outsider fill nothing and leave the member healthy', async (t) => {
+test('a flood of foreign packets causes one warning and leaves the member healthy', async (t) => {
   const lines: string[] = []
   const logger = { warn: (_: object, message: string): unknown => lines.push(message) }
   await using cluster = await Cluster.start({ name: 'a', keys: [key(1)], logger })
@@ -155,7 +155,7 @@ test('packets of an outsider fill nothing and leave the member healthy', async (
   t.teardown(() => socket.close())
   const packet = Buffer.alloc(200, 7)
   packet[0] = 1
-  const problem = told(cluster, 'label-differs')
+  const problem = problemEvent(cluster, 'label-differs')
   for (let i = 0; i < 2_000; i++) {
     packet.writeUInt32LE(i, 4)
     socket.send(packet, port, '127.0.0.1')
@@ -169,13 +169,13 @@ test('packets of an outsider fill nothing and leave the member healthy', async (
   t.is(lines.length, 1)
 })
 
-test('a full store and a closed seed are named, and the sentence says what to do', async (t) => {
+test('a full store and a silent seed are reported with a remedy', async (t) => {
   const socket = createSocket('udp4').bind(0, '127.0.0.1')
   await once(socket, 'listening')
   t.teardown(() => socket.close())
   const seed = `127.0.0.1:${socket.address().port}`
   await using cluster = await Cluster.start({ profile: 'local', seeds: [seed], limits: { entriesMax: 1 } })
-  const silent = await told(cluster, 'seed-silent')
+  const silent = await problemEvent(cluster, 'seed-silent')
   t.like(silent, { severity: 'error', address: seed })
   cluster.state.set('a', 1)
   t.throws(() => cluster.state.set('b', 1), { code: 'ERR_HEARSAY_STORE_FULL' })
@@ -187,8 +187,8 @@ test('a full store and a closed seed are named, and the sentence says what to do
   }
 })
 
-test('a seed whose process stands still is not taken for one with other keys', async (t) => {
-  // The system accepts connections for a stopped process, and keeps what is sent to it.
+test('a paused seed is not reported as a key mismatch', async (t) => {
+  // Mimic a paused process: the kernel still accepts its connections and buffers its datagrams.
   const streams = createServer(() => {}).listen(0, '127.0.0.1')
   await once(streams, 'listening')
   const { port } = streams.address() as AddressInfo
@@ -208,8 +208,8 @@ test('a seed whose process stands still is not taken for one with other keys', a
   t.false(cluster.health().problems.some(({ code }) => code.startsWith('key-')))
 })
 
-test('overload that lasts is named with how much was dropped, and a burst is not', async (t) => {
-  // What a second carries is far below what is written, so rumors are dropped in every sample.
+test('sustained overload is reported with the number of drops, but a burst is not', async (t) => {
+  // The bandwidth limit is far below the write rate, so rumors are dropped in every sample.
   const bandwidth = { bytesPerSecondMax: 16_000 }
   await using a = await Cluster.start({ name: 'a', profile: 'local', bandwidth })
   await using b = await Cluster.start({ name: 'b', profile: 'local', bandwidth, seeds: [a.self.address] })
@@ -221,16 +221,16 @@ test('overload that lasts is named with how much was dropped, and a burst is not
   burst()
   t.true(a.health().healthy)
   const writes = setInterval(burst, 500)
-  // Declared last, so it ends before the members do.
+  // Declared last, so that it is disposed before the members.
   using _ = { [Symbol.dispose]: () => clearInterval(writes) }
-  const problem = await told(a, 'overload')
+  const problem = await problemEvent(a, 'overload')
   t.like(problem, { severity: 'error' })
   t.true(Number(problem.evidence.dropped) > 0)
   t.regex(problem.remedy, /bytesPerSecondMax/)
   t.like(a.health(), { live: true, healthy: false })
 })
 
-test('a member that has ended by itself is not running, even before its event has come', async (t) => {
+test('health() reports a fatal stop even before the event is delivered', async (t) => {
   const cluster = await Cluster.start({ seeds: () => [] })
   nativeOf(cluster).stop()
   while (isRunning(cluster)) {

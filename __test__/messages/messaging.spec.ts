@@ -11,7 +11,7 @@ import { until } from '../support/until.js'
 
 const numbers = (from: number, to: number): number[] => Array.from({ length: to - from }, (_, n) => from + n)
 
-/** What each member hears of a topic. */
+/** Subscribes each member to `topic`, and returns the payloads that each receives. */
 function listen(clusters: readonly Cluster[], topic = 't'): unknown[][] {
   return clusters.map((cluster) => {
     const heard: unknown[] = []
@@ -20,7 +20,7 @@ function listen(clusters: readonly Cluster[], topic = 't'): unknown[][] {
   })
 }
 
-test('a burst in one turn reaches everybody whole, the sender too', async (t) => {
+test('a synchronous burst reaches every member completely, including the sender', async (t) => {
   await using tc = await createPatientCluster(3)
   const heard = listen(tc.clusters)
   for (const n of numbers(0, 10_000)) tc.clusters[0]?.broadcast('t', n)
@@ -28,27 +28,27 @@ test('a burst in one turn reaches everybody whole, the sender too', async (t) =>
   for (const list of heard) t.deepEqual(list, numbers(0, 10_000))
 })
 
-test('who is cut off while much is said gets all of it after the heal, once', async (t) => {
+test('a partitioned member receives a large backlog exactly once after the partition heals', async (t) => {
   await using tc = await createTestCluster(3)
   const heard = listen(tc.clusters)
-  let said = 0
+  let sent = 0
   const say = async (turns: number): Promise<void> => {
     for (let turn = 0; turn < turns; turn++) {
-      for (let i = 0; i < 10; i++) tc.clusters[0]?.broadcast('t', said++)
+      for (let i = 0; i < 10; i++) tc.clusters[0]?.broadcast('t', sent++)
       await sleep(5)
     }
   }
   await say(20)
   tc.isolate(2)
   await say(100)
-  t.true((heard[2]?.length ?? 0) < said)
+  t.true((heard[2]?.length ?? 0) < sent)
   tc.heal()
   await say(20)
-  await until(() => heard.every((list) => list.length >= said))
-  for (const list of heard) t.deepEqual(list, numbers(0, said))
+  await until(() => heard.every((list) => list.length >= sent))
+  for (const list of heard) t.deepEqual(list, numbers(0, sent))
 })
 
-test('what was said outlives its sender', async (t) => {
+test('a partitioned member receives broadcasts even after their sender has crashed', async (t) => {
   await using tc = await createTestCluster(4)
   const heard = listen(tc.clusters)
   tc.isolate(3)
@@ -62,32 +62,32 @@ test('what was said outlives its sender', async (t) => {
   t.deepEqual(heard[3], numbers(0, 100))
 })
 
-test('who subscribes anew misses nothing from then on and hears nothing twice', async (t) => {
+test('a new subscription receives every later broadcast exactly once', async (t) => {
   await using tc = await createPatientCluster(4)
   const [a, , , d] = tc.clusters as [Cluster, Cluster, Cluster, Cluster]
-  let said = 0
+  let sent = 0
   for (let round = 0; round < 30; round++) {
     const heard: number[] = []
-    const first = said
+    const first = sent
     const off = d.subscribe('t', (payload) => heard.push(payload as number))
     for (let i = 0; i < 20; i++) {
-      a.broadcast('t', said++)
+      a.broadcast('t', sent++)
       a.broadcast('another', 0)
       if (i % 5 === 0) await sleep(1)
     }
-    await until(() => heard.at(-1) === said - 1)
-    t.deepEqual(heard.slice(heard.indexOf(first)), numbers(first, said), `round ${round}`)
+    await until(() => heard.at(-1) === sent - 1)
+    t.deepEqual(heard.slice(heard.indexOf(first)), numbers(first, sent), `round ${round}`)
     t.true(heard.length <= 20 + 20, 'nothing from long before')
     off()
-    a.broadcast('t', said++)
+    a.broadcast('t', sent++)
     await sleep(round % 3)
   }
 })
 
-test('a subscriber whose loop is blocked while 32 MB are said gets all of it, in order', async (t) => {
-  const folder = mkdtempSync(join(tmpdir(), 'hearsay-'))
-  t.teardown(() => rmSync(folder, { recursive: true }))
-  const [said, count, bytes] = [join(folder, 'said'), 3_200, 10_000]
+test('a subscriber whose event loop is blocked during 32 MB of broadcasts receives them all in order', async (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'hearsay-'))
+  t.teardown(() => rmSync(directory, { recursive: true }))
+  const [doneFile, count, bytes] = [join(directory, 'done'), 3_200, 10_000]
   const sender = await Cluster.start({ name: 'sender', codec: 'bytes' })
   t.teardown(() => sender.stop())
   const ended = child(`
@@ -99,7 +99,7 @@ test('a subscriber whose loop is blocked while 32 MB are said gets all of it, in
       const number = new DataView(payload.buffer, payload.byteOffset).getUint32(0)
       if (number !== next++) console.log('expected', next - 1, 'and got', number)
       const word = new Int32Array(new SharedArrayBuffer(4))
-      while (!existsSync(${JSON.stringify(said)})) Atomics.wait(word, 0, 0, 20)
+      while (!existsSync(${JSON.stringify(doneFile)})) Atomics.wait(word, 0, 0, 20)
       if (next === ${count}) slow.stop().then(() => console.log('whole'))
     })
     slow.state.set('ready', new Uint8Array(1))
@@ -111,11 +111,11 @@ test('a subscriber whose loop is blocked while 32 MB are said gets all of it, in
     sender.broadcast('t', payload)
     if (n % 50 === 0) await sleep(1)
   }
-  writeFileSync(said, '')
+  writeFileSync(doneFile, '')
   t.like(await ended, { stdout: 'whole\n', code: 0 })
 })
 
-test('callers see that a member is far behind, and when it is not any more', async (t) => {
+test('backlogged is set while a member is far behind, and drained() resolves when it catches up', async (t) => {
   await using tc = await createTestCluster(2, { codec: 'bytes' })
   const [a, b] = tc.clusters as [Cluster, Cluster]
   let heard = 0
@@ -136,7 +136,7 @@ test('callers see that a member is far behind, and when it is not any more', asy
   await until(() => heard === count)
 })
 
-test('a limit for all that a member sends holds for its messages too', async (t) => {
+test('bandwidth.bytesPerSecondMax also throttles messages', async (t) => {
   await using tc = await createPatientCluster(2, {
     codec: 'bytes',
     bandwidth: { bytesPerSecondMax: 400_000 },
@@ -149,10 +149,13 @@ test('a limit for all that a member sends holds for its messages too', async (t)
   t.true((a.metrics().messages.throttled ?? 0) > 0)
 })
 
-/** Lengths around the limits by which payloads are copied in different ways, and longer ones that come in parts. */
+/**
+ * Lengths around the thresholds at which payloads are copied differently, and lengths that are sent in
+ * chunks.
+ */
 const LENGTHS = [0, 1, 100, 4_095, 4_096, 10_000, 32_767, 32_768, 65_536, 300_000, 1_000_000]
 
-/** Bytes that differ from place to place and from payload to payload. */
+/** Returns bytes that vary with the position and with `seed`. */
 function payload(length: number, seed: number): Uint8Array {
   const bytes = new Uint8Array(length)
   for (let at = 0; at < length; at++) bytes[at] = (at * 31 + (at >> 8) + seed) & 0xff
@@ -161,7 +164,7 @@ function payload(length: number, seed: number): Uint8Array {
 
 for (const keys of [undefined, [Buffer.alloc(32, 1).toString('base64')]]) {
   test.serial(
-    `payloads of all lengths arrive whole ${keys ? 'with' : 'without'} keys, and later ones do not change them`,
+    `payloads of all lengths arrive intact ${keys ? 'with' : 'without'} keys, and later ones do not overwrite them`,
     async (t) => {
       await using tc = await createTestCluster(2, { codec: 'bytes', ...(keys && { keys }) })
       const [one, two] = tc.clusters
@@ -192,7 +195,7 @@ for (const keys of [undefined, [Buffer.alloc(32, 1).toString('base64')]]) {
       t.deepEqual(same(heard), all, 'broadcasts')
       t.deepEqual(same(asked), all, 'requests')
       t.deepEqual(same(answers), all, 'answers')
-      // Users may transfer each payload to a worker, which takes its whole buffer.
+      // Each payload needs its own buffer, because transferring it to a worker moves the whole buffer.
       const buffers = new Set([...heard, ...answers].map(({ buffer }) => buffer))
       t.is(buffers.size, heard.length + answers.length)
       t.true([...heard, ...answers].every(({ byteLength, buffer }) => byteLength === buffer.byteLength))

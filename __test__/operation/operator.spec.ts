@@ -5,8 +5,8 @@ import { malformedIn } from '../../ts/common/malformed.js'
 import { Cluster } from '../../ts/index.js'
 import { OPERATOR_TOPIC } from '../../ts/messages/topic.js'
 import type { Operated } from '../../ts/operation/operated.js'
-import { queryAll, queryLocks } from '../../ts/operation/operator/ask.js'
 import { keyId } from '../../ts/operation/operator/key-id.js'
+import { queryAll, queryLocks } from '../../ts/operation/operator/query.js'
 import { report } from '../../ts/operation/operator/report.js'
 import { changeKeys, listKeys } from '../../ts/operation/operator/rotation.js'
 import { createTestCluster } from '../../ts/testing.js'
@@ -87,7 +87,7 @@ test('a malformed answer to an operator is counted, and its member is listed as 
   )
 })
 
-test('the problem of a member is told without its name', async (t) => {
+test('queryAll reports the problem of each member without repeating its name', async (t) => {
   const error = (message: string) => new HearsayError('ERR_HEARSAY_NO_ANSWER', message)
   const cluster = {
     members: () => [{ name: 'a' }, { name: 'b' }, { name: 'c' }],
@@ -96,16 +96,16 @@ test('the problem of a member is told without its name', async (t) => {
       yield { from: 'b', error: error('no answer from b within 5 ms') }
     },
   }
-  const told: unknown[] = []
-  for await (const answer of queryAll(cluster as never, { ask: 'locks' }, 5)) told.push(answer)
-  t.deepEqual(told, [
+  const answers: unknown[] = []
+  for await (const answer of queryAll(cluster as never, { ask: 'locks' }, 5)) answers.push(answer)
+  t.deepEqual(answers, [
     { from: 'a', problem: 'left or died before it answered' },
     { from: 'b', problem: 'no answer from b within 5 ms' },
     { from: 'c', problem: 'does not answer operators: its version is older' },
   ])
 })
 
-test('the list of locks names a member that counts as dead, because it may hold some', async (t) => {
+test('the lock listing names dead members, because they may still hold locks', async (t) => {
   await using tc = await createTestCluster(3)
   const [a] = tc.clusters as [Cluster]
   tc.isolate(2)

@@ -2,25 +2,29 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { posix } from 'node:path'
 import test from 'ava'
 
-const folder = new URL('../../ts/', import.meta.url)
-/** Paths below `ts/`, with `/` on every system. */
-const sources = readdirSync(folder, { recursive: true, encoding: 'utf8' })
+const root = new URL('../../ts/', import.meta.url)
+/** The source files, named by their path below `ts/` with `/` on every platform. */
+const sources = readdirSync(root, { recursive: true, encoding: 'utf8' })
   .map((name) => name.replaceAll('\\', '/'))
   .filter((name) => name.endsWith('.ts'))
-  .map((name) => ({ name, text: readFileSync(new URL(name, folder), 'utf8') }))
+  .map((name) => ({ name, text: readFileSync(new URL(name, root), 'utf8') }))
 
-/** Files that may call the addon. `import type` is free: it says a shape and brings nothing. */
+/** Files that may call the addon. `import type` is allowed anywhere, because it loads no code. */
 const CALLERS = [
   'cli/doctor.ts',
   'cluster.ts',
   'coordination/ring.ts',
+  'lifecycle.ts',
   'tools/merkle.ts',
   'tools/phi.ts',
   'tools/simulate.ts',
 ]
 
-/** The folders of `ts/` as docs/architecture.md lists them: files import only from their own folder and from those before it. */
-const FOLDERS = [
+/**
+ * The directories of `ts/` in the order of docs/architecture.md. A file may import only from its own
+ * directory and earlier ones.
+ */
+const LAYERS = [
   'common',
   'addon',
   'options',
@@ -39,7 +43,10 @@ const FOLDERS = [
   'cli',
 ]
 
-/** What a file imports of `ts/`, by path below `ts/`. */
+/** Any directory may import this file, so it must load no code from above `common`. */
+const INTERNALS = 'internals.ts'
+
+/** Returns the imports of a file, as paths below `ts/`. */
 function imports({ name, text }: { name: string; text: string }): { from: string; typeOnly: boolean }[] {
   const found = text.matchAll(
     /^(?:import|export)\s+(type\s)?[^'"]*?from\s+'(\.[^']+)'|(typeof )?\bimport\('(\.[^']+)'\)/gms,
@@ -50,7 +57,7 @@ function imports({ name, text }: { name: string; text: string }): { from: string
   })
 }
 
-test('only native.ts knows the binding', (t) => {
+test('only native.ts loads the binding, and only the listed files call it', (t) => {
   for (const { name, text } of sources) {
     if (name === 'native.ts') continue
     t.notRegex(text, /hearsay\.cjs/, name)
@@ -65,18 +72,24 @@ test('no source imports an entry point of the package', (t) => {
   }
 })
 
-test('folders import one way too', (t) => {
-  // `native.ts` finds the package from its own place, and is otherwise a part of `addon`.
-  const placeOf = (name: string): number =>
-    FOLDERS.indexOf(name === 'native.ts' ? 'addon' : (posix.dirname(name).split('/')[0] ?? ''))
+test('internals.ts imports only types from the directories above common', (t) => {
+  const imported = sources.filter(({ name }) => name === INTERNALS).flatMap(imports)
+  t.not(imported.length, 0)
+  for (const { from, typeOnly } of imported) t.true(typeOnly || from.startsWith('common/'), from)
+})
+
+test('directories import only from lower layers', (t) => {
+  // `native.ts` belongs to `addon`. It is at the top level because it locates the package relative to itself.
+  const layerOf = (name: string): number =>
+    LAYERS.indexOf(name === 'native.ts' ? 'addon' : (posix.dirname(name).split('/')[0] ?? ''))
   for (const source of sources) {
-    t.true(placeOf(source.name) >= 0, `${source.name} is in an unknown folder`)
+    t.true(layerOf(source.name) >= 0, `${source.name} is in an unknown directory`)
     for (const { from } of imports(source)) {
-      if (from.startsWith('..')) continue
-      t.true(placeOf(from) <= placeOf(source.name), `${source.name} imports ${from}`)
+      if (from.startsWith('..') || from === INTERNALS) continue
+      t.true(layerOf(from) <= layerOf(source.name), `${source.name} imports ${from}`)
     }
   }
   const manual = readFileSync(new URL('../../docs/architecture.md', import.meta.url), 'utf8')
-  const listed = [...manual.matchAll(/^\| `ts\/(\w*)\/?` \|/gm)].map(([, folder]) => folder || '.')
-  t.deepEqual(listed, FOLDERS)
+  const listed = [...manual.matchAll(/^\| `ts\/(\w*)\/?` \|/gm)].map(([, layer]) => layer || '.')
+  t.deepEqual(listed, LAYERS)
 })

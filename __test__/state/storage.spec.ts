@@ -8,21 +8,21 @@ import { Cluster, type ClusterOptions, HearsayError } from '../../ts/index.js'
 import { child } from '../support/child.js'
 import { until } from '../support/until.js'
 
-const test = anyTest as TestFn<{ folder: string; clusters: Cluster[] }>
+const test = anyTest as TestFn<{ directory: string; clusters: Cluster[] }>
 
 test.beforeEach(async (t) => {
-  t.context = { folder: await mkdtemp(join(tmpdir(), 'hearsay-test-')), clusters: [] }
+  t.context = { directory: await mkdtemp(join(tmpdir(), 'hearsay-test-')), clusters: [] }
 })
 
 test.afterEach.always(async (t) => {
   await Promise.all(t.context.clusters.map((cluster) => cluster.stop()))
-  await rm(t.context.folder, { recursive: true, force: true })
+  await rm(t.context.directory, { recursive: true, force: true })
 })
 
-type Context = { context: { folder: string; clusters: Cluster[] } }
+type Context = { context: { directory: string; clusters: Cluster[] } }
 
 async function start(t: Context, name: string, options: ClusterOptions = {}): Promise<Cluster> {
-  const storage = { path: join(t.context.folder, name) }
+  const storage = { path: join(t.context.directory, name) }
   const cluster = await Cluster.start({ name, storage, ...options })
   t.context.clusters.push(cluster)
   return cluster
@@ -33,19 +33,20 @@ function refused(path: string): { instanceOf: typeof HearsayError; code: string;
   return { instanceOf: HearsayError, code: 'ERR_HEARSAY_STORAGE', message: new RegExp(escaped) }
 }
 
-test('one member comes back with its state and a higher generation', async (t) => {
+test('a member restarts with its state and a higher generation', async (t) => {
   const first = await start(t, 'a')
   first.state.set('kept', { n: 1 })
   first.state.set('gone', 'x')
   first.state.delete('gone')
   first.state.set('short', 'x', { ttlMs: 50 })
+  const expiresAt = Date.now() + 50
   await first.state.flush()
   t.true(first.metrics().storage.batches > 0)
   const { generation, id } = first.self
   const version = first.state.set('kept', { n: 2 }).version
-  // A stop saves what a flush was not asked for.
+  // stop() also saves writes that were not flushed.
   await first.stop()
-  await new Promise((resolve) => setTimeout(resolve, 60))
+  await until(() => Date.now() > expiresAt + 1)
   const second = await start(t, 'a')
   t.deepEqual(second.state.entries(), [['kept', { n: 2 }]])
   t.true(second.self.generation > generation)
@@ -57,17 +58,23 @@ test('one member comes back with its state and a higher generation', async (t) =
   t.true(third.self.generation > second.self.generation)
 })
 
-test('a whole cluster restarted together comes back with its state, without seeds', async (t) => {
-  const names = ['a', 'b', 'c', 'd']
+test('a fully restarted cluster recovers its state and its members without seeds', async (t) => {
+  const names = ['member-a', 'member-b', 'member-c', 'member-d']
   const binds = await Promise.all(names.map(async () => `127.0.0.1:${await freePort()}`))
   const each = (make: (name: string, i: number) => ClusterOptions): Promise<Cluster[]> =>
     Promise.all(names.map((name, i) => start(t, name, { bind: binds[i], ...make(name, i) })))
   const first = await each((_, i) => (i === 0 ? {} : { seeds: [binds[0] as string] }))
   await Promise.all(first.map((cluster) => cluster.waitFor({ members: 4 })))
+  // Members are saved periodically, not by flush(). Wait before writing keys, which also carry member names.
+  for (const name of names) {
+    const file = join(t.context.directory, name, 'hearsay.log')
+    await until(async () => {
+      const saved = await readFile(file)
+      return names.every((peer) => peer === name || saved.includes(peer))
+    })
+  }
   for (const [i, cluster] of first.entries()) cluster.state.set(`of/${i}`, 'x'.repeat(i * 1_000))
   await until(() => first.every((cluster) => cluster.state.size === 4))
-  // Members are saved within two seconds of their coming.
-  await new Promise((resolve) => setTimeout(resolve, 2_500))
   await Promise.all(first.map((cluster) => cluster.state.flush()))
   await Promise.all(first.map((cluster) => cluster.stop()))
   const second = await each(() => ({}))
@@ -79,7 +86,7 @@ test('a whole cluster restarted together comes back with its state, without seed
   }
 })
 
-test('what a member missed while it was away it gets, deletes included', async (t) => {
+test('a restarted member receives the writes and deletes that it missed', async (t) => {
   const a = await start(t, 'a')
   const b = await start(t, 'b', { seeds: [a.self.address] })
   for (let i = 0; i < 50; i++) a.state.set(`k${i}`, i)
@@ -95,9 +102,9 @@ test('what a member missed while it was away it gets, deletes included', async (
   t.false(a.state.has('k7'), 'the delete stays')
 })
 
-test('what a process saved while another one with its path still ran is there at the next start', async (t) => {
+test('writes of a process that overlapped with its predecessor on one path survive the next restart', async (t) => {
   const bind = `127.0.0.1:${await freePort()}`
-  const options = { bind, seeds: [bind], storage: { path: join(t.context.folder, 'api') } }
+  const options = { bind, seeds: [bind], storage: { path: join(t.context.directory, 'api') } }
   const old = await start(t, 'api', options)
   old.state.set('version', 1)
   await old.state.flush()
@@ -110,11 +117,11 @@ test('what a process saved while another one with its path still ran is there at
   t.is(last.state.get('version'), 2)
 })
 
-test('a path in use, another cluster, damage: refused with the cause, and nothing is lost', async (t) => {
+test('start() rejects a store that is in use, damaged or from another cluster, and leaves it intact', async (t) => {
   const a = await start(t, 'a')
   a.state.set('k', 'v')
   await a.state.flush()
-  const path = join(t.context.folder, 'a')
+  const path = join(t.context.directory, 'a')
   await t.throwsAsync(start(t, 'b', { storage: { path } }), refused(path))
   await t.throwsAsync(start(t, 'b', { storage: { path } }), { message: /in use/ })
   t.is(a.state.get('k'), 'v')
@@ -136,13 +143,13 @@ test('a path in use, another cluster, damage: refused with the cause, and nothin
   t.is(again.state.get('k'), 'v')
 })
 
-test('a path that cannot be a folder is refused', async (t) => {
-  const file = join(t.context.folder, 'file')
+test('start() rejects a storage path that cannot be a directory', async (t) => {
+  const file = join(t.context.directory, 'file')
   await writeFile(file, '')
   await t.throwsAsync(start(t, 'a', { storage: { path: join(file, 'below') } }), refused(file))
 })
 
-test('flush: without storage, aborted, stopped', async (t) => {
+test('flush() rejects without storage, on abort and after stop', async (t) => {
   const plain = await Cluster.start()
   t.context.clusters.push(plain)
   await t.throwsAsync(plain.state.flush(), { code: 'ERR_HEARSAY_STORAGE', message: /without it/ })
@@ -155,9 +162,11 @@ test('flush: without storage, aborted, stopped', async (t) => {
 })
 
 const withUlimit = process.platform === 'linux' ? test : test.skip
-withUlimit('a disk that is full: one error, the member lives on, and nothing saved is lost', async (t) => {
-  const path = join(t.context.folder, 'full')
-  const script = `
+withUlimit(
+  'a full disk causes one error event, keeps the member running and loses no saved data',
+  async (t) => {
+    const path = join(t.context.directory, 'full')
+    const script = `
     const c = await Cluster.start({ name: 'full', storage: { path: ${JSON.stringify(path)} } })
     const errors = []
     c.on('error', (error) => errors.push(error.code))
@@ -168,7 +177,7 @@ withUlimit('a disk that is full: one error, the member lives on, and nothing sav
       try { await c.state.flush({ timeoutMs: 30_000 }); saved = n } catch (e) { code = e.code }
     }
     c.state.set('after', 1)
-    // Saving what is missing is tried again and again, and that is no new error.
+    // Retries of the failed save must not emit further errors.
     while (code !== undefined && c.metrics().storage.failures < 3) await new Promise((resolve) => setTimeout(resolve, 50))
     const { healthy, problems: found } = c.health()
     const problems = found.map((problem) => problem.code)
@@ -176,67 +185,65 @@ withUlimit('a disk that is full: one error, the member lives on, and nothing sav
     await c.stop()
     console.log(JSON.stringify({ code, errors, saved, healthy, problems, held }))
   `
-  const ended = await child(script, { fileBlocksMax: 8_192 })
-  t.is(ended.code, 0, ended.stderr)
-  const { code, errors, saved, healthy, problems, held } = JSON.parse(ended.stdout)
-  t.is(code, 'ERR_HEARSAY_STORAGE')
-  t.deepEqual(errors, ['ERR_HEARSAY_STORAGE'])
-  t.true(saved > 5, `${saved}`)
-  t.false(healthy)
-  t.deepEqual(problems, ['storage-failing'])
-  t.is(held, saved + 3)
-  const again = await start(t, 'full')
-  for (let n = 0; n <= saved; n++) t.is((again.state.get(`k${n}`) as string | undefined)?.length, 20_000)
-})
+    const ended = await child(script, { fileBlocksMax: 8_192 })
+    t.is(ended.code, 0, ended.stderr)
+    const { code, errors, saved, healthy, problems, held } = JSON.parse(ended.stdout)
+    t.is(code, 'ERR_HEARSAY_STORAGE')
+    t.deepEqual(errors, ['ERR_HEARSAY_STORAGE'])
+    t.true(saved > 5, `${saved}`)
+    t.false(healthy)
+    t.deepEqual(problems, ['storage-failing'])
+    t.is(held, saved + 3)
+    const again = await start(t, 'full')
+    for (let n = 0; n <= saved; n++) t.is((again.state.get(`k${n}`) as string | undefined)?.length, 20_000)
+  },
+)
 
-// On Windows chmod does not protect a folder.
+// On Windows, chmod does not protect a directory.
 const withModes = process.platform === 'win32' ? test.skip : test
-withModes('a folder that may not be written is refused', async (t) => {
+withModes('start() rejects a storage directory that is not writable', async (t) => {
   if (process.getuid?.() !== 0 || process.platform !== 'linux') {
     const { chmod, mkdir } = await import('node:fs/promises')
-    const path = join(t.context.folder, 'locked')
+    const path = join(t.context.directory, 'locked')
     await mkdir(path)
     await chmod(path, 0o500)
     await t.throwsAsync(start(t, 'a', { storage: { path } }), refused(path))
     return
   }
-  // Permissions do not hold root back: a folder of the system does.
+  // Root ignores permissions, so use a directory that the kernel does not let it create.
   await t.throwsAsync(start(t, 'a', { storage: { path: '/proc/hearsay' } }), refused('/proc/hearsay'))
 })
 
-// Windows keeps the name of a file that is open.
+// Windows cannot rename an open file.
 const renamingOpenFiles = process.platform === 'win32' ? test.skip : test
-renamingOpenFiles(
-  'a member that leaves saves what failed before, if the disk works again since',
-  async (t) => {
-    const first = await start(t, 'a', { logger: {} })
-    const [file, away] = [join(t.context.folder, 'a', 'hearsay.log'), join(t.context.folder, 'away')]
-    await rename(file, away)
-    first.state.set('kept', 1)
-    await t.throwsAsync(first.state.flush(), refused(file))
-    await rename(away, file)
-    first.state.set('later', 2)
-    await first.leave()
-    const second = await start(t, 'a')
-    t.deepEqual(second.state.entries(), [
-      ['kept', 1],
-      ['later', 2],
-    ])
-  },
-)
+renamingOpenFiles('leave() saves writes that failed earlier, if the disk has recovered', async (t) => {
+  const first = await start(t, 'a', { logger: {} })
+  const [file, away] = [join(t.context.directory, 'a', 'hearsay.log'), join(t.context.directory, 'away')]
+  await rename(file, away)
+  first.state.set('kept', 1)
+  await t.throwsAsync(first.state.flush(), refused(file))
+  await rename(away, file)
+  first.state.set('later', 2)
+  await first.leave()
+  const second = await start(t, 'a')
+  t.deepEqual(second.state.entries(), [
+    ['kept', 1],
+    ['later', 2],
+  ])
+})
 
-renamingOpenFiles('a member that ends with unsaved writes says how many keys they concern', async (t) => {
-  const told: object[] = []
+renamingOpenFiles('a member that stops with unsaved writes logs the number of affected keys', async (t) => {
+  const warnings: object[] = []
   const warn = (fields: object, message: string): void => {
-    if (message === 'stopped before all writes were saved') told.push(fields)
+    if (message === 'stopped before all writes were saved') warnings.push(fields)
   }
   const a = await start(t, 'a', { logger: { warn } })
-  const file = join(t.context.folder, 'a', 'hearsay.log')
+  const file = join(t.context.directory, 'a', 'hearsay.log')
   a.state.set('saved', 1)
   await a.state.flush()
-  await rename(file, join(t.context.folder, 'away'))
+  await rename(file, join(t.context.directory, 'away'))
   for (const key of ['x', 'y', 'x', 'z']) a.state.set(key, 1)
   await t.throwsAsync(a.state.flush(), refused(file))
   await a.leave()
-  t.like(told, [{ changes: 3 }])
+  t.like(warnings, [{ changes: 3 }])
 })

@@ -5,10 +5,13 @@ import { epochMs, queueMicrotask } from '../common/timers.js'
 import { isHash, nameOf } from './names.js'
 import type { Cache } from './types.js'
 
-/** TTL of a value that has none: a year, so that it stays until it is evicted. */
+/** TTL for values that are stored without one: a year, which in practice means until eviction. */
 const DEFAULT_TTL_MS = 31_536_000_000
-/** Keyv 5 gives milliseconds from now, keyv 6 the time at which the value ends: a number above this can only be a date. */
-const DATE_FROM = 1e11
+/**
+ * Keyv 5 passes a TTL and keyv 6 an expiry time, both in milliseconds. A number above this can only be an
+ * expiry time.
+ */
+const EXPIRY_TIME_MIN = 1e11
 
 /** An entry of `setMany`. keyv 5 passes `ttl`, and keyv 6 passes `expires`. */
 export interface KeyvEntry {
@@ -23,8 +26,8 @@ export interface KeyvEntry {
 /**
  * A store for keyv 5 and 6, and through it for cache-manager and NestJS.
  *
- * `set` and `delete` resolve when the old value is invalidated on all servers. Each Keyv namespace needs its own store, but the stores can
- * share one cache.
+ * `set` and `delete` resolve when the old value is invalidated on all servers. Each Keyv namespace needs its
+ * own store, but the stores can share one cache.
  *
  * @example
  * ```ts
@@ -39,12 +42,15 @@ export class KeyvStore extends EventEmitter {
   opts: Record<string, unknown> = { dialect: 'redis' }
   readonly #source: Cache<unknown> | (() => Cache<unknown> | Promise<Cache<unknown>>)
   #namespace: string | undefined
-  /** Whether the namespace is set already by the Keyv that uses this store. */
-  #isNamed = false
-  /** Whether a Keyv is being made, which is about to set its namespace. */
-  #isNewUser = false
-  /** Whether keyv leaves it to this store to put the namespace before each key, as keyv 6 does. */
-  #namesKeys = false
+  /** Whether a Keyv has set the namespace. */
+  #hasNamespace = false
+  /** Whether a Keyv is being constructed with this store, and is about to set its namespace. */
+  #isKeyvStarting = false
+  /**
+   * Whether this store must prefix keys with the namespace. Keyv 6 expects that, whereas keyv 5 does it
+   * itself.
+   */
+  #prefixesKeys = false
 
   /** Creates a store on a cache, or on a function that opens one. The function is called at each use. */
   constructor(cache: Cache<unknown> | (() => Cache<unknown> | Promise<Cache<unknown>>)) {
@@ -67,21 +73,21 @@ export class KeyvStore extends EventEmitter {
    * @throws `ERR_HEARSAY_ARGUMENT` if a second Keyv with another namespace uses this store.
    */
   set namespace(namespace: string | undefined) {
-    if (this.#isNamed && this.#isNewUser && namespace !== this.#namespace) {
+    if (this.#hasNamespace && this.#isKeyvStarting && namespace !== this.#namespace) {
       const text = `this store already has the namespace ${show(this.#namespace)}: create a separate KeyvStore on the same cache for the namespace ${show(namespace)}`
       throw new HearsayError('ERR_HEARSAY_ARGUMENT', text)
     }
-    this.#isNamed = true
-    this.#isNewUser = false
+    this.#hasNamespace = true
+    this.#isKeyvStarting = false
     this.#namespace = namespace
   }
 
   /** Adds a listener. Keyv calls this just before it sets its namespace. */
   override on(event: string | symbol, listener: (...args: never[]) => void): this {
     if (event === 'error') {
-      this.#isNewUser = true
+      this.#isKeyvStarting = true
       queueMicrotask(() => {
-        this.#isNewUser = false
+        this.#isKeyvStarting = false
       })
     }
     return super.on(event, listener as (...args: unknown[]) => void)
@@ -89,14 +95,14 @@ export class KeyvStore extends EventEmitter {
 
   /** Declares to keyv 6 that `set` takes an expiry time instead of a TTL. */
   get capabilities(): { expires: boolean } {
-    this.#namesKeys = true
+    this.#prefixesKeys = true
     return { expires: true }
   }
 
   /** Resolves with the stored value, or `undefined` if there is none. */
   // biome-ignore lint/suspicious/noExplicitAny: keyv asks for a value of whatever type the caller names.
   get(key: string): Promise<any> {
-    return this.#use((cache) => cache.get(this.#full(key)))
+    return this.#use((cache) => cache.get(this.#fullKey(key)))
   }
 
   /** Resolves with the values, in the order of the keys. */
@@ -117,9 +123,9 @@ export class KeyvStore extends EventEmitter {
 
   /** Stores a value on the member that owns its key. */
   async set(key: string, value: unknown, time?: number): Promise<boolean> {
-    const left = time === undefined ? DEFAULT_TTL_MS : time > DATE_FROM ? time - epochMs() : time
-    const full = this.#full(key)
-    // The value has ended already.
+    const left = time === undefined ? DEFAULT_TTL_MS : time > EXPIRY_TIME_MIN ? time - epochMs() : time
+    const full = this.#fullKey(key)
+    // The value has already expired.
     if (left <= 0) await this.#use((cache) => cache.delete(full))
     else {
       const tags = this.namespace ? [nameOf(this.namespace)] : []
@@ -138,8 +144,8 @@ export class KeyvStore extends EventEmitter {
   /** Deletes a value; resolves to whether there was one. */
   async delete(key: string): Promise<boolean> {
     const held = this.has(key)
-    // Begins in this turn, so that a read right after this call does not give the value any more.
-    await Promise.all([held, this.#use((cache) => cache.delete(this.#full(key)))])
+    // Start the delete synchronously, so that a read right after this call misses.
+    await Promise.all([held, this.#use((cache) => cache.delete(this.#fullKey(key)))])
     return held
   }
 
@@ -147,8 +153,8 @@ export class KeyvStore extends EventEmitter {
   // biome-ignore lint/suspicious/noExplicitAny: the two versions of keyv ask for different types.
   async deleteMany(keys: string[]): Promise<any> {
     const held = this.hasMany(keys)
-    await Promise.all([held, this.#use((cache) => cache.delete(keys.map((key) => this.#full(key))))])
-    return this.#namesKeys ? held : (await held).includes(true)
+    await Promise.all([held, this.#use((cache) => cache.delete(keys.map((key) => this.#fullKey(key))))])
+    return this.#prefixesKeys ? held : (await held).includes(true)
   }
 
   /** Deletes all values of the namespace; without a namespace, all values of the cache. */
@@ -156,21 +162,23 @@ export class KeyvStore extends EventEmitter {
     return this.#use((cache) => (this.namespace ? cache.deleteTag(nameOf(this.namespace)) : cache.clear()))
   }
 
-  /** Iterates over the entries of the namespace, by scanning the whole cache. Keys over 256 bytes are skipped. */
+  /**
+   * Iterates over the entries of the namespace, by scanning the whole cache. Keys over 256 bytes are skipped.
+   */
   // biome-ignore lint/suspicious/noExplicitAny: as `get`.
   async *iterator(namespace: string | undefined = this.namespace): AsyncGenerator<any, void> {
     const prefix = namespace ? `${namespace}:` : ''
     for await (const [key, value] of await this.#use((cache) => cache.entries({ prefix }))) {
-      if (!isHash(key)) yield [this.#namesKeys ? key.slice(prefix.length) : key, value]
+      if (!isHash(key)) yield [this.#prefixesKeys ? key.slice(prefix.length) : key, value]
     }
   }
 
   /** Does nothing, because the cache may have other users. Call the cache's `close` instead. */
   async disconnect(): Promise<void> {}
 
-  #full(key: string): string {
+  #fullKey(key: string): string {
     const { namespace } = this
-    const isNamed = !namespace || (!this.#namesKeys && key.startsWith(`${namespace}:`))
+    const isNamed = !namespace || (!this.#prefixesKeys && key.startsWith(`${namespace}:`))
     return nameOf(isNamed ? key : `${namespace}:${key}`)
   }
 }

@@ -3,55 +3,59 @@ import type { Clock } from './clock.js'
 import { asValue, type Entry, type Store } from './store.js'
 import { isTooLong, type Put, type Reply } from './wire.js'
 
-/** Bytes of keys and values in one answer, unless it has only one value. */
+/** Maximum bytes of keys and values in one page. A single larger value gets its own page. */
 const PAGE_BYTES = 200_000
-/** Lists that are being read at a time; beyond it the one that was read longest ago is forgotten. */
-const LISTS_MAX = 64
+/** Maximum open cursors. Beyond it, the least recently used one is evicted. */
+const CURSORS_MAX = 64
 
-interface List {
-  /** An iterator of a map also finds what is added later, and takes no memory for what it has left. */
+interface Cursor {
+  /** A live iterator of the store: it sees later insertions, and needs no snapshot. */
   entries: Iterator<[string, Entry]>
-  /** What had no room in the answer before. */
-  held: [string, Entry] | undefined
+  /** The entry that did not fit in the previous page. */
+  overflow: [string, Entry] | undefined
 }
 
-/** The values that this member owns, a page at a time, for members that list the whole cache. */
+/** Serves this member's values page by page, to members that iterate over the whole cache. */
 export class Lists {
   readonly #clock: Clock
   readonly #own: Store
-  readonly #open = new BoundedMap<number, List>(LISTS_MAX)
-  #number = 1
+  readonly #cursors = new BoundedMap<number, Cursor>(CURSORS_MAX)
+  #nextToken = 1
 
   constructor(clock: Clock, own: Store) {
     this.#clock = clock
     this.#own = own
   }
 
-  /** The next page of a list; the first one for number 0. The answer has the number for the next page, 0 if there is none. */
+  /**
+   * Returns the page at the cursor `token`; 0 starts a listing. The reply has the next cursor, or 0 after the
+   * last page.
+   */
   next(token: number, prefix: string): Reply {
-    const list = token === 0 ? { entries: this.#own.entries(), held: undefined } : this.#open.get(token)
+    const list =
+      token === 0 ? { entries: this.#own.entries(), overflow: undefined } : this.#cursors.get(token)
     if (list === undefined) return { is: 'again' }
-    this.#open.delete(token)
+    this.#cursors.delete(token)
     const now = this.#clock.now()
     const puts: Put[] = []
     let bytes = 0
     for (;;) {
       const { done, value } =
-        list.held === undefined ? list.entries.next() : { done: false, value: list.held }
-      list.held = undefined
+        list.overflow === undefined ? list.entries.next() : { done: false, value: list.overflow }
+      list.overflow = undefined
       if (done) return { is: 'list', token: 0, puts }
       const [key, entry] = value
       if (entry.text === undefined || isTooLong(entry.text)) continue
       if (entry.staleUntil <= now || !key.startsWith(prefix)) continue
       bytes += entry.bytes
       if (bytes > PAGE_BYTES && puts.length > 0) {
-        list.held = value
+        list.overflow = value
         break
       }
       puts.push({ key, ...asValue(entry, now) })
     }
-    const next = token === 0 ? this.#number++ : token
-    this.#open.set(next, list)
+    const next = token === 0 ? this.#nextToken++ : token
+    this.#cursors.set(next, list)
     return { is: 'list', token: next, puts }
   }
 }

@@ -8,13 +8,13 @@ import { paint, show, table } from './text.js'
 
 const TIMEOUT = { timeout: { value: 'TIME', help: 'how long to wait; default 5s' } } as const
 
-/** Longest time for which a member lets a request wait. */
+/** The maximum timeout that a member accepts. */
 const TIMEOUT_MAX_MS = 600_000
 
 const timeoutOf = (args: Context['args']): number =>
   durationOf(args.text('timeout') ?? '5s', 'timeout', 1, TIMEOUT_MAX_MS)
 
-/** The option `--tag` in the query string. */
+/** Converts `--tag` to query parameters. */
 const tagQuery = (args: Context['args']): [string, string][] =>
   args.pairs('tag').map(([key, value]) => ['tag', `${key}=${value}`])
 
@@ -56,9 +56,9 @@ const query: Command = {
     const body = { value: readValue(payload, args) }
     const answers = client.stream(pathTo('v1/query/', topic), { method: 'POST', body, query })
     let [answered, failed] = [0, 0]
-    let isWhole = false
+    let isComplete = false
     for await (const { type, data } of answers) {
-      isWhole ||= type === 'end'
+      isComplete ||= type === 'end'
       if (type !== 'answer') continue
       const error = data.error as { message: string } | undefined
       if (error === undefined) answered++
@@ -68,7 +68,7 @@ const query: Command = {
         : show(data.value ?? data.base64 ?? null)
       output(data, `${paint(`${show(data.from)}:`, 'strong', colour)} ${text}\n`)
     }
-    if (!isWhole) throw new Failed('the queried member has stopped, so answers may be missing')
+    if (!isComplete) throw new Failed('the queried member has stopped, so answers may be missing')
     if (answered + failed === 0) throw new Failed(`no member responds to '${plain(topic)}'`)
     if (failed > 0) throw new Failed(`${failed} of ${answered + failed} members did not answer`)
   },

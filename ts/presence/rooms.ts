@@ -1,15 +1,15 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Changes, Person } from './types.js'
 
-/** The tabs of a person at one server; those at others follow in `next`. */
-export class Seat {
-  /** The name of the server; empty while the person has no tabs and may still come back. */
+/** A person's connections to a room on one server. `next` links their connections on other servers. */
+export class ServerPresence {
+  /** The server's name; empty during the grace period, when the person has no connections. */
   at: string
   tabs: number
-  /** When `meta` was given, see {@link Rooms.stamp}; 0: never. */
+  /** The version of `meta` (see {@link Rooms.stamp}); 0 if it was never set. */
   stamp: number
   meta: unknown
-  next: Seat | undefined = undefined
+  next: ServerPresence | undefined = undefined
 
   constructor(at: string, tabs: number, stamp: number, meta: unknown) {
     this.at = at
@@ -19,33 +19,33 @@ export class Seat {
   }
 }
 
-/** A person without tabs, who goes at this time. */
-interface Going {
+/** A person in the grace period, who is removed at `until`. */
+interface PendingLeave {
   until: number
   room: string
   id: string
-  seat: Seat
-  /** Who goes after this one. */
-  next: Going | undefined
+  entry: ServerPresence
+  /** The next person to expire. */
+  next: PendingLeave | undefined
 }
 
-/** A listener, and how people were shown to it before they changed. */
+/** A listener, with the previous state of each person who has changed since its last call. */
 interface Watch<M> {
   room: string
   isOpen: boolean
   listener: (changes: Changes<M>) => void
-  before: Map<string, Before<M>>
+  before: Map<string, PendingChange<M>>
 }
 
 /**
- * A person who has changed since the listener was called last. The application may have read a state in between and sent it to a client,
- * which needs a correction even if the person is as before again.
+ * A person who has changed since the listener's last call. The application may have read an intermediate
+ * state and sent it to a client, so it needs a notification even if the change was undone.
  */
-interface Before<M> {
+interface PendingChange<M> {
   was: Person<M> | undefined
-  /** The count of reads of the room at the person's last change. */
+  /** The room's read count at the person's last change. */
   reads: number
-  /** A state that was read and differs from `was`. */
+  /** An intermediate state that was read and differs from `was`. */
   read?: { as: Person<M> | undefined }
 }
 
@@ -58,42 +58,48 @@ function copyOf<T>(value: T): T {
   return copy
 }
 
-/** A person for the application, which may modify `meta`. */
+/** Copies a person for the application, which may modify `meta`. */
 const exported = <M>({ id, meta, tabs }: Person<M>): Person<M> => ({ id, meta: copyOf(meta), tabs })
 
-/** The seat of a server among those from `first` on. */
-function seatAt(first: Seat | undefined, at: string): Seat | undefined {
-  let seat = first
-  while (seat !== undefined && seat.at !== at) seat = seat.next
-  return seat
+/** Finds a server's entry in the list that starts at `first`. */
+function entryAt(first: ServerPresence | undefined, at: string): ServerPresence | undefined {
+  let entry = first
+  while (entry !== undefined && entry.at !== at) entry = entry.next
+  return entry
 }
 
-/** The seat whose `meta` is shown: the newest, and of two equally new ones the same on every server. */
-function shown(first: Seat): Seat {
+/**
+ * Returns the entry whose `meta` is shown: the newest. Ties are broken by server name, so all servers agree.
+ */
+function newest(first: ServerPresence): ServerPresence {
   let best = first
-  for (let seat = first.next; seat !== undefined; seat = seat.next) {
-    if (seat.stamp > best.stamp || (seat.stamp === best.stamp && seat.at > best.at)) best = seat
+  for (let entry = first.next; entry !== undefined; entry = entry.next) {
+    if (entry.stamp > best.stamp || (entry.stamp === best.stamp && entry.at > best.at)) best = entry
   }
   return best
 }
 
-function toPerson<M>(id: string, first: Seat): Person<M> {
+function toPerson<M>(id: string, first: ServerPresence): Person<M> {
   let tabs = 0
-  for (let seat: Seat | undefined = first; seat !== undefined; seat = seat.next) tabs += seat.tabs
-  return { id, meta: shown(first).meta as M, tabs }
+  for (let entry: ServerPresence | undefined = first; entry !== undefined; entry = entry.next)
+    tabs += entry.tabs
+  return { id, meta: newest(first).meta as M, tabs }
 }
 
-/** Who is in which room, as all servers together say. Knows no time of its own: the caller gives it, in milliseconds. */
+/** The merged presence lists of all servers. It reads no clock: callers pass the time in milliseconds. */
 export class Rooms<M> {
   readonly #graceMs: number
-  readonly #rooms = new Map<string, Map<string, Seat>>()
-  /** Who goes first and last: all wait for the same time. A `Set` would walk over all that were deleted from its front. */
-  #first: Going | undefined
-  #last: Going | undefined
+  readonly #rooms = new Map<string, Map<string, ServerPresence>>()
+  /**
+   * The expiry queue of people in their grace period. It is a linked list, because a `Set` has to skip all
+   * entries that were deleted from its front.
+   */
+  #first: PendingLeave | undefined
+  #last: PendingLeave | undefined
   readonly #watches = new Map<string, Set<Watch<M>>>()
   /** How often each watched room has been read. */
   readonly #reads = new Map<string, number>()
-  /** Those that have something to tell. */
+  /** Watches with undelivered changes. */
   readonly #changed = new Set<Watch<M>>()
 
   constructor(graceMs: number) {
@@ -104,14 +110,14 @@ export class Rooms<M> {
     return this.#changed.size > 0
   }
 
-  /** When the next person without tabs goes; undefined: there is none. */
+  /** When the next grace period expires; undefined if there is none. */
   get nextAt(): number | undefined {
     return this.#first?.until
   }
 
   list(room: string): Person<M>[] {
     this.#markRead(room)
-    return Array.from(this.#rooms.get(room) ?? [], ([id, seat]) => exported(toPerson<M>(id, seat)))
+    return Array.from(this.#rooms.get(room) ?? [], ([id, entry]) => exported(toPerson<M>(id, entry)))
   }
 
   get(room: string, id: string): Person<M> | undefined {
@@ -125,8 +131,8 @@ export class Rooms<M> {
   }
 
   #get(room: string, id: string): Person<M> | undefined {
-    const seat = this.#rooms.get(room)?.get(id)
-    return seat && toPerson(id, seat)
+    const entry = this.#rooms.get(room)?.get(id)
+    return entry && toPerson(id, entry)
   }
 
   count(room: string): number {
@@ -147,114 +153,117 @@ export class Rooms<M> {
   }
 
   /**
-   * The stamp of what a server says of a person now: seconds, so that servers whose clocks differ a little agree, and after all that it knows
-   * of, so that what was given last is shown everywhere.
+   * Returns the version for a new `meta`, as a hybrid logical clock. It counts whole seconds, which tolerates
+   * small clock skew, and exceeds the versions known from other servers, so that the last write wins.
    */
   stamp(room: string, id: string, at: string, seconds: number): number {
     const first = this.#rooms.get(room)?.get(id)
     if (first === undefined) return seconds
-    const last = shown(first)
+    const last = newest(first)
     return Math.max(seconds, last.at === at ? last.stamp : last.stamp + 1)
   }
 
   /**
-   * Lets a new seat without `meta` show what the person shows, so that it stays when the other tabs close. Its stamp is older, so that a change
-   * at another server that is made at this moment wins.
+   * Copies the person's current `meta` to a new entry that has none, so that it survives when the other
+   * connections close. The copy gets an older version, so that a concurrent change on another server wins.
    */
-  adopt(seat: Seat, room: string, id: string): void {
+  adopt(entry: ServerPresence, room: string, id: string): void {
     const first = this.#rooms.get(room)?.get(id)
-    const { stamp, meta } = first === undefined ? seat : shown(first)
+    const { stamp, meta } = first === undefined ? entry : newest(first)
     if (stamp === 0) return
-    seat.stamp = stamp - 1
-    seat.meta = meta
+    entry.stamp = stamp - 1
+    entry.meta = meta
   }
 
-  /** The tabs of a person at a server; undefined: there are none. */
-  seat(room: string, id: string, at: string): Seat | undefined {
-    return seatAt(this.#rooms.get(room)?.get(id), at)
+  /** Returns a person's entry for one server; undefined if they have no connection there. */
+  entry(room: string, id: string, at: string): ServerPresence | undefined {
+    return entryAt(this.#rooms.get(room)?.get(id), at)
   }
 
-  /** Takes a person's tabs at a server in place of what was known of them. Without tabs it only removes those. */
-  put(now: number, room: string, id: string, seat: Seat): void {
+  /**
+   * Replaces a person's entry for one server, or removes it if `seat.tabs` is 0. Removing the last entry
+   * starts the grace period.
+   */
+  put(now: number, room: string, id: string, entry: ServerPresence): void {
     const known = this.#rooms.get(room)
     const first = known?.get(id)
-    if (seat.tabs === 0 && seatAt(first, seat.at) === undefined) return
+    if (entry.tabs === 0 && entryAt(first, entry.at) === undefined) return
     this.willChange(room, id)
-    const people = known ?? new Map<string, Seat>()
+    const people = known ?? new Map<string, ServerPresence>()
     if (known === undefined) this.#rooms.set(room, people)
-    const last = first && shown(first)
-    const others = first && without(first, seat.at)
-    if (seat.tabs > 0) {
-      seat.next = others
-      people.set(id, seat)
+    const last = first && newest(first)
+    const others = first && without(first, entry.at)
+    if (entry.tabs > 0) {
+      entry.next = others
+      people.set(id, entry)
     } else if (others !== undefined) people.set(id, others)
     else {
-      const rest = new Seat('', 0, last?.stamp ?? 0, last?.meta)
+      const rest = new ServerPresence('', 0, last?.stamp ?? 0, last?.meta)
       people.set(id, rest)
-      this.#letGo({ until: now + this.#graceMs, room, id, seat: rest, next: undefined })
+      this.#enqueueLeave({ until: now + this.#graceMs, room, id, entry: rest, next: undefined })
     }
   }
 
-  /** Takes over a person without tabs, who may still come back for `leftMs`, unless the person is known. */
-  await(now: number, room: string, id: string, seat: Seat, leftMs: number): void {
-    const people = this.#rooms.get(room) ?? new Map<string, Seat>()
+  /** Adds a person whose grace period has `leftMs` remaining, unless the person is already listed. */
+  addInGrace(now: number, room: string, id: string, entry: ServerPresence, leftMs: number): void {
+    const people = this.#rooms.get(room) ?? new Map<string, ServerPresence>()
     if (people.has(id)) return
     this.willChange(room, id)
-    this.#rooms.set(room, people.set(id, seat))
-    this.#letGo({ until: now + Math.min(leftMs, this.#graceMs), room, id, seat, next: undefined })
+    this.#rooms.set(room, people.set(id, entry))
+    this.#enqueueLeave({ until: now + Math.min(leftMs, this.#graceMs), room, id, entry, next: undefined })
   }
 
-  /** Those without tabs who may still come back, and for how long. */
-  *awaited(now: number): Generator<{ room: string; id: string; seat: Seat; leftMs: number }> {
-    for (let going = this.#first; going !== undefined; going = going.next) {
-      const { until, room, id, seat } = going
-      if (until > now && this.#rooms.get(room)?.get(id) === seat)
-        yield { room, id, seat, leftMs: until - now }
+  /** Yields the people in their grace period, with its remaining time. */
+  *inGrace(now: number): Generator<{ room: string; id: string; entry: ServerPresence; leftMs: number }> {
+    for (let leave = this.#first; leave !== undefined; leave = leave.next) {
+      const { until, room, id, entry } = leave
+      if (until > now && this.#rooms.get(room)?.get(id) === entry)
+        yield { room, id, entry, leftMs: until - now }
     }
   }
 
-  /** Puts a person into the order in which they go: nearly always at the end. */
-  #letGo(going: Going): void {
+  /** Inserts a person into the expiry queue, almost always at its tail. */
+  #enqueueLeave(leave: PendingLeave): void {
     let before = this.#last
-    if (before !== undefined && before.until > going.until) {
+    if (before !== undefined && before.until > leave.until) {
       before = undefined
-      for (let one = this.#first; one !== undefined && one.until <= going.until; one = one.next) before = one
+      for (let one = this.#first; one !== undefined && one.until <= leave.until; one = one.next) before = one
     }
-    going.next = before === undefined ? this.#first : before.next
-    if (before === undefined) this.#first = going
-    else before.next = going
-    if (going.next === undefined) this.#last = going
+    leave.next = before === undefined ? this.#first : before.next
+    if (before === undefined) this.#first = leave
+    else before.next = leave
+    if (leave.next === undefined) this.#last = leave
   }
 
-  /** Removes all tabs at a server but those that `stays` names, if it is given. */
-  drop(now: number, at: string, stays?: (room: string, id: string, seat: Seat) => boolean): void {
+  /** Removes a server's entries, except those for which `stays` returns true. */
+  drop(now: number, at: string, stays?: (room: string, id: string, entry: ServerPresence) => boolean): void {
     for (const [room, people] of this.#rooms) {
       for (const [id, first] of people) {
-        for (let seat: Seat | undefined = first; seat !== undefined; seat = seat.next) {
-          if (seat.at !== at) continue
-          if (!stays?.(room, id, seat)) this.put(now, room, id, new Seat(at, 0, 0, undefined))
+        for (let entry: ServerPresence | undefined = first; entry !== undefined; entry = entry.next) {
+          if (entry.at !== at) continue
+          if (!stays?.(room, id, entry)) this.put(now, room, id, new ServerPresence(at, 0, 0, undefined))
           break
         }
       }
     }
   }
 
-  /** Lets people go whose time is over. */
+  /** Removes the people whose grace period has expired. */
   expire(now: number): void {
     while (this.#first !== undefined && this.#first.until <= now) {
-      const { room, id, seat, next } = this.#first
+      const { room, id, entry, next } = this.#first
       this.#first = next
       if (next === undefined) this.#last = undefined
       const people = this.#rooms.get(room)
-      // Whoever came back has another seat.
-      if (people?.get(id) !== seat) continue
+      // A person who has reconnected has a different entry.
+      if (people?.get(id) !== entry) continue
       this.willChange(room, id)
       people.delete(id)
       if (people.size === 0) this.#rooms.delete(room)
     }
   }
 
-  /** What the listeners have not heard yet. */
+  /** Removes and returns the undelivered changes of all watches. */
   takeChanges(): { watch: Watch<M>; changes: Changes<M> }[] {
     const changed = Array.from(this.#changed, (watch) => ({ watch, changes: this.#compare(watch) }))
     for (const { watch } of changed) if (watch.before.size === 0) this.#changed.delete(watch)
@@ -263,7 +272,10 @@ export class Rooms<M> {
     )
   }
 
-  /** Takes the changes of a watch. `joined` and `left` of a person always alternate, so one that was read in between takes two calls. */
+  /**
+   * Computes a watch's changes. `joined` and `left` must alternate for each person, so an intermediate state
+   * that was read takes two calls.
+   */
   #compare(watch: Watch<M>): Changes<M> {
     const { room, before } = watch
     watch.before = new Map()
@@ -281,7 +293,7 @@ export class Rooms<M> {
     return changes
   }
 
-  /** Remembers for the listeners how a person is shown before a change. */
+  /** Records a person's state for the room's watches. Call it before each change. */
   willChange(room: string, id: string): void {
     for (const watch of this.#watches.get(room) ?? []) {
       const reads = this.#reads.get(room) ?? 0
@@ -298,12 +310,12 @@ export class Rooms<M> {
   }
 }
 
-/** The seats from `first` on but for that of one server, and the one that an absent person leaves. */
-function without(first: Seat, at: string): Seat | undefined {
-  let head: Seat | undefined = first
+/** Unlinks one server's entry and the grace period's placeholder from a list, and returns the new head. */
+function without(first: ServerPresence, at: string): ServerPresence | undefined {
+  let head: ServerPresence | undefined = first
   while (head !== undefined && (head.at === at || head.tabs === 0)) head = head.next
-  for (let seat = head; seat !== undefined; seat = seat.next) {
-    while (seat.next !== undefined && seat.next.at === at) seat.next = seat.next.next
+  for (let entry = head; entry !== undefined; entry = entry.next) {
+    while (entry.next !== undefined && entry.next.at === at) entry.next = entry.next.next
   }
   return head
 }

@@ -18,8 +18,13 @@ import { describeError, HEADERS, HttpError } from './reply.js'
 
 /** A client that reads nothing for this long is disconnected, because its snapshot holds memory. */
 const STALL_TIMEOUT_MS = 60_000
-/** Problems with which this member may lack writes of other members. */
-const DOUBTS: ReadonlySet<string> = new Set(['isolated', 'member-dead', 'state-differs', 'clock-off'])
+/** Health problems that can keep other members' writes from reaching this one. */
+const INCOMPLETE_PROBLEMS: ReadonlySet<string> = new Set([
+  'isolated',
+  'member-dead',
+  'state-differs',
+  'clock-off',
+])
 
 function checkSynced(native: NativeCluster): void {
   if (callAddon(native, (n) => n.isReady() && n.mayLock())) return
@@ -29,7 +34,10 @@ function checkSynced(native: NativeCluster): void {
   )
 }
 
-/** Writes this member's buffered counter additions, so that the snapshot has them. Returns a warning for each buffer that fails. */
+/**
+ * Writes this member's buffered counter additions, so that the snapshot has them. Returns a warning for each
+ * buffer that fails.
+ */
 function flushBuffers(cluster: object): string[] {
   return writeBuffersOf(cluster).flatMap((buffer) => {
     try {
@@ -50,7 +58,10 @@ function readEntry(reader: Reader): BackupEntry {
   return { ...name, base64: bytes.toString('base64'), ...(expiresAt === 0 ? {} : { expiresAt }) }
 }
 
-/** Resolves when the client has room for more, or is gone. Always yields to the event loop. */
+/**
+ * Writes to the response, and resolves when it has drained or the client has disconnected. Always yields to
+ * the event loop.
+ */
 function send(response: ServerResponse, lines: string): Promise<void> {
   return new Promise((resolve) => {
     if (response.destroyed || response.write(lines)) return void setImmediate(resolve)
@@ -75,7 +86,7 @@ export async function backup({ cluster, state, response }: Call): Promise<void> 
       "this member's store is full and lacks keys, so a backup would be incomplete: use another member"
     throw new HearsayError('ERR_HEARSAY_STORE_FULL', message)
   }
-  const warnings = problems.filter(({ code }) => DOUBTS.has(code)).map(({ message }) => message)
+  const warnings = problems.filter(({ code }) => INCOMPLETE_PROBLEMS.has(code)).map(({ message }) => message)
   warnings.push(...flushBuffers(cluster))
   const header: BackupHeader = {
     format: BACKUP_FORMAT,
@@ -133,11 +144,14 @@ function restoredWrite(entry: unknown): Write {
   }
 }
 
-/** Writes entries of a backup as new versions. `stored` tells the caller whether the cluster is empty. */
+/**
+ * Writes the entries of a backup as new versions. `stored` in the result lets the caller check whether the
+ * cluster is empty.
+ */
 export async function restore(call: Call): Promise<object> {
   const { cluster, state } = call
   checkSynced(hostOf(state).native())
-  // The backed-up cluster has accepted these entries, as it accepts those from other members.
+  // Bypass quotas: the original cluster accepted these entries, and replicated entries are exempt too.
   const counts = await writeBatch(call, restoredWrite, (write) => beyondQuota(cluster, write))
   return { ...counts, stored: cluster.metrics().store.keys }
 }

@@ -1,0 +1,107 @@
+import type { Finding } from './addon/reader.js'
+import type { CacheMetrics } from './common/cache-metrics.js'
+import { HearsayError } from './common/errors.js'
+import type { Log } from './common/log.js'
+import { getOrMake } from './common/maps.js'
+import { perProcess } from './common/per-process.js'
+import type { Telemetry } from './common/telemetry.js'
+import type { Locks } from './coordination/lock.js'
+import type { UnprotectedHandlers } from './health/unprotected.js'
+import type { NativeCluster } from './native.js'
+import type { Keyring } from './operation/operator/keyring.js'
+
+/**
+ * The internal interface of one cluster: what other modules need beyond its public methods.
+ *
+ * These are not private fields of `Cluster`, because a framework can bundle several copies of hearsay that
+ * share one cluster, and one copy cannot read the private fields of another.
+ */
+export interface ClusterInternals {
+  // Set when the cluster is constructed.
+
+  /** The addon's handle. Cleared when the member has stopped. */
+  native?: NativeCluster | undefined
+  log?: Log
+  telemetry?: Telemetry
+  locks?: Locks
+  keyring?: Keyring
+  /** The option `limits.valueBytesMax`. */
+  valueBytesMax?: number | undefined
+
+  // Registered by caches, counters, integrations and HTTP handlers.
+
+  /** The open caches, by name. */
+  readonly caches: Map<string, Attached>
+  /** Callbacks that `leave` awaits before the member leaves. */
+  readonly handOvers: HandOver[]
+  readonly writeBuffers: WriteBuffer[]
+  readonly healthProbes: Probe[]
+  /** Counters that integrations add to `metrics().dropped`, by cause. */
+  readonly dropped: Record<string, number>
+  unprotectedHandlers?: UnprotectedHandlers
+
+  // Operations that all callers share.
+
+  /** The first call of `shutdown`. */
+  shutdown?: Promise<void>
+  /** The integrations' wait for the initial state transfer; null once it is over. */
+  syncWait?: Promise<void> | null
+}
+
+/**
+ * An open cache, as its cluster sees it. This interface keeps the cache's code out of the main entry point.
+ */
+export interface Attached {
+  readonly name: string
+  metrics(): CacheMetrics
+  /**
+   * Transfers this member's values to other members before it leaves, for at most `timeoutMs`. Never rejects.
+   */
+  handOver(timeoutMs: number): Promise<void>
+  /**
+   * As `handOver`, while the process exits and promises no longer settle. It sends the values without waiting
+   * for replies.
+   */
+  handOverNow?(timeoutMs: number): void
+  /** Called when the member has stopped. */
+  close(): void
+}
+
+/** Transfers local data to other members before this one leaves, for at most `timeoutMs`. Never rejects. */
+export type HandOver = (timeoutMs: number) => Promise<void>
+
+/** A module that batches its writes to the shared state, and caches what it reads there. */
+export interface WriteBuffer {
+  /** Writes everything that is buffered. Throws as `state.set`, and keeps what it could not write. */
+  flush(): void
+  /** Makes the next reads use the local replica, which can be ahead of the module's watcher. */
+  dropCache(): void
+}
+
+/** Returns the current problem of an integration, if it has one. */
+export type Probe = () => Pick<Finding, 'code' | 'detail' | 'facts'> | undefined
+
+const records = perProcess('cluster internals', () => new WeakMap<object, ClusterInternals>())
+
+/** Returns the record of a cluster, and creates it at the first call. */
+export function internalsOf(cluster: object): ClusterInternals {
+  return getOrMake(records, cluster, () => ({
+    caches: new Map(),
+    handOvers: [],
+    writeBuffers: [],
+    healthProbes: [],
+    dropped: {},
+  }))
+}
+
+/** Returns the record without creating one. Use it for an argument that may not be a cluster. */
+export function findInternals(cluster: object): ClusterInternals | undefined {
+  return records.get(cluster)
+}
+
+/** Returns a cluster's encryption keys. Throws `ERR_HEARSAY_ARGUMENT` for anything but a cluster. */
+export function keyringOf(cluster: object): Keyring {
+  const keyring = findInternals(cluster)?.keyring
+  if (keyring === undefined) throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'not a running cluster')
+  return keyring
+}
