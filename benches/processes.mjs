@@ -2,8 +2,6 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 
-export { freePort } from '../__test__/support/ports.mjs'
-
 /** The time in ms on the monotonic clock that all processes of a machine share. */
 export const now = () => Number(process.hrtime.bigint()) / 1e6
 

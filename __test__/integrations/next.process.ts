@@ -3,7 +3,7 @@
 import type { NextCacheHandler } from '../../ts/cache/next-static.js'
 import { Cluster } from '../../ts/index.js'
 import { CacheHandler, getCluster, setCluster, shareTags } from '../../ts/integrations/next.js'
-import { serve } from '../support/process.js'
+import { answer } from '../support/calls.mjs'
 
 const pages = new Map<string, { tags: string[]; text: string; madeAt: number }>()
 const heard: unknown[] = []
@@ -36,7 +36,7 @@ class Handler implements NextCacheHandler {
 pages.set('/prices', { tags: ['prices'], text: 'as built', madeAt: Number(process.env.BUILT_AT ?? 0) })
 const Sharing = shareTags(Handler)
 if (process.env.OWN_CLUSTER) setCluster(await Cluster.start({ seeds: [process.env.OWN_CLUSTER] }))
-serve({
+answer({
   get: (key: string) => new Sharing({}).get(key, {}),
   set: (key: string, text: string, tags: string[]) => new Sharing({}).set(key, text, { tags }),
   revalidate: (tags: string[], durations?: { expire?: number }) =>

@@ -1,10 +1,10 @@
 import test, { type ExecutionContext } from 'ava'
-import { Process } from '../support/process.js'
+import { MemberProcess } from '../support/member-process.mjs'
 import { unix } from '../support/signals.js'
 import { until } from '../support/until.js'
 
-const instance = (t: ExecutionContext, env: NodeJS.ProcessEnv): Promise<Process> =>
-  Process.start(t, new URL('./next.process.ts', import.meta.url), env)
+const instance = (t: ExecutionContext, env: NodeJS.ProcessEnv): Promise<MemberProcess> =>
+  MemberProcess.forTest(t, new URL('./next.process.ts', import.meta.url), env)
 
 test('a revalidation reaches every instance, including one that starts after its origin was killed', async (t) => {
   const a = await instance(t, { HEARSAY_BIND: '127.0.0.1:0' })
@@ -27,7 +27,7 @@ test('a revalidation reaches every instance, including one that starts after its
     [[`long ${'ü'.repeat(300)}`], { expire: 60 }],
   ])
 
-  t.deepEqual(await a.end('SIGKILL'), [null, 'SIGKILL'])
+  t.deepEqual(await a.kill(), [null, 'SIGKILL'])
   const c = await instance(t, { ...near, HEARSAY_SEEDS: `${HEARSAY_SEEDS},${await b.call('address')}` })
   t.is(await c.call('get', '/prices'), null, 'the built page is older than the revalidation')
   t.is(await b.call('get', '/prices'), 'rendered anew')
@@ -35,7 +35,7 @@ test('a revalidation reaches every instance, including one that starts after its
   const newer = await instance(t, built)
   t.is(await newer.call('get', '/prices'), 'as built', 'a build that is newer than the revalidation stays')
   t.is((await newer.call<unknown[]>('heard')).length, 3)
-  t.deepEqual(await c.end('SIGTERM'), [null, 'SIGTERM'], 'it exits like a process without a cluster')
+  t.deepEqual(await c.kill('SIGTERM'), [null, 'SIGTERM'], 'it exits like a process without a cluster')
 })
 
 test("'use cache' receives a tag before any instance re-renders its static pages", async (t) => {
@@ -67,7 +67,7 @@ unix(
     const asked = b.call('asked')
     // Calls are handled in order, so this one proves that the signal listener is installed.
     await b.call('members')
-    const ended = b.end('SIGTERM')
+    const ended = b.kill('SIGTERM')
     await asked
     await b.call('revalidate', ['prices'])
     await until(async () => (await a.call('get', '/prices')) === null)

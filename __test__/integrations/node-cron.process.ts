@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import cron from 'node-cron'
 import { Cluster } from '../../ts/index.js'
 import { runCoordinator } from '../../ts/integrations/node-cron.js'
-import { serve } from '../support/process.js'
+import { answer } from '../support/calls.mjs'
 
 const runs: string[] = []
 const skipped: string[] = []
@@ -11,7 +11,7 @@ const { SEED } = process.env
 const cluster = await Cluster.start({ profile: 'local', seeds: SEED ? [SEED] : [] })
 cron.setRunCoordinator(runCoordinator(cluster))
 
-serve({
+answer({
   address: () => cluster.self.address,
   members: (members: number) => cluster.waitFor({ members, timeoutMs: 60_000 }),
   schedule: () => {

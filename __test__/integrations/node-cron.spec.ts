@@ -2,15 +2,15 @@ import test from 'ava'
 import type { Cluster } from '../../ts/index.js'
 import { runCoordinator } from '../../ts/integrations/node-cron.js'
 import { createTestCluster } from '../../ts/testing.js'
-import { Process } from '../support/process.js'
+import { MemberProcess } from '../support/member-process.mjs'
 import { until } from '../support/until.js'
 
 test('each scheduled run happens once, even when a server is killed or leaves', async (t) => {
-  const a = await Process.start(t, new URL('./node-cron.process.ts', import.meta.url))
+  const a = await MemberProcess.forTest(t, new URL('./node-cron.process.ts', import.meta.url))
   const env = { SEED: await a.call<string>('address') }
   const [b, c] = await Promise.all([
-    Process.start(t, new URL('./node-cron.process.ts', import.meta.url), env),
-    Process.start(t, new URL('./node-cron.process.ts', import.meta.url), env),
+    MemberProcess.forTest(t, new URL('./node-cron.process.ts', import.meta.url), env),
+    MemberProcess.forTest(t, new URL('./node-cron.process.ts', import.meta.url), env),
   ])
   const live = [a, b, c]
   await Promise.all(live.map((server) => server.call('members', 3)))
@@ -28,7 +28,7 @@ test('each scheduled run happens once, even when a server is killed or leaves', 
   t.is(new Set(initial).size, initial.length)
 
   before.push(...(await a.call<string[]>('runs')))
-  await a.end('SIGKILL')
+  await a.kill()
   live.shift()
   const later = await runs(initial.length + 3)
   t.is(new Set(later).size, later.length)

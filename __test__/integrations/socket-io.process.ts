@@ -4,7 +4,7 @@ import type { AddressInfo } from 'node:net'
 import { Server } from 'socket.io'
 import { Cluster } from '../../ts/index.js'
 import { createAdapter } from '../../ts/integrations/socket-io.js'
-import { serve } from '../support/process.js'
+import { answer } from '../support/calls.mjs'
 
 const cluster = await Cluster.start({ profile: 'local', seeds: [process.env.SEED ?? ''] })
 const http = createServer()
@@ -13,7 +13,7 @@ const io = new Server(http, { adapter: createAdapter(cluster), ...recovery })
 io.on('hello', (name: string, answer: (text: string) => void) => answer(`hello ${name}`))
 await new Promise<void>((resolve) => http.listen(0, '127.0.0.1', resolve))
 
-serve({
+answer({
   port: () => (http.address() as AddressInfo).port,
   emit: (count: number) => {
     for (let n = 0; n < count; n++) io.to('room').emit('number', n)

@@ -13,7 +13,7 @@ import {
 } from '../../ts/integrations/socket-io.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
-import { Process } from '../support/process.js'
+import { MemberProcess } from '../support/member-process.mjs'
 import { until } from '../support/until.js'
 
 /**
@@ -68,7 +68,7 @@ function advanceClock(t: ExecutionContext, ms: number): void {
 test('two processes exchange ordered messages and acknowledgements, and stop waiting for a killed server', async (t) => {
   await using cluster = await Cluster.start({ profile: 'local' })
   const [io, port] = await server(t, cluster)
-  const other = await Process.start(t, new URL('./socket-io.process.ts', import.meta.url), {
+  const other = await MemberProcess.forTest(t, new URL('./socket-io.process.ts', import.meta.url), {
     SEED: cluster.self.address,
   })
   await untilServerCount(2, io)
@@ -99,7 +99,7 @@ test('two processes exchange ordered messages and acknowledgements, and stop wai
   // The other server's client never acknowledges, and then its server is killed.
   const acknowledged = io.timeout(110_000).emitWithAck('ask')
   await once(far as never, 'ask')
-  await other.end('SIGKILL')
+  await other.kill()
   t.deepEqual(await acknowledged, ['near'])
   // This resolves when the member is declared dead, long before the timeout.
   const left = await io.timeout(110_000).fetchSockets()

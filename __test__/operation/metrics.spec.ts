@@ -6,14 +6,13 @@ import { setImmediate, setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import test from 'ava'
 import { AggregatorRegistry, Registry } from 'prom-client'
-// @ts-expect-error It has no types of its own.
-import { freePort } from '../../benches/processes.mjs'
 import { Cluster, HearsayError } from '../../ts/index.js'
 import type { Family } from '../../ts/operation/metrics/families.js'
 import { register } from '../../ts/operation/metrics/registry.js'
 import { exposition } from '../../ts/operation/metrics/text.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { freePort } from '../support/ports.mjs'
 import { until } from '../support/until.js'
 
 /** Returns a `test` that is skipped unless `program`, from Debian's prometheus package, is installed. */

@@ -2,10 +2,9 @@ import { mkdtemp, readFile, rename, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import anyTest, { type TestFn } from 'ava'
-// @ts-expect-error It has no types of its own.
-import { freePort } from '../../benches/processes.mjs'
 import { Cluster, type ClusterOptions, HearsayError } from '../../ts/index.js'
 import { child } from '../support/child.js'
+import { freePort } from '../support/ports.mjs'
 import { until } from '../support/until.js'
 
 const test = anyTest as TestFn<{ directory: string; clusters: Cluster[] }>

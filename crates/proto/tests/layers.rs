@@ -126,7 +126,7 @@ fn module_of(src: &Path, file: &Path) -> String {
 }
 
 #[test]
-fn imports_of_the_protocol_point_down_and_components_do_not_know_each_other() {
+fn protocol_imports_point_downward_and_components_are_independent() {
     let src = root().join("crates/proto/src");
     let files = sources(&src);
     assert!(files.len() > 20);

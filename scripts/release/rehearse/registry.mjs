@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { freePort } from '../../../benches/processes.mjs'
+import { freePort } from '../../../__test__/support/ports.mjs'
 
 const CONFIG = `storage: ./storage
 auth: { htpasswd: { file: ./htpasswd } }
