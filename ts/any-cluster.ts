@@ -50,7 +50,7 @@ export async function untilReady(cluster: Pick<Cluster, 'ready'>): Promise<void>
 }
 
 /**
- * Maximum wait of {@link untilWhole}. After it, a member that is still incomplete, for example because its
+ * Maximum wait of {@link untilSynced}. After it, a member that is still incomplete, for example because its
  * store is too small, serves what it has.
  */
 const SYNC_TIMEOUT_MS = 30_000
@@ -59,7 +59,7 @@ const SYNC_TIMEOUT_MS = 30_000
  * @internal Returns a promise that resolves when a joining member has received the state, or undefined if
  * there is nothing to wait for. Until then, values that have not arrived would look deleted.
  */
-export function untilWhole(cluster: AnyCluster): Promise<void> | undefined {
+export function untilSynced(cluster: AnyCluster): Promise<void> | undefined {
   const internals = internalsOf(cluster)
   if (internals.syncWait !== undefined) return internals.syncWait ?? undefined
   // Every cluster has `size` and `ready`, although `AnyCluster` does not require them.

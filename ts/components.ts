@@ -128,7 +128,7 @@ export class Components {
       observer: this.lockObserver,
       native,
       name: () => name,
-      isWhole: () => this.waiters.reached(SYNCED),
+      isSynced: () => this.waiters.reached(SYNCED),
       synced: (timeoutMs, signal) => this.waiters.until({ ...SYNCED, timeoutMs, signal }),
     })
 

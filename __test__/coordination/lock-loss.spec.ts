@@ -28,7 +28,7 @@ function mockLocks({ attendMs = 60_000 } = {}) {
       return attendMs
     },
   }
-  const locks = new Locks({ native: () => native, isWhole: () => true } as unknown as LockHost)
+  const locks = new Locks({ native: () => native, isSynced: () => true } as unknown as LockHost)
   return { addon, locks }
 }
 

@@ -160,7 +160,7 @@ test('a member that was partitioned gets a lock only after it has synced the wri
 test('the function does not run if the lock is aborted or lost just as it is granted', async (t) => {
   const given: number[] = []
   const native = { lock: () => 7, unlock: (request: number) => given.push(request), holdsLock: () => true }
-  const locks = new Locks({ native: () => native, isWhole: () => true } as unknown as LockHost)
+  const locks = new Locks({ native: () => native, isSynced: () => true } as unknown as LockHost)
   const control = new AbortController()
   const aborted = locks.lock('', 'key', () => t.fail(), { signal: control.signal })
   locks.deliver({ type: 'lockGranted', request: 7, token: 1 })

@@ -1,5 +1,5 @@
 import test from 'ava'
-import { dated } from '../../ts/cache/next-static.js'
+import { dated } from '../../ts/cache/next/static.js'
 import { CacheHandler, shareTags, withHearsay } from '../../ts/integrations/next.js'
 import { until } from '../support/until.js'
 

@@ -1,7 +1,7 @@
 import test from 'ava'
 import { nativeOf } from '../../ts/addon/natives.js'
 import { type Cache, cache, nextUseCacheHandler } from '../../ts/cache/index.js'
-import { SharedTags } from '../../ts/cache/next-tags.js'
+import { SharedTags } from '../../ts/cache/next/tags.js'
 import { Cluster } from '../../ts/index.js'
 import { until } from '../support/until.js'
 

@@ -1,6 +1,6 @@
 // An application instance with a tag-sharing cache handler, but without Next.js itself.
 
-import type { NextCacheHandler } from '../../ts/cache/next-static.js'
+import type { NextCacheHandler } from '../../ts/cache/next/static.js'
 import { Cluster } from '../../ts/index.js'
 import { CacheHandler, getCluster, setCluster, shareTags } from '../../ts/integrations/next.js'
 import { answer } from '../support/calls.mjs'

@@ -30,7 +30,10 @@ function findUser(id: string): Promise<{ name: string } | undefined>
 function sendReport(day: string): Promise<void>
 `
 
-/** Every `@example` in `ts/`, named by its file and line. `code` is undefined unless a fenced `ts` block follows the tag. */
+/**
+ * Every `@example` in `ts/`, named by its file and line. `code` is undefined unless a fenced `ts` block
+ * follows the tag.
+ */
 function examples() {
   const files = readdirSync(join(ROOT, 'ts'), { recursive: true, encoding: 'utf8' })
   return files
@@ -56,7 +59,8 @@ test('every @example in a hover text type-checks against the built package', (t)
     'an example is a fenced ts block',
   )
 
-  // Imports resolve as in an application: hearsay from the inner node_modules, other libraries from the outer one.
+  // Imports resolve as in an application: hearsay from the inner node_modules, other libraries from the outer
+  // one.
   const outer = mkdtempSync(join(tmpdir(), 'hearsay-examples-'))
   t.teardown(() => rmSync(outer, { recursive: true, force: true }))
   const app = join(outer, 'app')

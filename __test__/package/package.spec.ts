@@ -212,7 +212,8 @@ export const wrong = (): Promise<hearsay.Cluster> => hearsay.Cluster.start({ nam
   'deep.mts': `// @ts-expect-error no deep paths
 import 'hearsay/dist/cluster.js'
 `,
-  // What Express and NestJS projects have: `import` that is compiled to `require`, and a resolution that knows no `exports`.
+  // What Express and NestJS projects have: `import` that is compiled to `require`, and a resolution that
+  // knows no `exports`.
   'plain.ts': `import { Cluster } from 'hearsay'
 import { createTestCluster } from 'hearsay/testing'
 export const start = (): Promise<Cluster> => Cluster.start({ name: 'a' })

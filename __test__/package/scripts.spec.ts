@@ -78,7 +78,10 @@ test('a check that cannot run is counted as skipped in the last line, and not as
   t.is(stdout.trim().split('\n').at(-1), '0 passed, 0 failed, 4 skipped')
 })
 
-/** Runs the lint of targets in a new directory, with stand-ins for `rustc` and `cargo` and no installer. Only `installed` has a library. */
+/**
+ * Runs the lint of targets in a new directory, with stand-ins for `rustc` and `cargo` and no installer. Only
+ * `installed` has a library.
+ */
 function lintTargets(t: ExecutionContext, installed: string, targets: string[]): Promise<Ended> {
   const clone = mkdtempSync(join(tmpdir(), 'hearsay-targets-'))
   t.teardown(() => rmSync(clone, { recursive: true, force: true }))

@@ -1,4 +1,5 @@
-// Runs the manual's statement that every integration accepts a cluster, a `lazyCluster` or a function that returns a cluster.
+// Runs the manual's statement that every integration accepts a cluster, a `lazyCluster` or a function that
+// returns a cluster.
 import 'reflect-metadata'
 import { promisify } from 'node:util'
 import * as hocuspocus from '@hocuspocus/server'

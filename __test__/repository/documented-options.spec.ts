@@ -1,4 +1,5 @@
-// Runs the manual's statements about the options of hosts, HTTP handlers, seeds and storage, with the public API only.
+// Runs the manual's statements about the options of hosts, HTTP handlers, seeds and storage, with the public
+// API only.
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { createServer } from 'node:http'

@@ -50,8 +50,8 @@ type Is = <Wanted>() => <Given>(
 ) => void
 
 /**
- * Each of these is read by tsc and never called: who calls it says what may not compile. Programs that compiled go on compiling, so
- * lines are added here, and none is changed.
+ * Each of these is read by tsc and never called: who calls it says what may not compile. Programs that
+ * compiled go on compiling, so lines are added here, and none is changed.
  */
 const start = async (is: Is): Promise<void> => {
   is<Cluster>()(await Cluster.start())

@@ -24,8 +24,9 @@ export interface Verdict {
 export type Trouble = 'join' | 'meet' | 'merge' | 'leave' | 'replace' | 'crash' | 'pause' | 'block' | 'cut'
 
 /**
- * Reads, loads, deletes and sets at random, with this trouble, and checks the promise of the cache: a `get` that begins after a delete has
- * resolved never gives the old value, at any member that the deleting one can reach.
+ * Reads, loads, deletes and sets at random, with this trouble, and checks the promise of the cache: a `get`
+ * that begins after a delete has resolved never gives the old value, at any member that the deleting one can
+ * reach.
  */
 export async function check(
   seed: number,
@@ -40,7 +41,10 @@ export async function check(
   const floors = new Map<Host, number[]>()
   let floor = new Array<number>(KEYS).fill(0)
   let cuts = 0
-  /** While a partition heals, a member may get an old value from one that the deleting member does not see yet. */
+  /**
+   * While a partition heals, a member may get an old value from one that the deleting member does not see
+   * yet.
+   */
   let healing = { from: 0, to: 0 }
   const isHealing = (): boolean => world.time >= healing.from && world.time < healing.to
   /** Writes of each key under way, and keys that are being set. */
@@ -62,7 +66,10 @@ export async function check(
   }
   /** Members that started alone or with few others. */
   const apart = new Set<Host>()
-  /** The members that this one does not see yet, as they or this one started apart. They are not held to what it deletes. */
+  /**
+   * The members that this one does not see yet, as they or this one started apart. They are not held to what
+   * it deletes.
+   */
   const strangersOf = (host: Host): Set<Host> =>
     new Set(running().filter((other) => !host.view.has(other.name) && (apart.has(other) || apart.has(host))))
   const meet = (): void => {
@@ -111,7 +118,8 @@ export async function check(
     world.at(world.between(5, 60), write)
     const [host, id, how] = [one(), world.pick(KEYS), world.pick(8)]
     host.now(() => {
-      // Who sets a value while another one writes the same key decides which of them counts, as with any store.
+      // Who sets a value while another one writes the same key decides which of them counts, as with any
+      // store.
       if (setting.has(id) || (how === SET && (writing[id] ?? 0) > 0)) return
       const version = (database[id] ?? 0) + 1
       database[id] = version

@@ -101,7 +101,10 @@ test.serial('members that started alone must greet each other as soon as they me
   }
 })
 
-/** What a member reads that stood still during a delete, while it cannot greet all others because another one hangs. */
+/**
+ * What a member reads that stood still during a delete, while it cannot greet all others because another one
+ * hangs.
+ */
 async function readAfterPause(): Promise<unknown> {
   const world = new World(1)
   let version = 1

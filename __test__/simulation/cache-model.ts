@@ -7,18 +7,24 @@ import type { Timer } from '../../ts/common/timers.js'
 import type { Namespace } from '../../ts/namespace.js'
 import { Scheduler } from '../support/scheduler.js'
 
-/** Members with a cache in virtual time. They lose sight of each other as real ones do: late, and each at another moment. */
+/**
+ * Members with a cache in virtual time. They lose sight of each other as real ones do: late, and each at
+ * another moment.
+ */
 export class World extends Scheduler {
   readonly hosts: Host[] = []
 
-  /** A task returns false if it had nothing to do. For the others a tick is enough, and it costs less than a turn of the event loop. */
+  /**
+   * A task returns false if it had nothing to do. For the others a tick is enough, and it costs less than a
+   * turn of the event loop.
+   */
   protected override settle(result?: unknown): Promise<void> | undefined {
     return result === false ? undefined : new Promise((resolve) => process.nextTick(resolve))
   }
 
   /**
-   * A member that starts apart from the others, as if it had found only its `mates`. After `ms` it and the others see each other, each at
-   * another moment.
+   * A member that starts apart from the others, as if it had found only its `mates`. After `ms` it and the
+   * others see each other, each at another moment.
    */
   startApart(options: CacheOptions, load: Load<unknown>, ms: number, mates: readonly Host[] = []): Host {
     const host = new Host(this, `m${this.hosts.length}`)
@@ -208,7 +214,10 @@ export class Host {
       this.world.at(this.world.between(0, 20), () => other.loses(this, 'memberLeft'))
   }
 
-  /** The event loop of this member stands still for so long, and its process goes on, so nobody takes it for dead. */
+  /**
+   * The event loop of this member stands still for so long, and its process goes on, so nobody takes it for
+   * dead.
+   */
   block(ms: number): void {
     if (this.#still !== undefined) return
     this.#still = []
@@ -235,7 +244,10 @@ export class Host {
     world.at(ms, () => this.#goOn())
   }
 
-  /** If this member stood still itself, the news may be old. Then it learns a little later that the other one is back. */
+  /**
+   * If this member stood still itself, the news may be old. Then it learns a little later that the other one
+   * is back.
+   */
   #hearsOfDeath(other: Host, foundAt: number): void {
     const { world } = this
     if (world.time < foundAt) this.loses(other, 'memberDied')
@@ -262,7 +274,10 @@ export class Host {
     return world.pick(20) === 0 ? world.between(5, 60) : world.between(0.1, 4)
   }
 
-  /** Resolves when the process of the other member has the message, even if its event loop is blocked, as `cluster.send` does. */
+  /**
+   * Resolves when the process of the other member has the message, even if its event loop is blocked, as
+   * `cluster.send` does.
+   */
   #send(name: string, timeoutMs: number): Promise<void> {
     const other = this.view.get(name)
     const until = this.world.time + timeoutMs
@@ -280,7 +295,10 @@ export class Host {
     })
   }
 
-  /** Asks until there is an answer, as `cluster.request` does: lost questions and answers are sent again, and asked once. */
+  /**
+   * Asks until there is an answer, as `cluster.request` does: lost questions and answers are sent again, and
+   * asked once.
+   */
   #request(name: string, bytes: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
     const { world } = this
     return new Promise((resolve, reject) => {

@@ -168,7 +168,9 @@ export class Member implements ClaimsHost {
     }
   }
 
-  /** A message takes up to 20 ms each way. Who asks a member that is gone hears of it when it leaves the view. */
+  /**
+   * A message takes up to 20 ms each way. Who asks a member that is gone hears of it when it leaves the view.
+   */
   request = (name: string, asked: ClaimRequest, timeoutMs: number): Promise<Verdict> =>
     this.#silent.until(name, this.#send(name, asked, timeoutMs))
 
@@ -210,7 +212,9 @@ export class Member implements ClaimsHost {
   }
 }
 
-/** Members that join, leave, stand still and crash, hear of each other late, and claim keys, in virtual time. */
+/**
+ * Members that join, leave, stand still and crash, hear of each other late, and claim keys, in virtual time.
+ */
 export class World extends Scheduler {
   readonly members: Member[] = []
   readonly trues = new Map<string, string[]>()
@@ -287,7 +291,10 @@ export class World extends Scheduler {
     })
   }
 
-  /** A member or its event loop stands still. If that takes longer than 4 to 6 s, the others take it for dead until it is back. */
+  /**
+   * A member or its event loop stands still. If that takes longer than 4 to 6 s, the others take it for dead
+   * until it is back.
+   */
   pause(member: Member | undefined, ms: number): void {
     if (member === undefined || !member.isRunning || member.isPaused) return
     member.pause()
@@ -375,8 +382,8 @@ export interface Faults {
 }
 
 /**
- * Several members claim the same keys, again and again, while members join, leave, crash, start again under their names and stand still,
- * mostly at that very moment. Some claimants give up early.
+ * Several members claim the same keys, again and again, while members join, leave, crash, start again under
+ * their names and stand still, mostly at that very moment. Some claimants give up early.
  */
 export async function history(
   seed: number,
@@ -440,8 +447,8 @@ export async function history(
 }
 
 /**
- * Members start at about the same time, form two or three clusters, each around a seed, and meet within 4 s. Each claims the keys as soon as it
- * runs, or while they meet. Some give up before.
+ * Members start at about the same time, form two or three clusters, each around a seed, and meet within 4 s.
+ * Each claims the keys as soon as it runs, or while they meet. Some give up before.
  */
 export async function meeting(seed: number): Promise<World> {
   const world = new World(seed)

@@ -1,4 +1,5 @@
-// Random histories of requests to a group whose members are mostly full. The checks follow "Load balancing" in docs/rpc.md.
+// Random histories of requests to a group whose members are mostly full. The checks follow "Load balancing"
+// in docs/rpc.md.
 import '../support/virtual-time.js'
 import { HearsayError } from '../../ts/common/errors.js'
 import type { Member } from '../../ts/common/member.js'
@@ -14,10 +15,11 @@ export interface Verdict {
 }
 
 /**
- * Bursts of requests go to members of which each answers after a time of its own, so refusals come in any order. Some callers give up. With
- * `changes`, members come and go, and have no responder at first.
+ * Bursts of requests go to members of which each answers after a time of its own, so refusals come in any
+ * order. Some callers give up. With `changes`, members come and go, and have no responder at first.
  *
- * A request that is on its way may be overtaken. One that waits at the caller may not: no later one is sent before it.
+ * A request that is on its way may be overtaken. One that waits at the caller may not: no later one is sent
+ * before it.
  */
 export async function history(seed: number, { changes = false }): Promise<Verdict> {
   const loop = new Loop(seed)
@@ -50,7 +52,10 @@ export async function history(seed: number, { changes = false }): Promise<Verdic
   const open = new Set<number>()
   const runs: number[] = []
   const workMs = loop.choose([5, 100])
-  /** What comes within a millisecond is read in one turn of the event loop, as the addon hands it over in batches. */
+  /**
+   * What comes within a millisecond is read in one turn of the event loop, as the addon hands it over in
+   * batches.
+   */
   let batch: (() => void)[] = []
   const arrival = (): Promise<void> =>
     new Promise((resolve) => {

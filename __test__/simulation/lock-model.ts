@@ -1,4 +1,5 @@
-// Random histories of one member's locks and leaders: the real TypeScript over a model of the addon. The checks follow docs/locks.md.
+// Random histories of one member's locks and leaders: the real TypeScript over a model of the addon. The
+// checks follow docs/locks.md.
 import '../support/virtual-time.js'
 import type { NativeEvent } from '../../ts/addon/packed.js'
 import { codeOf } from '../../ts/common/errors.js'
@@ -14,13 +15,18 @@ const SESSION_MS = 4_500
 const OTHERS_MS = 1_500
 /** A leader without the tags stands down within this time. */
 const STANDS_DOWN_MS = 1_000
-/** A member with the tags leads within this time: it stands again after a second, and then waits for the key. */
+/**
+ * A member with the tags leads within this time: it stands again after a second, and then waits for the key.
+ */
 const LEADS_MS = 1_000 + OTHERS_MS + 500
 const HISTORY_MS = 20_000
 
-/** The addon, as L6 and L21 describe it. Its thread goes on while the event loop is blocked, and its events come after the timers then. */
+/**
+ * The addon, as L6 and L21 describe it. Its thread goes on while the event loop is blocked, and its events
+ * come after the timers then.
+ */
 export class Addon {
-  readonly locks = new Locks({ native: () => this, isWhole: () => true } as unknown as LockHost)
+  readonly locks = new Locks({ native: () => this, isSynced: () => true } as unknown as LockHost)
   /** Locks that were lost, and those of them for which the event loop had not stood still long enough. */
   readonly losses = { all: 0, groundless: 0 }
   readonly #loop: Loop
@@ -116,7 +122,10 @@ export class Addon {
 
 /** What may happen in a history. */
 export interface Troubles {
-  /** The event loop is blocked, and the process paused, for long enough to lose locks. Otherwise both are shorter. */
+  /**
+   * The event loop is blocked, and the process paused, for long enough to lose locks. Otherwise both are
+   * shorter.
+   */
   stands?: boolean
   /** The tags of the member change. */
   tags?: boolean
@@ -139,7 +148,10 @@ export class Holder {
   readonly #blockedMaxMs: number
   readonly #troubles: Troubles
   #tags: Record<string, string> = { role: 'worker' }
-  /** By the clock of the event loop: when it got or lost the tag of the filter, and when it was last seen to lead. */
+  /**
+   * By the clock of the event loop: when it got or lost the tag of the filter, and when it was last seen to
+   * lead.
+   */
   #changedAt = 0
   #ledAt = 0
 
@@ -206,7 +218,10 @@ export class Holder {
     })
   }
 
-  /** The function of a lock waits, or blocks the loop itself, and returns or throws without a look at its lock. */
+  /**
+   * The function of a lock waits, or blocks the loop itself, and returns or throws without a look at its
+   * lock.
+   */
   async #lock(key: string): Promise<void> {
     const loop = this.#loop
     const addon = this.#addon

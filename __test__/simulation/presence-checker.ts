@@ -36,8 +36,9 @@ const sorted = (people: Iterable<readonly [string, string]>): string =>
   JSON.stringify([...people].sort(([a], [b]) => (a < b ? -1 : 1)))
 
 /**
- * A random history: people come and go at servers that have these troubles. Then nothing changes any more, and all servers must show the
- * people whose tabs are open at running servers, and what each was given last. Returns what is wrong.
+ * A random history: people come and go at servers that have these troubles. Then nothing changes any more,
+ * and all servers must show the people whose tabs are open at running servers, and what each was given last.
+ * Returns what is wrong.
  */
 export async function check(seed: number, troubles: readonly Trouble[], changes = 300): Promise<string[]> {
   const servers = new Servers(seed)
@@ -72,7 +73,9 @@ export async function check(seed: number, troubles: readonly Trouble[], changes 
     const key = `${server.id} ${room} ${id}`
     if (meta !== undefined || !given.has(key)) given.set(key, { room, id, meta, at: world.time })
   }
-  /** What all have to show of a person; undefined if two servers were given something at about the same time. */
+  /**
+   * What all have to show of a person; undefined if two servers were given something at about the same time.
+   */
   const newest = (room: string, id: string): string | undefined => {
     const of = [...given.values()].filter((one) => one.room === room && one.id === id)
     const [last, before] = of.sort((a, b) => b.at - a.at)

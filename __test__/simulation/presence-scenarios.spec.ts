@@ -1,6 +1,6 @@
 import { deflateRawSync } from 'node:zlib'
 import test from 'ava'
-import { Message, read, type SeatUpdate } from '../../ts/presence/wire.js'
+import { Message, type PresenceUpdate, read } from '../../ts/presence/wire.js'
 import { GRACE_MS, type Server, Servers } from './presence-model.js'
 
 test('the others and the listeners hear of a change at once, and at most every 50 ms, also while users disconnect permanently', async (t) => {
@@ -28,7 +28,7 @@ test('the others and the listeners hear of a change at once, and at most every 5
 test('a message is compressed, and one that unpacks to more than any message has is none', (t) => {
   const all = Array.from(
     { length: 100 },
-    (_, i): SeatUpdate => ['lobby', `person ${i}`, 1, 1, { name: `Person ${i}` }],
+    (_, i): PresenceUpdate => ['lobby', `person ${i}`, 1, 1, { name: `Person ${i}` }],
   )
   const message = new Message('run 1', 30_000)
   for (const said of all) message.add(said)

@@ -1,4 +1,5 @@
-// Bundles for child processes. A bundle starts several times faster than the TypeScript sources, and test files share it until a source changes.
+// Bundles for child processes. A bundle starts several times faster than the TypeScript sources, and test
+// files share it until a source changes.
 import { createHash } from 'node:crypto'
 import { copyFileSync, existsSync, mkdirSync, readdirSync, renameSync, rmSync, statSync } from 'node:fs'
 import { join } from 'node:path'
@@ -14,7 +15,8 @@ const MAX_AGE_MS = 24 * 3_600_000
 const bundles = new Map<string, Promise<string>>()
 
 /**
- * Returns the path of a bundle of this TypeScript file, which may import `ts/`, `__test__/support/` and npm packages.
+ * Returns the path of a bundle of this TypeScript file, which may import `ts/`, `__test__/support/` and npm
+ * packages.
  */
 export function bundle(entry: URL): Promise<string> {
   const path = bundles.get(entry.href) ?? build(fileURLToPath(entry))

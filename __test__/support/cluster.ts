@@ -3,8 +3,8 @@ import type { ClusterOptions } from '../../ts/index.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
 
 /**
- * A test cluster for tests in which no member fails. With the profile `local`, a stall of about 3 s on a busy machine gets a member declared
- * dead; these members get 30 s.
+ * A test cluster for tests in which no member fails. With the profile `local`, a stall of about 3 s on a busy
+ * machine gets a member declared dead; these members get 30 s.
  */
 export function createPatientCluster<S extends SchemaShape = NoSchema>(
   count: number,

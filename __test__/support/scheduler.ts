@@ -11,9 +11,15 @@ export interface Task {
 
 const isBefore = (a: Task, b: Task): boolean => a.at < b.at || (a.at === b.at && a.order < b.order)
 
-/** The virtual clock, the task queue and the random numbers of one simulated history. The seed decides everything that happens. */
+/**
+ * The virtual clock, the task queue and the random numbers of one simulated history. The seed decides
+ * everything that happens.
+ */
 export class Scheduler {
-  /** Virtual milliseconds. A task that blocks the event loop adds to this, and tasks that became due meanwhile run late. */
+  /**
+   * Virtual milliseconds. A task that blocks the event loop adds to this, and tasks that became due meanwhile
+   * run late.
+   */
   time = 0
   readonly random: () => number
   #scheduled = 0
@@ -68,7 +74,9 @@ export class Scheduler {
     if (ms !== undefined) this.time = Math.max(this.time, end)
   }
 
-  /** Lets the promises that a task has resolved run, before the next task. It gets the task's return value. */
+  /**
+   * Lets the promises that a task has resolved run, before the next task. It gets the task's return value.
+   */
   protected settle(_result?: unknown): Promise<void> | undefined {
     return new Promise(setImmediate)
   }

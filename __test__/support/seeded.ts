@@ -10,8 +10,8 @@ export function seeded(seed: number): () => number {
 }
 
 /**
- * The seeds that each simulated history runs with. `HEARSAY_SIM_SEEDS=1000` selects seeds 1 to 1000, and `HEARSAY_SIM_SEEDS=7..8` only
- * seed 7. Without the variable, the seeds are 1 to `usual`.
+ * The seeds that each simulated history runs with. `HEARSAY_SIM_SEEDS=1000` selects seeds 1 to 1000, and
+ * `HEARSAY_SIM_SEEDS=7..8` only seed 7. Without the variable, the seeds are 1 to `usual`.
  */
 export function seeds(usual: number): { first: number; count: number } {
   const text = process.env.HEARSAY_SIM_SEEDS || `${usual}`

@@ -1,6 +1,9 @@
 import test from 'ava'
 
-/** Whether a process can handle SIGTERM and SIGINT, and be stopped and continued. On Windows a signal ends it at once. */
+/**
+ * Whether a process can handle SIGTERM and SIGINT, and be stopped and continued. On Windows a signal ends it
+ * at once.
+ */
 export const hasSignals = process.platform !== 'win32'
 
 /** A test that needs this. */

@@ -1,5 +1,6 @@
-// Puts the timers and the clock of the library into virtual time. The library keeps those that it finds when it is loaded, so a test file
-// imports this one before it, and can have no real members. The test runner keeps the real timers.
+// Puts the timers and the clock of the library into virtual time. The library keeps those that it finds when
+// it is loaded, so a test file imports this one before it, and can have no real members. The test runner
+// keeps the real timers.
 import { syncBuiltinESMExports } from 'node:module'
 import promises from 'node:timers/promises'
 import { Scheduler, type Task } from './scheduler.js'

@@ -1,4 +1,5 @@
-// Members under a container's memory limit. In a mount namespace of its own, a member sees a directory in place of /sys/fs/cgroup.
+// Members under a container's memory limit. In a mount namespace of its own, a member sees a directory in
+// place of /sys/fs/cgroup.
 
 import { spawnSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs'

@@ -1,4 +1,5 @@
-// What counts as evidence that a process has exited, with real processes and default options. netns.spec.ts has the cases that need networks.
+// What counts as evidence that a process has exited, with real processes and default options. netns.spec.ts
+// has the cases that need networks.
 import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
 import { Cluster } from '../../ts/index.js'
@@ -32,7 +33,8 @@ withSignals('a stale record with the address of a holder does not free its lock'
   await using third = await Cluster.start({ seeds, logger: {} })
   await third.waitFor({ members: 2, ...wait })
   await sleep(500)
-  // The keeper now spreads the record of the killed process, which the third member sees after that of the holder.
+  // The keeper now spreads the record of the killed process, which the third member sees after that of the
+  // holder.
   keeper.child.kill('SIGCONT')
   await sleep(5_000)
   const held = await holder.lock('key', wait)

@@ -36,7 +36,9 @@ test.serial('a long list of keys leaves the event loop to the application in bet
 })
 
 const KEYS = 10_000
-/** Events come in buffers of 64 KiB, and after 256 events or a millisecond the rest waits for the next turn. */
+/**
+ * Events come in buffers of 64 KiB, and after 256 events or a millisecond the rest waits for the next turn.
+ */
 const IN_ONE_TURN = 2_000
 
 test.serial(

@@ -167,7 +167,8 @@ test('starting and stopping does not pile up memory', async (t) => {
     const turn = async (n) => { for (let i = 0; i < n; i++) { const c = await Cluster.start(); c.state.set('k', 'x'.repeat(10000)); await c.stop() } }
     // Not V8's own heap, which grows as it likes under the loader of TypeScript; the soak watches that one.
     const held = () => { gc(); const { rss, heapTotal } = process.memoryUsage(); return rss - heapTotal }
-    // V8 touches its reserved pages only over the first few hundred starts. A leak shows in every round, so the median finds it.
+    // V8 touches its reserved pages only over the first few hundred starts. A leak shows in every round, so
+    // the median finds it.
     const growth = []
     await turn(100)
     while (growth.length < 9) { const before = held(); await turn(100); growth.push(held() - before) }

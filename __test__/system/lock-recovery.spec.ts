@@ -57,7 +57,8 @@ test.serial('a member that crashes right after its join does not block free lock
     const [crashing, next] = await Promise.all([spawnMember(t), spawnMember(t)])
     await t.throwsAsync(crashing.call('crashEarly', seed, afterMs), { message: /ended with/ })
     await next.call('start', { seeds: [seed] })
-    // A voter that exited without a witness would block this call until it is replaced, which takes over 15 s.
+    // A voter that exited without a witness would block this call until it is replaced, which takes over 15
+    // s.
     const granted = await next.call<number>('lock', 12_000)
     t.true(granted > token)
     token = granted

@@ -1,5 +1,6 @@
-// A member for tests with several processes: main script of a child process, a worker of node:cluster or a worker thread. Its options
-// are the thread's data or MEMBER_OPTIONS. It says what it sees at its start, and to each `{ members }` once that many are there.
+// A member for tests with several processes: main script of a child process, a worker of node:cluster or a
+// worker thread. Its options are the thread's data or MEMBER_OPTIONS. It says what it sees at its start, and
+// to each `{ members }` once that many are there.
 import { parentPort, workerData } from 'node:worker_threads'
 import { Cluster, type ClusterOptions, HearsayError } from '../../ts/index.js'
 import { until } from '../support/until.js'
@@ -13,7 +14,9 @@ export interface Told {
   error?: string
 }
 
-/** What it is asked: to set a key, if there is one, and to answer once it sees so many members; or to leave. */
+/**
+ * What it is asked: to set a key, if there is one, and to answer once it sees so many members; or to leave.
+ */
 export type Asked = { members: number; set?: string } | 'leave'
 
 const options = (workerData ?? JSON.parse(process.env.MEMBER_OPTIONS ?? '{}')) as ClusterOptions

@@ -121,7 +121,10 @@ test('worker threads share a port, and a store folder each with its own', async 
   t.is(files.filter((path) => basename(path) === 'hearsay.log').length, 3, files.join())
 })
 
-/** Replaces a process by one with the same options, and starts a third. Returns the options and the replacement, which has taken over the port. */
+/**
+ * Replaces a process by one with the same options, and starts a third. Returns the options and the
+ * replacement, which has taken over the port.
+ */
 async function overlap(t: Context): Promise<[ClusterOptions, Process]> {
   const port = await freePort()
   const path = await mkdtemp(join(tmpdir(), 'hearsay-overlap-'))
@@ -162,7 +165,8 @@ const onLinux = process.platform === 'linux' ? test : test.skip
 
 onLinux('the port of a killed process is taken over before its replacement starts', async (t) => {
   const [options, young] = await overlap(t)
-  // The third one takes the port over before a new process has started, so this one does not take itself for the first.
+  // The third one takes the port over before a new process has started, so this one does not take itself for
+  // the first.
   young.kill()
   const fourth = start(t, options)
   const { error, name } = await fourth.told

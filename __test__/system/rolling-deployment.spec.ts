@@ -31,7 +31,9 @@ interface Instance {
 const agent = new Agent({ keepAlive: true })
 const file = fileURLToPath(new URL('../../examples/deployment/server.mjs', import.meta.url))
 
-/** Starts the service of the documentation and follows its readiness, with the delay that load balancers have. */
+/**
+ * Starts the service of the documentation and follows its readiness, with the delay that load balancers have.
+ */
 async function instance(t: ExecutionContext, name: string, seeds = ''): Promise<Instance> {
   const env = { ...process.env, HOSTNAME: name, HEARSAY_SEEDS: seeds, HEARSAY_BIND: '127.0.0.1:0', PORT: '0' }
   const child = spawn(process.execPath, [file], {

@@ -8,7 +8,8 @@ const differs = (cluster: Cluster): Problem | undefined =>
 const behind = (cluster: Cluster): Problem | undefined =>
   cluster.health().problems.find(({ code }) => code === 'state-behind')
 
-// No option shortens the minute after which a difference is reported. The test only waits meanwhile, so others run beside it.
+// No option shortens the minute after which a difference is reported. The test only waits meanwhile, so
+// others run beside it.
 test('a value that one member cannot take is named by health, until the members are equal again', async (t) => {
   t.timeout(600_000)
   await using members = await createTestCluster(2, (index) => ({

@@ -55,7 +55,8 @@ test('kill -9 loses nothing that a flush covered, and the generation rises', asy
     t.true(begun.generation > generation && begun.size >= covered.size)
     generation = begun.generation
     flushes += flushed.length
-    // What came after the last flush that was heard of may be there too: those keys say nothing in the next round.
+    // What came after the last flush that was heard of may be there too: those keys say nothing in the next
+    // round.
     const uncertain = new Set<string>()
     for (let i = 0; i < 20; i++) uncertain.add(`k${(flushed.length * 7 + i * 13) % 200}`)
     for (const { writes } of flushed) for (const [key, value] of writes) covered.set(key, value)

@@ -15,7 +15,10 @@ type Five = [Cluster, Cluster, Cluster, Cluster, Cluster]
 const increment = (n = 0) => n + 1
 const profile = 'lan'
 
-/** Starts a member that blocks its event loop at this step of an update. Returns a function that unblocks it and resolves with its outcome. */
+/**
+ * Starts a member that blocks its event loop at this step of an update. Returns a function that unblocks it
+ * and resolves with its outcome.
+ */
 async function blocked(t: ExecutionContext, seed: Cluster, step: string): Promise<() => Promise<unknown>> {
   const directory = mkdtempSync(join(tmpdir(), 'hearsay-update-'))
   t.teardown(() => rmSync(directory, { recursive: true }))

@@ -75,7 +75,7 @@ const together = {
   name: 'together',
   setup({ onLoad }) {
     const later =
-      /[\\/]ts[\\/](operation[\\/](http[\\/]server|operator[\\/]serve)|(cache|presence|counters)[\\/](index|next-static)|(cli|integrations)[\\/][\w\\/-]+)\.ts$/
+      /[\\/]ts[\\/](operation[\\/](http[\\/]server|operator[\\/]serve)|(cache|presence|counters)[\\/](index|next[\\/]static)|(cli|integrations)[\\/][\w\\/-]+)\.ts$/
     onLoad({ filter: later }, ({ path }) => {
       // The entry for Next.js must also load in its edge runtime, which has none of Node's own modules.
       if (path.endsWith('next.ts')) return undefined

@@ -18,7 +18,12 @@ import type { Cache, CacheCluster, CacheOptions, Load } from './types.js'
 export type { CacheMetrics } from '../common/cache-metrics.js'
 export type { FromJson } from '../common/json.js'
 export { type KeyvEntry, KeyvStore } from './keyv.js'
-export { type NextCacheParts, type NextEntry, type NextUseCacheHandler, nextUseCacheHandler } from './next.js'
+export {
+  type NextCacheParts,
+  type NextEntry,
+  type NextUseCacheHandler,
+  nextUseCacheHandler,
+} from './next/use-cache.js'
 export type {
   Cache,
   CacheCluster,

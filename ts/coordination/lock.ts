@@ -80,7 +80,7 @@ export interface LockHost {
   /** The name of this member. */
   name(): string
   /** Whether this member has the writes that earlier lock holders have replicated. */
-  isWhole(): boolean
+  isSynced(): boolean
   /** Waits until it has them. Rejects as `Cluster.ready` does. */
   synced(timeoutMs: number, signal: AbortSignal | undefined): Promise<void>
   /** @internal Records waits and lost locks. */
@@ -348,7 +348,7 @@ export class Locks {
     try {
       for (;;) {
         const leftMs = Math.max(1, Math.ceil(deadline - performance.now()))
-        if (!this.#host.isWhole()) await this.#host.synced(leftMs, signal)
+        if (!this.#host.isSynced()) await this.#host.synced(leftMs, signal)
         const held = await this.#request({ space, key, hasWork }, full, {
           timeoutMs,
           deadline,
@@ -356,7 +356,7 @@ export class Locks {
         })
         // Check again: the member may have been isolated when it sent the request, and have reconnected
         // since.
-        if (this.#ended === undefined && this.#host.isWhole()) return held
+        if (this.#ended === undefined && this.#host.isSynced()) return held
         await held.release()
         // A listener stopped this member right after the grant.
         if (this.#ended !== undefined) throw this.#ended

@@ -5,7 +5,7 @@
  */
 
 import { beyondQuota } from '../addon/natives.js'
-import { type AnyCluster, type ClusterSource, spreadToAll, untilWhole } from '../any-cluster.js'
+import { type AnyCluster, type ClusterSource, spreadToAll, untilSynced } from '../any-cluster.js'
 import { integer, object, text, wrongArgument } from '../common/check.js'
 import { attempt } from '../common/errors.js'
 import { isString } from '../common/shapes.js'
@@ -155,7 +155,7 @@ function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorag
 
   return {
     async get(key) {
-      await untilWhole(cluster)
+      await untilSynced(cluster)
       if (isApiKey(key)) return apiKeys.get(key)
       const id = hashOf(key)
       return (
@@ -164,7 +164,7 @@ function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorag
     },
 
     async set(key, value, ttl) {
-      await untilWhole(cluster)
+      await untilSynced(cluster)
       const id = hashOf(key)
       // As with Redis, a value without a positive TTL does not expire.
       const ttlMs = ttl !== undefined && ttl > 0 ? toMs(ttl) : undefined
@@ -197,7 +197,7 @@ function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorag
     },
 
     async delete(key) {
-      await untilWhole(cluster)
+      await untilSynced(cluster)
       if (isApiKey(key)) return apiKeys.delete(key)
       const id = hashOf(key)
       if (state.delete(VALUE_PREFIX + id)) await spreadToAll(cluster, state, VALUE_PREFIX + id)
@@ -207,7 +207,7 @@ function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorag
     },
 
     async getAndDelete(key) {
-      await untilWhole(cluster)
+      await untilSynced(cluster)
       const stateKey = VALUE_PREFIX + hashOf(key)
       // Check locally first, so that a guessed token takes no lock and leaves no tombstone.
       if (!state.has(stateKey)) return null

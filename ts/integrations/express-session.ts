@@ -6,7 +6,7 @@
 import type { EventEmitter } from 'node:events'
 // @ts-expect-error: its types are in a separate package
 import session from 'express-session'
-import { type AnyCluster, type ClusterSource, untilWhole } from '../any-cluster.js'
+import { type AnyCluster, type ClusterSource, untilSynced } from '../any-cluster.js'
 import { integer, object, text } from '../common/check.js'
 import { messageOf } from '../common/errors.js'
 import { checkVersion } from '../common/supported.js'
@@ -166,7 +166,7 @@ export class HearsaySessions extends Store {
   ): void {
     const done = callback ?? warn
     const pending = this.#store.use(({ cluster, sessions }) => {
-      const wait = untilWhole(cluster)
+      const wait = untilSynced(cluster)
       return wait === undefined ? work(sessions) : wait.then(() => work(sessions))
     })
     pending.then(

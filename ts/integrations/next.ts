@@ -4,12 +4,12 @@
  * @packageDocumentation
  */
 import type { ClusterSource } from '../any-cluster.js'
-import type { NextEntry, NextUseCacheHandler } from '../cache/next.js'
-import type { NextCacheHandler, NextCacheHandlerClass, OwnCacheHandlerClass } from '../cache/next-static.js'
-import type { SharedTags } from '../cache/next-tags.js'
+import type { NextCacheHandler, NextCacheHandlerClass, OwnCacheHandlerClass } from '../cache/next/static.js'
+import type { SharedTags } from '../cache/next/tags.js'
+import type { NextEntry, NextUseCacheHandler } from '../cache/next/use-cache.js'
 import type { Cluster } from '../cluster.js'
 
-export type { NextCacheHandler, NextCacheHandlerClass, OwnCacheHandlerClass } from '../cache/next-static.js'
+export type { NextCacheHandler, NextCacheHandlerClass, OwnCacheHandlerClass } from '../cache/next/static.js'
 
 /**
  * Loads the code that needs Node.js. Next.js also bundles this file for its edge runtime, where it inlines

@@ -10,7 +10,7 @@ import {
   type ClusterSource,
   checkedCluster,
   spreadToAll,
-  untilWhole,
+  untilSynced,
 } from '../any-cluster.js'
 import type { Cache } from '../cache/types.js'
 import { fitsUtf8 } from '../common/check.js'
@@ -140,7 +140,7 @@ function stateDriver(options: DriverOptions): Omit<HearsayDriver, 'name'> {
     checkedCluster(await ((provided as AnyCluster | undefined) ?? processMember()))
   const open = async (): Promise<Items> => {
     const member = await cluster()
-    await untilWhole(member)
+    await untilSynced(member)
     const space = member.namespace(name, { codec: 'json', quota: member === configured ? undefined : quota })
     if (member !== configured) shortenTombstones(member, name)
     configured = member

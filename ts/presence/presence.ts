@@ -11,7 +11,7 @@ import type { Namespace } from '../namespace.js'
 import { checkMeta, checkText } from './check.js'
 import { Rooms, ServerPresence } from './rooms.js'
 import type { Changes, Person, Presence, PresenceCluster, Tab } from './types.js'
-import { MESSAGE_BYTES, Message, read, type SeatUpdate, type UpdateBatch } from './wire.js'
+import { MESSAGE_BYTES, Message, type PresenceUpdate, read, type UpdateBatch } from './wire.js'
 
 /** Minimum interval between broadcasts, and between calls of a listener. */
 const BATCH_INTERVAL_MS = 50
@@ -35,7 +35,7 @@ class LocalPresence extends ServerPresence {
     this.id = id
   }
 
-  toUpdate(): SeatUpdate {
+  toUpdate(): PresenceUpdate {
     const { room, id, tabs, stamp, meta } = this
     return tabs === 0 || stamp === 0 ? [room, id, tabs, 0] : [room, id, tabs, stamp, meta]
   }
@@ -63,7 +63,7 @@ interface ListFetch {
 /** The cursor of a member that is fetching this server's list. */
 interface ListCursor {
   readonly fetchId: string
-  readonly people: IterableIterator<SeatUpdate>
+  readonly people: IterableIterator<PresenceUpdate>
 }
 
 const keyOf = (room: string, id: string): string => `${room.length} ${room}${id}`
@@ -442,7 +442,7 @@ export class ClusterPresence<M> implements Presence<M> {
    * Yields the local entries, then the people in their grace period, whom a new server would otherwise show
    * as offline.
    */
-  *#people(): Generator<SeatUpdate> {
+  *#people(): Generator<PresenceUpdate> {
     for (const entry of this.#local) yield entry.toUpdate()
     for (const { room, id, entry, leftMs } of this.#rooms.inGrace(this.#clock.now()))
       yield [room, id, 0, entry.stamp, entry.meta, Math.ceil(leftMs)]

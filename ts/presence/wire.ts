@@ -4,7 +4,7 @@ import { deflateRawSync, inflateRawSync } from 'node:zlib'
  * One server's complete state for one person in one room, so applying it twice is harmless. With `leftMs`,
  * the person has no tabs anywhere and may still return within that time.
  */
-export type SeatUpdate = [
+export type PresenceUpdate = [
   room: string,
   id: string,
   tabs: number,
@@ -16,14 +16,14 @@ export type SeatUpdate = [
 /** Updates that a server sends together, with the id of its process instance. */
 export interface UpdateBatch {
   run: string
-  said: SeatUpdate[]
+  said: PresenceUpdate[]
   /** Whether another page follows. Only set in replies. */
   more: boolean
 }
 
 /**
- * Size at which a message is full. `limits.valueBytesMax` must allow this plus one {@link SeatUpdate} of up
- * to about 5,000 bytes.
+ * Size at which a message is full. `limits.valueBytesMax` must allow this plus one {@link PresenceUpdate} of
+ * up to about 5,000 bytes.
  */
 export const MESSAGE_BYTES = 30_000
 
@@ -49,7 +49,7 @@ export class Message {
     return this.#bytes >= this.#bytesMax
   }
 
-  add(update: SeatUpdate): void {
+  add(update: PresenceUpdate): void {
     const text = `${this.#text === '' ? '' : ','}${JSON.stringify(update)}`
     this.#text += text
     this.#bytes += Buffer.byteLength(text)
@@ -75,7 +75,7 @@ function isShallow(value: unknown, depth: number): boolean {
   return depth > 0 && Object.values(value).every((field) => isShallow(field, depth - 1))
 }
 
-function isPresenceUpdate(value: unknown): value is SeatUpdate {
+function isPresenceUpdate(value: unknown): value is PresenceUpdate {
   if (!Array.isArray(value)) return false
   const [room, id, tabs, stamp, meta, leftMs = 0] = value
   return (

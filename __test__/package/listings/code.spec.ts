@@ -19,7 +19,10 @@ function source({ page, language, code }: Listing): string {
   return `${language === 'ts' ? `declare const app: ${type};` : `/** @type {${type}} */ const app = Object();`} ${code}`
 }
 
-/** The compiler's errors. The files seem to be inside the package, so `hearsay` resolves to the declarations in `dist`. */
+/**
+ * The compiler's errors. The files seem to be inside the package, so `hearsay` resolves to the declarations
+ * in `dist`.
+ */
 function errorsOf(listings: Listing[]): string[] {
   const here = join(root, '__test__/package/listings').replaceAll('\\', '/')
   const extension = ({ language, code }: Listing) =>

@@ -18,7 +18,10 @@ function commandsOf({ language, code }: Listing): string[][] {
     .map((command) => command.replace(/^\s*(\w+=\S*\s+)*(npx )?/, '').match(/'[^']*'|"[^"]*"|\S+/g) ?? [])
 }
 
-/** Throws if the CLI rejects the arguments. A sentence may name a command without its arguments, or a family such as `keys`. */
+/**
+ * Throws if the CLI rejects the arguments. A sentence may name a command without its arguments, or a family
+ * such as `keys`.
+ */
 function checkHearsay(args: string[], isInline: boolean): void {
   if (args.length === 0 || args[0] === '--help' || args[0] === '--version') return
   const named = (words: number) => commands.find(({ name }) => name === args.slice(0, words).join(' '))
@@ -31,7 +34,9 @@ function checkHearsay(args: string[], isInline: boolean): void {
 
 const sources = new Map<string, string>()
 
-/** Throws unless the program's source has the subcommand and each flag. Running these programs takes minutes. */
+/**
+ * Throws unless the program's source has the subcommand and each flag. Running these programs takes minutes.
+ */
 function checkArguments(directory: string, args: string[]): void {
   const source =
     sources.get(directory) ??

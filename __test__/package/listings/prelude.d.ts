@@ -1,4 +1,5 @@
-// The names that listings of the manual use without declaring them. A listing's own declaration takes precedence.
+// The names that listings of the manual use without declaring them. A listing's own declaration takes
+// precedence.
 
 // hearsay
 type Cluster = import('hearsay').Cluster
@@ -31,7 +32,8 @@ declare const Module: typeof import('@nestjs/common').Module
 declare const Injectable: typeof import('@nestjs/common').Injectable
 declare const ThrottlerModule: typeof import('@nestjs/throttler').ThrottlerModule
 
-// The types of `app`, of which `code.spec.ts` picks one per listing. Express ships no types, and Koa is not installed.
+// The types of `app`, of which `code.spec.ts` picks one per listing. Express ships no types, and Koa is not
+// installed.
 type FastifyApp = import('fastify').FastifyInstance
 type NestApp = import('@nestjs/common').INestApplication
 type Middleware = (

@@ -1,4 +1,5 @@
-// Measures for how long a busy machine keeps the processes of a run from running, so that deadlines do not count that time.
+// Measures for how long a busy machine keeps the processes of a run from running, so that deadlines do not
+// count that time.
 import { readdirSync, readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Delay, now, type Span } from './history.js'
@@ -24,7 +25,10 @@ interface Waited {
   turns: number
 }
 
-/** For each thread of a process, its time on the kernel's run queue and its turns on a CPU. A busy or blocked thread does not wait there. */
+/**
+ * For each thread of a process, its time on the kernel's run queue and its turns on a CPU. A busy or blocked
+ * thread does not wait there.
+ */
 function waits(pid: number): [string, Waited][] {
   try {
     return readdirSync(`/proc/${pid}/task`).map((thread) => {
@@ -61,7 +65,10 @@ export class DelayMeter {
     }, SAMPLE_MS)
   }
 
-  /** Polls until `probe` returns true. Returns false once the processes have had `ms` to run, or after `wallMs`. */
+  /**
+   * Polls until `probe` returns true. Returns false once the processes have had `ms` to run, or after
+   * `wallMs`.
+   */
   async until(ms: number, probe: () => Promise<boolean>, wallMs = 10 * ms): Promise<boolean> {
     const start = now()
     for (;;) {

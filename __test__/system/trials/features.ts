@@ -4,7 +4,10 @@ import type { Call } from './history.js'
 /** After a fault, every feature must work and the state must converge within this time. */
 export const RECOVERY_MS = 30_000
 
-/** Each member must complete these operations again and again. `lead` needs only one member, and `flush` needs `storage`. */
+/**
+ * Each member must complete these operations again and again. `lead` needs only one member, and `flush` needs
+ * `storage`.
+ */
 export const FEATURES = [
   'set',
   'flush',

@@ -61,7 +61,10 @@ export class Fleet {
     return member
   }
 
-  /** Starts the next process of a slot without its member, so that members can start together on a busy machine. */
+  /**
+   * Starts the next process of a slot without its member, so that members can start together on a busy
+   * machine.
+   */
   async load(slot: number): Promise<Process> {
     let loaded = this.#loaded.get(slot)
     if (loaded === undefined) {

@@ -1,4 +1,5 @@
-// What a run records: the calls of the members, and what was done to them. Times are milliseconds of one monotonic clock that all processes share.
+// What a run records: the calls of the members, and what was done to them. Times are milliseconds of one
+// monotonic clock that all processes share.
 import { readFileSync } from 'node:fs'
 import type { Kind, Topology } from './plan.js'
 
@@ -18,7 +19,10 @@ export interface Numbered {
   token?: number | undefined
 }
 
-/** A call of the library, or something that a member observed. Each checker describes the operations that it reads. */
+/**
+ * A call of the library, or something that a member observed. Each checker describes the operations that it
+ * reads.
+ */
 export interface Call extends Span {
   op: string
   id: string
@@ -69,8 +73,8 @@ export interface Run extends Span {
 }
 
 /**
- * A fault as it was injected. `reconfigure` is a rolling update that changes a limit, `operator` is manual recovery, and `starved` a time in
- * which the machine hardly ran a process.
+ * A fault as it was injected. `reconfigure` is a rolling update that changes a limit, `operator` is manual
+ * recovery, and `starved` a time in which the machine hardly ran a process.
  */
 export interface Injected extends Span {
   kind: Kind | 'reconfigure' | 'operator' | 'starved'

@@ -1,4 +1,5 @@
-// The network, disks, memory limits and hosts of a run. Each slot is a network namespace. All mounts are private to the sandbox of the run.
+// The network, disks, memory limits and hosts of a run. Each slot is a network namespace. All mounts are
+// private to the sandbox of the run.
 import { randomUUID } from 'node:crypto'
 import { mkdirSync, renameSync, statfsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

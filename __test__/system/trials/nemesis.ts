@@ -7,7 +7,10 @@ import { type Injected, now } from './history.js'
 import type { Machines } from './machines.js'
 import { type Episode, type Fault, slotsOf } from './plan.js'
 
-/** How long a condition outlasts the other faults: long enough to notice a feature that does not recover beside it. */
+/**
+ * How long a condition outlasts the other faults: long enough to notice a feature that does not recover
+ * beside it.
+ */
 const HOLD_MS = RECOVERY_MS + 9_000
 /** The period of a container's CPU quota. */
 const CPU_PERIOD_MS = 100
@@ -53,7 +56,10 @@ export class Nemesis {
     })
   }
 
-  /** The documented manual recovery: removes the dead members, then restarts those that have run since before `since`. */
+  /**
+   * The documented manual recovery: removes the dead members, then restarts those that have run since before
+   * `since`.
+   */
   operate(since: number, hasRecovered: () => Promise<boolean>): Promise<void> {
     return this.#logged({ kind: 'operator', slots: slotsOf(this.#fleet.topology) }, async () => {
       for (const { process } of this.#fleet.all) await process.call('forceLeaveDead')

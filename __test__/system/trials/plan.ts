@@ -1,4 +1,5 @@
-// Draws the topology and the faults of one run from its seed. Each run uses only a few kinds of fault (swarm testing).
+// Draws the topology and the faults of one run from its seed. Each run uses only a few kinds of fault (swarm
+// testing).
 import { seeded } from '../../support/seeded.js'
 
 /** Faults that stop members and start them again. */
@@ -34,7 +35,9 @@ export interface Fault {
   kind: Kind
   /** The affected slots. Members stop in this order. */
   slots: number[]
-  /** The duration or downtime. A condition lasts until the recovery time has passed after the other faults. */
+  /**
+   * The duration or downtime. A condition lasts until the recovery time has passed after the other faults.
+   */
   ms?: number
   /** Whether members call `leave`. Otherwise they are killed. */
   graceful?: boolean

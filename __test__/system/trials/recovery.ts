@@ -38,8 +38,8 @@ async function defects(fleet: Fleet, since: number): Promise<string[]> {
 }
 
 /**
- * Returns the defects that lasted for the whole recovery time, or none as soon as each has been absent once. Keys that are being written differ
- * at any moment, but no key differs at every moment.
+ * Returns the defects that lasted for the whole recovery time, or none as soon as each has been absent once.
+ * Keys that are being written differ at any moment, but no key differs at every moment.
  */
 export async function awaitRecovery(fleet: Fleet, meter: DelayMeter, ms = RECOVERY_MS): Promise<string[]> {
   const since = now()

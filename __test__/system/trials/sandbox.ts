@@ -1,4 +1,5 @@
-// Runs a plan in user, network, mount and PID namespaces of its own. That needs no root, and leaves no process, interface or mount behind.
+// Runs a plan in user, network, mount and PID namespaces of its own. That needs no root, and leaves no
+// process, interface or mount behind.
 import { execFileSync, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdirSync, readFileSync, symlinkSync } from 'node:fs'
@@ -51,7 +52,10 @@ export function obstacle(): string | undefined {
     : `needs user namespaces, iproute2 and nftables: ${error?.message ?? stderr.trim()}`
 }
 
-/** Installs the application in `directory`, with the packed library in `tarball` or else with this repository's build. Returns its program. */
+/**
+ * Installs the application in `directory`, with the packed library in `tarball` or else with this
+ * repository's build. Returns its program.
+ */
 export async function install(directory: string, tarball?: string): Promise<string> {
   const library = join(directory, 'node_modules', 'hearsay')
   mkdirSync(tarball === undefined ? join(library, '..') : library, { recursive: true })

@@ -1,4 +1,5 @@
-// The program that `sandbox.ts` starts in new namespaces. Its argument is a `Job` as JSON. It writes the result into the job's directory.
+// The program that `sandbox.ts` starts in new namespaces. Its argument is a `Job` as JSON. It writes the
+// result into the job's directory.
 import { execFileSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,4 +1,5 @@
-// One run: starts the application, plays the episodes of a plan, and checks the history. It must run in the sandbox.
+// One run: starts the application, plays the episodes of a plan, and checks the history. It must run in the
+// sandbox.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Assumptions } from './checks/assumptions.js'
 import { check } from './checks/check.js'

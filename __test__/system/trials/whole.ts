@@ -1,4 +1,5 @@
-// `npm run test:system -- whole`: runs one application with all features on real processes, under random faults. See docs/whole-system-test.md.
+// `npm run test:system -- whole`: runs one application with all features on real processes, under random
+// faults. See docs/whole-system-test.md.
 import { randomInt } from 'node:crypto'
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

@@ -67,11 +67,11 @@ impl NativeCluster {
             address: voter.address.map(|address| address.to_string()),
             zone: voter.zone,
             host: voter.host,
-            coordinator: voter.is_keeper,
+            coordinator: voter.is_coordinator,
             status: match voter.presence {
                 Presence::Alive => "alive",
                 Presence::Dead => "dead",
-                Presence::Ended => "exited",
+                Presence::Exited => "exited",
             }
             .to_owned(),
         });

@@ -23,7 +23,7 @@ pub fn make_room<K: Ord + Copy, V, A: Ord>(
 
 /// Like `BTreeMap::remove`, but frees the table's memory once it is empty. The standard library keeps a node
 /// for eleven entries, and an idle member has many tables that are nearly always empty.
-pub fn take_out<K: Ord, V>(table: &mut BTreeMap<K, V>, key: &K) -> Option<V> {
+pub fn remove_and_shrink<K: Ord, V>(table: &mut BTreeMap<K, V>, key: &K) -> Option<V> {
     let value = table.remove(key);
     if table.is_empty() {
         *table = BTreeMap::new();
@@ -53,7 +53,7 @@ impl<K: Ord + Copy, V> Timed<K, V> {
     }
 
     pub fn remove(&mut self, key: &K) -> Option<V> {
-        let (at, value) = take_out(&mut self.items, key)?;
+        let (at, value) = remove_and_shrink(&mut self.items, key)?;
         self.due.remove(&(at, *key));
         Some(value)
     }
@@ -117,7 +117,7 @@ impl<K: Ord + Copy, V> Timed<K, V> {
     /// Removes the earliest item that is due, and returns it with its key and due time.
     pub fn take_due(&mut self, now: Mono) -> Option<(K, Mono, V)> {
         let key = self.next_due(now)?;
-        let (at, value) = take_out(&mut self.items, &key)?;
+        let (at, value) = remove_and_shrink(&mut self.items, &key)?;
         self.due.remove(&(at, key));
         Some((key, at, value))
     }
@@ -195,13 +195,13 @@ mod tests {
     }
 
     #[test]
-    fn take_out_removes_only_the_given_key() {
+    fn remove_and_shrink_removes_only_the_given_key() {
         let mut table = BTreeMap::from([(1, 'a'), (2, 'b')]);
-        assert_eq!(take_out(&mut table, &3), None);
-        assert_eq!(take_out(&mut table, &1), Some('a'));
+        assert_eq!(remove_and_shrink(&mut table, &3), None);
+        assert_eq!(remove_and_shrink(&mut table, &1), Some('a'));
         assert_eq!(table, BTreeMap::from([(2, 'b')]));
-        assert_eq!(take_out(&mut table, &2), Some('b'));
-        assert_eq!(take_out(&mut table, &2), None);
+        assert_eq!(remove_and_shrink(&mut table, &2), Some('b'));
+        assert_eq!(remove_and_shrink(&mut table, &2), None);
         table.insert(4, 'd');
         assert_eq!(table, BTreeMap::from([(4, 'd')]), "an emptied table takes new entries");
     }

@@ -199,7 +199,7 @@ impl Model for Search {
     type State = State;
     type Action = Step;
 
-    /// Either the keeper or another voter requests the lock first, and then all others do. No member releases it.
+    /// Either the coordinator or another voter requests the lock first, and then all others do. No member releases it.
     fn init_states(&self) -> Vec<State> {
         let Bounds { members, joins, copy_secs, faults, has_storage, without, .. } = self.0;
         let begin = |first: usize| {

@@ -42,7 +42,7 @@ pub struct World {
     pub two_holders: bool,
     /// A group has granted a token that was not above all its earlier ones.
     pub token_decreased: bool,
-    /// A term has named an unsynced voter other than its keeper. The last voter may hand over to an unsynced member when it leaves.
+    /// A term has named an unsynced voter other than its coordinator. The last voter may hand over to an unsynced member when it leaves.
     pub unsynced_voter: bool,
     /// How long a process that starts from now on needs to copy the state. Meanwhile it requests no lock.
     pub copy_time: Time,
@@ -65,7 +65,7 @@ pub struct World {
 }
 
 impl World {
-    /// A cluster whose first member has bootstrapped a group and is its keeper. No member wants the lock yet.
+    /// A cluster whose first member has bootstrapped a group and is its coordinator. No member wants the lock yet.
     pub fn new(members: usize, has_storage: bool, without: Option<LockRule>) -> World {
         let mut world = World {
             now: START,
@@ -232,7 +232,7 @@ impl World {
         for (id, contact) in &mut process.contacts {
             let presence = if self.machines[contact.machine].side == side {
                 contact.reached = now;
-                if live.contains(id) { Presence::Alive } else { Presence::Ended }
+                if live.contains(id) { Presence::Alive } else { Presence::Exited }
             } else if contact.presence == Presence::Alive && now >= contact.reached + DEAD_AFTER {
                 Presence::Dead
             } else {
@@ -317,7 +317,7 @@ impl World {
             }
             LockEvent::Began(ref term) => {
                 self.is_critical = true;
-                let is_premature = |id: &MemberId| *id != term.keeper && self.is_unsynced(*id);
+                let is_premature = |id: &MemberId| *id != term.coordinator && self.is_unsynced(*id);
                 self.unsynced_voter |= term.voters.iter().any(is_premature);
             }
             LockEvent::Left => self.kill(at),

@@ -29,7 +29,7 @@ fn assert_recovers(world: &mut World, limit: Time) {
     assert!(!world.two_holders && !world.token_decreased);
 }
 
-/// The keeper decides on five voters. The voter on machine 1 misses that term, and sees the keeper exit while it is certain of the voters.
+/// The coordinator decides on five voters. The voter on machine 1 misses that term, and sees the coordinator exit while it is certain of the voters.
 fn miss_new_voters(has_storage: bool, without: Option<LockRule>) -> World {
     let mut world = World::new(3, has_storage, without);
     (3..6).for_each(|at| world.start(at, NEVER));
@@ -67,7 +67,7 @@ fn heirs_that_exited_late_do_not_rule_out_a_later_term() {
     assert_recovers(&mut world, 10 * SECOND);
 }
 
-/// The keeper and one voter exit after they accepted a term with two more voters. No member has heard that it was decided. Those two exit
+/// The coordinator and one voter exit after they accepted a term with two more voters. No member has heard that it was decided. Those two exit
 /// as well, and the voter on machine 2 sees all of it a minute later.
 fn lose_voters_and_heirs(has_storage: bool, without: Option<LockRule>) -> World {
     let mut world = World::new(3, has_storage, without);
@@ -103,11 +103,11 @@ fn restarted_voters_and_heirs_report_the_proposal_that_was_accepted() {
 fn an_operator_can_give_up_an_heir() {
     let mut world = lose_voters_and_heirs(false, None);
     assert!(!world.run_until(20 * SECOND, |world| holders(world) > 0));
-    world.input(2, |locks, now| locks.give_up(now, MemberId(4)));
+    world.input(2, |locks, now| locks.remove_by_operator(now, MemberId(4)));
     assert_recovers(&mut world, 12 * SECOND);
 }
 
-/// The keeper decides on five voters and exits. Only the member on machine 5, which does not vote, hears of that term and is then
+/// The coordinator decides on five voters and exits. Only the member on machine 5, which does not vote, hears of that term and is then
 /// partitioned. The other old voter, on machine 1, is about to revive the group.
 fn hide_new_voters(without: Option<LockRule>) -> World {
     let mut world = World::new(2, false, without);
@@ -217,7 +217,7 @@ fn an_outdated_voter_asks_the_live_members_before_it_acts_on_force_leave() {
         world.machines[2].side = 0;
         world.loses = |from, to, _| from == 2 || to == 2;
         world.run_for(500 * MS);
-        world.input(2, |locks, now| locks.give_up(now, MemberId(1)));
+        world.input(2, |locks, now| locks.remove_by_operator(now, MemberId(1)));
         world.machines[2].side = 1;
         world.run_for(40 * SECOND);
         world.two_holders

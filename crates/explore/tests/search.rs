@@ -47,7 +47,7 @@ fn locks_recover_from_two_faults_while_members_copy_the_state() {
 
 #[test]
 fn the_search_notices_each_safety_rule_that_is_switched_off() {
-    for rule in [LockRule::Lease, LockRule::Collect, LockRule::KeeperEndsFirst] {
+    for rule in [LockRule::Lease, LockRule::Collect, LockRule::OwnLocksExpireFirst] {
         assert_eq!(violated(rule, Bounds::default()), Some("one holder"), "{rule:?}");
     }
     assert_eq!(violated(LockRule::Tokens, Bounds::default()), Some("tokens increase"));

@@ -356,7 +356,7 @@ fn change(gossip: &mut Gossip, now: Now, how: u8, name: &str, script: &mut Scrip
         15 => gossip.unobserve(name),
         16 => {
             let _ = (gossip.phi(now, name), gossip.get(now, &key), gossip.scan(now, b"k", Some(&key), 3));
-            let _ = (gossip.metrics(now), gossip.living(), gossip.me());
+            let _ = (gossip.metrics(now), gossip.live_count(), gossip.me());
         }
         17 => {
             drop(gossip.spread(now, &key, None, usize::from(script.byte() % 4), script.time()));

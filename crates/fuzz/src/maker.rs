@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
-use hearsay_locks::types::{Ballot, LastVote, Live, Term};
+use hearsay_locks::types::{Ballot, LastVote, SyncEntry, Term};
 use hearsay_locks::{Body, Holders, LockMessage};
 use hearsay_proto::entry::{Entry, Version};
 use hearsay_proto::member::{
@@ -127,7 +127,7 @@ made! {
         voters.sort_unstable();
         voters.dedup();
         let (group, number) = (1 + maker.time(), 1 + maker.time());
-        Term { group, number, keeper: voters[0], voters, base: maker.time(), heir: None }
+        Term { group, number, coordinator: voters[0], voters, base: maker.time(), merged_into: None }
     };
     Message: |maker| {
         let kind = maker.pick(MESSAGES);
@@ -248,7 +248,7 @@ const MESSAGES: [fn(&mut Maker) -> Message; 48] = [
 
 /// Most kinds of messages about locks.
 const LOCKS: [fn(&mut Maker) -> Body; 16] = [
-    |m| Body::Ask { urgent: m.any(), founds: m.one_in(2).then(|| m.time()) },
+    |m| Body::Ask { urgent: m.any(), bootstrap_at: m.one_in(2).then(|| m.time()) },
     |m| Body::Nothing { agrees: m.one_in(2).then(|| m.time()) },
     |m| Body::Term(m.any()),
     |m| Body::Handover(m.any(), Holders::These(vec![m.any()])),
@@ -265,7 +265,7 @@ const LOCKS: [fn(&mut Maker) -> Body; 16] = [
     |m| Body::Accept { ballot: m.ballot(), term: m.any() },
     |m| Body::Accepted { ballot: m.ballot() },
     |m| {
-        let live = (0..m.below(4)).map(|n| Live { request: n, key: u128::from(m.number()), token: n });
+        let live = (0..m.below(4)).map(|n| SyncEntry { request: n, key: u128::from(m.number()), token: n });
         Body::Sync { live: live.collect(), at: m.time(), next: 4 }
     },
     |m| Body::Beat { at: m.time(), sum: m.any() },

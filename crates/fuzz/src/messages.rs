@@ -293,7 +293,7 @@ fn step(maker: &mut Maker, sender: MemberId) -> (u8, Vec<u8>) {
     let next = maker.one_in(2).then_some(a);
     let (step, head) = match maker.below(26) {
         0 | 1 => (ACCEPT, Head::Hello),
-        2..=4 => (OPENED, Head::Welcome { lived_ms: maker.number(), next, topics: topics(maker) }),
+        2..=4 => (OPENED, Head::Welcome { uptime_ms: maker.number(), next, topics: topics(maker) }),
         5 => (BACK, Head::Topic { wanted: maker.any(), topic: topic(maker), turn, since: a }),
         6 => (BACK, Head::Topics(topics(maker))),
         7 => {

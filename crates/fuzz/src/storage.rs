@@ -10,7 +10,7 @@ use hearsay_proto::entry::Entry;
 use hearsay_proto::gossip::Identity;
 use hearsay_proto::member::{Generation, Incarnation, MemberId, Tags};
 use hearsay_proto::output::Output;
-use hearsay_proto::persistence::rows::{Acquaintance, Own, Write};
+use hearsay_proto::persistence::rows::{Own, SavedPeer, Write};
 use hearsay_proto::record::RecordHasher;
 use hearsay_proto::time::{Mono, Now, Stamp, Wall};
 use hearsay_proto::{Config, Gossip};
@@ -66,7 +66,7 @@ fn start_member(rows: &[Write]) -> Vec<Write> {
     let identity = Identity { name: "m1".to_owned(), generation_stored, address, tags: Tags::new() };
     let Ok(mut gossip) = Gossip::new(Config::lan(), identity, [1; 32], at(0)) else { return Vec::new() };
     gossip.enable_persistence(at(0));
-    gossip.use_folder(FOLDER);
+    gossip.use_directory(FOLDER);
     gossip.restore(at(0), rows);
     let own = gossip.persist_own(at(0));
     gossip.handle_persisted(own.seq);
@@ -111,7 +111,7 @@ fn row(maker: &mut Maker, hasher: &RecordHasher) -> Write {
             Write::Own(Own { name, generation, id, incarnation, clock, seen })
         }
         2 => Write::History((0..maker.below(4)).map(|_| (maker.any(), maker.any())).collect()),
-        3 | 4 => Write::Member(Acquaintance {
+        3 | 4 => Write::Member(SavedPeer {
             name,
             generation,
             id,

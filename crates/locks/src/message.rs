@@ -36,7 +36,7 @@ pub enum Body {
             /// operator started the bootstrap.
             urgent: bool,
             /// Set if the sender wants to bootstrap a group: the send time, which `Nothing` echoes.
-            founds: Option<Time> as Maybe<Number>,
+            bootstrap_at: Option<Time> as Maybe<Number>,
         },
         /// Answers ASK: the sender knows no group that has a quorum.
         2 Nothing {
@@ -139,7 +139,7 @@ pub enum Body {
         /// Member to coordinator: lists all requests of the member. Unlisted requests with a number below
         /// `next` are finished. Number 0 marks a key that the member held in a group that it has left
         /// (`L18`).
-        26 Sync { at: Time as Number, next: u64 as Number, live: Vec<Live> as Rest<REQUESTS_MAX> },
+        26 Sync { at: Time as Number, next: u64 as Number, live: Vec<SyncEntry> as Rest<REQUESTS_MAX> },
         /// To members whose term includes this voter: the sender now has the voter's storage directory, so
         /// the voter has exited.
         27 Former(vote: LastVote),
@@ -162,7 +162,7 @@ pub enum Holders {
 
 layout! {
     struct LockMessage { group: u64, term: u64 as Number, body: Body };
-    struct Live { request: u64 as Number, key: LockKey, token: u64 as Token };
+    struct SyncEntry { request: u64 as Number, key: LockKey, token: u64 as Token };
     struct LastVote { id: MemberId, group: u64, number: u64 as Number, accepted: bool };
     struct VotedTerms { current: Term, accepted: Option<(Ballot, Term)> as Maybe };
     struct Ballot(number: u32, proposer: MemberId as OrZero) if *number < u32::MAX / 2 => Number;
@@ -192,43 +192,43 @@ impl Form<'_, Option<MemberId>> for OrZero {
 impl Term {
     fn put_fields(&self, out: &mut impl Sink) {
         (self.group, self.number).put(out);
-        (self.keeper, self.base).put(out);
+        (self.coordinator, self.base).put(out);
         <U8>::put(&self.voters, out);
     }
 
     fn read_fields(r: &mut Reader<'_>) -> Decode<Term> {
-        let ((group, number), (keeper, base)) = (Field::read(r)?, Field::read(r)?);
-        Ok(Term { group, number, keeper, base, voters: <U8>::read(r)?, heir: None })
+        let ((group, number), (coordinator, base)) = (Field::read(r)?, Field::read(r)?);
+        Ok(Term { group, number, coordinator, base, voters: <U8>::read(r)?, merged_into: None })
     }
 
     fn is_valid(&self) -> bool {
         self.group > 0
             && (1..=NUMBER_MAX).contains(&self.number)
             && self.base <= TOKEN_MAX
-            && self.keeper != MemberId::NONE
+            && self.coordinator != MemberId::NONE
             && (1..=VOTERS_MAX).contains(&self.voters.len())
             && self.voters.is_sorted_by(|a, b| a < b)
             && self.voters.first() != Some(&MemberId::NONE)
     }
 }
 
-/// `group: u64, number: u64 as Number, keeper: MemberId, base: u64 as Token, voters: Vec<MemberId> as U8<5>`,
-/// with nonzero IDs and the voters in ascending order. A final byte is 1 if the surviving group's term
-/// follows, in the same encoding without that byte.
+/// `group: u64, number: u64 as Number, coordinator: MemberId, base: u64 as Token, voters: Vec<MemberId> as
+/// U8<5>`, with nonzero IDs and the voters in ascending order. A final byte is 1 if the surviving group's
+/// term follows, in the same encoding without that byte.
 impl Field<'_> for Term {
     fn put(&self, out: &mut impl Sink) {
         self.put_fields(out);
-        self.heir.is_some().put(out);
-        self.heir.iter().for_each(|survivor| survivor.put_fields(out));
+        self.merged_into.is_some().put(out);
+        self.merged_into.iter().for_each(|survivor| survivor.put_fields(out));
     }
     fn read(r: &mut Reader<'_>) -> Decode<Term> {
         let term = Term::read_fields(r)?;
         let survivor = if r.bool()? { Some(Box::new(Term::read_fields(r)?)) } else { None };
-        Ok(Term { heir: survivor, ..term })
+        Ok(Term { merged_into: survivor, ..term })
     }
     fn check(&self, _limits: &Limits) -> Decode<()> {
         let is_valid = self.is_valid()
-            && self.heir.iter().all(|survivor| survivor.is_valid() && survivor.heir.is_none());
+            && self.merged_into.iter().all(|survivor| survivor.is_valid() && survivor.merged_into.is_none());
         must(is_valid, DecodeError::Term)
     }
 }

@@ -36,6 +36,6 @@ impl Peer {
     }
 
     pub fn has_exited(&self) -> bool {
-        self.presence == Presence::Ended && !self.presumed
+        self.presence == Presence::Exited && !self.presumed
     }
 }

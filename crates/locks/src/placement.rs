@@ -84,17 +84,18 @@ fn grow(voters: Vec<VoterCandidate>, pool: &[VoterCandidate]) -> Vec<VoterCandid
     if rank(&few) > rank(&many) { few } else { many }
 }
 
-/// Chooses the voters of the next term, sorted by ID. `pool` contains the live voters, including `keeper`,
-/// and the members eligible to become voters.
+/// Chooses the voters of the next term, sorted by ID. `pool` contains the live voters, including
+/// `coordinator`, and the members eligible to become voters.
 ///
 /// With `may_retire`, one live voter other than the coordinator may lose its vote, as a step towards a set
 /// that tolerates more failures.
-pub(crate) fn next_voters(keeper: MemberId, pool: &[VoterCandidate], may_retire: bool) -> Vec<MemberId> {
+pub(crate) fn next_voters(coordinator: MemberId, pool: &[VoterCandidate], may_retire: bool) -> Vec<MemberId> {
     let mut current: Vec<VoterCandidate> =
         pool.iter().copied().filter(|candidate| candidate.is_voter).collect();
     let mut next = grow(current.clone(), pool);
     if may_retire {
-        let target = grow(current.iter().copied().filter(|candidate| candidate.id == keeper).collect(), pool);
+        let target =
+            grow(current.iter().copied().filter(|candidate| candidate.id == coordinator).collect(), pool);
         if rank(&target) > rank(&next) {
             if current.len() >= target.len() {
                 let spare = current.iter().filter(|candidate| !target.contains(candidate));

@@ -41,8 +41,8 @@ impl TokenHistory {
 
     /// Returns the tokens of at least `least` as SYNC entries. Request number 0, which no real request uses,
     /// marks them as history.
-    pub fn above(&self, least: u64) -> impl Iterator<Item = Live> {
-        self.order.range((least, 0)..).map(|(token, key)| Live { request: 0, key: *key, token: *token })
+    pub fn above(&self, least: u64) -> impl Iterator<Item = SyncEntry> {
+        self.order.range((least, 0)..).map(|(token, key)| SyncEntry { request: 0, key: *key, token: *token })
     }
 }
 

@@ -37,7 +37,7 @@ pub const COORDINATOR_REQUESTS_MAX: usize = 1 << 20;
 pub const HOLDERS_MAX: usize = 128;
 
 /// Adds 5 % to a wait for another member's lease or session to expire, to allow for clock drift (`L20`).
-pub fn stretch(time: Time) -> Time {
+pub fn with_drift_margin(time: Time) -> Time {
     time + time / 20
 }
 
@@ -141,7 +141,7 @@ pub enum LockRule {
     /// A member is added to the voters' holder list before it gets a lock (`L8`).
     HolderList,
     /// A holder counts its session lease from when it sent a renewal, not from when the ack arrived (`L6`).
-    CountFromQuestion,
+    CountFromSend,
     /// Messages from earlier terms and sessions are ignored (`L1`, `L10`).
     OldMessages,
     /// Waits for another member's lease include a 5 % margin for clock drift (`L20`).
@@ -155,15 +155,15 @@ pub enum LockRule {
     /// Voters must agree before they are replaced (`L13`).
     AgreedChange,
     /// The coordinator's own locks expire before its lease does (`L7`).
-    KeeperEndsFirst,
+    OwnLocksExpireFirst,
     /// A voter revives a group only if it is certain that the voters have not changed (`L15`).
     FreshRevival,
     /// Expired locks are dropped before any input is processed (`L6`).
-    LookFirst,
+    ExpireFirst,
     /// A voter with storage saves a proposal to disk before acknowledging it (`L22`).
     SaveFirst,
     /// The ack of a SYNC covers only the requests listed in that SYNC (`L10`).
-    OnlyTold,
+    AckOnlyListed,
     /// A member that becomes coordinator keeps its locks while it waits for its first lease (`L7`).
     KeepOwn,
     /// A coordinator lists itself as a holder while it has locks granted by its predecessor (`L7`).
@@ -209,18 +209,18 @@ impl LockRule {
         (LockRule::Lease, "lease"),
         (LockRule::Collect, "collect"),
         (LockRule::HolderList, "holder-list"),
-        (LockRule::CountFromQuestion, "count-from-question"),
+        (LockRule::CountFromSend, "count-from-question"),
         (LockRule::OldMessages, "old-messages"),
         (LockRule::Stretch, "stretch"),
         (LockRule::Majority, "majority"),
         (LockRule::SyncedVoters, "synced-voters"),
         (LockRule::Tokens, "tokens"),
         (LockRule::AgreedChange, "agreed-change"),
-        (LockRule::KeeperEndsFirst, "keeper-ends-first"),
+        (LockRule::OwnLocksExpireFirst, "keeper-ends-first"),
         (LockRule::FreshRevival, "fresh-revival"),
-        (LockRule::LookFirst, "look-first"),
+        (LockRule::ExpireFirst, "look-first"),
         (LockRule::SaveFirst, "save-first"),
-        (LockRule::OnlyTold, "only-told"),
+        (LockRule::AckOnlyListed, "only-told"),
         (LockRule::KeepOwn, "keep-own"),
         (LockRule::ListSelf, "list-self"),
         (LockRule::NewTokens, "new-tokens"),
@@ -249,18 +249,18 @@ pub struct Term {
     /// ID survives (`L18`).
     pub group: u64,
     pub number: u64,
-    pub keeper: MemberId,
+    pub coordinator: MemberId,
     /// Sorted by ID; at most [`VOTERS_MAX`].
     pub voters: Vec<MemberId>,
     /// The first fencing token of this term.
     pub base: u64,
     /// Set only in the final term of a group that merged into another: the surviving group's term (`L18`).
-    pub heir: Option<Box<Term>>,
+    pub merged_into: Option<Box<Term>>,
 }
 
 impl Term {
     /// When the group was bootstrapped, in milliseconds on the bootstrapping member's wall clock.
-    pub fn founded_ms(&self) -> u64 {
+    pub fn bootstrapped_at_ms(&self) -> u64 {
         self.group >> 16
     }
 
@@ -269,7 +269,8 @@ impl Term {
     pub(crate) fn decides(&self, gone: &BTreeSet<MemberId>, have: impl Fn(MemberId) -> bool) -> bool {
         let rest = || self.voters.iter().copied().filter(|voter| !gone.contains(voter));
         let (all, yes) = (rest().count(), rest().filter(|voter| have(*voter)).count());
-        yes * 2 > all || yes > 0 && yes * 2 == all && !gone.contains(&self.keeper) && have(self.keeper)
+        yes * 2 > all
+            || yes > 0 && yes * 2 == all && !gone.contains(&self.coordinator) && have(self.coordinator)
     }
 }
 
@@ -282,7 +283,7 @@ pub struct Ballot(pub u32, pub MemberId);
 /// One request in a SYNC message. `token` is 0 while the request is waiting.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
-pub struct Live {
+pub struct SyncEntry {
     pub request: u64,
     pub key: LockKey,
     pub token: u64,
@@ -376,7 +377,7 @@ pub enum Presence {
     Alive,
     Dead,
     /// The member's process has exited (`L14`).
-    Ended,
+    Exited,
 }
 
 /// The SplitMix64 finaliser. Hashes request numbers before they are summed into a checksum.

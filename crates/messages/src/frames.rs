@@ -92,7 +92,7 @@ messages! {
         /// The first frame from the member that opened the stream.
         1 Hello,
         /// The response to HELLO. Like all frames from the receiver, it travels in the reverse direction.
-        2 Welcome { lived_ms: u64, next: Option<u64> as Known, topics: Vec<u32> as Rest },
+        2 Welcome { uptime_ms: u64, next: Option<u64> as Known, topics: Vec<u32> as Rest },
         /// Receiver to sender: subscribes to a topic, or unsubscribes.
         3 Topic { wanted: bool, topic: u32, turn: u32, since: u64 },
         /// A chunk follows.
@@ -220,7 +220,7 @@ mod tests {
         };
         let frames = [
             Head::Hello,
-            Head::Welcome { lived_ms: 4, next: Some(2), topics: vec![1, 2] },
+            Head::Welcome { uptime_ms: 4, next: Some(2), topics: vec![1, 2] },
             Head::Topic { wanted: true, topic: 3, turn: 6, since: 4 },
             Head::Topics(vec![5, 6]),
             Head::Chunk(head),
@@ -281,11 +281,11 @@ mod tests {
         let frames = [
             (Head::Hello, "01"),
             (
-                Head::Welcome { lived_ms: 4, next: Some(2), topics: vec![1, 2] },
+                Head::Welcome { uptime_ms: 4, next: Some(2), topics: vec![1, 2] },
                 "0204000000000000000102000000000000000100000002000000",
             ),
             (
-                Head::Welcome { lived_ms: 4, next: None, topics: vec![] },
+                Head::Welcome { uptime_ms: 4, next: None, topics: vec![] },
                 "020400000000000000000000000000000000",
             ),
             (

@@ -197,13 +197,13 @@ impl Link {
         }
     }
 
-    /// Handles the peer's WELCOME, with its uptime `lived_ms`, its position `next` in this member's log, and
+    /// Handles the peer's WELCOME, with its uptime `uptime_ms`, its position `next` in this member's log, and
     /// its subscriptions. Returns a lower bound on the peer's start time.
-    pub fn open(&mut self, now: Mono, lived_ms: u64, next: Option<u64>, topics: Vec<u32>) -> Mono {
+    pub fn open(&mut self, now: Mono, uptime_ms: u64, next: Option<u64>, topics: Vec<u32>) -> Mono {
         // The WELCOME may have been sent seconds ago. Counting back from the start of the connect errs
         // towards an earlier start, so no message is missed.
         let dialed_at = if let State::Opening { since, .. } = self.state { since } else { now };
-        let started_at = Mono(dialed_at.0.saturating_sub(lived_ms.saturating_mul(1_000_000)));
+        let started_at = Mono(dialed_at.0.saturating_sub(uptime_ms.saturating_mul(1_000_000)));
         (self.state, self.used_at, self.unsent) = (State::Open, now, 0);
         // The receiver lacks messages from before it subscribed to their topic. After a reconnect, the time
         // of that subscription is unknown.

@@ -40,13 +40,13 @@ pub struct Settings {
     pub interest: bool,
     /// Fault injection, to check that the simulator detects it: an answered request runs again if it is
     /// retried. Default false.
-    pub forgets_requests: bool,
+    pub skips_request_dedup: bool,
     /// Fault injection: a duplicate reliable message is delivered again once its number is forgotten. Default
     /// false.
-    pub forgets_mail: bool,
+    pub skips_message_dedup: bool,
     /// Whether a member requests skipped messages of topics that it subscribes to; default true. Simulations
     /// disable it, to verify that they detect the resulting loss.
-    pub judges: bool,
+    pub repairs_skipped: bool,
 }
 
 impl Settings {
@@ -66,9 +66,9 @@ impl Settings {
             queue_bytes_max: 64 << 20,
             backlog_bytes: 4 << 20,
             interest: true,
-            forgets_requests: false,
-            forgets_mail: false,
-            judges: true,
+            skips_request_dedup: false,
+            skips_message_dedup: false,
+            repairs_skipped: true,
         }
     }
 }

@@ -1,5 +1,6 @@
-//! Replication acknowledgements: how many members hold a version of a key. Members are asked with POLL, and those that hold this version
-//! or a newer one answer with SEEN. Nothing is sent while nobody waits. `docs/protocol/queries.md` has the rules.
+//! Replication acknowledgements: how many members hold a version of a key. Members are asked with POLL, and
+//! those that hold this version or a newer one answer with SEEN. Nothing is sent while nobody waits.
+//! `docs/protocol/queries.md` has the rules.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -27,8 +28,9 @@ const POLL_INTERVAL: Duration = Duration::from_micros(2_223);
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// A round of `spread` asks this many members more than are missing.
 const EXTRA_TARGETS: usize = 3;
-/// The first round begins at once, because a member that lacks the version answers when it comes. The second one, for answers that were
-/// lost, waits until the version has probably arrived everywhere: this long for each doubling of the number of members.
+/// The first round begins at once, because a member that lacks the version answers when it comes. The second
+/// one, for answers that were lost, waits until the version has probably arrived everywhere: this long for
+/// each doubling of the number of members.
 const SPREAD_ROUND_INTERVAL: Duration = Duration::from_millis(25);
 /// Most answers that this member owes to others, because it lacks the versions they ask for.
 const QUESTIONS_MAX: usize = 1_024;
@@ -61,7 +63,8 @@ pub struct Target {
 /// A caller that waits until enough members have a version.
 struct Waiter {
     target: Target,
-    /// Newer versions that members were asked for. Their answers count although the key has changed again since.
+    /// Newer versions that members were asked for. Their answers count although the key has changed again
+    /// since.
     polled_newer: VecDeque<RumorId>,
     /// How many members are to have the version, besides the caller's.
     wanted: usize,
@@ -99,7 +102,7 @@ impl Waiter {
     /// Names of the first live members that have not confirmed.
     fn missing(&self, roster: &Roster) -> Vec<Arc<str>> {
         let is_missing = |id: MemberId| id != roster.my_id() && !self.confirmed.contains(&id);
-        let missing = roster.living_profiles().filter(|profile| is_missing(profile.id));
+        let missing = roster.live_profiles().filter(|profile| is_missing(profile.id));
         missing.take(NAMED_MAX).map(|profile| profile.name.clone()).collect()
     }
 
@@ -120,7 +123,8 @@ pub struct ReplicationAcks {
     open_questions: BTreeMap<RumorId, BTreeSet<MemberId>>,
     /// The same questions in the order in which they came.
     questions_by_time: VecDeque<(Mono, RumorId, MemberId)>,
-    /// Questions of POLL_KEYS that this member could not answer yet, by key hash, requester and id, with the version and their time.
+    /// Questions of POLL_KEYS that this member could not answer yet, by key hash, requester and id, with the
+    /// version and their time.
     open_keys: BTreeMap<(u64, MemberId, RumorId), (Version, Mono)>,
     /// How many POLLs may be sent now.
     tokens: u32,
@@ -136,8 +140,8 @@ impl ReplicationAcks {
         ReplicationAcks { tokens: POLL_BURST, tokens_at: now.mono, ..ReplicationAcks::default() }
     }
 
-    /// Waits until this many other members have this version of the key, or a newer one. [`Event::Confirmed`] follows. `age` is that
-    /// of the version by this member's wall clock.
+    /// Waits until this many other members have this version of the key, or a newer one. [`Event::Confirmed`]
+    /// follows. `age` is that of the version by this member's wall clock.
     ///
     /// # Errors
     /// [`CallError::TooMany`].
@@ -156,7 +160,7 @@ impl ReplicationAcks {
         let number = self.next_number;
         self.next_number += 1;
         self.awaited += wanted;
-        let doublings = usize::BITS - roster.living().leading_zeros();
+        let doublings = usize::BITS - roster.live_count().leading_zeros();
         let arrives = (SPREAD_ROUND_INTERVAL * doublings).saturating_sub(age);
         let round_interval = if arrives.is_zero() { ROUND_INTERVAL } else { arrives };
         let waiter = Waiter {
@@ -192,7 +196,8 @@ impl ReplicationAcks {
         }
     }
 
-    /// Records that a member left, died or was replaced. Waits go on even if too few others are left: the one that takes its place counts too.
+    /// Records that a member left, died or was replaced. Waits go on even if too few others are left: the one
+    /// that takes its place counts too.
     pub fn handle_gone(&mut self, id: MemberId) {
         for waiter in self.waiters.values_mut() {
             waiter.unqueried.remove(&id);
@@ -206,7 +211,8 @@ impl ReplicationAcks {
         }
     }
 
-    /// Records that an entry was written or accepted here. Its version also counts for callers that wait for an older one of the key.
+    /// Records that an entry was written or accepted here. Its version also counts for callers that wait for
+    /// an older one of the key.
     pub fn handle_changed(&mut self, entry: &Entry, id: impl Fn() -> RumorId) {
         let targets = self.waiters.values_mut().map(|waiter| &mut waiter.target);
         let mut newer = None;
@@ -236,7 +242,8 @@ impl ReplicationAcks {
         }
     }
 
-    /// Records that `to` has asked for keys that this member has only in older versions. It will answer when a new enough one comes.
+    /// Records that `to` has asked for keys that this member has only in older versions. It will answer when
+    /// a new enough one comes.
     pub fn record_key_query(&mut self, now: Mono, to: MemberId, keys: &[PolledKey]) {
         self.open_keys.retain(|_, (_, since)| *since + PENDING_QUERY_TTL > now);
         for key in keys.iter().take(QUESTIONS_MAX.saturating_sub(self.open_keys.len())) {
@@ -249,7 +256,8 @@ impl ReplicationAcks {
         !self.open_questions.is_empty() || !self.open_keys.is_empty()
     }
 
-    /// Called when a version of a key has come. Returns the members that asked for it or an older one, each with the id to confirm.
+    /// Called when a version of a key has come. Returns the members that asked for it or an older one, each
+    /// with the id to confirm.
     pub fn take_key_requesters(&mut self, key_hash: u64, version: Version) -> Vec<(MemberId, RumorId)> {
         let first = (key_hash, MemberId(0), RumorId { bucket: 0, tag: 0 });
         let of_key = self.open_keys.range(first..).take_while(|((hash, ..), _)| *hash == key_hash);
@@ -317,7 +325,7 @@ impl ReplicationAcks {
             let confirmed = &waiter.confirmed;
             let missing = waiter.wanted.saturating_sub(confirmed.len());
             let others = roster.pick(rng, missing + EXTRA_TARGETS, |id| !confirmed.contains(&id));
-            waiter.unqueried = others.into_iter().filter(|id| roster.is_living(*id)).collect();
+            waiter.unqueried = others.into_iter().filter(|id| roster.is_live(*id)).collect();
         }
         while self.tokens > 0 {
             let Some((to, ids, keys)) = self.next_poll(now.mono) else { break };
@@ -330,7 +338,8 @@ impl ReplicationAcks {
         }
     }
 
-    /// The next member to ask, with the versions that all callers want to know of, and those of them that were overwritten.
+    /// The next member to ask, with the versions that all callers want to know of, and those of them that
+    /// were overwritten.
     fn next_poll(&mut self, now: Mono) -> Option<(MemberId, Vec<RumorId>, Vec<PolledKey>)> {
         let has_round = |(number, w): (&u64, &Waiter)| w.unqueried.first().map(|to| (*number, *to));
         let turn = self.waiters.range(self.turn..).find_map(has_round);

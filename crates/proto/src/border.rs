@@ -1,9 +1,11 @@
-//! What crosses the border between the engine (`crate::gossip`) and the messages of a member (`Messenger` in `crates/messages`). They are two
-//! state machines with a lock each, so that messages are encoded, written and read without the engine's lock. A request or a direct message
-//! takes that lock once, to look up its recipient, and can then wait for one turn of the engine.
+//! What crosses the border between the engine (`crate::gossip`) and the messages of a member (`Messenger` in
+//! `crates/messages`). They are two state machines with a lock each, so that messages are encoded, written
+//! and read without the engine's lock. A request or a direct message takes that lock once, to look up its
+//! recipient, and can then wait for one turn of the engine.
 //!
-//! The engine knows the members and has datagrams; messages need both. So the engine tells who lives ([`View`]), who is gone, and what came
-//! by datagram ([`FromEngine`]), and sends what no stream has carried ([`ToEngine`]).
+//! The engine knows the members and has datagrams; messages need both. So the engine tells who lives
+//! ([`View`]), who is gone, and what came by datagram ([`FromEngine`]), and sends what no stream has carried
+//! ([`ToEngine`]).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,7 +18,8 @@ use crate::wire::Message;
 
 /// Longest time between two reads of the [`View`] while messages are in flight.
 pub const VIEW_TTL: Duration = Duration::from_secs(1);
-/// Least time between two readings, unless a message waits for one. When many members join at once, one reading covers all of them.
+/// Least time between two readings, unless a message waits for one. When many members join at once, one
+/// reading covers all of them.
 pub const VIEW_INTERVAL_MIN: Duration = Duration::from_millis(20);
 
 /// Another living member as messages know it.
@@ -77,7 +80,8 @@ pub enum FromEngine {
 pub enum ToEngine {
     /// Send this by datagram, or over a stream of the engine if it is long.
     Send { to: MemberId, message: Message },
-    /// True while this member is leaving and peers may still lack its broadcasts: the leave must not be announced yet.
+    /// True while this member is leaving and peers may still lack its broadcasts: the leave must not be
+    /// announced yet.
     Draining(bool),
     /// This member leaves, and answers others or waits for acknowledgements (true), or has finished (false).
     Busy(bool),

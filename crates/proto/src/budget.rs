@@ -1,5 +1,5 @@
-//! The bandwidth budget: one limit for all datagrams and frames, divided among three token buckets. Bulk transfers over streams
-//! may have a higher limit, of which they get what everything else leaves.
+//! The bandwidth budget: one limit for all datagrams and frames, divided among three token buckets. Bulk
+//! transfers over streams may have a higher limit, of which they get what everything else leaves.
 
 use std::time::Duration;
 
@@ -15,10 +15,11 @@ pub const BACKLOG_DELAY_MAX: Duration = Duration::from_secs(1);
 /// The class by which a datagram is charged to the budget. Datagrams of earlier classes are held back less.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Class {
-    /// Never held back, and charged to the bucket of `Members`: BEAT, ACK, PING, direct claims, HELLO, CHALLENGE, WELCOME.
+    /// Never held back, and charged to the bucket of `Members`: BEAT, ACK, PING, direct claims, HELLO,
+    /// CHALLENGE, WELCOME.
     Detector,
-    /// Checks through other members (`D5`), also charged to the bucket of `Members`. Held back once that is overdrawn by [`OVERDRAFT`],
-    /// because each is made through several members, and again and again.
+    /// Checks through other members (`D5`), also charged to the bucket of `Members`. Held back once that is
+    /// overdrawn by [`OVERDRAFT`], because each is made through several members, and again and again.
     Relayed,
     /// Claims and member records.
     Members,
@@ -31,8 +32,9 @@ pub enum Class {
 /// The shares of the bandwidth that fill the buckets of `Members`, `Entries` and `Repair`.
 const SHARES: [f64; 3] = [0.25, 0.5, 0.25];
 
-/// A burst has a quarter of a second's bytes, but no more than this, which the smallest usual receive buffer holds. If a 64th of a
-/// second's bytes is more, a burst has that, because a busy host sends only every 10 ms.
+/// A burst has a quarter of a second's bytes, but no more than this, which the smallest usual receive buffer
+/// holds. If a 64th of a second's bytes is more, a burst has that, because a busy host sends only every 10
+/// ms.
 pub(crate) const BURST_BYTES: f64 = 64_000.0;
 
 /// Seconds of the bulk rate that may leave at once.
@@ -41,9 +43,10 @@ const BULK_BURST_SECS: f64 = 1.0 / 64.0;
 /// How far checks through other members may overdraw a budget: the bytes of a 32nd of a second.
 const OVERDRAFT: f64 = 1.0 / 32.0;
 
-/// Token buckets in bytes. What a full bucket cannot take goes to the others. A class may spend its own tokens, and of each other bucket
-/// what it holds above half of its depth; `Members` may spend all of the others. A class whose own bucket is full may send one datagram
-/// of any size, because with a very low limit a datagram can be longer than the bucket is deep.
+/// Token buckets in bytes. What a full bucket cannot take goes to the others. A class may spend its own
+/// tokens, and of each other bucket what it holds above half of its depth; `Members` may spend all of the
+/// others. A class whose own bucket is full may send one datagram of any size, because with a very low limit
+/// a datagram can be longer than the bucket is deep.
 #[derive(Clone, Debug)]
 pub struct Budget {
     bytes_per_second: f64,
@@ -68,7 +71,8 @@ impl Budget {
         Budget { bulk: bytes_per_second.map(|rate| bucket(rate as f64)), ..self }
     }
 
-    /// How long a bulk transfer has to wait until it may send a frame of any length. None if there are no bulk transfers.
+    /// How long a bulk transfer has to wait until it may send a frame of any length. None if there are no
+    /// bulk transfers.
     pub fn bulk_wait(&mut self, now: Mono) -> Option<Duration> {
         let (bucket, rate) = self.bulk.as_mut()?;
         Some(Duration::from_secs_f64((-bucket.fill(now)).max(0.0) / *rate))
@@ -107,7 +111,8 @@ impl Budget {
                 over -= take;
             }
         }
-        // The detector may have overdrawn its bucket. The others pay that back, so that the bytes of a second keep the limit.
+        // The detector may have overdrawn its bucket. The others pay that back, so that the bytes of a second
+        // keep the limit.
         for b in 1..3 {
             let take = self.tokens[b].min(-self.tokens[0]).max(0.0);
             self.tokens[b] -= take;
@@ -179,7 +184,8 @@ impl Budget {
         ok
     }
 
-    /// When `bytes` will be available to `class` if nothing else is spent. Never later than the class's own share takes to fill them.
+    /// When `bytes` will be available to `class` if nothing else is spent. Never later than the class's own
+    /// share takes to fill them.
     pub fn available_at(&mut self, now: Mono, class: Class, bytes: usize) -> Mono {
         let lack = bytes as f64 - self.available(now, class) as f64;
         let own = Budget::bucket_of(class);

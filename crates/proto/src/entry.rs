@@ -12,18 +12,22 @@ pub const KEY_BYTES_MAX: usize = 512;
 pub const VALUE_BYTES_CEILING: usize = 16 * 1024 * 1024;
 /// First byte of reserved keys (broadcasts, queries); users' keys may not begin with it.
 pub const RESERVED: u8 = 0;
-/// Keys of namespaces begin with this. It begins with the last Unicode character, so these keys come after practically all others.
+/// Keys of namespaces begin with this. It begins with the last Unicode character, so these keys come after
+/// practically all others.
 pub const NAMESPACED: &[u8] = "\u{10ffff}\u{10ffff}hearsay/".as_bytes();
-/// The end of the range of namespaces' keys: greater than all of them, and less than any user's key that comes after them.
+/// The end of the range of namespaces' keys: greater than all of them, and less than any user's key that
+/// comes after them.
 pub const NAMESPACED_END: &[u8] = b"\xf4\x8f\xbf\xbf\xf4\x8f\xbf\xbfhearsay/\xff";
 
-/// A lifetime that leaves this remainder when divided by [`EPHEMERAL_STEP_MS`] marks an ephemeral value, which lives as long as its writer
-/// (docs/protocol/ephemeral.md). Older versions treat it like any other lifetime. It is odd, so no lifetime of whole seconds has it.
+/// A lifetime that leaves this remainder when divided by [`EPHEMERAL_STEP_MS`] marks an ephemeral value,
+/// which lives as long as its writer (docs/protocol/ephemeral.md). Older versions treat it like any other
+/// lifetime. It is odd, so no lifetime of whole seconds has it.
 const EPHEMERAL_MARK_MS: u64 = 0x7_3a5d;
 /// The divisor for [`EPHEMERAL_MARK_MS`].
 const EPHEMERAL_STEP_MS: u64 = 1 << 20;
 
-/// The shortest lifetime of at least `least_ms` that marks an ephemeral value. It is at most 18 minutes longer than `least_ms`.
+/// The shortest lifetime of at least `least_ms` that marks an ephemeral value. It is at most 18 minutes
+/// longer than `least_ms`.
 pub fn ephemeral_ttl_ms(least_ms: u64) -> u64 {
     let missing = EPHEMERAL_MARK_MS.wrapping_sub(least_ms) % EPHEMERAL_STEP_MS;
     least_ms.saturating_add(missing)
@@ -37,7 +41,8 @@ pub fn is_ephemeral_ttl(ttl_ms: Option<u64>) -> bool {
 /// A key: 1..=512 bytes, ordered by its bytes.
 pub type Key = Arc<[u8]>;
 
-/// The version of an entry: the stamp of the write, then its writer. On all members the entry with the larger version wins.
+/// The version of an entry: the stamp of the write, then its writer. On all members the entry with the larger
+/// version wins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Version {
     /// Hybrid logical time of the write.

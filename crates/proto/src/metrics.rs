@@ -1,7 +1,9 @@
-//! Counters and gauges. Each one is declared once, here or in `hearsay-runtime`, and is then also in `cluster.metrics()`, in its TypeScript
-//! type (`ts/addon/counters.ts`, written by `scripts/build/generate.mjs`) and in the text for Prometheus.
+//! Counters and gauges. Each one is declared once, here or in `hearsay-runtime`, and is then also in
+//! `cluster.metrics()`, in its TypeScript type (`ts/addon/counters.ts`, written by
+//! `scripts/build/generate.mjs`) and in the text for Prometheus.
 
-/// Declares a struct of counters, which only grow, and of `gauges`, which may fall. `in` names the part of `cluster.metrics()`.
+/// Declares a struct of counters, which only grow, and of `gauges`, which may fall. `in` names the part of
+/// `cluster.metrics()`.
 macro_rules! counters {
     (
         $(#[$doc:meta])* $name:ident $(in $part:ident)? { $($(#[$fdoc:meta])* $field:ident),* $(,)? }
@@ -14,7 +16,8 @@ macro_rules! counters {
             $($($(#[$gdoc])* pub $gauge: i64,)*)?
         }
         impl $name {
-            /// Calls `f` for each counter and gauge with its part of `cluster.metrics()`, its name there, and its value.
+            /// Calls `f` for each counter and gauge with its part of `cluster.metrics()`, its name there, and
+            /// its value.
             pub fn each(&self, mut f: impl FnMut(&'static str, &'static str, f64)) {
                 let mut put = |name, value| {
                     let (part, name) = place(concat!($(stringify!($part))?), name);
@@ -41,10 +44,12 @@ macro_rules! gauges {
     ($(#[$doc:meta])* $name:ident { $($fields:tt)* }) => { counters! { $(#[$doc])* $name {} gauges { $($fields)* } } };
 }
 
-/// A counter whose name begins with one of these is in that part of `cluster.metrics()`: `dropped_label` is `dropped.label`.
+/// A counter whose name begins with one of these is in that part of `cluster.metrics()`: `dropped_label` is
+/// `dropped.label`.
 const PREFIXES: [&str; 6] = ["clock", "dropped", "members", "rumors", "storage", "store"];
 
-/// The part of `cluster.metrics()` in which a counter is, and its name there. `part` is that of the struct in which it is declared.
+/// The part of `cluster.metrics()` in which a counter is, and its name there. `part` is that of the struct in
+/// which it is declared.
 pub fn place(part: &'static str, name: &'static str) -> (&'static str, &'static str) {
     name.split_once('_').filter(|(prefix, _)| PREFIXES.contains(prefix)).unwrap_or((part, name))
 }
@@ -250,7 +255,8 @@ gauges! {
         store_tombstones,
         /// 1 while the state is at a limit or has rejected an entry for it. New keys are rejected.
         store_full,
-        /// How long the state has differed from that of most peers without a complete repair, in milliseconds.
+        /// How long the state has differed from that of most peers without a complete repair, in
+        /// milliseconds.
         store_behind_ms,
         /// How far this member's wall clock is ahead of the majority, in milliseconds.
         clock_off_ms,

@@ -1,6 +1,7 @@
-//! Finds out how long datagrams to each address may be (after RFC 8899). Every network carries packets of 1,280 bytes, the least MTU of
-//! IPv6, and may silently drop longer ones. A datagram longer than [`BASE_BYTES`] is therefore sent only to an address that has answered a
-//! probe of the full length. Other addresses get shorter datagrams, and records that do not fit are sent over a stream.
+//! Finds out how long datagrams to each address may be (after RFC 8899). Every network carries packets of
+//! 1,280 bytes, the least MTU of IPv6, and may silently drop longer ones. A datagram longer than
+//! [`BASE_BYTES`] is therefore sent only to an address that has answered a probe of the full length. Other
+//! addresses get shorter datagrams, and records that do not fit are sent over a stream.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -21,7 +22,8 @@ const PROBES: u8 = 3;
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// After this time an address is probed again when that is useful.
 const PATH_TTL: Duration = Duration::from_secs(600);
-/// Most records that are remembered after they were sent to members that asked for them, to notice one that is asked for again.
+/// Most records that are remembered after they were sent to members that asked for them, to notice one that
+/// is asked for again.
 const ANSWERS_MAX: usize = 64;
 
 /// What is known of the path to an address.
@@ -57,8 +59,8 @@ impl MtuDiscovery {
         MtuDiscovery { longest_bytes, probe_interval, next_probe: Mono(0), paths, answered }
     }
 
-    /// Most bytes of a datagram to this address now. To be called only if a long one would be useful, because an unknown path is then
-    /// probed.
+    /// Most bytes of a datagram to this address now. To be called only if a long one would be useful, because
+    /// an unknown path is then probed.
     pub fn bytes_max_to(&mut self, to: SocketAddr, rng: &mut Rng) -> usize {
         if self.longest_bytes <= BASE_BYTES {
             return self.longest_bytes;
@@ -89,8 +91,8 @@ impl MtuDiscovery {
         asked.is_some()
     }
 
-    /// Records that a record is sent to a member that asked for it. If the member asks again, the record did not arrive, and the path is
-    /// probed again.
+    /// Records that a record is sent to a member that asked for it. If the member asks again, the record did
+    /// not arrive, and the path is probed again.
     pub fn record_answer(&mut self, to: SocketAddr, by: MemberId, id: RumorId, rng: &mut Rng) {
         if self.longest_bytes <= BASE_BYTES {
             return;
@@ -113,7 +115,8 @@ impl MtuDiscovery {
         self.paths.deadline().max(self.next_probe)
     }
 
-    /// Forgets paths whose state is no longer valid. Returns the next probe if one is due: its number, its address and its length.
+    /// Forgets paths whose state is no longer valid. Returns the next probe if one is due: its number, its
+    /// address and its length.
     pub fn handle_timeout(&mut self, now: Mono) -> Option<(u32, SocketAddr, usize)> {
         if self.deadline() > now {
             return None;
@@ -146,7 +149,8 @@ mod tests {
         (MtuDiscovery::new(longest_bytes, 256_000), Rng::from_seed([7; 32]))
     }
 
-    /// Runs until nothing is due, and answers probes if `answers`. Returns how many there were, and the time of the last.
+    /// Runs until nothing is due, and answers probes if `answers`. Returns how many there were, and the time
+    /// of the last.
     fn probe(sizes: &mut MtuDiscovery, answers: bool) -> (usize, Mono) {
         let (mut probes, mut now) = (0, Mono(0));
         while sizes.deadline() < Mono(0) + PATH_TTL {

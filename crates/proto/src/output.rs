@@ -12,7 +12,8 @@ use crate::persistence::rows::Batch;
 use crate::time::Mono;
 use crate::wire::AnswerStatus;
 
-/// The id of a stream. Streams that this member opens have even ids; for those that it accepts the host chooses odd ones.
+/// The id of a stream. Streams that this member opens have even ids; for those that it accepts the host
+/// chooses odd ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct StreamId(pub u64);
 
@@ -36,7 +37,8 @@ pub enum Output {
         stream: StreamId,
         to: SocketAddr,
     },
-    /// Encrypt the buffer and send it as one frame. The next frame for this stream comes only after `handle_stream_writable`.
+    /// Encrypt the buffer and send it as one frame. The next frame for this stream comes only after
+    /// `handle_stream_writable`.
     Send {
         stream: StreamId,
     },
@@ -44,14 +46,15 @@ pub enum Output {
     Close {
         stream: StreamId,
     },
-    /// Save these rows, all or none, and call `handle_persisted` once they would survive a loss of power. The next batch comes only after
-    /// that, and has each key that changed meanwhile once.
+    /// Save these rows, all or none, and call `handle_persisted` once they would survive a loss of power. The
+    /// next batch comes only after that, and has each key that changed meanwhile once.
     Persist(Batch),
-    /// A member has joined: call `line_partners` soon, and open the missing liveness connections.
+    /// A member has joined: call `connection_partners` soon, and open the missing liveness connections.
     RefreshLines,
-    /// Another member found this member's ports closed: check them too, and call `handle_process_ended` if they are.
+    /// Another member found this member's ports closed: check them too, and call `handle_process_exited` if
+    /// they are.
     CheckPorts(MemberId),
-    /// Check whether any process listens at a seed's address, and call `handle_nobody_at` if none does.
+    /// Check whether any process listens at a seed's address, and call `handle_seed_refused` if none does.
     CheckSeed(SeedCheck),
     Event(Event),
     /// Nothing to do until this time.
@@ -152,7 +155,8 @@ pub enum Event {
         seed: String,
         error: String,
     },
-    /// A member of another cluster is at this address, and the two clusters were kept apart (`J9`). Told once an hour for each address.
+    /// A member of another cluster is at this address, and the two clusters were kept apart (`J9`). Told once
+    /// an hour for each address.
     OtherCluster {
         address: SocketAddr,
         /// Name of the member of this cluster that had this address before, if there was one.
@@ -180,7 +184,8 @@ pub enum Event {
     },
     /// A decision with its evidence, for the logger. Emitted only after `Gossip::set_logging`.
     Logged(LogRecord),
-    /// This member has chosen the address that others use, because the user gave none. Told for the first choice and each change.
+    /// This member has chosen the address that others use, because the user gave none. Told for the first
+    /// choice and each change.
     AddressChosen {
         address: SocketAddr,
         /// The reason for this choice, in words.
@@ -192,7 +197,8 @@ pub enum Event {
     },
     /// The leave has spread, and the host may stop this member.
     LeaveEnded,
-    /// A broadcast on a topic that this member subscribes to. Those of one sender come in the order in which they were sent.
+    /// A broadcast on a topic that this member subscribes to. Those of one sender come in the order in which
+    /// they were sent.
     BroadcastReceived {
         /// Name of the sender.
         from: Arc<str>,
@@ -326,7 +332,8 @@ pub enum CallError {
     Name,
     /// The store has reached the limit of this name.
     StoreFull { limit: &'static str },
-    /// The write would take a namespace beyond the limit of this name in its quota. `is_due_to_tombstones`: they take over half of it.
+    /// The write would take a namespace beyond the limit of this name in its quota. `is_due_to_tombstones`:
+    /// they take over half of it.
     Quota { namespace: String, limit: &'static str, max: usize, is_due_to_tombstones: bool },
     /// No member has this name.
     UnknownMember,

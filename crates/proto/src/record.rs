@@ -1,4 +1,5 @@
-//! The records that are replicated, which are member records and entries, and their hashes for Merkle trees and rumor ids.
+//! The records that are replicated, which are member records and entries, and their hashes for Merkle trees
+//! and rumor ids.
 
 use std::sync::Arc;
 
@@ -38,14 +39,16 @@ pub enum Tree {
 /// The id of one version of a member record or entry, in six bytes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct RumorId {
-    /// The first 16 bits of the hash of the key or name, which are also the record's bucket in the Merkle tree.
+    /// The first 16 bits of the hash of the key or name, which are also the record's bucket in the Merkle
+    /// tree.
     pub bucket: u16,
-    /// A hash of the version: for entries of key, stamp and writer, for members of name, generation and revision.
+    /// A hash of the version: for entries of key, stamp and writer, for members of name, generation and
+    /// revision.
     pub tag: u32,
 }
 
-/// The hashes of one version of an entry. Computing them is expensive compared with the rest of handling an entry, so they are computed
-/// once and passed on.
+/// The hashes of one version of an entry. Computing them is expensive compared with the rest of handling an
+/// entry, so they are computed once and passed on.
 #[derive(Clone, Copy, Debug)]
 pub struct EntryHash {
     /// See [`RecordHasher::key_hash`].
@@ -74,7 +77,8 @@ pub enum Hashes {
     Short,
 }
 
-/// Computes the hashes of records. They are keyed with the cluster's label only, so new encryption keys change none of them.
+/// Computes the hashes of records. They are keyed with the cluster's label only, so new encryption keys
+/// change none of them.
 #[derive(Clone, Debug)]
 pub struct RecordHasher {
     key: HashKey,
@@ -83,8 +87,8 @@ pub struct RecordHasher {
     tag_bits: u32,
 }
 
-/// With short hashes, 4 of the 16 bits of a bucket are used, 4 of the 16 bits that tell the keys of a bucket apart in a LIST, and 8 of the 32
-/// bits of a version.
+/// With short hashes, 4 of the 16 bits of a bucket are used, 4 of the 16 bits that tell the keys of a bucket
+/// apart in a LIST, and 8 of the 32 bits of a version.
 const SHORT_KEY_HASH_BITS: u64 = 0xf000_f000_ffff_ffff;
 const SHORT_TAG_BITS: u32 = 0xff;
 
@@ -121,7 +125,8 @@ impl RecordHasher {
         &self.key
     }
 
-    /// The 64-bit hash of a key or name. Lists of records are in this order, and the first 16 bits are the bucket.
+    /// The 64-bit hash of a key or name. Lists of records are in this order, and the first 16 bits are the
+    /// bucket.
     pub fn key_hash(&self, name: &[u8]) -> u64 {
         self.key.name(name) & self.key_hash_bits
     }
@@ -148,7 +153,8 @@ impl RecordHasher {
         EntryHash { key_hash, name, tag }
     }
 
-    /// The hash by which an entry counts in the Merkle tree: of key, version and lifetime. `name` is [`EntryHash::name`].
+    /// The hash by which an entry counts in the Merkle tree: of key, version and lifetime. `name` is
+    /// [`EntryHash::name`].
     pub fn entry_element(&self, name: &[u8; 32], v: Version, tombstone: bool, ttl_ms: Option<u64>) -> u128 {
         let flags = u64::from(tombstone) | if ttl_ms.is_some() { 2 } else { 0 };
         self.key.element(&hash_input(2, name, &[v.stamp.0, v.writer.0, flags, ttl_ms.unwrap_or(0)]))
@@ -165,7 +171,8 @@ impl RecordHasher {
         first_u64(&self.key.long(&bytes))
     }
 
-    /// The hash by which a member counts in the Merkle tree. `profile_hash` is [`RecordHasher::profile_hash`].
+    /// The hash by which a member counts in the Merkle tree. `profile_hash` is
+    /// [`RecordHasher::profile_hash`].
     pub fn member_element(&self, id: MemberId, profile_hash: u64, incarnation: u64) -> u128 {
         self.key.element(&hash_input(1, &[0; 32], &[id.0, profile_hash, incarnation]))
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use hearsay_proto::entry::Entry;
 use hearsay_proto::member::{Generation, Incarnation, Liveness, Member, MemberId, Profile, Tags};
-use hearsay_proto::persistence::rows::{Acquaintance, Batch, Own, Write};
+use hearsay_proto::persistence::rows::{Batch, Own, SavedPeer, Write};
 use hearsay_proto::persistence::{BATCH_DELAY, ROWS_MAX};
 use hearsay_proto::time::{Mono, Now, Second, Stamp, Wall};
 use hearsay_proto::wire::{Framing, Limits, Message, decode};
@@ -29,7 +29,7 @@ fn address(n: u8) -> SocketAddr {
 struct Disk {
     own: Option<Own>,
     history: Vec<(MemberId, Second)>,
-    members: BTreeMap<Arc<str>, Acquaintance>,
+    members: BTreeMap<Arc<str>, SavedPeer>,
     entries: BTreeMap<u64, Arc<Entry>>,
 }
 
@@ -328,7 +328,7 @@ fn saved_peers_are_contacted_after_a_restart_without_seeds() {
     assert!([MemberId(2), MemberId(3), me].iter().all(|id| history.contains(id)), "{history:?}");
 
     let mut again = start(at(10_000), &disk);
-    assert_eq!(again.living(), 1, "nobody is a member before it was heard");
+    assert_eq!(again.live_count(), 1, "nobody is a member before it was heard");
     let known = disk.history.clone();
     save_all(&mut again, at(10_000), &mut disk);
     assert!(known.iter().all(|row| disk.history.contains(row)), "the next run goes on with what was heard");

@@ -71,7 +71,7 @@ async fn cluster(count: usize, keys: &[[u8; 32]]) -> Vec<Member> {
         members.push(member(next).await);
     }
     until("membership converges", || {
-        members.iter().all(|m| m.handle.read(|gossip, _| gossip.living()).unwrap() == count)
+        members.iter().all(|m| m.handle.read(|gossip, _| gossip.live_count()).unwrap() == count)
     })
     .await;
     members
@@ -174,7 +174,7 @@ async fn membership_and_state_converge_after_a_partition_heals() {
         m.handle.faults().cut(addresses(left));
     }
     until("each side declares the other dead", || {
-        members.iter().all(|m| m.handle.read(|gossip, _| gossip.living()).unwrap() == 2)
+        members.iter().all(|m| m.handle.read(|gossip, _| gossip.live_count()).unwrap() == 2)
     })
     .await;
     set(&left[0], "left", b"1");
@@ -182,7 +182,7 @@ async fn membership_and_state_converge_after_a_partition_heals() {
     assert!(value(&right[0], "left").is_none());
     members.iter().for_each(|m| m.handle.faults().heal());
     let took = until("membership converges again", || {
-        members.iter().all(|m| m.handle.read(|gossip, _| gossip.living()).unwrap() == 4)
+        members.iter().all(|m| m.handle.read(|gossip, _| gossip.live_count()).unwrap() == 4)
     })
     .await;
     println!("views healed in {took:?}");
@@ -225,12 +225,12 @@ async fn a_member_with_a_wrong_key_or_label_cannot_join_and_is_counted() {
             outsider.recorder.has(|e| matches!(e, Event::JoinEnded { joined: false }))
         })
         .await;
-        assert_eq!(outsider.handle.read(|gossip, _| gossip.living()).unwrap(), 1);
+        assert_eq!(outsider.handle.read(|gossip, _| gossip.live_count()).unwrap(), 1);
         assert_eq!(outsider.handle.metrics().host.datagrams_received, 0, "no answer");
     }
     let host = members[0].handle.metrics().host;
     assert!(host.dropped_unauthentic > 0 && host.dropped_label > 0);
-    assert_eq!(members[0].handle.read(|gossip, _| gossip.living()).unwrap(), 2);
+    assert_eq!(members[0].handle.read(|gossip, _| gossip.live_count()).unwrap(), 2);
     stop(members).await;
 }
 
@@ -268,8 +268,8 @@ async fn an_unresolvable_seed_is_reported_and_set_seeds_joins_another() {
     until("the seed failed", || lost.recorder.has(is_reported)).await;
     lost.handle.set_seeds(vec![first.handle.local_addr().to_string()], Vec::new()).unwrap();
     until("the members know each other", || {
-        first.handle.read(|gossip, _| gossip.living()).unwrap() == 2
-            && lost.handle.read(|gossip, _| gossip.living()).unwrap() == 2
+        first.handle.read(|gossip, _| gossip.live_count()).unwrap() == 2
+            && lost.handle.read(|gossip, _| gossip.live_count()).unwrap() == 2
     })
     .await;
     stop(vec![first, lost]).await;
@@ -281,7 +281,7 @@ async fn a_duplicate_name_emits_a_conflict_and_stops_the_second_member() {
     let double = member(options(1, &[], &[&members[0]])).await;
     until("the conflict is known", || double.recorder.has(|e| matches!(e, Event::NameConflict { .. }))).await;
     until("it has stopped", || double.handle.is_stopped()).await;
-    assert_eq!(members[0].handle.read(|gossip, _| gossip.living()).unwrap(), 2);
+    assert_eq!(members[0].handle.read(|gossip, _| gossip.live_count()).unwrap(), 2);
     stop(members).await;
 }
 
@@ -412,7 +412,7 @@ async fn a_member_with_little_cpu_drops_entries_before_it_delays_membership() {
         Starved { writer: writer.handle.clone(), entries: 0.into(), entries_before_tags: None.into() };
     let starved = Arc::new(starved);
     let slow = start(by_datagram(1, &[&writer]), starved.clone()).await.unwrap();
-    until("it has joined", || slow.read(|gossip, _| gossip.is_ready() && gossip.living() == 2).unwrap())
+    until("it has joined", || slow.read(|gossip, _| gossip.is_ready() && gossip.live_count() == 2).unwrap())
         .await;
     let burst = writer.handle.update(|gossip, now| {
         (0..KEYS).all(|number| gossip.set(now, format!("{number}").as_bytes(), [7; 50].into(), None).is_ok())

@@ -77,19 +77,20 @@ async fn a_killed_process_is_detected_through_its_closed_connections() {
     let opened = || members.map(|m| m.metrics().protocol.detector.lines_opened);
     let mut killed = process("killed", &seed);
     until("membership converges", || {
-        members.iter().all(|m| m.read(|gossip, _| gossip.living()).unwrap() == 3)
+        members.iter().all(|m| m.read(|gossip, _| gossip.live_count()).unwrap() == 3)
     })
     .await;
     until("each has a liveness connection to both peers", || opened().iter().all(|lines| *lines >= 2)).await;
     killed.0.kill().unwrap();
     until("both survivors detect the exit", || {
-        members.iter().all(|m| m.read(|gossip, _| gossip.living()).unwrap() == 2)
+        members.iter().all(|m| m.read(|gossip, _| gossip.live_count()).unwrap() == 2)
     })
     .await;
     let witnessed = members.map(|m| m.metrics().protocol.detector.deaths_witnessed);
     assert_eq!(witnessed, [1, 1]);
     // A death needs two witnesses, but with only two members left one is enough.
     two.stop().await;
-    until("the last member detects the exit", || one.read(|gossip, _| gossip.living()).unwrap() == 1).await;
+    until("the last member detects the exit", || one.read(|gossip, _| gossip.live_count()).unwrap() == 1)
+        .await;
     one.stop().await;
 }

@@ -56,7 +56,7 @@ async fn stop_and_leave_are_idempotent_and_free_the_ports() {
     let (a, outcome_a) = member(Options::new("a")).await;
     let (b, outcome_b) = member(Options::new("b")).await;
     assert_ne!(a.local_addr(), b.local_addr());
-    assert_eq!(a.read(|gossip, _| gossip.living()).unwrap(), 1);
+    assert_eq!(a.read(|gossip, _| gossip.live_count()).unwrap(), 1);
     a.stop().await;
     a.stop().await;
     drop(UdpSocket::bind(a.local_addr()).unwrap());
@@ -121,7 +121,7 @@ async fn start_rejects_invalid_options_with_a_code_and_the_option_name() {
     drop(held);
     let (beside, _) = member(with(&|o| o.bind = a.local_addr().to_string())).await;
     assert_ne!(beside.local_addr(), a.local_addr());
-    assert!(eventually(|| a.read(|gossip, _| gossip.living()).unwrap() == 2).await);
+    assert!(eventually(|| a.read(|gossip, _| gossip.live_count()).unwrap() == 2).await);
     beside.stop().await;
     let cases: [(Change<'_>, &str, &str); 7] = [
         (&|o| o.bind = "nonsense".to_owned(), "ERR_HEARSAY_OPTION", "bind"),
@@ -152,7 +152,9 @@ async fn a_member_on_loopback_shares_the_port_of_a_member_on_all_interfaces() {
     options.bind = format!("127.0.0.1:{}", a.local_addr().port());
     let (b, _) = member(options).await;
     assert_ne!(b.local_addr().port(), a.local_addr().port());
-    assert!(eventually(|| [&a, &b].iter().all(|m| m.read(|gossip, _| gossip.living()).unwrap() == 2)).await);
+    assert!(
+        eventually(|| [&a, &b].iter().all(|m| m.read(|gossip, _| gossip.live_count()).unwrap() == 2)).await
+    );
 }
 
 #[tokio::test]
@@ -208,8 +210,8 @@ async fn the_advertised_address_comes_from_the_option_the_socket_or_an_interface
     let own = of(&b).unwrap();
     assert!(own.port() == b.local_addr().port() && !own.ip().is_unspecified());
     assert!(
-        eventually(|| a.read(|gossip, _| gossip.living()).unwrap() == 2
-            && b.read(|gossip, _| gossip.living()).unwrap() == 2)
+        eventually(|| a.read(|gossip, _| gossip.live_count()).unwrap() == 2
+            && b.read(|gossip, _| gossip.live_count()).unwrap() == 2)
         .await
     );
     let mut options = Options::new("d");

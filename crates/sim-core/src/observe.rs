@@ -132,7 +132,7 @@ impl World {
 
     /// Whether each member that is up sees as many living ones as `expected` says for its host. All count themselves.
     pub fn all_see(&self, expected: impl Fn(usize) -> usize) -> bool {
-        self.members().all(|(host, gossip)| gossip.living() == expected(host))
+        self.members().all(|(host, gossip)| gossip.live_count() == expected(host))
     }
 
     /// Runs as [`World::run_until`] does. It is a failure, named by `what`, if `done` was never true.

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import { Readable } from 'node:stream'
 import { isDeepStrictEqual } from 'node:util'
 import { shortenTombstones } from '../../addon/natives.js'
-import { type AnyCluster, type ClusterSource, spreadToAll, untilWhole } from '../../any-cluster.js'
+import { type AnyCluster, type ClusterSource, spreadToAll, untilSynced } from '../../any-cluster.js'
 import { BoundedMap } from '../../common/bounded.js'
 import { type Check, integer, object } from '../../common/check.js'
 import { countDropped } from '../../common/dropped.js'
@@ -324,7 +324,7 @@ export class HearsayPersistence {
     if (broker.mq) retainedListeners.set(broker.mq, (packet) => this.#receiveRetained(packet))
     // aedes accepts clients once `setup` resolves. A client whose session had not replicated yet would get a
     // new one.
-    await untilWhole(this.#cluster)
+    await untilSynced(this.#cluster)
     for (const [key, session] of this.#inbound.entries(SESSION_PREFIX, isSession))
       this.#indexSession(key, session)
     // Decode one message at a time, because all queues together may not fit in the heap.

@@ -1,11 +1,11 @@
 import { createRequire } from 'node:module'
 import { cache } from '../../cache/index.js'
-import { type NextUseCacheHandler, nextUseCacheHandler } from '../../cache/next.js'
-import { tagsOfProcess } from '../../cache/next-static.js'
+import { tagsOfProcess } from '../../cache/next/static.js'
+import { type NextUseCacheHandler, nextUseCacheHandler } from '../../cache/next/use-cache.js'
 import { Cluster } from '../../cluster.js'
 import { processMember, whenMemberStarted } from '../../lazy-cluster.js'
 
-export { fileSystemCache, getCluster, setCluster, sharedTags } from '../../cache/next-static.js'
+export { fileSystemCache, getCluster, setCluster, sharedTags } from '../../cache/next/static.js'
 export { isBuild } from '../../first-use.js'
 
 /** Resolves the path of `hearsay/next`, for the Next.js configuration. */

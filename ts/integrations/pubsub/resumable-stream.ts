@@ -1,5 +1,5 @@
 import { randomUUID } from 'node:crypto'
-import { type AnyCluster, type ClusterSource, spreadToAll, untilWhole } from '../../any-cluster.js'
+import { type AnyCluster, type ClusterSource, spreadToAll, untilSynced } from '../../any-cluster.js'
 import { attempt, codeOf, HearsayError } from '../../common/errors.js'
 import { either, isRecord, isString } from '../../common/shapes.js'
 import { checkVersion } from '../../common/supported.js'
@@ -163,7 +163,7 @@ function clientsOf(cluster: AnyCluster, name: string): Clients {
       return 'OK'
     },
     async get(key) {
-      await untilWhole(cluster)
+      await untilSynced(cluster)
       return read(key) ?? null
     },
     async incr(key) {

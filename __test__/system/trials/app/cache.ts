@@ -4,7 +4,10 @@ import type { cache } from '../../../../ts/cache/index.js'
 import { type Call, now } from '../history.js'
 import { draw, type Workload } from './workload.js'
 
-/** Half of the calls go to the hot keys, so that loads and deletes overlap. On the other keys, an old value is not soon deleted again. */
+/**
+ * Half of the calls go to the hot keys, so that loads and deletes overlap. On the other keys, an old value is
+ * not soon deleted again.
+ */
 const [HOT_KEYS, KEYS] = [4, 40]
 const TAGS = 8
 

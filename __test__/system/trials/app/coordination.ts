@@ -1,4 +1,5 @@
-// The application's use of locks, leader election, claims and atomic updates. These calls do not wait for `ready()`.
+// The application's use of locks, leader election, claims and atomic updates. These calls do not wait for
+// `ready()`.
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Held } from '../../../../ts/index.js'
 import { HOT_KEY } from '../features.js'
@@ -53,7 +54,8 @@ export function startCoordination(work: Workload): void {
         journal.save(Object.assign(call, { began: now(), token: held.token }))
         const until = now() + ms
         const holding = hold({ key, token: held.token, isValid: () => held.valid }, () => now() < until)
-        // The lock is not kept until the update is confirmed, so that the update races with the next holder's.
+        // The lock is not kept until the update is confirmed, so that the update races with the next
+        // holder's.
         if (isFenced) work.track(update(`fenced/${key}`, { lock: held }))
         await holding
         call.done = now()
@@ -72,7 +74,10 @@ export function startCoordination(work: Workload): void {
     await hold({ key, token, isValid: () => !signal.aborted }, () => true)
   })
 
-  /** For how long the leader's loop has slept without the tags. Unlike the clock, this stops while the process is paused. */
+  /**
+   * For how long the leader's loop has slept without the tags. Unlike the clock, this stops while the process
+   * is paused.
+   */
   let untaggedMs: number | undefined = 0
   work.loop(4_000, () => {
     untaggedMs = untaggedMs === undefined ? 0 : undefined

@@ -1,4 +1,5 @@
-// The faults that the application itself causes: a high write rate, a blocked event loop, and data that fills a limit.
+// The faults that the application itself causes: a high write rate, a blocked event loop, and data that fills
+// a limit.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { now } from '../history.js'
 import type { Workload } from './workload.js'

@@ -1,4 +1,5 @@
-// One process of the application. It uses only the public API of the installed package `hearsay`, which may be an older release.
+// One process of the application. It uses only the public API of the installed package `hearsay`, which may
+// be an older release.
 import type * as Cache from '../../../../ts/cache/index.js'
 import type * as Counters from '../../../../ts/counters/index.js'
 import type * as Hearsay from '../../../../ts/index.js'

@@ -1,11 +1,15 @@
-// The application's use of the shared state: plain, large, expiring and ephemeral values, a watcher and a counter.
+// The application's use of the shared state: plain, large, expiring and ephemeral values, a watcher and a
+// counter.
 import type { counters } from '../../../../ts/counters/index.js'
 import { now } from '../history.js'
 import { draw, type Workload } from './workload.js'
 
 /** From 1,024 entries on, a restarted member compares its state with a peer's instead of copying it. */
 const KEYS = 1_200
-/** Half of the calls go to these few keys, so that writes conflict. On the other keys, a missed write is not soon replaced. */
+/**
+ * Half of the calls go to these few keys, so that writes conflict. On the other keys, a missed write is not
+ * soon replaced.
+ */
 const HOT_KEYS = 16
 /** A value of this size fits no datagram. */
 const LARGE_BYTES = 20_000

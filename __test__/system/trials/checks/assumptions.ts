@@ -1,4 +1,5 @@
-// Decides when the injected faults violate an assumption of docs/guarantees.md. It reads only the schedule, never the result of a call.
+// Decides when the injected faults violate an assumption of docs/guarantees.md. It reads only the schedule,
+// never the result of a call.
 import type { Feature } from '../features.js'
 import { type Injected, overlap, type Run, type Schedule, type Span } from '../history.js'
 import { isAmong, LIMITS, RESTARTS, slotsOf } from '../plan.js'
@@ -80,7 +81,8 @@ export class Assumptions {
   mayNeedOperator(episode: Span): boolean {
     const restarts = this.during(episode, RESTARTS)
     if (restarts.length === 0) return false
-    // The only copies of a value can be on members that exit, while a full member knows that the value exists.
+    // The only copies of a value can be on members that exit, while a full member knows that the value
+    // exists.
     if (this.during(episode, LIMITS).length > 0) return true
     // Otherwise most voters must exit without a witness.
     const hosts = new Set(this.#schedule.topology.hosts).size

@@ -1,9 +1,10 @@
-// Checks the cache. A value is the ID of the `cache load` or `cache set` that made it, and these have `key`, `tag` and `ttlMs`. The database
-// changes all the time, so what a load returns is old for every call that begins later.
+// Checks the cache. A value is the ID of the `cache load` or `cache set` that made it, and these have `key`,
+// `tag` and `ttlMs`. The database changes all the time, so what a load returns is old for every call that
+// begins later.
 //
 // - `cache get` has `key`, `value`, and the member's ID as `from`.
-// - `cache delete` has `key`, and `cache deleteTag` has `tag`. These two, `cache clear` and `cache set` list in `sees` the members that the caller
-//   saw both before and after the call.
+// - `cache delete` has `key`, and `cache deleteTag` has `tag`. These two, `cache clear` and `cache set` list
+//   in `sees` the members that the caller saw both before and after the call.
 // - `cache miss` is a load of a `key` that is never deleted.
 import { runningMs } from '../delays.js'
 import { type Call, callsOf, groupBy, type History, overlap, type Span } from '../history.js'
@@ -14,7 +15,10 @@ const CACHE = 'Cache'
 /** A copy outlives its original by the time that it was in transit. */
 const TRANSIT_MS = 1_000
 
-/** A time in which members may not see each other. From `mixesAt` on, they may reach members that they do not see yet. */
+/**
+ * A time in which members may not see each other. From `mixesAt` on, they may reach members that they do not
+ * see yet.
+ */
 interface Split extends Span {
   mixesAt: number
 }
@@ -35,7 +39,10 @@ function splitsOf(assumptions: Assumptions): Split[] {
 const covers = (call: Call, made: Call): boolean =>
   call.op === 'cache clear' || (call.op === 'cache deleteTag' ? call.tag === made.tag : call.key === made.key)
 
-/** During a split, a delete binds only the readers that its member sees. While a split heals, these may get old values from the other side. */
+/**
+ * During a split, a delete binds only the readers that its member sees. While a split heals, these may get
+ * old values from the other side.
+ */
 const binds = ({ sees = [] }: Call, get: Call, split: Split, members: number): boolean =>
   sees.includes(get.from as string) && (get.end < split.mixesAt || sees.length >= members)
 

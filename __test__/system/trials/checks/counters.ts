@@ -1,4 +1,5 @@
-// Checks the counter. `add` adds 1. `sum` has the value `n`, and is `quiet` at the end, when no member adds any more.
+// Checks the counter. `add` adds 1. `sum` has the value `n`, and is `quiet` at the end, when no member adds
+// any more.
 import { runningMs } from '../delays.js'
 import { type Call, callsOf, type History, type Run } from '../history.js'
 import { type Assumptions, excuseFor } from './assumptions.js'

@@ -1,4 +1,5 @@
-// Checks recovery, and that no failure is silent. `health` has the `codes` of a member's problems, once a second, and `problem` each new one.
+// Checks recovery, and that no failure is silent. `health` has the `codes` of a member's problems, once a
+// second, and `problem` each new one.
 import { runningMs } from '../delays.js'
 import { RECOVERY_MS } from '../features.js'
 import { callsOf, type History, type Injected, overlap, type Span } from '../history.js'
@@ -75,7 +76,8 @@ function checkReported(outage: Outage, history: History, assumptions: Assumption
   const faults = [outage, ...history.episodes.filter((episode) => overlap(episode, outage))].flatMap((span) =>
     assumptions.during(span),
   )
-  // A paused member reports nothing. And a service that needs other members has not failed while these were shut down on purpose.
+  // A paused member reports nothing. And a service that needs other members has not failed while these were
+  // shut down on purpose.
   const needsOthers = isAmong(['claim', 'request', 'heard', 'counted'], service)
   const breaks = faults.filter(
     ({ kind, slots }) =>

@@ -1,6 +1,7 @@
 // Checks locks, leaders and claims.
 //
-// - `held` has `key` and `token`: the member held that lock at `start`. A leader that lacks the tags of its filter adds `untaggedMs`.
+// - `held` has `key` and `token`: the member held that lock at `start`. A leader that lacks the tags of its
+//   filter adds `untaggedMs`.
 // - `lock` has `key`, and once granted `token`, and the times at which its function `began` and was `done`.
 // - `claim` has `key`, and `found` if it returned false.
 import { type Call, callsOf, groupBy, type History } from '../history.js'
@@ -17,7 +18,10 @@ const STEP_DOWN_MS = 1_000
 type Use = Call & { token: number }
 type Grant = Use & { began: number }
 
-/** A lock has one holder at a time, and each has a higher token than the one before. `firsts` has each holder's first record. */
+/**
+ * A lock has one holder at a time, and each has a higher token than the one before. `firsts` has each
+ * holder's first record.
+ */
 function checkHolders(key: string, uses: Use[], firsts: Set<string>, verdict: Verdict): void {
   for (const [n, { id, run, token, start, end, untaggedMs }] of uses.entries()) {
     const before = uses[n - 1]
@@ -36,7 +40,10 @@ function checkHolders(key: string, uses: Use[], firsts: Set<string>, verdict: Ve
   }
 }
 
-/** A call that begins after a grant gets a higher token. A call resolves only if no other got the lock before its function returned. */
+/**
+ * A call that begins after a grant gets a higher token. A call resolves only if no other got the lock before
+ * its function returned.
+ */
 function checkGrants(key: string, grants: Grant[], uses: Use[], verdict: Verdict): void {
   for (const call of grants) {
     const earlier = grants.find(({ began, token }) => began < call.start && token >= call.token)
@@ -74,7 +81,10 @@ function checkKept(history: History, assumptions: Assumptions, verdict: Verdict)
   }
 }
 
-/** With `minMembers` above half of all members, a key is granted once, unless the members that recorded the claim have exited. */
+/**
+ * With `minMembers` above half of all members, a key is granted once, unless the members that recorded the
+ * claim have exited.
+ */
 function checkClaims(history: History, assumptions: Assumptions, verdict: Verdict): void {
   for (const [key, calls] of groupBy(callsOf(history, 'claim'), ({ key }) => key)) {
     const span = {

@@ -1,17 +1,25 @@
 // Checks broadcasts, direct messages, requests and queries.
 //
-// - `subscribed`, `broadcast` and `heard` have the topic as `key`. The last two have the sender's number `n`, and `heard` has the sender as `from`.
-// - `reached` has the sender and number of a broadcast as `value`, and its result in `n` and `of`. `lagged` counts `n` lost broadcasts.
-// - `send`, `request`, `any` (a request to any member), `charge` (a request without an answer) and `query` carry their ID. A member that handles
-//   one records `ran` with that ID as `value`.
+// - `subscribed`, `broadcast` and `heard` have the topic as `key`. The last two have the sender's number `n`,
+//   and `heard` has the sender as `from`.
+// - `reached` has the sender and number of a broadcast as `value`, and its result in `n` and `of`. `lagged`
+//   counts `n` lost broadcasts.
+// - `send`, `request`, `any` (a request to any member), `charge` (a request without an answer) and `query`
+//   carry their ID. A member that handles one records `ran` with that ID as `value`.
 import { type Call, callsOf, groupBy, type History, overlap, type Run } from '../history.js'
 import type { Assumptions } from './assumptions.js'
 import type { Verdict } from './verdict.js'
 
-/** A broadcast is normally delivered within this time. A sender that exits earlier may not have sent it to all members. */
+/**
+ * A broadcast is normally delivered within this time. A sender that exits earlier may not have sent it to all
+ * members.
+ */
 const DELIVERY_MS = 4_000
 
-/** Each subscriber gets a broadcast at most once and in order. One that runs until the end gets all of them, or is told how many it missed. */
+/**
+ * Each subscriber gets a broadcast at most once and in order. One that runs until the end gets all of them,
+ * or is told how many it missed.
+ */
 function checkBroadcasts(history: History, assumptions: Assumptions, verdict: Verdict): void {
   const heard = groupBy(callsOf(history, 'heard'), ({ run }) => run)
   const left = new Set<string>()

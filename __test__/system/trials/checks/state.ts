@@ -1,14 +1,21 @@
-// Checks the shared state and its watchers. A value is the ID of the call that wrote it. Members make these calls only after `ready()`.
+// Checks the shared state and its watchers. A value is the ID of the call that wrote it. Members make these
+// calls only after `ready()`.
 //
-// - `set` has `key` and maybe `ttlMs`. `delete` has `key`, and `found` for what it returned. `spread` has `key`. `flush` has no more.
-// - `get` has `key` and `value`. `entries` has all `values`, and is `quiet` at the end, when no member writes any more.
-// - `changed` is an event of a watcher, with `key`, the version as `value`, and the type as `from`. `mirror` has the `values` that these events add up to.
+// - `set` has `key` and maybe `ttlMs`. `delete` has `key`, and `found` for what it returned. `spread` has
+//   `key`. `flush` has no more.
+// - `get` has `key` and `value`. `entries` has all `values`, and is `quiet` at the end, when no member writes
+//   any more.
+// - `changed` is an event of a watcher, with `key`, the version as `value`, and the type as `from`. `mirror`
+//   has the `values` that these events add up to.
 import { type Call, callsOf, groupBy, type History, type Run } from '../history.js'
 import { type Assumptions, excuseFor } from './assumptions.js'
 import type { Verdict } from './verdict.js'
 
 const LAST_WRITER = 'Last writer wins'
-/** Writes in one millisecond have no order, and the wall clock's milliseconds begin at other moments than the history's. */
+/**
+ * Writes in one millisecond have no order, and the wall clock's milliseconds begin at other moments than the
+ * history's.
+ */
 const TIE_MS = 2
 /** A TTL expires at a whole second. */
 const SECOND_MS = 1_000
@@ -69,12 +76,16 @@ function binds(spread: Call, read: Call, reader: Run, history: History, assumpti
   if (excuseFor(assumptions.lostValues, { start: spread.start, end: read.end })) return false
   const joining = history.episodes.find(({ start, end }) => start <= reader.start && reader.start <= end)
   if (joining === undefined || read.start > joining.end) return true
-  // The caller may not have known a member that had just started. Without a reachable seed, a new member can be ready in a cluster of its own.
+  // The caller may not have known a member that had just started. Without a reachable seed, a new member can
+  // be ready in a cluster of its own.
   const wasKnown = spread.end < reader.start
   return wasKnown && excuseFor(assumptions.unsettled, { start: reader.start, end: read.end }) === undefined
 }
 
-/** No member goes back behind a write that it has made or read. Neither does its successor after a `flush`, nor any member after a `spread`. */
+/**
+ * No member goes back behind a write that it has made or read. Neither does its successor after a `flush`,
+ * nor any member after a `spread`.
+ */
 function checkOrder(history: History, assumptions: Assumptions, verdict: Verdict): void {
   const writes = writesByKey(history)
   const runs = new Map(history.runs.map((run) => [run.id, run]))
@@ -82,7 +93,9 @@ function checkOrder(history: History, assumptions: Assumptions, verdict: Verdict
   const disks = new Map<number, Map<string, Known>>()
   const spreads = new Map<string, (Known & { spread: Call })[]>()
 
-  /** Checks a call against what is known at its start. Returns a function that notes what is known at its end. */
+  /**
+   * Checks a call against what is known at its start. Returns a function that notes what is known at its end.
+   */
   const begin = (call: Call): (() => void) => {
     const run = runs.get(call.run) as Run
     const own = memories.get(run.id) ?? new Map(disks.get(run.slot))
@@ -140,7 +153,10 @@ function checkOrder(history: History, assumptions: Assumptions, verdict: Verdict
   for (const { act } of moments.sort((a, b) => a.at - b.at)) act()
 }
 
-/** When no member writes any more, all members and all watchers have the same values. A value may expire between two reads. */
+/**
+ * When no member writes any more, all members and all watchers have the same values. A value may expire
+ * between two reads.
+ */
 function checkQuiet(history: History, verdict: Verdict): void {
   const sets = new Map(callsOf(history, 'set').map((call) => [call.id, call]))
   const [first, ...others] = callsOf(history, 'entries', 'mirror').filter(

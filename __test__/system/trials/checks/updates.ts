@@ -32,7 +32,9 @@ function checkInput(call: Call, updates: Map<string, Call>, verdict: Verdict): v
     )
 }
 
-/** No number is confirmed twice, and an update that begins after another has resolved gets a higher number. */
+/**
+ * No number is confirmed twice, and an update that begins after another has resolved gets a higher number.
+ */
 function checkChain(
   confirmed: Call[],
   excuses: Excuse[],

@@ -15,7 +15,10 @@ export class Verdict {
   readonly violations: Violation[] = []
   /** For each guarantee, how many calls were checked. */
   readonly checked: Record<string, number> = {}
-  /** For each guarantee and reason, how many calls were not checked because the schedule violated an assumption. */
+  /**
+   * For each guarantee and reason, how many calls were not checked because the schedule violated an
+   * assumption.
+   */
   readonly excused: Record<string, number> = {}
 
   fail(guarantee: string, at: number, text: string, check: Check = 'safety'): undefined {

@@ -1,4 +1,5 @@
-// `npm run test:system -- scenes [--rounds 8] [--seed 1]`: provokes races that need a quiet cluster or exact timing. Exits with 1 after a violation.
+// `npm run test:system -- scenes [--rounds 8] [--seed 1]`: provokes races that need a quiet cluster or exact
+// timing. Exits with 1 after a violation.
 import { parseArgs } from 'node:util'
 import { seeded } from '../../../support/seeded.js'
 

@@ -1,4 +1,5 @@
-// Situations that random faults cannot cause: colliding hashes, a wrong clock, and caches that were filled in separate clusters.
+// Situations that random faults cannot cause: colliding hashes, a wrong clock, and caches that were filled in
+// separate clusters.
 import { fork } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -21,7 +22,10 @@ async function start(t: ExecutionContext, options: ClusterOptions): Promise<Clus
   return cluster
 }
 
-/** Pairs of keys whose hashes have the same first 32 bits under the label `state`, so that the lists of anti-entropy cannot tell them apart. */
+/**
+ * Pairs of keys whose hashes have the same first 32 bits under the label `state`, so that the lists of
+ * anti-entropy cannot tell them apart.
+ */
 const TWINS = [
   [1346, 134497],
   [83344, 141674],

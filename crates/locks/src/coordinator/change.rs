@@ -76,7 +76,7 @@ impl Coordinator {
         if context.config.lacks(LockRule::AgreedChange) {
             return true;
         }
-        let hold = stretch(context.config.hold);
+        let hold = with_drift_margin(context.config.hold);
         self.progress.iter().filter(|(id, _)| context.term.voters.contains(id)).all(|(id, progress)| {
             *id == context.me
                 || context.has_exited(*id)
@@ -122,7 +122,7 @@ impl Coordinator {
             };
             if change.voters.iter().all(ready) && self.all_voters_informed(context, |s| s.agrees) {
                 let voters = if survivor.is_some() { term.voters.clone() } else { change.voters.clone() };
-                return Some(Term { voters, heir: survivor.map(Box::new), ..next });
+                return Some(Term { voters, merged_into: survivor.map(Box::new), ..next });
             }
             // If an invited voter is gone or unsynced, abort early: a change without it may succeed
             // immediately.
@@ -154,7 +154,7 @@ impl Coordinator {
             return None;
         }
         // A change starts only if all voters can agree soon.
-        let hold = stretch(context.config.hold);
+        let hold = with_drift_margin(context.config.hold);
         let reachable =
             self.progress.iter().filter(|(id, _)| term.voters.contains(id)).all(|(id, progress)| {
                 context.is_alive(*id)

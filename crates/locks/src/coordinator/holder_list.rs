@@ -40,7 +40,7 @@ impl Coordinator {
     /// The newest version of the holder list that a quorum has, like the commit index of Raft.
     pub fn committed_list_version(&self, context: &Context<'_>) -> u64 {
         let none_gone = BTreeSet::new();
-        let hold = stretch(context.config.hold);
+        let hold = with_drift_margin(context.config.hold);
         // With two voters the coordinator is a quorum by itself. If it exits, the other voter continues with
         // its own copy of the list. That copy must therefore be complete for as long as that voter may
         // believe that it is still a voter (`L8`).

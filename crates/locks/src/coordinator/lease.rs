@@ -135,7 +135,8 @@ impl Coordinator {
             let next = s.renew_sent_at + if lacks { context.config.retry } else { every };
             (context.now >= next || answered && has_update || since).then_some(behind)
         };
-        let targets = self.progress.iter().filter(|(id, _)| **id != context.me && !context.has_ended(**id));
+        let targets =
+            self.progress.iter().filter(|(id, _)| **id != context.me && !context.counts_as_exited(**id));
         let targets: Vec<(MemberId, bool)> = targets.filter_map(|(id, s)| Some((*id, due(s)?))).collect();
         for (id, behind) in targets {
             if behind && holders.is_none() {

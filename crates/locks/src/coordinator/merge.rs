@@ -65,7 +65,7 @@ impl Coordinator {
         self.revoke_outdated(context);
         // A rival whose voters have all exited cannot take over the locks of this group.
         let all_voters_exited = |outgoing_merge: &OutgoingMerge| {
-            outgoing_merge.rival.voters.iter().all(|v| context.has_ended(*v))
+            outgoing_merge.rival.voters.iter().all(|v| context.counts_as_exited(*v))
         };
         if self.outgoing_merge.as_ref().is_some_and(all_voters_exited) {
             self.outgoing_merge = None;
@@ -112,7 +112,7 @@ impl Coordinator {
         }
         outgoing_merge.sent_at = context.now;
         if !outgoing_merge.absorbed {
-            context.send(outgoing_merge.rival.keeper, Body::Absorb { above });
+            context.send(outgoing_merge.rival.coordinator, Body::Absorb { above });
             if context.now >= outgoing_merge.since + ABSORB_TIMEOUT {
                 self.outgoing_merge = None;
             }

@@ -63,8 +63,8 @@ impl Context<'_> {
         self.peers.get(&id).is_some_and(Peer::has_exited)
     }
     /// Whether the member counts as exited, by evidence or by presumption.
-    pub fn has_ended(&self, id: MemberId) -> bool {
-        self.peers.get(&id).is_some_and(|p| p.presence == Presence::Ended)
+    pub fn counts_as_exited(&self, id: MemberId) -> bool {
+        self.peers.get(&id).is_some_and(|p| p.presence == Presence::Exited)
     }
 }
 
@@ -136,7 +136,7 @@ impl Coordinator {
         own_locks_until: Time,
         recovery: Option<Recovery>,
     ) -> Coordinator {
-        let mut keeper = Coordinator {
+        let mut coordinator = Coordinator {
             recovery,
             change_after: now,
             own_locks_until,
@@ -144,8 +144,8 @@ impl Coordinator {
             sessions_checked_at: now,
             ..Coordinator::default()
         };
-        keeper.continue_in(now, term, first_lease_until);
-        keeper
+        coordinator.continue_in(now, term, first_lease_until);
+        coordinator
     }
 
     /// Continues as coordinator of the next term, with the same lock table. The holder list is replicated

@@ -75,7 +75,14 @@ impl Coordinator {
     }
 
     /// Handles SYNC, which replaces the coordinator's record of a member's requests.
-    fn handle_sync(&mut self, context: &mut Context<'_>, from: MemberId, at: Time, next: u64, live: &[Live]) {
+    fn handle_sync(
+        &mut self,
+        context: &mut Context<'_>,
+        from: MemberId,
+        at: Time,
+        next: u64,
+        live: &[SyncEntry],
+    ) {
         let session = self.sessions.entry(from).or_default();
         if at < session.client_time {
             return;
@@ -104,8 +111,8 @@ impl Coordinator {
 
     /// Applies one request of a SYNC. A held lock that this coordinator does not know is accepted only during
     /// recovery.
-    fn sync_request(&mut self, context: &mut Context<'_>, from: MemberId, live: Live) {
-        let Live { request, key, token } = live;
+    fn sync_request(&mut self, context: &mut Context<'_>, from: MemberId, live: SyncEntry) {
+        let SyncEntry { request, key, token } = live;
         let holder = self.locks.get_mut(&key).and_then(|l| l.holder.as_mut());
         if self.sessions.get(&from).is_some_and(|s| s.requests.contains_key(&request)) {
             if token > 0 {
@@ -283,7 +290,11 @@ impl Coordinator {
 
 /// How long after a holder's last message the coordinator frees its locks.
 pub(super) fn session_ttl(config: &LocksConfig) -> Time {
-    if config.lacks(LockRule::Stretch) { config.session - config.margin } else { stretch(config.session) }
+    if config.lacks(LockRule::Stretch) {
+        config.session - config.margin
+    } else {
+        with_drift_margin(config.session)
+    }
 }
 
 /// The contribution of one request to the checksum in a BEAT.

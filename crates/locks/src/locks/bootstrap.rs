@@ -83,7 +83,7 @@ pub struct Agreement {
 impl Agreement {
     /// Whether the agreement still prevents this member from agreeing to another initiator.
     pub fn binds(&self, now: Time) -> bool {
-        now < self.at + stretch(AGREEMENT_TTL)
+        now < self.at + with_drift_margin(AGREEMENT_TTL)
     }
 }
 
@@ -165,7 +165,7 @@ impl Bootstrap {
     /// assumed to predate this member's join.
     pub fn record_early_voters(&mut self, now: Time, term: &Term) {
         if now < *self.first_term_at.get_or_insert(now) + NEWER_TERM_TIMEOUT {
-            self.early_voters.extend(&term.heir.as_deref().unwrap_or(term).voters);
+            self.early_voters.extend(&term.merged_into.as_deref().unwrap_or(term).voters);
         }
     }
 
@@ -211,7 +211,7 @@ impl Locks {
             _ if self.now < self.bootstrap.term_queried_at + ROUND_INTERVAL => {}
             _ => {
                 self.bootstrap.term_queried_at = self.now;
-                self.send(from, Body::Ask { urgent: false, founds: None });
+                self.send(from, Body::Ask { urgent: false, bootstrap_at: None });
             }
         }
     }
@@ -220,7 +220,7 @@ impl Locks {
     /// member does not know is assumed to have exited before it joined.
     pub(super) fn all_voters_exited(&self, term: &Term) -> bool {
         term.voters.iter().all(|id| match self.peers.get(id) {
-            Some(peer) => peer.presence == Presence::Ended && self.now >= peer.since + NEWER_TERM_TIMEOUT,
+            Some(peer) => peer.presence == Presence::Exited && self.now >= peer.since + NEWER_TERM_TIMEOUT,
             None if *id == self.id => !self.is_voter_in(term),
             None => {
                 self.bootstrap.joined.ready && self.now >= self.bootstrap.operating_at + NEWER_TERM_TIMEOUT
@@ -273,7 +273,7 @@ impl Locks {
 
     /// Whether this member is the coordinator and has finished its recovery.
     pub fn is_granting(&self) -> bool {
-        self.keeper.as_ref().is_some_and(|keeper| keeper.recovery.is_none())
+        self.coordinator.as_ref().is_some_and(|coordinator| coordinator.recovery.is_none())
     }
 
     /// A first token that is safe even if unknown terms followed `last` (`L11`).
@@ -299,16 +299,16 @@ impl Locks {
         from: MemberId,
         (group, number): (u64, u64),
         urgent: bool,
-        founds: Option<Time>,
+        bootstrap_at: Option<Time>,
     ) {
         let is_behind = |term: &Term| {
             // Report even an abandoned group to a member that has none, because that group's locks may still
             // be held.
             let is_older = term.number > number && (term.group == group || group == 0);
-            is_older || !self.is_abandoned() || founds.is_none()
+            is_older || !self.is_abandoned() || bootstrap_at.is_none()
         };
         if let Some(term) = self.term.clone().filter(is_behind) {
-            if urgent && self.is_voter() && self.keeper.is_none() {
+            if urgent && self.is_voter() && self.coordinator.is_none() {
                 self.vote.wanted_until = self.now + 2 * SECOND;
             }
             return self.send(from, Body::Term(term));
@@ -320,15 +320,16 @@ impl Locks {
             && !self.awaits_operator();
         // With manual bootstrap, accept only an operator's (urgent) request, so that a differently configured
         // member cannot bootstrap the cluster.
-        let founds = founds.filter(|_| self.is_alive(from) && (urgent || !self.config.is_bootstrap_manual));
+        let bootstrap_at =
+            bootstrap_at.filter(|_| self.is_alive(from) && (urgent || !self.config.is_bootstrap_manual));
         let is_first = self
             .bootstrap
             .preferred_initiator
             .is_none_or(|(first, until)| from <= first || self.now >= until);
-        if founds.is_some() && is_first {
+        if bootstrap_at.is_some() && is_first {
             self.bootstrap.preferred_initiator = Some((from, self.now + AGREEMENT_TTL));
         }
-        let agrees = founds.filter(|_| !bound && !has_priority && is_first);
+        let agrees = bootstrap_at.filter(|_| !bound && !has_priority && is_first);
         if let Some(asked) = agrees {
             self.bootstrap.agreed = Some(Agreement { to: from, at: self.now, requested_at: asked });
             self.withdraw();
@@ -391,7 +392,8 @@ impl Locks {
             self.bootstrap.groupless.insert(from);
             return false;
         }
-        let has_agreed = self.bootstrap.agreed.as_ref().is_some_and(|agreement| agreement.to == term.keeper);
+        let has_agreed =
+            self.bootstrap.agreed.as_ref().is_some_and(|agreement| agreement.to == term.coordinator);
         let begins = term.number == 1 && (has_agreed || term.voters.contains(&self.id)) && self.lacks_group();
         if !begins || self.config.lacks(LockRule::Newcomers) {
             return false;
@@ -409,31 +411,31 @@ impl Locks {
         let unanswered = self.unanswered(offer);
         if unanswered.is_empty() {
             let term = offer.term.clone();
-            self.learn_term(term.keeper, term.group, term, None);
+            self.learn_term(term.coordinator, term.group, term, None);
             self.bootstrap.offered = None;
         } else if let Some(offer) =
             self.bootstrap.offered.as_mut().filter(|o| self.now >= o.queried_at + ROUND_INTERVAL)
         {
             (offer.queried_at, offer.rounds) = (self.now, offer.rounds + 1);
-            self.send_all(unanswered, &Body::Ask { urgent: false, founds: None });
+            self.send_all(unanswered, &Body::Ask { urgent: false, bootstrap_at: None });
         }
     }
 
     /// Whether the host should check the seeds that have no live member for running processes.
-    pub fn awaits_unseen(&self) -> bool {
+    pub fn needs_seed_check(&self) -> bool {
         let wants_group = self.lacks_group()
             && self.client.is_waiting()
             && self.bootstrap.joined.at > 0
             && !self.awaits_operator();
-        let recovery = self.keeper.as_ref().and_then(|keeper| keeper.recovery.as_ref());
+        let recovery = self.coordinator.as_ref().and_then(|coordinator| coordinator.recovery.as_ref());
         wants_group
-            || self.keeper.is_some() && self.bootstrap.probation.is_some()
+            || self.coordinator.is_some() && self.bootstrap.probation.is_some()
             || recovery.is_some_and(|recovery| recovery.bootstrapped_at.is_some())
             || self.now < self.bootstrap.seed_checks_until
     }
 
     /// Enables seed checks for one second, because a job is waiting for this member to discover its peers.
-    pub fn await_unseen(&mut self, now: Time) {
+    pub fn request_seed_check(&mut self, now: Time) {
         self.now = self.now.max(now);
         self.bootstrap.seed_checks_until = self.now + SECOND;
     }
@@ -443,14 +445,15 @@ impl Locks {
     /// earlier group's locks, so recovery waits only for their reports.
     fn narrow_recovery(&mut self) {
         let joined = &self.bootstrap.joined;
-        let Some(keeper) = &mut self.keeper else { return };
-        if let Some(recovery) = &mut keeper.recovery
+        let Some(coordinator) = &mut self.coordinator else { return };
+        if let Some(recovery) = &mut coordinator.recovery
             && recovery
                 .bootstrapped_at
                 .take_if(|bootstrapped_at| joined.vacant_at > *bootstrapped_at)
                 .is_some()
         {
-            let missing = joined.newcomers.iter().copied().filter(|id| !keeper.sessions.contains_key(id));
+            let missing =
+                joined.newcomers.iter().copied().filter(|id| !coordinator.sessions.contains_key(id));
             recovery.missing = Some(missing.collect());
         }
     }
@@ -491,16 +494,16 @@ impl Locks {
             self.bootstrap.queried_at = self.now;
             self.bootstrap.rounds += 1;
             if let Some((first, _)) = first {
-                return self.send(first, Body::Ask { urgent: false, founds: None });
+                return self.send(first, Body::Ask { urgent: false, bootstrap_at: None });
             }
             if self.bootstrap.rounds == 1 && live.len() > SAMPLE_SIZE {
                 let asked = (0..SAMPLE_SIZE).filter_map(|_| self.random_live_peer()).collect();
-                return self.send_all(asked, &Body::Ask { urgent: false, founds: None });
+                return self.send_all(asked, &Body::Ask { urgent: false, bootstrap_at: None });
             }
-            let founds = may_bootstrap.then_some(self.now);
-            self.bootstrap.proposed_at = founds.unwrap_or(self.bootstrap.proposed_at);
-            let urgent = founds.is_some() && self.now < self.bootstrap.permitted_until;
-            self.send_all(live, &Body::Ask { urgent, founds });
+            let bootstrap_at = may_bootstrap.then_some(self.now);
+            self.bootstrap.proposed_at = bootstrap_at.unwrap_or(self.bootstrap.proposed_at);
+            let urgent = bootstrap_at.is_some() && self.now < self.bootstrap.permitted_until;
+            self.send_all(live, &Body::Ask { urgent, bootstrap_at });
         }
     }
 
@@ -510,7 +513,7 @@ impl Locks {
     /// Exactly half is enough if that half has the smallest ID, and all others are dead and in `groupless`.
     /// Without such a report, a member that started earlier may have a group.
     pub(super) fn is_majority(&self, here: &[MemberId], groupless: &BTreeSet<MemberId>) -> bool {
-        let known = self.peers.iter().filter(|(_, p)| p.presence != Presence::Ended).map(|(id, _)| *id);
+        let known = self.peers.iter().filter(|(_, p)| p.presence != Presence::Exited).map(|(id, _)| *id);
         let unknown_seeds = self.bootstrap.unknown_seeds;
         let (all, count) = (known.clone().count() + 1 + unknown_seeds, here.len() + 1);
         if count * 2 != all {
@@ -531,10 +534,10 @@ impl Locks {
         let base = base.max(self.bootstrap.token_floor).max(self.saved_votes.token_bound());
         let (holders, until) = match bootstrapped_at {
             Some(now) if self.bootstrap.joined.sees_all => (Some(Vec::new()), now),
-            _ => (None, self.now + stretch(self.config.session)),
+            _ => (None, self.now + with_drift_margin(self.config.session)),
         };
         let group = self.wall_ms << 16 | self.rng.u64() & 0xffff;
-        let term = Term { group, number: 1, keeper: self.id, voters, base, heir: None };
+        let term = Term { group, number: 1, coordinator: self.id, voters, base, merged_into: None };
         self.events.push_back(LockEvent::Began(term.clone()));
         self.bootstrap.permitted_until = 0;
         // As coordinator, this member grants nothing until a majority has adopted the term (`L23`).
@@ -542,7 +545,9 @@ impl Locks {
             term,
             TermStart { proposed_at: 0, holders, old_locks_until: until, keeps_state: false },
         );
-        if let Some(recovery) = self.keeper.as_mut().and_then(|keeper| keeper.recovery.as_mut()) {
+        if let Some(recovery) =
+            self.coordinator.as_mut().and_then(|coordinator| coordinator.recovery.as_mut())
+        {
             recovery.bootstrapped_at = bootstrapped_at;
         }
         self.announce();
@@ -552,7 +557,7 @@ impl Locks {
     /// A process that restarts there without a live seed then finds the cluster instead of bootstrapping a
     /// second group.
     fn ping_exited(&mut self) {
-        let pings = self.keeper.is_some() && self.now < self.bootstrap.ping_until;
+        let pings = self.coordinator.is_some() && self.now < self.bootstrap.ping_until;
         if pings && self.now >= self.bootstrap.pinged_at + EXITED_PING_INTERVAL {
             self.bootstrap.pinged_at = self.now;
             let is_recent =
@@ -567,7 +572,7 @@ impl Locks {
 
     pub(super) fn bootstrap_deadline(&self) -> Time {
         let searches = self.client.is_waiting() && self.lacks_group();
-        let pings = self.keeper.is_some() && self.now < self.bootstrap.ping_until;
+        let pings = self.coordinator.is_some() && self.now < self.bootstrap.ping_until;
         match &self.bootstrap.offered {
             Some(offer) => offer.queried_at + ROUND_INTERVAL,
             None if searches => self.bootstrap.queried_at + ROUND_INTERVAL,

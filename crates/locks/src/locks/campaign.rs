@@ -56,12 +56,12 @@ impl Locks {
     /// demand.
     fn should_campaign(&self) -> bool {
         let Some(term) = &self.term else { return false };
-        self.keeper.is_none()
+        self.coordinator.is_none()
             && self.is_voter()
             && self.leave_by.is_none()
             && !self.has_left
-            && (!self.is_alive(term.keeper)
-                || term.keeper == self.id
+            && (!self.is_alive(term.coordinator)
+                || term.coordinator == self.id
                 || self.vote.busy
                 || self.now < self.vote.wanted_until)
     }
@@ -83,11 +83,11 @@ impl Locks {
             self.vote.campaign_at = None;
             return;
         }
-        let free = self.has_exited(term.keeper) || term.keeper == self.id;
+        let free = self.has_exited(term.coordinator) || term.coordinator == self.id;
         let turn = term
             .voters
             .iter()
-            .filter(|v| **v != term.keeper && self.is_alive(**v))
+            .filter(|v| **v != term.coordinator && self.is_alive(**v))
             .position(|v| *v == self.id);
         let from = if free { self.now } else { self.now.max(self.vote.lease_until) };
         let at =
@@ -113,7 +113,7 @@ impl Locks {
     pub(super) fn lost_voters(&self) -> BTreeSet<MemberId> {
         let Some(term) = &self.term else { return BTreeSet::new() };
         let lost = |v: &MemberId| {
-            self.peers.get(v).is_some_and(|p| p.presence == Presence::Ended && p.is_excludable)
+            self.peers.get(v).is_some_and(|p| p.presence == Presence::Exited && p.is_excludable)
         };
         let lost: BTreeSet<MemberId> = term.voters.iter().copied().filter(lost).collect();
         if term.decides(&BTreeSet::new(), |v| !lost.contains(&v)) { BTreeSet::new() } else { lost }
@@ -128,17 +128,17 @@ impl Locks {
     }
 
     pub(super) fn handle_refuse(&mut self, ballot: Ballot, wait: Time) {
-        let has_ended = self.term.as_ref().is_some_and(|t| self.has_ended(t.keeper));
+        let counts_as_exited = self.term.as_ref().is_some_and(|t| self.counts_as_exited(t.coordinator));
         if let Some(campaign) = &self.campaign {
             if ballot > campaign.ballot || wait > 0 {
                 // The voter that rejected the ballot will soon learn that the coordinator has exited.
-                let wait = if has_ended { wait.min(EXIT_SPREAD_DELAY) } else { wait };
+                let wait = if counts_as_exited { wait.min(EXIT_SPREAD_DELAY) } else { wait };
                 self.campaign = None;
                 self.vote.highest_ballot = self.vote.highest_ballot.max(ballot.0);
                 self.vote.campaign_at = Some(self.now + wait + self.random_between(20 * MS, 200 * MS));
             }
-        } else if self.keeper.is_some() && ballot.0 > 0 {
-            self.with_coordinator(|keeper, _| keeper.is_preempted = true);
+        } else if self.coordinator.is_some() && ballot.0 > 0 {
+            self.with_coordinator(|coordinator, _| coordinator.is_preempted = true);
         }
     }
 
@@ -186,7 +186,7 @@ impl Locks {
                 } else {
                     term.base + self.config.tokens
                 };
-                let mut next = Term { number: term.number + 1, keeper: self.id, base, ..term.clone() };
+                let mut next = Term { number: term.number + 1, coordinator: self.id, base, ..term.clone() };
                 next.voters.retain(|v| !campaign.gone.contains(v));
                 next
             }
@@ -198,18 +198,18 @@ impl Locks {
             next.base = saved()
                 .map(|(_, other)| self.safe_token_after(other))
                 .fold(self.safe_token_after(&next), u64::max);
-            if next.heir.is_none() {
+            if next.merged_into.is_none() {
                 if !next.voters.contains(&self.id) {
                     next.voters.clone_from(&term.voters);
                 }
-                next.keeper = self.id;
-                next.voters.retain(|v| !campaign.gone.contains(v) && !self.has_ended(*v));
+                next.coordinator = self.id;
+                next.voters.retain(|v| !campaign.gone.contains(v) && !self.counts_as_exited(*v));
             }
         }
         // The newest holder list is complete, unless a voter has lost a newer one. In a revival the newest
         // list may have existed only on exited voters, unless there were just two voters and this one is
         // certain that it has not been replaced (`L8`).
-        let any_heir_exited = campaign.heirs.iter().any(|id| self.has_ended(*id));
+        let any_heir_exited = campaign.heirs.iter().any(|id| self.counts_as_exited(*id));
         let unknown = revived && (term.voters.len() > 2 || any_heir_exited || !self.is_certain_of_voters());
         let forgotten = campaign.promises.values().any(|(_, _, forgot)| *forgot);
         let lists = campaign.promises.values().filter_map(|(_, h, _)| h.as_ref());
@@ -221,7 +221,7 @@ impl Locks {
             None => self.vote.inherited.clone(),
         };
         let holders = holders.filter(|_| !unknown && !forgotten);
-        let until = self.now + stretch(self.config.session);
+        let until = self.now + with_drift_margin(self.config.session);
         // A previously accepted term may have been decided long ago, and its voters may have elected another
         // coordinator since.
         let is_new = earlier.is_none_or(|(_, accepted)| *accepted != next);
@@ -290,10 +290,12 @@ impl Locks {
         }
         let Some(Proposal { term: next, start, .. }) = self.proposal.take() else { return };
         self.events.push_back(LockEvent::Began(next.clone()));
-        let own_list = self.keeper.as_ref().and_then(|keeper| keeper.holders(self.id));
-        let hands_over = self.keeper.is_some() && next.keeper != self.id && next.heir.is_none();
-        let to = next.keeper;
-        let listed = start.holders.clone().filter(|_| next.keeper != self.id && next.heir.is_none());
+        let own_list = self.coordinator.as_ref().and_then(|coordinator| coordinator.holders(self.id));
+        let hands_over =
+            self.coordinator.is_some() && next.coordinator != self.id && next.merged_into.is_none();
+        let to = next.coordinator;
+        let listed =
+            start.holders.clone().filter(|_| next.coordinator != self.id && next.merged_into.is_none());
         self.adopt_term(next, start);
         self.announce();
         if let (Some(holders), Some(term)) = (listed, self.term.clone()) {

@@ -18,7 +18,7 @@ use crate::types::*;
 const COORDINATOR_SILENCE_TIMEOUT: Time = 400 * MS;
 /// Maximum recipients of such a report: the voters and one random peer.
 const SILENCE_REPORTS_MAX: usize = VOTERS_MAX + 1;
-/// How many times per `blocked_max` the event loop must call [`Locks::attend`].
+/// How many times per `blocked_max` the event loop must call [`Locks::report_event_loop`].
 const EVENT_LOOP_REPORTS: Time = 8;
 /// A try-lock (a request with a timeout of zero) fails after this time if no coordinator has responded.
 const TRY_LOCK_TIMEOUT: Time = 5 * SECOND;
@@ -129,7 +129,7 @@ impl Locks {
 
     /// Reports that the application's event loop is running (`L21`). Returns the time until the next report
     /// is due.
-    pub fn attend(&mut self, now: Time) -> Time {
+    pub fn report_event_loop(&mut self, now: Time) -> Time {
         self.begin_input(now);
         self.client.event_loop_seen_at = self.now;
         self.config.blocked_max / EVENT_LOOP_REPORTS
@@ -149,12 +149,12 @@ impl Locks {
     /// Whether the request still holds its lock. Checks the lease against `now`, so the result is correct
     /// even right after a process pause.
     pub fn holds(&self, now: Time, request: u64) -> bool {
-        let in_time = now < self.held_until() || self.config.lacks(LockRule::LookFirst);
+        let in_time = now < self.held_until() || self.config.lacks(LockRule::ExpireFirst);
         in_time && self.client.requests.held.contains(&request)
     }
 
     fn held_until(&self) -> Time {
-        if self.keeper.is_some() && !self.config.lacks(LockRule::KeeperEndsFirst) {
+        if self.coordinator.is_some() && !self.config.lacks(LockRule::OwnLocksExpireFirst) {
             // The next coordinator does not query its predecessor, so the coordinator's own locks must expire
             // before its lease (`L7`). They may outlast the lease only while the session with the previous
             // coordinator runs, because this member is then on the holder list.
@@ -182,7 +182,7 @@ impl Locks {
     }
 
     /// The tokens that this member held in other groups, if the coordinator has not received them yet.
-    fn unsent_history(&self) -> impl Iterator<Item = Live> {
+    fn unsent_history(&self) -> impl Iterator<Item = SyncEntry> {
         // A group in its first term has granted no token below that term's base, so smaller tokens cannot
         // conflict.
         let least = self.term.as_ref().filter(|t| t.number == 1).map_or(0, |t| t.base);
@@ -238,21 +238,21 @@ impl Locks {
             let is_held = answers && (holder.is_some() || self.can_grant());
             self.refuse(id, if is_held { Refusal::Held(holder) } else { Refusal::NoQuorum });
         }
-        let Some(keeper) = self.term.as_ref().map(|t| t.keeper) else { return };
+        let Some(coordinator) = self.term.as_ref().map(|t| t.coordinator) else { return };
         if self.client.needs_sync {
             if self.client.sync_sent_at == 0 || self.now >= self.client.sync_sent_at + self.retry_interval() {
-                self.send_sync(keeper);
+                self.send_sync(coordinator);
             }
         } else {
-            self.send_unacked(keeper);
-            if !self.client.is_empty() && self.keeper.is_none() && self.now >= self.next_beat() {
-                self.send_beat(keeper);
+            self.send_unacked(coordinator);
+            if !self.client.is_empty() && self.coordinator.is_none() && self.now >= self.next_beat() {
+                self.send_beat(coordinator);
             }
         }
         if self.client.unanswered_since.is_some_and(|since| self.now >= since + COORDINATOR_SILENCE_TIMEOUT)
             && self.now >= self.client.silence_reported_at + COORDINATOR_SILENCE_TIMEOUT
         {
-            self.report_silent_coordinator(keeper);
+            self.report_silent_coordinator(coordinator);
         }
     }
 
@@ -261,7 +261,7 @@ impl Locks {
         let decides = |term: &Term| term.decides(&BTreeSet::new(), |id| self.is_alive(id));
         if self.lacks_majority() || self.rival().is_some() {
             false
-        } else if self.keeper.is_some() {
+        } else if self.coordinator.is_some() {
             self.now < self.lease_until()
         } else {
             self.term.as_ref().is_some_and(decides)
@@ -289,24 +289,24 @@ impl Locks {
 
     /// Reports to the voters that the coordinator does not respond. They may elect another one, or already
     /// know a newer term.
-    fn report_silent_coordinator(&mut self, keeper: MemberId) {
+    fn report_silent_coordinator(&mut self, coordinator: MemberId) {
         self.client.silence_reported_at = self.now;
         let mut targets = self.term.as_ref().map_or(Vec::new(), |t| t.voters.clone());
         targets.extend(self.random_live_peer());
-        targets.retain(|id| *id != self.id && *id != keeper);
+        targets.retain(|id| *id != self.id && *id != coordinator);
         targets.truncate(SILENCE_REPORTS_MAX);
-        self.send_all(targets, &Body::Ask { urgent: true, founds: None });
+        self.send_all(targets, &Body::Ask { urgent: true, bootstrap_at: None });
         if self.is_voter() {
             self.vote.wanted_until = self.now + 2 * SECOND;
         }
     }
 
     /// Sends the coordinator a SYNC that lists all current requests.
-    fn send_sync(&mut self, keeper: MemberId) {
+    fn send_sync(&mut self, coordinator: MemberId) {
         self.client.requests.drop_finished();
         let live = |(id, r): (&u64, &Request)| {
             let token = if let State::Held { token } = r.state { token } else { 0 };
-            Live { request: *id, key: r.key, token }
+            SyncEntry { request: *id, key: r.key, token }
         };
         let live = self.client.requests.all.iter().map(live).chain(self.unsent_history()).collect();
         let at = self.client.next_timestamp(self.now);
@@ -315,12 +315,12 @@ impl Locks {
         self.client.checksum_sent_at = self.now;
         self.client.unanswered_since.get_or_insert(self.now);
         self.client.synced_next = self.client.next;
-        self.send(keeper, Body::Sync { at, next: self.client.next, live });
+        self.send(coordinator, Body::Sync { at, next: self.client.next, live });
     }
 
     /// Sends LOCK or DONE for each request whose state the coordinator has not acknowledged, with exponential
     /// backoff.
-    fn send_unacked(&mut self, keeper: MemberId) {
+    fn send_unacked(&mut self, coordinator: MemberId) {
         while let Some((due, id)) = self.client.requests.unacked.first().copied()
             && due <= self.now
         {
@@ -335,21 +335,21 @@ impl Locks {
                 _ => Body::Lock { at, request: id, key: request.key },
             };
             self.client.unanswered_since.get_or_insert(self.now);
-            self.send(keeper, body);
+            self.send(coordinator, body);
         }
     }
 
-    fn send_beat(&mut self, keeper: MemberId) {
+    fn send_beat(&mut self, coordinator: MemberId) {
         let at = self.client.next_timestamp(self.now);
         self.client.beat_at = self.now;
         self.client.checksum_sent_at = self.now;
         self.client.is_beat_pending = true;
         self.client.unanswered_since.get_or_insert(self.now);
-        self.send(keeper, Body::Beat { at, sum: self.client.requests.checksum });
+        self.send(coordinator, Body::Beat { at, sum: self.client.requests.checksum });
     }
 
     pub(super) fn handle_coordinator_message(&mut self, from: MemberId, body: &Body) {
-        let is_coordinator = self.term.as_ref().is_some_and(|t| t.keeper == from);
+        let is_coordinator = self.term.as_ref().is_some_and(|t| t.coordinator == from);
         if !is_coordinator && !self.config.lacks(LockRule::OldMessages) {
             return;
         }
@@ -407,7 +407,7 @@ impl Locks {
             self.client.must_send_history = false;
             // The ack does not cover requests made after the SYNC was sent.
             let synced_below =
-                if self.config.lacks(LockRule::OnlyTold) { u64::MAX } else { self.client.synced_next };
+                if self.config.lacks(LockRule::AckOnlyListed) { u64::MAX } else { self.client.synced_next };
             let open = self.client.requests.unacked.iter().map(|(_, id)| *id);
             for id in open.filter(|id| *id < synced_below).collect::<Vec<_>>() {
                 // A try-lock stays unacknowledged, so that its LOCK makes the coordinator report the holder.
@@ -424,7 +424,7 @@ impl Locks {
     }
 
     fn extend_session(&mut self, at: Time) {
-        let from = if self.config.lacks(LockRule::CountFromQuestion) { self.now } else { at };
+        let from = if self.config.lacks(LockRule::CountFromSend) { self.now } else { at };
         let until = from + self.config.session - self.config.margin;
         self.client.held_until = self.client.held_until.max(until);
     }
@@ -440,10 +440,10 @@ impl Locks {
         let stale = at < self.client.synced_at && !self.config.lacks(LockRule::OldMessages);
         match state {
             State::Waiting { .. } if !stale => {
-                if from != self.id || self.config.lacks(LockRule::KeeperEndsFirst) {
+                if from != self.id || self.config.lacks(LockRule::OwnLocksExpireFirst) {
                     self.extend_session(at);
                 }
-                let counts = from != self.id && !self.config.lacks(LockRule::CountFromQuestion);
+                let counts = from != self.id && !self.config.lacks(LockRule::CountFromSend);
                 let late = counts && self.now >= at + self.config.session - self.config.margin;
                 if late || self.now >= self.held_until() {
                     // The lock would expire immediately. A BEAT makes the coordinator resend the grant with a
@@ -486,7 +486,7 @@ impl Locks {
             at = at.min(client.sync_sent_at + self.retry_interval());
         } else {
             at = at.min(client.requests.unacked.first().map_or(Time::MAX, |(due, _)| *due));
-            if self.keeper.is_none() {
+            if self.coordinator.is_none() {
                 at = at.min(self.next_beat());
             }
         }

@@ -21,7 +21,7 @@ impl Hash for Locks {
             promise,
             campaign,
             proposal,
-            keeper,
+            coordinator,
             client,
             bootstrap,
             saved_votes,
@@ -34,7 +34,7 @@ impl Hash for Locks {
             keys_visited: _,
         } = self;
         (id, config, rng.clone().u64(), now, ticked_at, wall_ms, peers, eligibility).hash(state);
-        (term, vote, promise, campaign, proposal, keeper, client, bootstrap, saved_votes).hash(state);
+        (term, vote, promise, campaign, proposal, coordinator, client, bootstrap, saved_votes).hash(state);
         (leave_by, has_left, handover, inbox, outbox, events).hash(state);
     }
 }

@@ -44,7 +44,7 @@ impl Locks {
         let Some(until) = self.leave_by else { return };
         // HANDOVER is resent until the successor acts as coordinator.
         if let Some(handover) = &mut self.handover {
-            let known = self.term.clone().filter(|t| t.keeper == handover.to);
+            let known = self.term.clone().filter(|t| t.coordinator == handover.to);
             match known {
                 Some(term) if self.now < until => {
                     if handover.retry_at <= self.now {
@@ -58,7 +58,7 @@ impl Locks {
             }
         }
         let has_live_peer = self.peers.values().any(|p| p.presence == Presence::Alive);
-        let is_coordinator = self.term.as_ref().is_some_and(|t| t.keeper == self.id) && has_live_peer;
+        let is_coordinator = self.term.as_ref().is_some_and(|t| t.coordinator == self.id) && has_live_peer;
         if self.now >= until || !is_coordinator && self.client.is_done() {
             self.leave_by = None;
             self.has_left = true;

@@ -19,7 +19,7 @@ const RIVAL_TTL: Time = 10 * SECOND;
 impl Locks {
     /// Handles a term of a rival group. The group with the smaller ID survives (`L18`).
     pub(super) fn handle_rival_term(&mut self, from: MemberId, group: u64, term: Term) {
-        let theirs = term.heir.as_deref().unwrap_or(&term).clone();
+        let theirs = term.merged_into.as_deref().unwrap_or(&term).clone();
         let Some(mine) = self.term.clone() else { return };
         if let Some(last) = self.last_term(theirs.group) {
             return self.send(from, Body::Term(last));
@@ -42,12 +42,12 @@ impl Locks {
         } else {
             !mine.voters.iter().any(|v| *v != self.id && self.is_alive(*v))
         };
-        let has_lease = self.keeper.is_some() && self.now < self.lease_until();
+        let has_lease = self.coordinator.is_some() && self.now < self.lease_until();
         let orphan = self.is_abandoned()
             || may_switch && self.now >= self.bootstrap.operating_at + ORPHAN_TIMEOUT && !has_lease;
-        let left = group == theirs.group && (from == mine.keeper || mine.voters.contains(&from));
+        let left = group == theirs.group && (from == mine.coordinator || mine.voters.contains(&from));
         if (orphan || left && !self.is_voter()) && !self.client.holds() {
-            let until = self.now + stretch(self.config.session);
+            let until = self.now + with_drift_margin(self.config.session);
             return self.adopt_term(
                 theirs,
                 TermStart { proposed_at: 0, holders: None, old_locks_until: until, keeps_state: false },
@@ -59,9 +59,9 @@ impl Locks {
         if term.group == mine.group {
             return;
         }
-        match &mut self.keeper {
-            Some(keeper) => keeper.yield_to(self.now, theirs),
-            None if from != mine.keeper => self.send(mine.keeper, Body::Term(theirs)),
+        match &mut self.coordinator {
+            Some(coordinator) => coordinator.yield_to(self.now, theirs),
+            None if from != mine.coordinator => self.send(mine.coordinator, Body::Term(theirs)),
             None => {}
         }
     }
@@ -80,8 +80,8 @@ impl Locks {
     }
 
     pub(super) fn handle_absorb(&mut self, from: MemberId, above: u64) {
-        if self.keeper.is_some() {
-            self.with_coordinator(|keeper, context| keeper.absorb(context, from, above));
+        if self.coordinator.is_some() {
+            self.with_coordinator(|coordinator, context| coordinator.absorb(context, from, above));
         } else if self.bootstrap.proposed_at > 0 {
             // A member that agreed to this member's bootstrap reports the highest token in its storage
             // directory (`L11`).

@@ -48,8 +48,8 @@ pub struct Locks {
     config: LocksConfig,
     rng: Rng,
     now: Time,
-    /// When this member last ran its ticks. Inputs that run none, such as [`Locks::attend`], must not
-    /// postpone the next deadline.
+    /// When this member last ran its ticks. Inputs that run none, such as [`Locks::report_event_loop`], must
+    /// not postpone the next deadline.
     ticked_at: Time,
     wall_ms: u64,
     peers: BTreeMap<MemberId, Peer>,
@@ -59,7 +59,7 @@ pub struct Locks {
     promise: Option<HeirPromise>,
     campaign: Option<Campaign>,
     proposal: Option<Proposal>,
-    keeper: Option<Coordinator>,
+    coordinator: Option<Coordinator>,
     client: Client,
     bootstrap: Bootstrap,
     saved_votes: SavedVotes,
@@ -90,7 +90,7 @@ impl Locks {
             promise: None,
             campaign: None,
             proposal: None,
-            keeper: None,
+            coordinator: None,
             client: Client::new(1),
             bootstrap: Bootstrap::default(),
             saved_votes: SavedVotes::default(),
@@ -180,7 +180,7 @@ impl Locks {
     /// Every input starts here, so that expired locks are dropped before anything else happens (`L6`).
     fn begin_input(&mut self, now: Time) {
         self.now = self.now.max(now);
-        if !self.config.lacks(LockRule::LookFirst) {
+        if !self.config.lacks(LockRule::ExpireFirst) {
             self.expire_own_locks();
         }
     }
@@ -215,7 +215,7 @@ impl Locks {
             self.bootstrap_deadline(),
             self.probation_deadline(),
             self.client_deadline(),
-            self.keeper.as_ref().map_or(Time::MAX, |keeper| keeper.deadline(self.ticked_at)),
+            self.coordinator.as_ref().map_or(Time::MAX, |coordinator| coordinator.deadline(self.ticked_at)),
             self.election_deadline(),
             self.leave_deadline(),
             self.presume_deadline(),
@@ -260,17 +260,21 @@ impl Locks {
                 }
                 return;
             }
-            Body::Ask { urgent, founds } => return self.handle_ask(from, (group, term), urgent, founds),
+            Body::Ask { urgent, bootstrap_at } => {
+                return self.handle_ask(from, (group, term), urgent, bootstrap_at);
+            }
             Body::Nothing { agrees } => return self.handle_nothing(from, agrees),
             Body::Withdraw { asked } => return self.bootstrap.handle_withdraw(from, asked),
             Body::Term(term) => return self.learn_term(from, group, term, None),
             Body::Handover(term, holders) => return self.learn_term(from, group, term, Some(holders)),
             Body::Absorb { above } => return self.handle_absorb(from, above),
-            Body::Absorbed(term) => return self.with_coordinator(|keeper, _| keeper.handle_absorbed(term)),
+            Body::Absorbed(term) => {
+                return self.with_coordinator(|coordinator, _| coordinator.handle_absorbed(term));
+            }
             _ => {}
         }
         let Some(mine) = &self.term else {
-            return self.send(from, Body::Ask { urgent: false, founds: None });
+            return self.send(from, Body::Ask { urgent: false, bootstrap_at: None });
         };
         let old_grant = matches!(body, Body::Grant { .. }) && self.config.lacks(LockRule::OldMessages);
         if group != mine.group || term < mine.number && !old_grant {
@@ -279,12 +283,12 @@ impl Locks {
             return self.send(from, Body::Term(counts));
         }
         if term > mine.number {
-            return self.send(from, Body::Ask { urgent: false, founds: None });
+            return self.send(from, Body::Ask { urgent: false, bootstrap_at: None });
         }
         match body {
             body @ Body::Renew { .. } => self.handle_renew(from, body),
-            Body::Renewed { sent, at, steady, list } => self.with_coordinator(|keeper, context| {
-                keeper.handle_renewed(context.now, from, (sent, at), steady, list);
+            Body::Renewed { sent, at, steady, list } => self.with_coordinator(|coordinator, context| {
+                coordinator.handle_renewed(context.now, from, (sent, at), steady, list);
             }),
             Body::Prepare { ballot, gone } => self.handle_prepare(from, ballot, &gone),
             Body::Promise { ballot: Ballot(0, voter), accepted: Some(accepted), .. } => {
@@ -302,7 +306,7 @@ impl Locks {
             | Body::Ended { .. }
             | Body::Full { .. }
             | Body::Call { .. } => self.handle_coordinator_message(from, &body),
-            body => self.with_coordinator(|keeper, context| keeper.handle(context, from, body)),
+            body => self.with_coordinator(|coordinator, context| coordinator.handle(context, from, body)),
         }
     }
 
@@ -310,7 +314,7 @@ impl Locks {
     /// is the coordinator.
     fn with_coordinator(&mut self, work: impl FnOnce(&mut Coordinator, &mut Context<'_>)) {
         let is_blocked_by_probation = self.is_blocked_by_probation();
-        let (Some(keeper), Some(term)) = (&mut self.keeper, &self.term) else { return };
+        let (Some(coordinator), Some(term)) = (&mut self.coordinator, &self.term) else { return };
         let mut context = Context {
             me: self.id,
             now: self.now,
@@ -319,13 +323,13 @@ impl Locks {
             peers: &self.peers,
             eligibility: &self.eligibility,
             is_proposing: self.proposal.is_some(),
-            is_dissolving: self.proposal.as_ref().is_some_and(|p| p.term.heir.is_some()),
+            is_dissolving: self.proposal.as_ref().is_some_and(|p| p.term.merged_into.is_some()),
             is_leaving: self.leave_by.is_some(),
             is_blocked_by_probation,
             outbox: Vec::new(),
             keys_visited: 0,
         };
-        work(keeper, &mut context);
+        work(coordinator, &mut context);
         self.keys_visited += context.keys_visited;
         let outbox = context.outbox;
         for (to, body) in outbox {
@@ -335,8 +339,8 @@ impl Locks {
 
     /// When this member's coordinator lease expires; 0 if it is not the coordinator.
     fn lease_until(&self) -> Time {
-        match (&self.keeper, &self.term) {
-            (Some(keeper), Some(term)) => keeper.lease_until(self.id, term, &self.config),
+        match (&self.coordinator, &self.term) {
+            (Some(coordinator), Some(term)) => coordinator.lease_until(self.id, term, &self.config),
             _ => 0,
         }
     }

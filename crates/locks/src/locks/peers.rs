@@ -27,7 +27,7 @@ impl Locks {
     pub fn set_unwatched(&mut self, id: MemberId, is_unwatched: bool) {
         if is_unwatched {
             self.eligibility.unwatched.insert(id);
-        } else if self.eligibility.unwatched.remove(&id) && self.keeper.is_some() {
+        } else if self.eligibility.unwatched.remove(&id) && self.coordinator.is_some() {
             // Tick immediately, so that the coordinator can propose this peer as a voter.
             self.ticked_at = 0;
         }
@@ -45,9 +45,10 @@ impl Locks {
         // The coordinator may be waiting for a voter. Any message shows it that the sender is synced.
         if had_lacked
             && is_synced
-            && let Some(keeper) = self.term.as_ref().map(|term| term.keeper).filter(|id| *id != self.id)
+            && let Some(coordinator) =
+                self.term.as_ref().map(|term| term.coordinator).filter(|id| *id != self.id)
         {
-            self.send(keeper, Body::Known);
+            self.send(coordinator, Body::Known);
         }
     }
 
@@ -55,7 +56,7 @@ impl Locks {
     /// to [`Locks::handle`].
     pub fn set_peer_synced(&mut self, now: Time, id: MemberId, is_synced: bool) {
         let is_synced = is_synced || self.config.lacks(LockRule::SyncedVoters);
-        if self.eligibility.record_synced(now, id, is_synced) && is_synced && self.keeper.is_some() {
+        if self.eligibility.record_synced(now, id, is_synced) && is_synced && self.coordinator.is_some() {
             self.ticked_at = 0;
         }
     }
@@ -65,8 +66,8 @@ impl Locks {
         let before = self.peers.get(&id).copied();
         // A member that was wrongly considered exited can become alive again, but a report that it is dead is
         // ignored.
-        let exited = before.is_some_and(|p| p.presence == Presence::Ended);
-        if presence == Presence::Ended
+        let exited = before.is_some_and(|p| p.presence == Presence::Exited);
+        if presence == Presence::Exited
             && let Some(peer) = self.peers.get_mut(&id).filter(|p| p.presumed)
         {
             peer.presumed = false;
@@ -76,8 +77,8 @@ impl Locks {
         if id == self.id || is_known {
             return false;
         }
-        let has_ended = presence == Presence::Ended;
-        let is_excludable = has_ended && self.is_certain_of_voters();
+        let counts_as_exited = presence == Presence::Exited;
+        let is_excludable = counts_as_exited && self.is_certain_of_voters();
         self.peers.insert(id, Peer { is_excludable, ..Peer::new(presence, self.now) });
         if presence == Presence::Alive {
             // The peer may have joined a group while it was unreachable.
@@ -85,13 +86,13 @@ impl Locks {
         } else {
             self.bootstrap.ping_until = self.now + EXITED_PING_TIMEOUT;
         }
-        if has_ended {
-            if self.term.as_ref().is_some_and(|t| t.keeper == id) {
+        if counts_as_exited {
+            if self.term.as_ref().is_some_and(|t| t.coordinator == id) {
                 // The coordinator has exited, so the election need not wait for its lease.
                 self.vote.campaign_at = None;
             }
-            if let Some(keeper) = &mut self.keeper {
-                keeper.sessions_checked_at = 0;
+            if let Some(coordinator) = &mut self.coordinator {
+                coordinator.sessions_checked_at = 0;
             }
             self.evict_exited();
         }
@@ -100,9 +101,9 @@ impl Locks {
 
     /// Records an operator's assertion that a member has exited. The member must already be reported as
     /// exited (`L14`).
-    pub fn give_up(&mut self, now: Time, id: MemberId) {
+    pub fn remove_by_operator(&mut self, now: Time, id: MemberId) {
         self.begin_input(now);
-        if let Some(peer) = self.peers.get_mut(&id).filter(|p| p.presence == Presence::Ended) {
+        if let Some(peer) = self.peers.get_mut(&id).filter(|p| p.presence == Presence::Exited) {
             peer.is_removed = true;
             self.process();
         }
@@ -124,8 +125,8 @@ impl Locks {
         let over = |p: &Peer| p.presence == Presence::Dead && self.now >= p.since + after;
         let exited: Vec<MemberId> = self.peers.iter().filter(|(_, p)| over(p)).map(|(id, _)| *id).collect();
         for id in exited {
-            self.handle_peer(self.now, id, Presence::Ended);
-            self.give_up(self.now, id);
+            self.handle_peer(self.now, id, Presence::Exited);
+            self.remove_by_operator(self.now, id);
         }
     }
 
@@ -136,7 +137,7 @@ impl Locks {
     }
 
     fn evict_exited(&mut self) {
-        let exited = self.peers.iter().filter(|(_, p)| p.presence == Presence::Ended);
+        let exited = self.peers.iter().filter(|(_, p)| p.presence == Presence::Exited);
         if exited.clone().count() > EXITED_MAX.min(self.config.tables) {
             let voters = self.term.as_ref().map_or(&[][..], |t| &t.voters);
             let oldest = exited.filter(|(id, _)| !voters.contains(id)).min_by_key(|(_, p)| p.since);
@@ -152,8 +153,8 @@ impl Locks {
     }
 
     /// Whether member `id` counts as exited, by evidence or by presumption.
-    pub fn has_ended(&self, id: MemberId) -> bool {
-        self.peers.get(&id).is_some_and(|p| p.presence == Presence::Ended)
+    pub fn counts_as_exited(&self, id: MemberId) -> bool {
+        self.peers.get(&id).is_some_and(|p| p.presence == Presence::Exited)
     }
 
     pub(super) fn live_peers(&self) -> Vec<MemberId> {
@@ -170,7 +171,7 @@ impl Locks {
     /// a lease that the member still renews.
     pub fn presume_exit(&mut self, now: Time, id: MemberId, since: Time) {
         self.begin_input(now);
-        if self.has_ended(id) || !self.record_peer(id, Presence::Ended) {
+        if self.counts_as_exited(id) || !self.record_peer(id, Presence::Exited) {
             return;
         }
         // Check certainty as of `since`, because waiting for the leases has used up part of it (`L13`).
@@ -188,14 +189,14 @@ impl Locks {
     /// reports it alive.
     pub fn clear_exit(&mut self, now: Time, id: MemberId) {
         self.begin_input(now);
-        if self.has_ended(id) {
+        if self.counts_as_exited(id) {
             self.peers.insert(id, Peer::new(Presence::Dead, self.now));
         }
     }
 
     /// The members that count as exited, by evidence or by presumption.
     pub fn exited(&self) -> impl Iterator<Item = MemberId> + '_ {
-        self.peers.iter().filter(|(_, p)| p.presence == Presence::Ended).map(|(id, _)| *id)
+        self.peers.iter().filter(|(_, p)| p.presence == Presence::Exited).map(|(id, _)| *id)
     }
 
     /// Whether there is evidence that member `id` has exited. Only then do its leases expire early.

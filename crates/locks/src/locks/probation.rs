@@ -71,10 +71,10 @@ impl Locks {
 
     /// Whether the message asks for this member's support for a new group. If so, the host must check its
     /// seeds for an older group.
-    pub fn is_canvassed(&self, from: MemberId, message: &LockMessage) -> bool {
+    pub fn is_bootstrap_query(&self, from: MemberId, message: &LockMessage) -> bool {
         let is_coordinator =
-            self.term.as_ref().is_some_and(|term| (term.keeper, term.group) == (from, message.group));
-        matches!(message.body, Body::Ask { founds, .. } if founds.is_some() || is_coordinator)
+            self.term.as_ref().is_some_and(|term| (term.coordinator, term.group) == (from, message.group));
+        matches!(message.body, Body::Ask { bootstrap_at, .. } if bootstrap_at.is_some() || is_coordinator)
     }
 
     /// Remembers a rival group's term during probation.
@@ -97,7 +97,8 @@ impl Locks {
         let (rival, seen_at) = probation.rival.as_ref()?;
         let is_presumed_exited =
             |id: &MemberId| !self.peers.contains_key(id) && self.now >= *seen_at + RIVAL_VOTER_TIMEOUT;
-        let is_gone = |id: &MemberId| *id != self.id && (self.has_ended(*id) || is_presumed_exited(id));
+        let is_gone =
+            |id: &MemberId| *id != self.id && (self.counts_as_exited(*id) || is_presumed_exited(id));
         let gone = rival.voters.iter().copied().filter(is_gone).collect();
         rival.decides(&gone, |id| id != self.id && !probation.has_joined(id)).then_some(rival)
     }
@@ -113,7 +114,7 @@ impl Locks {
     /// could have a group, a peer counts only after it has had time to find that group.
     fn partition_by_responses(&self, probation: &Probation) -> (Vec<MemberId>, Vec<MemberId>) {
         let has_none = |(id, peer): (&MemberId, &Peer)| {
-            peer.presence == Presence::Ended || probation.has_joined(*id) || probation.groupless.contains(id)
+            peer.presence == Presence::Exited || probation.has_joined(*id) || probation.groupless.contains(id)
         };
         // A seed name without an address cannot be contacted.
         let sees_all = self.bootstrap.unknown_seeds == 0 || self.bootstrap.joined.sees_all;
@@ -130,15 +131,15 @@ impl Locks {
 
     /// Whether [`Locks::set_joined`] needs an accurate count of unknown seeds: this member may bootstrap a
     /// group, or has one on probation.
-    pub fn counts_strangers_at(&mut self, now: Time) -> bool {
+    pub fn needs_unknown_seeds_at(&mut self, now: Time) -> bool {
         self.lacks_group_at(now) || self.bootstrap.probation.is_some()
     }
 
     /// The coordinator announces its term and queries the members for theirs, until a majority has responded
     /// with this group.
     pub(super) fn tick_probation(&mut self) {
-        let (Some(keeper), Some(term)) = (&self.keeper, &self.term) else { return };
-        if keeper.recovery.is_none() {
+        let (Some(coordinator), Some(term)) = (&self.coordinator, &self.term) else { return };
+        if coordinator.recovery.is_none() {
             self.bootstrap.probation = None;
         }
         if self.now < self.probation_deadline() {
@@ -156,11 +157,11 @@ impl Locks {
             self.send_all(voters, &Body::Term(rival));
         }
         self.send_all(uncounted.clone(), &Body::Term(term));
-        self.send_all(uncounted, &Body::Ask { urgent: false, founds: None });
+        self.send_all(uncounted, &Body::Ask { urgent: false, bootstrap_at: None });
     }
 
     pub(super) fn probation_deadline(&self) -> Time {
-        let is_querying = |_: &&Probation| self.keeper.is_some() && self.is_blocked_by_probation();
+        let is_querying = |_: &&Probation| self.coordinator.is_some() && self.is_blocked_by_probation();
         self.bootstrap
             .probation
             .as_ref()

@@ -62,10 +62,10 @@ impl Locks {
         // `alone_until` (`L13`), and after that only with other evidence about the lost voters. Presume its
         // exit only then, and only if the unknown voters are not a quorum by themselves.
         let exited_at =
-            |id| self.peers.get(id).filter(|p| p.presence == Presence::Ended).map_or(0, |p| p.since);
+            |id| self.peers.get(id).filter(|p| p.presence == Presence::Exited).map_or(0, |p| p.since);
         let last_active_at =
             term.voters.iter().map(exited_at).max().unwrap_or(0).max(self.bootstrap.operating_at);
-        let alone_until = last_active_at + stretch(self.config.lease + self.config.hold);
+        let alone_until = last_active_at + with_drift_margin(self.config.lease + self.config.hold);
         let is_late = self.bootstrap.joined.ready && self.now >= alone_until;
         let is_unknown = |id: &&MemberId| is_late && **id != self.id && !self.peers.contains_key(id);
         let candidates = term.voters.iter().chain(heirs.iter().filter(|_| is_polled));
@@ -73,11 +73,11 @@ impl Locks {
         if term.decides(&BTreeSet::new(), |id| unknown.contains(&id)) {
             unknown.clear();
         }
-        let presumed = Peer { presumed: true, ..Peer::new(Presence::Ended, self.now) };
+        let presumed = Peer { presumed: true, ..Peer::new(Presence::Exited, self.now) };
         self.peers.extend(unknown.into_iter().map(|id| (id, presumed)));
         for id in term.voters.iter().chain(&heirs) {
             if let Some(peer) = self.peers.get_mut(id) {
-                peer.is_excludable = peer.presence == Presence::Ended;
+                peer.is_excludable = peer.presence == Presence::Exited;
             }
         }
     }
@@ -105,7 +105,7 @@ impl Locks {
                 let first = self.rng.below(targets.len());
                 targets.rotate_left(first);
                 targets.truncate(ANNOUNCED_MAX);
-                self.send_all(targets, &Body::Ask { urgent: false, founds: None });
+                self.send_all(targets, &Body::Ask { urgent: false, bootstrap_at: None });
             }
         }
         self.vote.poll = Some(poll);
@@ -146,7 +146,7 @@ impl Locks {
     /// Whether an heir exited before it could elect further voters. That is proven if it exited while this
     /// voter was certain of the voters, or if its saved vote shows no later term.
     pub(super) fn had_no_successors(&self, id: MemberId, term: &Term) -> bool {
-        let Some(peer) = self.peers.get(&id).filter(|peer| peer.presence == Presence::Ended) else {
+        let Some(peer) = self.peers.get(&id).filter(|peer| peer.presence == Presence::Exited) else {
             return false;
         };
         peer.is_excludable
@@ -184,7 +184,8 @@ impl Locks {
         let has_failed = has_adopted && is_heir && self.is_alive(from);
         // Without this release, a candidate that crashes during its revival would block the heirs
         // permanently.
-        let is_orphaned = promise.candidates.iter().all(|id| self.has_ended(*id)) && !self.knows_dead();
+        let is_orphaned =
+            promise.candidates.iter().all(|id| self.counts_as_exited(*id)) && !self.knows_dead();
         self.now < promise.firm_until
             || !(has_failed || is_orphaned || self.config.lacks(LockRule::LastingPromise))
     }

@@ -276,7 +276,7 @@ impl Locks {
         if !self.term.as_ref().is_some_and(is_needed) || self.is_alive(vote.id) {
             return;
         }
-        self.record_peer(vote.id, Presence::Ended);
+        self.record_peer(vote.id, Presence::Exited);
         if let Some(peer) = self.peers.get_mut(&vote.id) {
             peer.last_vote = Some(vote);
         }
@@ -305,7 +305,8 @@ impl Locks {
             vote.accepted_nothing_after(term) || is_same && self.vote.saved.contains_key(&vote.id)
         };
         let has_reported = |id: &MemberId| {
-            self.has_ended(*id) && self.peers.get(id).and_then(|peer| peer.last_vote).is_some_and(is_reported)
+            self.counts_as_exited(*id)
+                && self.peers.get(id).and_then(|peer| peer.last_vote).is_some_and(is_reported)
         };
         term.voters.iter().all(|id| self.is_alive(*id) || has_reported(id))
     }

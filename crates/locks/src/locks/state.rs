@@ -11,7 +11,7 @@ use crate::types::*;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LocksState {
     pub group: u64,
-    pub keeper: MemberId,
+    pub coordinator: MemberId,
     pub voters: Vec<VoterState>,
     /// Whether a quorum of voters is alive.
     pub can_decide: bool,
@@ -24,7 +24,7 @@ impl LocksState {
     /// Whether the voters for which `have` is true are a quorum (`L2`).
     pub fn is_quorum(&self, have: impl Fn(MemberId) -> bool) -> bool {
         let count = self.voters.iter().filter(|voter| have(voter.id)).count();
-        count * 2 > self.voters.len() || count * 2 == self.voters.len() && have(self.keeper)
+        count * 2 > self.voters.len() || count * 2 == self.voters.len() && have(self.coordinator)
     }
 }
 
@@ -53,6 +53,6 @@ impl Locks {
         let can_decide = term.decides(&Default::default(), |id| self.is_alive(id));
         let dead =
             self.peers.iter().filter(|(_, p)| p.presence == Presence::Dead).map(|(id, _)| *id).collect();
-        Some(LocksState { group: term.group, keeper: term.keeper, voters, can_decide, dead })
+        Some(LocksState { group: term.group, coordinator: term.coordinator, voters, can_decide, dead })
     }
 }

@@ -35,21 +35,21 @@ impl Locks {
     }
 
     pub(super) fn tick_coordinator(&mut self) {
-        if self.keeper.is_none() {
+        if self.coordinator.is_none() {
             return;
         }
         let mut next = None;
         let mut should_step_down = false;
-        self.with_coordinator(|keeper, context| {
-            keeper.tick_merge(context);
-            keeper.tick(context);
-            next = keeper.next_term(context);
-            if keeper.change.as_ref().is_some_and(|change| change.since == context.now) {
+        self.with_coordinator(|coordinator, context| {
+            coordinator.tick_merge(context);
+            coordinator.tick(context);
+            next = coordinator.next_term(context);
+            if coordinator.change.as_ref().is_some_and(|change| change.since == context.now) {
                 // The change is sent to the voters immediately, because another voter may exit soon.
-                keeper.renew(context);
+                coordinator.renew(context);
             }
             should_step_down =
-                keeper.no_lease_since.is_some_and(|since| context.now >= since + STEP_DOWN_TIMEOUT);
+                coordinator.no_lease_since.is_some_and(|since| context.now >= since + STEP_DOWN_TIMEOUT);
         });
         if should_step_down || self.can_revive() {
             self.step_down();
@@ -92,9 +92,10 @@ impl Locks {
         if gone.is_empty() || self.proposal.as_ref().is_some_and(|p| p.gone == gone) {
             return None;
         }
-        let mut next = Term { number: term.number + 1 + TERMS_SKIPPED, heir: None, ..term.clone() };
+        let mut next = Term { number: term.number + 1 + TERMS_SKIPPED, merged_into: None, ..term.clone() };
         // No other coordinator has granted anything since this term began.
-        next.base = (term.base + self.config.tokens).max(self.keeper.as_ref().map_or(0, |k| k.next_token));
+        next.base =
+            (term.base + self.config.tokens).max(self.coordinator.as_ref().map_or(0, |k| k.next_token));
         next.voters.retain(|v| !gone.contains(v));
         Some((next, gone))
     }
@@ -106,22 +107,22 @@ impl Locks {
         let others = self.peers.iter().filter(|(_, p)| p.presence == Presence::Alive && !p.is_leaving);
         let is_non_voter = |id: &MemberId| !term.voters.contains(id);
         let lacks_state = |id: &MemberId| self.eligibility.is_unsynced(self.now, *id);
-        let (is_non_voter, _, _, keeper) =
+        let (is_non_voter, _, _, coordinator) =
             others.map(|(id, p)| (is_non_voter(id), lacks_state(id), p.since, *id)).min()?;
         // A non-voter can become coordinator only if no other voter is left, and not during a probation,
         // which it would not know about (`L23`).
-        let is_last = term.voters.iter().all(|id| *id == self.id || self.has_ended(*id));
+        let is_last = term.voters.iter().all(|id| *id == self.id || self.counts_as_exited(*id));
         let decides = term.decides(&BTreeSet::new(), |id| id == self.id);
         if is_non_voter && !(is_last && decides && !self.is_blocked_by_probation()) {
             return None;
         }
-        let voters = if is_non_voter { vec![keeper] } else { term.voters.clone() };
+        let voters = if is_non_voter { vec![coordinator] } else { term.voters.clone() };
         let base = term.base + self.config.tokens;
-        Some(Term { number: term.number + 1, keeper, voters, base, ..term.clone() })
+        Some(Term { number: term.number + 1, coordinator, voters, base, ..term.clone() })
     }
 
     fn propose_as_coordinator(&mut self, next: Term, gone: BTreeSet<MemberId>) {
-        let until = self.now + stretch(self.config.session);
+        let until = self.now + with_drift_margin(self.config.session);
         let start = TermStart {
             proposed_at: self.now,
             holders: None,

@@ -34,15 +34,15 @@ impl Locks {
         match &self.term {
             Some(mine) if mine.group != term.group => self.handle_rival_term(from, group, term),
             Some(mine) if mine.number > term.number => {}
-            Some(mine) if mine.number == term.number => match (&mut self.keeper, holders) {
-                (Some(keeper), Some(holders)) => keeper.learn_holders(holders),
+            Some(mine) if mine.number == term.number => match (&mut self.coordinator, holders) {
+                (Some(coordinator), Some(holders)) => coordinator.learn_holders(holders),
                 (None, Some(Holders::These(holders))) => self.vote.inherited = Some(holders),
                 _ => {}
             },
             _ => {
                 // A coordinator that learns of its term from another member has no lease yet, and must
                 // request one.
-                let until = self.now + stretch(self.config.session);
+                let until = self.now + with_drift_margin(self.config.session);
                 let holders = match holders {
                     Some(Holders::These(holders)) => Some(holders),
                     _ => None,
@@ -61,13 +61,13 @@ impl Locks {
         // coordinator may have granted locks (`L9`).
         let follows = |t: &Term| {
             let is_next = t.number + 1 == term.number || start.keeps_state;
-            t.keeper == self.id && t.group == term.group && is_next
+            t.coordinator == self.id && t.group == term.group && is_next
         };
         let keeps_state = self.term.as_ref().is_some_and(follows);
         let certain_until = self.certain_until_in(&term);
         self.vote.begin_term(self.now, &term, &self.config, certain_until);
         // The holders of a dissolved group are not those of the surviving group.
-        if term.keeper != self.id && term.heir.is_none() {
+        if term.coordinator != self.id && term.merged_into.is_none() {
             self.vote.inherited.clone_from(&start.holders);
         }
         self.campaign = None;
@@ -78,7 +78,7 @@ impl Locks {
             self.bootstrap.left_groups.insert(0, (left.group, left.number));
             self.bootstrap.left_groups.truncate(GROUPS_MAX.min(self.config.tables));
         }
-        let survivor = term.heir.clone();
+        let survivor = term.merged_into.clone();
         let before = self.term.as_ref().map(|t| t.group);
         if survivor.is_some() {
             self.bootstrap.merged_terms.insert(0, term.clone());
@@ -99,11 +99,13 @@ impl Locks {
         if self.is_voter() {
             self.save_vote();
         }
-        if term.keeper == self.id && survivor.is_none() && self.is_voter() && !self.has_left {
+        if term.coordinator == self.id && survivor.is_none() && self.is_voter() && !self.has_left {
             let first_lease_until =
                 if start.proposed_at > 0 { start.proposed_at + self.config.lease } else { 0 };
-            match &mut self.keeper {
-                Some(keeper) if keeps_state => keeper.continue_in(self.now, &term, first_lease_until),
+            match &mut self.coordinator {
+                Some(coordinator) if keeps_state => {
+                    coordinator.continue_in(self.now, &term, first_lease_until)
+                }
                 _ => {
                     let missing = start.holders.map(|holders| holders.into_iter().collect());
                     let from = self.now + self.time_until_token(term.base);
@@ -119,15 +121,15 @@ impl Locks {
                     let recovery = (!self.config.lacks(LockRule::Collect)).then_some(recovery);
                     let own_locks_until =
                         if self.config.lacks(LockRule::ListSelf) { 0 } else { self.inherited_locks_until() };
-                    let mut keeper =
+                    let mut coordinator =
                         Coordinator::new(self.now, &term, first_lease_until, own_locks_until, recovery);
-                    keeper.holders_max = HOLDERS_MAX.min(self.config.tables);
-                    self.keeper = Some(keeper);
+                    coordinator.holders_max = HOLDERS_MAX.min(self.config.tables);
+                    self.coordinator = Some(coordinator);
                     self.switch_coordinator();
                 }
             }
         } else {
-            if self.keeper.take().is_some() && !self.config.lacks(LockRule::KeeperEndsFirst) {
+            if self.coordinator.take().is_some() && !self.config.lacks(LockRule::OwnLocksExpireFirst) {
                 self.lose_own_locks();
             }
             self.switch_coordinator();
@@ -154,7 +156,7 @@ impl Locks {
         let Some(term) = self.term.clone() else { return };
         let targets = self.announce_targets();
         // If the new coordinator has already exited, its successor needs the holder list (`L9`).
-        let holders = self.vote.inherited.clone().filter(|_| self.has_ended(term.keeper));
+        let holders = self.vote.inherited.clone().filter(|_| self.counts_as_exited(term.coordinator));
         let body = match holders {
             Some(holders) => Body::Handover(term, Holders::These(holders)),
             None => Body::Term(term),

@@ -74,7 +74,7 @@ impl Vote {
     /// Accepts a term that `from` proposes.
     pub fn accept(&mut self, now: Time, from: MemberId, ballot: Ballot, term: Term) {
         self.coordinator_proposed_at =
-            if from == term.keeper { Some(now) } else { self.proposal_time(&term) };
+            if from == term.coordinator { Some(now) } else { self.proposal_time(&term) };
         self.promised = ballot;
         self.accepted = Some((ballot, term));
     }
@@ -88,8 +88,8 @@ impl Vote {
     /// Resets the vote for a new term. The coordinator's first lease counts from its proposal, which it sent
     /// before this voter received it (`L3`).
     pub fn begin_term(&mut self, now: Time, term: &Term, config: &LocksConfig, certain_until: Time) {
-        let proposed_at = self.proposal_time(term).filter(|_| term.heir.is_none());
-        let first_until = proposed_at.unwrap_or(now) + stretch(config.lease);
+        let proposed_at = self.proposal_time(term).filter(|_| term.merged_into.is_none());
+        let first_until = proposed_at.unwrap_or(now) + with_drift_margin(config.lease);
         // A live coordinator gets time to request its next lease.
         let lease_until = first_until.max(self.lease_until).max(now + 2 * config.retry);
         let (is_bound, busy, wanted_until) = (proposed_at.is_some(), self.busy, self.wanted_until);
@@ -123,11 +123,11 @@ impl Locks {
 
     /// Until when this member is certain that it has not been replaced as a voter.
     pub(super) fn certain_until(&self) -> Time {
-        if self.keeper.is_some() && self.is_voter() {
+        if self.coordinator.is_some() && self.is_voter() {
             // A new coordinator is elected only after this lease, and cannot replace this voter before `hold`
             // has passed. Only this coordinator's own proposal can do so earlier, if it hands over the role
             // or dissolves the group.
-            let keeps_role = |next: &Term| next.keeper == self.id && next.heir.is_none();
+            let keeps_role = |next: &Term| next.coordinator == self.id && next.merged_into.is_none();
             let changes = self.proposal.as_ref().is_some_and(|p| !keeps_role(&p.term));
             // A coordinator that is a quorum by itself can be replaced as soon as it steps down, so its lease
             // counts only up to now. A coordinator without a lease yet is as certain as it was as a voter.
@@ -142,7 +142,7 @@ impl Locks {
     pub(super) fn certain_until_in(&self, term: &Term) -> Time {
         match &self.term {
             // Certainty about the dissolved group says nothing about the surviving one.
-            _ if term.heir.is_some() => 0,
+            _ if term.merged_into.is_some() => 0,
             // An existing voter cannot be replaced until `hold` after its last ack.
             Some(mine) if mine.group == term.group && self.is_voter() => self.certain_until(),
             // A new voter cannot be replaced until `hold` after it accepted the invitation.
@@ -154,7 +154,7 @@ impl Locks {
             },
             // A new group cannot be older than this member's agreement to its bootstrap.
             _ if term.number == 1 => {
-                self.bootstrap.agreed_at(term.keeper).map_or(0, |at| at + self.config.hold)
+                self.bootstrap.agreed_at(term.coordinator).map_or(0, |at| at + self.config.hold)
             }
             _ => 0,
         }
@@ -162,7 +162,7 @@ impl Locks {
 
     pub(super) fn handle_renew(&mut self, from: MemberId, renew: Body) {
         let Body::Renew { sent, heard, next, busy, list, holders } = renew else { return };
-        if self.term.as_ref().is_none_or(|t| t.keeper != from) {
+        if self.term.as_ref().is_none_or(|t| t.coordinator != from) {
             return;
         }
         let steady = next.is_empty();
@@ -194,7 +194,7 @@ impl Locks {
             return self.send(from, Body::Refuse { ballot: self.vote.promised, wait: 0 });
         }
         self.bootstrap.operating_at = self.now;
-        self.vote.lease_until = self.now + stretch(self.config.lease);
+        self.vote.lease_until = self.now + with_drift_margin(self.config.lease);
         self.vote.is_bound = true;
         self.vote.campaign_at = None;
         self.vote.busy = busy;
@@ -246,18 +246,20 @@ impl Locks {
             self.promise_as_heir(from);
             return self.send(from, Body::Promise { ballot, accepted: None, holders: None, forgot: false });
         }
-        let Some(keeper) = self.term.as_ref().filter(|_| self.is_voter()).map(|t| t.keeper) else { return };
+        let Some(coordinator) = self.term.as_ref().filter(|_| self.is_voter()).map(|t| t.coordinator) else {
+            return;
+        };
         let is_pre_vote = ballot.0 == 0;
         if ballot < self.vote.promised && !is_pre_vote {
             return self.send(from, Body::Refuse { ballot: self.vote.promised, wait: 0 });
         }
         // The coordinator's lease does not matter if the coordinator has exited or is the candidate. `gone`
         // is not used, as it may hold presumed exits (`L14`).
-        let free = from == keeper || self.has_exited(keeper);
-        let lease_until = if self.keeper.is_some() { self.lease_until() } else { self.vote.lease_until };
+        let free = from == coordinator || self.has_exited(coordinator);
+        let lease_until = if self.coordinator.is_some() { self.lease_until() } else { self.vote.lease_until };
         // A voter that never acknowledged the lease need not enforce it, because each candidate waits out the
         // first lease itself. Voters that learned of the term late therefore do not delay the election.
-        let is_bound = self.keeper.is_some() || self.vote.is_bound || from == self.id;
+        let is_bound = self.coordinator.is_some() || self.vote.is_bound || from == self.id;
         if self.now < lease_until && is_bound && !free && !self.config.lacks(LockRule::Lease) {
             let wait = (lease_until - self.now).min(SECOND);
             return self.send(from, Body::Refuse { ballot: self.vote.promised, wait });
@@ -294,11 +296,12 @@ impl Locks {
     pub(super) fn step_down(&mut self) {
         // The coordinator's certainty about the voters carries over to its role as a voter.
         let certain_until = self.certain_until();
-        if let Some(keeper) = self.keeper.take() {
+        if let Some(coordinator) = self.coordinator.take() {
             self.vote.certain_until = certain_until;
             // This member counted towards the quorum that has the holder list, so it must keep the list
             // (`L8`).
-            self.vote.holders = keeper.holders(self.id).map(|holders| (keeper.list_version, holders));
+            self.vote.holders =
+                coordinator.holders(self.id).map(|holders| (coordinator.list_version, holders));
             self.vote.forgot = self.vote.holders.is_none();
             self.lose_own_locks();
             self.switch_coordinator();

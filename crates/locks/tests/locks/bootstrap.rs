@@ -29,13 +29,20 @@ fn bootstraps(has_responded: bool) -> bool {
 /// The only peer reports a group whose coordinator this member has never met, and then exits.
 #[test]
 fn group_counts_as_gone_some_time_after_its_last_known_voter_exits() {
-    let (began, keeper) = (60 * SECOND, MemberId(3));
+    let (began, coordinator) = (60 * SECOND, MemberId(3));
     let mut member = Locks::new(MemberId(1), LocksConfig::lan(), Rng::from_number(1));
     member.handle_peer(began, OTHER, Presence::Alive);
     member.set_joined(Joined { ready: true, at: began, sees_all: true, ..Joined::default() }, 0);
-    let term = Term { group: 7, number: 1, keeper, voters: vec![OTHER, keeper], base: 1, heir: None };
+    let term = Term {
+        group: 7,
+        number: 1,
+        coordinator,
+        voters: vec![OTHER, coordinator],
+        base: 1,
+        merged_into: None,
+    };
     member.handle(began, OTHER, LockMessage { group: 7, term: 1, body: Body::Term(term) });
-    member.handle_peer(began, OTHER, Presence::Ended);
+    member.handle_peer(began, OTHER, Presence::Exited);
     assert!(!member.lacks_group_at(began + SECOND));
     // Time alone changes the result, which is the host's cue to count the unknown seeds before a bootstrap.
     assert!(member.lacks_group_at(began + 10 * SECOND));
@@ -58,7 +65,14 @@ fn messages(member: &mut Locks) -> Vec<(MemberId, Body)> {
 }
 
 fn new_group() -> Term {
-    Term { group: 7, number: 1, keeper: INITIATOR, voters: vec![MemberId(1), INITIATOR], base: 1, heir: None }
+    Term {
+        group: 7,
+        number: 1,
+        coordinator: INITIATOR,
+        voters: vec![MemberId(1), INITIATOR],
+        base: 1,
+        merged_into: None,
+    }
 }
 
 /// A member agrees to a bootstrap, then discovers a peer that the initiator cannot see. Returns the group
@@ -69,12 +83,16 @@ fn group_after(answer: LockMessage) -> Option<u64> {
     member.handle_peer(began, INITIATOR, Presence::Alive);
     member.set_joined(Joined { ready: true, at: began, sees_all: true, ..Joined::default() }, 0);
     let queried = began + 10 * MS;
-    member.handle(queried, INITIATOR, lock_message(0, Body::Ask { urgent: false, founds: Some(queried) }));
+    member.handle(
+        queried,
+        INITIATOR,
+        lock_message(0, Body::Ask { urgent: false, bootstrap_at: Some(queried) }),
+    );
     assert_eq!(messages(&mut member), [(INITIATOR, Body::Nothing { agrees: Some(queried) })]);
     member.handle_peer(began + 20 * MS, OTHER, Presence::Alive);
     member.handle(began + 30 * MS, INITIATOR, lock_message(7, Body::Term(new_group())));
     assert_eq!(member.term(), None);
-    assert_eq!(messages(&mut member), [(OTHER, Body::Ask { urgent: false, founds: None })]);
+    assert_eq!(messages(&mut member), [(OTHER, Body::Ask { urgent: false, bootstrap_at: None })]);
     member.handle(began + 40 * MS, OTHER, answer);
     member.term().map(|term| term.group)
 }
@@ -83,7 +101,8 @@ fn group_after(answer: LockMessage) -> Option<u64> {
 fn voter_queries_a_newly_discovered_peer_before_joining_a_new_group() {
     assert_eq!(group_after(lock_message(0, Body::Nothing { agrees: None })), Some(7));
     assert_eq!(group_after(lock_message(7, Body::Term(new_group()))), Some(7));
-    let older = Term { group: 5, number: 9, keeper: OTHER, voters: vec![OTHER], base: 1, heir: None };
+    let older =
+        Term { group: 5, number: 9, coordinator: OTHER, voters: vec![OTHER], base: 1, merged_into: None };
     assert_eq!(group_after(lock_message(5, Body::Term(older))), Some(5));
 }
 
@@ -95,7 +114,11 @@ fn non_voter_that_agreed_to_a_bootstrap_queries_its_eight_newest_peers() {
         (1..=30).for_each(|id| member.handle_peer(began + id * MS, MemberId(id), Presence::Alive));
         let now = began + SECOND;
         if has_agreed {
-            member.handle(now, INITIATOR, lock_message(0, Body::Ask { urgent: false, founds: Some(now) }));
+            member.handle(
+                now,
+                INITIATOR,
+                lock_message(0, Body::Ask { urgent: false, bootstrap_at: Some(now) }),
+            );
             messages(&mut member);
         }
         member.handle(now, INITIATOR, lock_message(7, Body::Term(new_group())));
@@ -209,13 +232,13 @@ fn voters_get_no_holder_list_during_probation() {
 
 #[test]
 fn new_group_that_lost_a_voter_grants_nothing_until_a_majority_has_joined() {
-    for gone in [Presence::Ended, Presence::Dead] {
+    for gone in [Presence::Exited, Presence::Dead] {
         let mut now = 60 * SECOND;
         let mut initiator = initiator_with_an_unknown_seed(now);
         initiator.handle_peer(now + 2 * MS, OTHER, gone);
         assert!(!is_granted_soon(&mut initiator, &mut now), "{gone:?}");
         assert_eq!(initiator.state(), None, "health reports that too few members respond");
-        initiator.handle_peer(now, OTHER, Presence::Ended);
+        initiator.handle_peer(now, OTHER, Presence::Exited);
         initiator.handle_peer(now, MemberId(4), Presence::Alive);
         assert!(!is_granted_soon(&mut initiator, &mut now), "the new member may know another group");
         join(&mut initiator, now, MemberId(4));
@@ -240,7 +263,14 @@ fn new_group_grants_nothing_while_a_rival_group_can() {
         join(&mut initiator, now + 2 * MS, OTHER);
         initiator.handle_peer(now + SECOND, SURVIVOR, Presence::Dead);
         initiator.set_joined(Joined { ready: true, at: now - SECOND, ..Joined::default() }, 0);
-        let rival = Term { group, number: 9, keeper: SURVIVOR, voters: vec![SURVIVOR], base: 1, heir: None };
+        let rival = Term {
+            group,
+            number: 9,
+            coordinator: SURVIVOR,
+            voters: vec![SURVIVOR],
+            base: 1,
+            merged_into: None,
+        };
         let own = initiator.term().unwrap().group;
         initiator.handle(now + SECOND, OTHER, lock_message(own, Body::Term(rival.clone())));
         assert!(!is_granted_soon(&mut initiator, &mut now), "group {group}");
@@ -251,7 +281,7 @@ fn new_group_grants_nothing_while_a_rival_group_can() {
             (false, vec![SURVIVOR]),
             "health lists the member to remove"
         );
-        initiator.handle_peer(now, SURVIVOR, Presence::Ended);
+        initiator.handle_peer(now, SURVIVOR, Presence::Exited);
         assert!(is_granted_soon(&mut initiator, &mut now), "group {group}");
     }
 }
@@ -265,7 +295,8 @@ fn stranded_voter_waits_a_grace_period_before_switching_groups() {
         voter.handle_peer(61 * SECOND, INITIATOR, Presence::Dead);
         let met = 200 * SECOND;
         voter.handle_peer(met, OTHER, Presence::Alive);
-        let other = Term { group, number: 9, keeper: OTHER, voters: vec![OTHER], base: 1, heir: None };
+        let other =
+            Term { group, number: 9, coordinator: OTHER, voters: vec![OTHER], base: 1, merged_into: None };
         let switched_after = (0..20).map(|n| n * SECOND).find(|passed| {
             voter.handle(met + passed, OTHER, lock_message(group, Body::Term(other.clone())));
             voter.term() == Some(&other)

@@ -4,7 +4,7 @@
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
 use hearsay_locks::types::{
-    COORDINATOR_REQUESTS_MAX, Live, LockEvent, LocksConfig, Presence, REQUESTS_MAX, Term, Time,
+    COORDINATOR_REQUESTS_MAX, LockEvent, LocksConfig, Presence, REQUESTS_MAX, SyncEntry, Term, Time,
 };
 use hearsay_locks::{Body, Holders, Joined, LockMessage, Locks};
 
@@ -15,12 +15,12 @@ const START: Time = 60 * SECOND;
 /// The second term of a group, with the first voter as coordinator.
 fn term(group: u64, voters: &[u64]) -> Term {
     let voters: Vec<MemberId> = voters.iter().copied().map(MemberId).collect();
-    Term { group, number: 2, keeper: voters[0], voters, base: 1, heir: None }
+    Term { group, number: 2, coordinator: voters[0], voters, base: 1, merged_into: None }
 }
 
 /// Delivers a message from the term's coordinator.
 fn deliver(member: &mut Locks, now: Time, term: &Term, body: Body) {
-    member.handle(now, term.keeper, LockMessage { group: term.group, term: term.number, body });
+    member.handle(now, term.coordinator, LockMessage { group: term.group, term: term.number, body });
 }
 
 fn renew(holders: Option<Holders>) -> Body {
@@ -52,8 +52,8 @@ fn lock(member: &mut Locks, from: Time) -> Option<Time> {
 fn second_of_two_voters_trusts_its_holder_list_only_while_it_cannot_have_been_replaced() {
     let waited = |silence: Time| {
         let mut member = voter(&term(7, &[1, 9]));
-        member.handle_peer(START + silence, MemberId(1), Presence::Ended);
-        member.give_up(START + silence, MemberId(1));
+        member.handle_peer(START + silence, MemberId(1), Presence::Exited);
+        member.remove_by_operator(START + silence, MemberId(1));
         // The other members answer its poll.
         for id in [2, 3] {
             member.handle(
@@ -70,18 +70,18 @@ fn second_of_two_voters_trusts_its_holder_list_only_while_it_cannot_have_been_re
 
 #[test]
 fn former_coordinator_does_not_revive_the_group_while_another_voter_may_be_running() {
-    let mut keeper = voter(&Term { number: 1, ..term(7, &[1, 2, 3, 4, 9]) });
-    let mine = Term { keeper: MemberId(9), ..term(7, &[1, 2, 3, 4, 9]) };
-    keeper.handle(START, MemberId(1), LockMessage { group: 7, term: 2, body: Body::Term(mine.clone()) });
+    let mut coordinator = voter(&Term { number: 1, ..term(7, &[1, 2, 3, 4, 9]) });
+    let mine = Term { coordinator: MemberId(9), ..term(7, &[1, 2, 3, 4, 9]) };
+    coordinator.handle(START, MemberId(1), LockMessage { group: 7, term: 2, body: Body::Term(mine.clone()) });
     let now = START + 5 * SECOND;
-    keeper.handle_peer(now, MemberId(1), Presence::Dead);
-    (2..=4).for_each(|id| keeper.handle_peer(now, MemberId(id), Presence::Ended));
-    assert_eq!(lock(&mut keeper, now), None);
-    assert_eq!(keeper.term(), Some(&mine));
+    coordinator.handle_peer(now, MemberId(1), Presence::Dead);
+    (2..=4).for_each(|id| coordinator.handle_peer(now, MemberId(id), Presence::Exited));
+    assert_eq!(lock(&mut coordinator, now), None);
+    assert_eq!(coordinator.term(), Some(&mine));
     let now = now + 10 * SECOND;
-    keeper.handle_peer(now, MemberId(1), Presence::Ended);
-    keeper.give_up(now, MemberId(1));
-    assert!(lock(&mut keeper, now).is_some());
+    coordinator.handle_peer(now, MemberId(1), Presence::Exited);
+    coordinator.remove_by_operator(now, MemberId(1));
+    assert!(lock(&mut coordinator, now).is_some());
 }
 
 #[test]
@@ -100,29 +100,29 @@ fn coordinator_that_has_left_still_sends_its_holder_list_to_a_candidate() {
     net.delivers = |from, to, _| from != 2 && to != 2;
     net.members[1].lock(net.now, 5, 60 * SECOND).unwrap();
     net.run(2 * SECOND);
-    assert_eq!(net.members[1].term().unwrap().keeper, MemberId(2));
+    assert_eq!(net.members[1].term().unwrap().coordinator, MemberId(2));
     assert_eq!((net.members[1].holds_any(), net.members[2].holds_any()), (false, true));
 }
 
 #[test]
 fn slow_new_coordinator_at_its_request_limit_still_accepts_held_locks() {
     let mine = term(7, &[9]);
-    let mut keeper = voter(&Term { number: 1, ..term(7, &[1, 9]) });
-    deliver(&mut keeper, START, &mine, Body::Handover(mine.clone(), Holders::These(vec![MemberId(1)])));
-    let mut sync = |from: u64, live: Vec<Live>| {
+    let mut coordinator = voter(&Term { number: 1, ..term(7, &[1, 9]) });
+    deliver(&mut coordinator, START, &mine, Body::Handover(mine.clone(), Holders::These(vec![MemberId(1)])));
+    let mut sync = |from: u64, live: Vec<SyncEntry>| {
         let body = Body::Sync { at: START, next: live.len() as u64 + 1, live };
-        keeper.handle_peer(START, MemberId(from), Presence::Alive);
-        keeper.handle(START, MemberId(from), LockMessage { group: 7, term: 2, body });
-        std::iter::from_fn(|| keeper.poll_message()).map(|(_, sent)| sent.body).collect::<Vec<_>>()
+        coordinator.handle_peer(START, MemberId(from), Presence::Alive);
+        coordinator.handle(START, MemberId(from), LockMessage { group: 7, term: 2, body });
+        std::iter::from_fn(|| coordinator.poll_message()).map(|(_, sent)| sent.body).collect::<Vec<_>>()
     };
     for from in 0..(COORDINATOR_REQUESTS_MAX / REQUESTS_MAX) as u64 {
         sync(
             10 + from,
-            (1..=REQUESTS_MAX as u64).map(|request| Live { request, key: 5, token: 0 }).collect(),
+            (1..=REQUESTS_MAX as u64).map(|request| SyncEntry { request, key: 5, token: 0 }).collect(),
         );
     }
-    assert!(sync(2, vec![Live { request: 1, key: 6, token: 0 }]).contains(&Body::Full { request: 1 }));
-    let sent = sync(1, vec![Live { request: 1, key: 5, token: 1 }]);
+    assert!(sync(2, vec![SyncEntry { request: 1, key: 6, token: 0 }]).contains(&Body::Full { request: 1 }));
+    let sent = sync(1, vec![SyncEntry { request: 1, key: 5, token: 1 }]);
     assert!(!sent.iter().any(|body| matches!(body, Body::Full { .. } | Body::Grant { .. })), "{sent:?}");
 }
 
@@ -130,7 +130,7 @@ fn slow_new_coordinator_at_its_request_limit_still_accepts_held_locks() {
 /// the older group's term.
 fn merging_terms() -> (Term, Term, Term) {
     let (younger, older) = (term(8, &[3, 9]), term(7, &[1, 2, 9]));
-    let last = Term { number: 3, heir: Some(Box::new(older.clone())), ..younger.clone() };
+    let last = Term { number: 3, merged_into: Some(Box::new(older.clone())), ..younger.clone() };
     (younger, last, older)
 }
 
@@ -139,7 +139,7 @@ fn certainty_about_the_voters_does_not_carry_over_to_the_surviving_group() {
     let (younger, last, older) = merging_terms();
     let mut member = voter(&younger);
     deliver(&mut member, START, &younger, Body::Term(last));
-    [1, 2].into_iter().for_each(|id| member.handle_peer(START, MemberId(id), Presence::Ended));
+    [1, 2].into_iter().for_each(|id| member.handle_peer(START, MemberId(id), Presence::Exited));
     assert_eq!(lock(&mut member, START), None, "the exited voters may have replaced this one");
     assert_eq!(member.term(), Some(&older));
 }
@@ -197,6 +197,6 @@ fn voter_that_agreed_to_a_merge_does_not_revive_its_old_group() {
     net.run(SECOND);
     assert_eq!(net.members[1].term(), Some(&older));
     let third = &mut net.members[2];
-    [1, 2].into_iter().for_each(|id| third.handle_peer(net.now, MemberId(id), Presence::Ended));
+    [1, 2].into_iter().for_each(|id| third.handle_peer(net.now, MemberId(id), Presence::Exited));
     assert_eq!(lock(third, net.now), None);
 }

@@ -3,7 +3,7 @@
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
 use hearsay_locks::Locks;
-use hearsay_locks::types::{Live, LockEvent, LocksConfig, MS, Presence, Term, Time};
+use hearsay_locks::types::{LockEvent, LocksConfig, MS, Presence, SyncEntry, Term, Time};
 use hearsay_locks::{Body, LockMessage};
 
 const COORDINATOR: MemberId = MemberId(2);
@@ -15,8 +15,14 @@ impl Member {
     fn new(now: Time) -> Member {
         let mut member = Member(Locks::new(MemberId(1), LocksConfig::lan(), Rng::from_number(1)));
         member.0.handle_peer(now, COORDINATOR, Presence::Alive);
-        let term =
-            Term { group: 7, number: 1, keeper: COORDINATOR, voters: vec![COORDINATOR], base: 1, heir: None };
+        let term = Term {
+            group: 7,
+            number: 1,
+            coordinator: COORDINATOR,
+            voters: vec![COORDINATOR],
+            base: 1,
+            merged_into: None,
+        };
         member.receive(now, Body::Term(term));
         member
     }
@@ -26,7 +32,7 @@ impl Member {
     }
 
     /// The SYNC messages sent since the last call, each as its timestamp and requests.
-    fn syncs(&mut self) -> Vec<(Time, Vec<Live>)> {
+    fn syncs(&mut self) -> Vec<(Time, Vec<SyncEntry>)> {
         let sent = std::iter::from_fn(|| self.0.poll_message());
         sent.filter_map(
             |(_, m)| if let Body::Sync { at, live, .. } = m.body { Some((at, live)) } else { None },
@@ -48,9 +54,9 @@ fn lock_lost_while_a_sync_is_in_flight_triggers_another_sync() {
     // The coordinator requests a SYNC just before the session expires. Its ack arrives after the expiry.
     member.receive(began + 4_400 * MS, Body::Answer { at: 0, holds: false, sync: true });
     let (at, live) = member.syncs().pop().unwrap();
-    assert_eq!(live, [Live { request, key: 5, token: 1 }]);
+    assert_eq!(live, [SyncEntry { request, key: 5, token: 1 }]);
     member.receive(began + 4_600 * MS, Body::Answer { at, holds: true, sync: false });
     assert_eq!(member.0.poll_event(), Some(LockEvent::Lost { request }));
-    let syncs: Vec<Vec<Live>> = member.syncs().into_iter().map(|(_, live)| live).collect();
+    let syncs: Vec<Vec<SyncEntry>> = member.syncs().into_iter().map(|(_, live)| live).collect();
     assert_eq!(syncs, [[]], "the coordinator can free the lock without waiting for the session to expire");
 }

@@ -41,7 +41,7 @@ fn voter_presumed_exited_is_replaced_only_after_its_certainty_expires() {
 fn no_holder_is_added_without_the_second_of_two_voters_if_its_exit_is_only_presumed() {
     let mut net = Net::new();
     net.members.truncate(2);
-    net.members.iter_mut().for_each(|member| member.handle_peer(net.now, MemberId(3), Presence::Ended));
+    net.members.iter_mut().for_each(|member| member.handle_peer(net.now, MemberId(3), Presence::Exited));
     displace_second(&mut net);
     let mut joiner = Locks::new(MemberId(3), LocksConfig::lan(), Rng::from_number(3));
     joiner.handle_peer(net.now, MemberId(1), Presence::Alive);
@@ -53,7 +53,7 @@ fn no_holder_is_added_without_the_second_of_two_voters_if_its_exit_is_only_presu
     // The coordinator crashes. The second voter learns of that, and trusts its own list of holders.
     net.paused = Some(0);
     net.members[1].set_wall(1_800_000_000_000);
-    net.members[1].handle_peer(net.now, MemberId(1), Presence::Ended);
+    net.members[1].handle_peer(net.now, MemberId(1), Presence::Exited);
     net.members[1].lock(net.now, 5, 60 * SECOND).unwrap();
     net.run(2 * SECOND);
     assert_eq!((net.members[1].holds_any(), net.members[2].holds_any()), (true, false));
@@ -62,9 +62,9 @@ fn no_holder_is_added_without_the_second_of_two_voters_if_its_exit_is_only_presu
 #[test]
 fn revival_waits_for_the_coordinator_lease_unless_its_exit_is_proven() {
     const START: Time = 60 * SECOND;
-    let promises = |after: Time, keeper: Presence| {
+    let promises = |after: Time, coordinator: Presence| {
         let voters = (1..=5).map(MemberId).collect();
-        let term = Term { group: 7, number: 2, keeper: MemberId(1), voters, base: 1, heir: None };
+        let term = Term { group: 7, number: 2, coordinator: MemberId(1), voters, base: 1, merged_into: None };
         let message = |body| LockMessage { group: 7, term: 2, body };
         let mut voter = Locks::new(MemberId(5), LocksConfig::lan(), Rng::from_number(5));
         (1..=4).for_each(|id| voter.handle_peer(START, MemberId(id), Presence::Alive));
@@ -72,7 +72,7 @@ fn revival_waits_for_the_coordinator_lease_unless_its_exit_is_proven() {
         for body in [Body::Term(term), renew] {
             voter.handle(START, MemberId(1), message(body));
         }
-        voter.handle_peer(START, MemberId(1), keeper);
+        voter.handle_peer(START, MemberId(1), coordinator);
         let candidate = MemberId(4);
         let prepare = Body::Prepare { ballot: Ballot(9, candidate), gone: (1..=3).map(MemberId).collect() };
         voter.handle(START + after, candidate, message(prepare));
@@ -80,5 +80,5 @@ fn revival_waits_for_the_coordinator_lease_unless_its_exit_is_proven() {
     };
     assert!(!promises(SECOND, Presence::Alive), "the candidate may only presume the exit");
     assert!(promises(3 * SECOND, Presence::Alive));
-    assert!(promises(SECOND, Presence::Ended));
+    assert!(promises(SECOND, Presence::Exited));
 }

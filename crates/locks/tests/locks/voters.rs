@@ -22,7 +22,7 @@ fn exit_of_an_invited_member_does_not_delay_replacing_a_voter() {
     net.run(2 * SECOND + 10 * TICK);
     let ended = net.now;
     for member in &mut net.members[..2] {
-        [voter, joiner].into_iter().for_each(|id| member.handle_peer(ended, id, Presence::Ended));
+        [voter, joiner].into_iter().for_each(|id| member.handle_peer(ended, id, Presence::Exited));
     }
     net.run(8 * DELAY + 100 * MS);
     assert_eq!(net.members[0].term().unwrap().voters, [1, 2].map(MemberId));
@@ -32,21 +32,22 @@ fn exit_of_an_invited_member_does_not_delay_replacing_a_voter() {
 /// which may be running and may have become coordinator.
 #[test]
 fn unknown_voter_does_not_count_as_exited_until_an_operator_intervenes() {
-    let [unseen, keeper] = [1, 2].map(MemberId);
+    let [unseen, coordinator] = [1, 2].map(MemberId);
     let mut now = 60 * SECOND;
     let mut member = Locks::new(MemberId(3), LocksConfig::lan(), Rng::from_number(1));
     member.set_joined(Joined { ready: true, at: now, ..Joined::default() }, 0);
-    member.handle_peer(now, keeper, Presence::Alive);
+    member.handle_peer(now, coordinator, Presence::Alive);
     member.lock(now, 5, 60 * SECOND).unwrap();
-    let term = |number, voters| Term { group: 7, number, keeper, voters, base: number, heir: None };
-    let voters = vec![unseen, keeper, MemberId(3)];
+    let term =
+        |number, voters| Term { group: 7, number, coordinator, voters, base: number, merged_into: None };
+    let voters = vec![unseen, coordinator, MemberId(3)];
     let renew = Body::Renew { sent: 1, heard: 0, next: voters.clone(), busy: true, list: 0, holders: None };
     for (number, body) in
-        [(1, Body::Term(term(1, vec![unseen, keeper]))), (1, renew), (2, Body::Term(term(2, voters)))]
+        [(1, Body::Term(term(1, vec![unseen, coordinator]))), (1, renew), (2, Body::Term(term(2, voters)))]
     {
-        member.handle(now, keeper, LockMessage { group: 7, term: number, body });
+        member.handle(now, coordinator, LockMessage { group: 7, term: number, body });
     }
-    member.handle_peer(now, keeper, Presence::Ended);
+    member.handle_peer(now, coordinator, Presence::Exited);
     let mut wait = |member: &mut Locks| {
         (0..400).for_each(|_| {
             now += 50 * MS;
@@ -57,7 +58,7 @@ fn unknown_voter_does_not_count_as_exited_until_an_operator_intervenes() {
     let now = wait(&mut member);
     assert_eq!(member.term().map(|term| term.number), Some(2));
     // An operator removes the coordinator, and no other member is dead.
-    member.give_up(now, keeper);
+    member.remove_by_operator(now, coordinator);
     wait(&mut member);
     assert_eq!(member.term().map(|term| term.voters.clone()), Some(vec![MemberId(3)]));
 }
@@ -66,7 +67,7 @@ fn unknown_voter_does_not_count_as_exited_until_an_operator_intervenes() {
 fn lone_coordinator() -> Net {
     let mut net = Net::new();
     net.members.truncate(1);
-    [2, 3].into_iter().for_each(|id| net.members[0].handle_peer(net.now, MemberId(id), Presence::Ended));
+    [2, 3].into_iter().for_each(|id| net.members[0].handle_peer(net.now, MemberId(id), Presence::Exited));
     net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
     net.run(2 * SECOND);
     net
@@ -111,7 +112,7 @@ fn new_member_becomes_a_voter_even_if_its_liveness_connection_never_opens() {
 fn bootstrap_does_not_choose_an_unwatched_member_as_the_second_of_two_voters() {
     let mut net = Net::new();
     net.members.truncate(2);
-    net.members.iter_mut().for_each(|member| member.handle_peer(net.now, MemberId(3), Presence::Ended));
+    net.members.iter_mut().for_each(|member| member.handle_peer(net.now, MemberId(3), Presence::Exited));
     net.members[0].set_unwatched(MemberId(2), true);
     net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
     net.run(SECOND);
@@ -146,16 +147,16 @@ fn waits_after_second_member_vanishes(is_unwatched: bool) -> [Time; 2] {
 
 #[test]
 fn undetected_exit_of_an_unwatched_member_delays_no_lock() {
-    let [keeper, third] = waits_after_second_member_vanishes(true);
-    assert!(keeper == 0 && third < SECOND, "{keeper} us, {third} us");
+    let [coordinator, third] = waits_after_second_member_vanishes(true);
+    assert!(coordinator == 0 && third < SECOND, "{coordinator} us, {third} us");
 }
 
 /// The other voter may still trust its holder list, so the coordinator cannot add a holder until it may
 /// replace that voter (`L8`).
 #[test]
 fn the_second_of_two_voters_delays_new_holders_when_its_host_vanishes() {
-    let [keeper, third] = waits_after_second_member_vanishes(false);
-    assert!(keeper == 0 && (14 * SECOND..16 * SECOND).contains(&third), "{keeper} us, {third} us");
+    let [coordinator, third] = waits_after_second_member_vanishes(false);
+    assert!(coordinator == 0 && (14 * SECOND..16 * SECOND).contains(&third), "{coordinator} us, {third} us");
 }
 
 #[test]

@@ -45,7 +45,7 @@ pub struct Dedup {
     senders: BTreeMap<MemberId, Sender>,
     /// All remembered numbers, oldest first.
     order: VecDeque<(Mono, MemberId, u32)>,
-    /// See `Settings::forgets_mail`.
+    /// See `Settings::skips_message_dedup`.
     is_dedup_disabled: bool,
 }
 

@@ -23,7 +23,7 @@ pub mod status {
 /// Why a request failed without an answer. The caller may still check for an answer that has arrived but was
 /// not read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Ended {
+pub enum FailureReason {
     /// The timeout has passed.
     TimedOut,
     /// The target has died, left or been replaced by a new instance.
@@ -52,7 +52,7 @@ pub enum ExchangeEvent<'a> {
     RetryDue,
     /// The request with this number has failed. It stays registered until the caller removes it by
     /// [`Messenger::end_request`](crate::Messenger::end_request).
-    Failed { number: u64, why: Ended },
+    Failed { number: u64, why: FailureReason },
 }
 
 /// An [`ExchangeEvent`] that arose while no sink was available. The next tick delivers it.
@@ -63,7 +63,7 @@ pub enum DeferredEvent {
         encoded: Arc<[u8]>,
         outcome: Outcome,
     },
-    Failed(u64, Ended),
+    Failed(u64, FailureReason),
     RetryDue,
 }
 

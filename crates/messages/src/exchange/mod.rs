@@ -37,7 +37,7 @@ use crate::settings::Settings;
 use common::{ANSWER, Common, LEAVE_GRACE_DELAY, SETTLED, STILL_RUNNING};
 pub use common::{Action, REQUEST};
 use dedup::Verdict;
-pub use events::{DeferredEvent, Ended, ExchangeEvent, Outcome, status};
+pub use events::{DeferredEvent, ExchangeEvent, FailureReason, Outcome, status};
 pub use format::REQUEST_TOPIC;
 use inbound::Inbound;
 use leaving::Leaving;
@@ -73,10 +73,10 @@ impl Exchange {
             reliable: ReliableChannel::new(
                 last_seq,
                 answer_wait(settings.rtt_initial),
-                settings.forgets_mail,
+                settings.skips_message_dedup,
             ),
             outbound,
-            inbound: Inbound::new(settings.forgets_requests),
+            inbound: Inbound::new(settings.skips_request_dedup),
             queries: Queries::new(query, rng),
             leaving: Leaving::default(),
         }

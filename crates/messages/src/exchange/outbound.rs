@@ -14,7 +14,7 @@ use super::common::{
     ANSWER_TTL, Action, Common, Direct, LEAVE_GRACE_DELAY, NUMBERS_PER_INSTANCE, RELIABLE_TIMEOUT, REQUEST,
     SETTLED, extra_time,
 };
-use super::events::{DeferredEvent, Ended};
+use super::events::{DeferredEvent, FailureReason};
 use super::format::{REQUEST_TOPIC, RequestEnvelope};
 use super::reliable::{Purpose, ReliableChannel, SendOutcome};
 
@@ -232,7 +232,7 @@ impl Outbound {
         if peer.pending.is_empty() {
             self.peers.remove(&id);
         }
-        failed.into_iter().for_each(|(_, number)| self.fail(common, number, Ended::MemberGone));
+        failed.into_iter().for_each(|(_, number)| self.fail(common, number, FailureReason::MemberGone));
         draining_until.into_iter().map(|(until, _)| until).max()
     }
 
@@ -241,13 +241,13 @@ impl Outbound {
     pub fn fail_unsent(&mut self, common: &mut Common, numbers: Vec<u64>) {
         for number in numbers {
             if self.pending.get(&number).is_some_and(|request| !request.was_sent_reliably) {
-                self.fail(common, number, Ended::Unsent);
+                self.fail(common, number, FailureReason::Unsent);
             }
         }
     }
 
     /// Reports the failure of a request, once.
-    fn fail(&mut self, common: &mut Common, number: u64, why: Ended) {
+    fn fail(&mut self, common: &mut Common, number: u64, why: FailureReason) {
         let mut is_new = false;
         self.update(number, |request| is_new = !std::mem::replace(&mut request.has_failed, true));
         if is_new {
@@ -260,7 +260,7 @@ impl Outbound {
     pub fn handle_timeout(&mut self, now: Mono, common: &mut Common) {
         while let Some(number) = self.pending.next_due(now) {
             if self.pending.get(&number).is_some_and(|request| request.timeout_at <= now) {
-                self.fail(common, number, Ended::TimedOut);
+                self.fail(common, number, FailureReason::TimedOut);
             } else {
                 self.update(number, |request| request.retry_at = Mono::FAR);
                 self.retry_queue.insert(number);

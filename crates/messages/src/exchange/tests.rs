@@ -20,7 +20,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 struct Actions {
     directs: Vec<(u8, u64, Arc<[u8]>)>,
     seqs: Vec<u32>,
-    ended: Vec<(u64, Ended)>,
+    ended: Vec<(u64, FailureReason)>,
     busy: Option<bool>,
     silent: bool,
 }
@@ -188,7 +188,7 @@ fn unanswered_request_is_retried_with_backoff_until_it_times_out() {
     }
     assert_eq!(sent, [500, 2_500, 6_500, 14_500, 22_500]);
     a.handle_timeout(start + SECOND * 30);
-    assert_eq!(poll(&mut a).ended, [(number, Ended::TimedOut)]);
+    assert_eq!(poll(&mut a).ended, [(number, FailureReason::TimedOut)]);
     a.outbound.end(number, &mut a.reliable);
     assert_eq!(a.deadline(), Mono::FAR);
 }
@@ -254,9 +254,9 @@ fn requests_fail_immediately_on_death_and_after_the_announced_time_on_leave() {
     assert_eq!(
         ended,
         [
-            (0, dead, Ended::MemberGone),
-            (1_000, left, Ended::MemberGone),
-            (6_000, draining, Ended::MemberGone)
+            (0, dead, FailureReason::MemberGone),
+            (1_000, left, FailureReason::MemberGone),
+            (6_000, draining, FailureReason::MemberGone)
         ]
     );
 }

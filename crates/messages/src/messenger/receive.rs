@@ -39,8 +39,8 @@ impl Messenger {
         if has_more {
             self.actions.push_back(MessengerAction::WriteReverse(from));
         }
-        let (lived_ms, next) = (self.lived_ms(now), self.remote.next(from));
-        Ok((self.streams, Head::Welcome { lived_ms, next, topics }.encode()))
+        let (uptime_ms, next) = (self.uptime_ms(now), self.remote.next(from));
+        Ok((self.streams, Head::Welcome { uptime_ms, next, topics }.encode()))
     }
 
     /// The next frame for the reverse direction of an accepted stream.
@@ -364,7 +364,7 @@ impl Messenger {
     }
 
     /// This member's uptime.
-    pub(super) fn lived_ms(&self, now: Mono) -> u64 {
+    pub(super) fn uptime_ms(&self, now: Mono) -> u64 {
         u64::try_from(now.since(self.started_at).as_millis()).unwrap_or(u64::MAX)
     }
 

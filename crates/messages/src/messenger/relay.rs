@@ -116,7 +116,7 @@ impl Messenger {
         if next.is_some_and(|next| until <= next) {
             return Ok(());
         }
-        if next.is_none_or(|next| next < base) || (wants && self.settings.judges) {
+        if next.is_none_or(|next| next < base) || (wants && self.settings.repairs_skipped) {
             self.remote.record_gap(to.now, sender, from, until, Duration::ZERO);
             return Ok(());
         }

@@ -61,7 +61,7 @@ impl Messenger {
         if wants_reply {
             self.send_datagram(
                 to,
-                &DatagramMessage::Repeat { sender: ALL_SENDERS, next: Some(self.lived_ms(now)), unused: 0 },
+                &DatagramMessage::Repeat { sender: ALL_SENDERS, next: Some(self.uptime_ms(now)), unused: 0 },
             );
         }
         if own {
@@ -157,8 +157,8 @@ impl Messenger {
                     incoming.request_acks();
                 }
             }
-            DatagramMessage::Repeat { sender: ALL_SENDERS, next: Some(lived_ms), .. } => {
-                let age = Duration::from_millis(lived_ms);
+            DatagramMessage::Repeat { sender: ALL_SENDERS, next: Some(uptime_ms), .. } => {
+                let age = Duration::from_millis(uptime_ms);
                 let own = self.has_unannounced_tail(now, age);
                 self.send_catch_up(now, CatchUp { to: from, age, own, others: true, wants_reply: false });
             }

@@ -58,7 +58,7 @@ impl Messenger {
         stream: u64,
         answer: &[u8],
     ) -> Result<(), Malformed> {
-        let Some(Head::Welcome { lived_ms, next, topics }) = Head::decode(answer) else {
+        let Some(Head::Welcome { uptime_ms, next, topics }) = Head::decode(answer) else {
             return Err(Malformed);
         };
         let (direct, is_backup) = (self.is_direct(), self.is_backup(to));
@@ -66,7 +66,7 @@ impl Messenger {
         if topics.len() > TOPICS_MAX {
             return Err(Malformed);
         }
-        let started_at = link.open(now, lived_ms, next, topics);
+        let started_at = link.open(now, uptime_ms, next, topics);
         if link.watched {
             self.urgent |= self.block.add(&link.peer_topics.topics().collect::<Vec<_>>());
             self.block.schedule_rebuild(now);

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::common::Plain;
-use hearsay_messages::{Ended, ExchangeEvent, Messenger, MessengerAction, Settings, Sink, hello, status};
+use hearsay_messages::{
+    ExchangeEvent, FailureReason, Messenger, MessengerAction, Settings, Sink, hello, status,
+};
 use hearsay_proto::border::{FromEngine, Peer, ToEngine, View};
 use hearsay_proto::config::Config;
 use hearsay_proto::member::{MemberId, Tags};
@@ -933,7 +935,7 @@ fn undelivered_broadcasts_of_a_leaving_member_are_repaired_or_reported_lost() {
 
 /// Collects failed requests.
 #[derive(Default)]
-struct Failures(Vec<(u64, Ended)>);
+struct Failures(Vec<(u64, FailureReason)>);
 
 impl Sink for Failures {
     fn message(&mut self, _: &str, _: &str, _: &[u8]) {}
@@ -958,7 +960,10 @@ fn request_that_was_never_written_fails_as_unsent() {
         let (view, wait) = (Now { mono: now, wall: Wall(0) }, Duration::ZERO);
         messenger.set_view(View { now: view, me: MemberId(1), tags: Tags::new(), peers: Vec::new(), wait });
         messenger.tick(now + LONG / 10, &Plain, &mut failures);
-        assert_eq!(failures.0, [(number, if repeated { Ended::MemberGone } else { Ended::Unsent })]);
+        assert_eq!(
+            failures.0,
+            [(number, if repeated { FailureReason::MemberGone } else { FailureReason::Unsent })]
+        );
     }
 }
 

@@ -228,7 +228,7 @@ impl OwnAddress {
     /// Called when the first peer joins this member. If the peer sent from another interface's subnet,
     /// switches to that interface. This serves older releases, which do not answer REACH queries. `claimed`
     /// is the peer's advertised address.
-    pub fn handle_newcomer(
+    pub fn handle_first_peer(
         &mut self,
         now: Mono,
         from: SocketAddr,
@@ -248,7 +248,7 @@ impl OwnAddress {
     }
 
     /// Counts a query from an unknown sender, and returns whether the rate limit allows a response.
-    pub fn may_answer_stranger(&mut self, now: Mono) -> bool {
+    pub fn may_answer_unknown_sender(&mut self, now: Mono) -> bool {
         let second = now.0 / 1_000_000_000;
         if self.unknown_sender_queries.0 != second {
             self.unknown_sender_queries = (second, 0);

@@ -172,7 +172,7 @@ fn joining_peer_of_an_older_release_selects_the_interface_in_its_subnet() {
     let mut case = Case::new();
     let me = case.me;
     let mut from = |ip: &str| {
-        case.own.handle_newcomer(at(1), address(ip), address("10.9.0.2:7946"), me).map(|c| c.address)
+        case.own.handle_first_peer(at(1), address(ip), address("10.9.0.2:7946"), me).map(|c| c.address)
     };
     assert_eq!(from("172.20.9.9:7946"), None, "the present address is in its network");
     assert_eq!(from("198.51.100.6:7946"), None);

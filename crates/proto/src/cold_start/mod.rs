@@ -73,7 +73,7 @@ impl Wait {
     }
 
     fn live_voucher(&self, roster: &Roster) -> Option<&Successor> {
-        self.voucher.as_ref().filter(|voucher| roster.is_living(voucher.id))
+        self.voucher.as_ref().filter(|voucher| roster.is_live(voucher.id))
     }
 }
 
@@ -113,7 +113,7 @@ impl ColdStart {
 
     fn missing_voters<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = &'a SavedVoter> {
         let is_missing = move |wait: &Wait, id: MemberId| {
-            !wait.successors.get(&id).is_some_and(|successor| roster.is_living(successor.id))
+            !wait.successors.get(&id).is_some_and(|successor| roster.is_live(successor.id))
         };
         let wait = self.wait.as_ref().filter(|wait| wait.live_voucher(roster).is_none());
         wait.into_iter()
@@ -259,7 +259,7 @@ impl ColdStart {
             // cluster has not restarted.
             let continues = |term: &Term| {
                 self.voters.as_ref().is_some_and(|voters| voters.group == term.group)
-                    && term.voters.iter().any(|id| roster.is_living(*id) && !has_storage(*id, roster))
+                    && term.voters.iter().any(|id| roster.is_live(*id) && !has_storage(*id, roster))
             };
             let has_updates = missing.is_empty() && is_merged || term.is_some_and(continues);
             if !is_synced || !has_updates {

@@ -9,7 +9,7 @@ use hearsay_locks::types::VOTERS_MAX;
 
 use super::{ColdStart, Voters, Wait};
 use crate::member::{Generation, Incarnation, Liveness, MemberId, NAME_BYTES_MAX};
-use crate::persistence::rows::{Acquaintance, FORMER_ID, VOTER, Write};
+use crate::persistence::rows::{FORMER_ID, SavedPeer, VOTER, Write};
 use crate::roster::Roster;
 use crate::time::Mono;
 use crate::wire::{SavedVoter, name_is_valid};
@@ -23,13 +23,13 @@ pub(super) struct Saved {
 }
 
 /// Whether this row belongs to [`ColdStart`].
-pub fn is_row(row: &Acquaintance) -> bool {
+pub fn is_row(row: &SavedPeer) -> bool {
     row.name.starts_with([VOTER, FORMER_ID])
 }
 
 impl ColdStart {
     /// Restores one row.
-    pub fn restore(&mut self, now: Mono, row: &Acquaintance) {
+    pub fn restore(&mut self, now: Mono, row: &SavedPeer) {
         self.saved.names.insert(row.name.clone());
         let Some(name) = row.name.strip_prefix(VOTER) else {
             return self.former_ids.push(row.id);
@@ -71,7 +71,7 @@ impl ColdStart {
         });
         let former =
             self.former_ids.iter().map(|id| row(format!("{FORMER_ID}{:016x}", id.0), *id, (0, 0), own));
-        let rows: Vec<Acquaintance> = listed.chain(former).collect();
+        let rows: Vec<SavedPeer> = listed.chain(former).collect();
         let names: BTreeSet<Arc<str>> = rows.iter().map(|row| row.name.clone()).collect();
         writes.extend(self.saved.names.difference(&names).cloned().map(Write::NoMember));
         writes.extend(rows.into_iter().map(Write::Member));
@@ -79,7 +79,7 @@ impl ColdStart {
     }
 }
 
-fn row(name: String, id: MemberId, (first, second): (u64, u64), address: SocketAddr) -> Acquaintance {
+fn row(name: String, id: MemberId, (first, second): (u64, u64), address: SocketAddr) -> SavedPeer {
     let (generation, incarnation) = (Generation(first), Incarnation(second));
-    Acquaintance { name: name.into(), generation, id, incarnation, liveness: Liveness::Left, address }
+    SavedPeer { name: name.into(), generation, id, incarnation, liveness: Liveness::Left, address }
 }

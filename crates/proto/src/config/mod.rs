@@ -1,6 +1,8 @@
-//! The configuration of a member. Most of it are options of `Cluster.start`, which are declared here and nowhere else.
+//! The configuration of a member. Most of it are options of `Cluster.start`, which are declared here and
+//! nowhere else.
 //!
-//! The comment of an option is for users: it is also that of its TypeScript type, and its row in `docs/options.md`.
+//! The comment of an option is for users: it is also that of its TypeScript type, and its row in
+//! `docs/options.md`.
 
 mod setting;
 #[cfg(test)]
@@ -19,10 +21,12 @@ use setting::{Above, Within, choices, options};
 
 pub use setting::{ConfigError, Setting};
 
-/// How rumors are spread (`gossip.mode`). In every mode claims are pushed, and anti-entropy finds what is missing.
+/// How rumors are spread (`gossip.mode`). In every mode claims are pushed, and anti-entropy finds what is
+/// missing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mode {
-    /// Young records are sent whole, older ones are announced by their ids, and members ask for what they lack.
+    /// Young records are sent whole, older ones are announced by their ids, and members ask for what they
+    /// lack.
     PushPull,
     /// Records are always sent whole.
     Push,
@@ -87,8 +91,9 @@ options! {
     /// How records spread.
     #[derive(Clone, Copy, PartialEq, Debug)]
     pub struct Gossip {
-        /// How updates are gossiped. `'push-pull'` sends a new update in full, and later only its ID so that others can pull it. `'push'`
-        /// always sends it in full, and `'pull'` only its ID. Membership changes are always sent in full.
+        /// How updates are gossiped. `'push-pull'` sends a new update in full, and later only its ID so that
+        /// others can pull it. `'push'` always sends it in full, and `'pull'` only its ID. Membership changes
+        /// are always sent in full.
         pub mode: Mode = Mode::PushPull => "gossip.mode",
         /// Interval between gossip rounds while there are updates to send.
         pub interval: Duration = ms(200) => "gossip.intervalMs" in 10..=60_000,
@@ -102,14 +107,15 @@ options! {
         pub flush_jitter: Duration = ms(5),
         /// How many copies of a record are pushed in a cluster, as a share of its members.
         pub pushed_share: f64 = 0.7,
-        /// When a member stops gossiping an update. `'adaptive'` stops after ceil(ln N / 3) + 1 rounds with N members, and `{ feedback,
-        /// loss, k }` follows Demers et al. 1987. Default `'adaptive'`.
+        /// When a member stops gossiping an update. `'adaptive'` stops after ceil(ln N / 3) + 1 rounds with N
+        /// members, and `{ feedback, loss, k }` follows Demers et al. 1987. Default `'adaptive'`.
         pub interest: Interest = Interest::Adaptive => "gossip.rumor",
-        /// Whether records travel along the relay tree, in mode push-pull with adaptive interest. A simulator sets it to false to get a member
-        /// that behaves like one of a version without the tree.
+        /// Whether records travel along the relay tree, in mode push-pull with adaptive interest. A simulator
+        /// sets it to false to get a member that behaves like one of a version without the tree.
         #[doc(hidden)]
         pub relay: bool = true,
-        /// Each block of the relay tree is this many times as large as the next smaller one (`T2`). Odd, at least 3.
+        /// Each block of the relay tree is this many times as large as the next smaller one (`T2`). Odd, at
+        /// least 3.
         pub relay_width: usize = 3,
     }
 }
@@ -151,48 +157,58 @@ options! {
     /// The failure detector (rules `D1`-`D16`).
     #[derive(Clone, Copy, PartialEq, Debug)]
     pub struct Detector {
-        // phi(t) = -log10(1 - F((t - mu) / max(sigma, `min_std_dev`))), F the normal distribution (Hayashibara et al. 2004, section V-B).
-        // Exponential: t / (mu ln 10). Pekko: normal with its logistic F.
-        /// The assumed distribution of heartbeat intervals: `'normal'` as in the phi accrual paper, `'exponential'` as in Cassandra, or
-        /// `'pekko'`. With `'exponential'`, phi reaches 8 only after 37 s of silence.
+        // phi(t) = -log10(1 - F((t - mu) / max(sigma, `min_std_dev`))), F the normal distribution
+        // (Hayashibara et al. 2004, section V-B). Exponential: t / (mu ln 10). Pekko: normal with its
+        // logistic F.
+        /// The assumed distribution of heartbeat intervals: `'normal'` as in the phi accrual paper,
+        /// `'exponential'` as in Cassandra, or `'pekko'`. With `'exponential'`, phi reaches 8 only after 37 s
+        /// of silence.
         pub model: Model = Model::Normal => "failureDetector.model",
-        // The silence limit is the t with phi(t) = threshold: for the normal model mu + z max(sigma, `min_std_dev`) with z = 5.612 for 8, so
-        // 2.56 s on edges that keep h; for the exponential mu ln 10 x threshold.
+        // The silence limit is the t with phi(t) = threshold: for the normal model mu + z max(sigma,
+        // `min_std_dev`) with z = 5.612 for 8, so 2.56 s on edges that keep h; for the exponential mu ln 10 x
+        // threshold.
         /// The phi at which a silent member is probed. With the other defaults, phi reaches 8 after 2.56 s.
         pub threshold: f64 = 8.0 => "failureDetector.threshold" in Above(0.0),
         // Two samples h (1 +- .1) are given beforehand.
         /// Number of recent heartbeat intervals from which phi is computed.
         pub window_size: usize = 64 => "failureDetector.windowSize" in 2..=10_000,
-        // This is h. A member sends one BEAT each h / edges. Of w watchers the first accuses about silence limit - h w / (w + 1) + P after a
-        // crash, P the time of the probe.
+        // This is h. A member sends one BEAT each h / edges. Of w watchers the first accuses about silence
+        // limit - h w / (w + 1) + P after a crash, P the time of the probe.
         /// Interval between the heartbeats of one pair of members.
         pub beat_period: Duration = ms(2_000) => "failureDetector.heartbeatIntervalMs" in 50..=600_000,
-        /// Number of heartbeat partners that each member picks. Monitoring is mutual, so each member has about twice as many watchers.
+        /// Number of heartbeat partners that each member picks. Monitoring is mutual, so each member has
+        /// about twice as many watchers.
         pub partners: usize = 2 => "failureDetector.partners" in 1..=16,
         /// Lower bound for the standard deviation of heartbeat intervals in the phi formula.
         pub min_std_dev: Duration = ms(100) => "failureDetector.minStdDevMs" in 0..=600_000,
-        // The probe time is P = rounds x r, r = clamp(2 srtt + 4 rttvar, 100 ms, `probe_round_max`) with the smoothed round trip and its
-        // variation of RFC 6298, section 2.
-        /// Number of unanswered rounds of direct and relayed pings before a member is suspected. A round takes 100 to 250 ms.
+        // The probe time is P = rounds x r, r = clamp(2 srtt + 4 rttvar, 100 ms, `probe_round_max`) with the
+        // smoothed round trip and its variation of RFC 6298, section 2.
+        /// Number of unanswered rounds of direct and relayed pings before a member is suspected. A round
+        /// takes 100 to 250 ms.
         pub probe_rounds: u32 = 5 => "failureDetector.probeRounds" in 1..=20,
-        /// Relays per round. A living member is accused when all `probe_rounds` direct questions and all (`probe_rounds` - 1) x relays relayed
-        /// ones are lost.
+        /// Relays per round. A living member is accused when all `probe_rounds` direct questions and all
+        /// (`probe_rounds` - 1) x relays relayed ones are lost.
         pub relays: usize = 3 => in 1..=16,
         /// Largest length of a probe round.
         pub probe_round_max: Duration = ms(250) => in 10..=60_000,
-        // From a member's first news of the suspicion: patience with `accusers` accusers or a dead claim, else 2 x patience. A lone accuser's
-        // claim is spread once more after 1 x patience. The last member knows of a crash at about first suspicion + patience.
-        /// How long a suspect has to respond before it is declared dead, doubled while only one member suspects it. Detecting a failed host
-        /// takes about this plus 1.5 s, and shorter pauses are tolerated (docs/protocol/failure-detection.md#how-patient).
+        // From a member's first news of the suspicion: patience with `accusers` accusers or a dead claim,
+        // else 2 x patience. A lone accuser's claim is spread once more after 1 x patience. The last member
+        // knows of a crash at about first suspicion + patience.
+        /// How long a suspect has to respond before it is declared dead, doubled while only one member
+        /// suspects it. Detecting a failed host takes about this plus 1.5 s, and shorter pauses are tolerated
+        /// (docs/protocol/failure-detection.md#how-patient).
         pub patience: Duration = ms(4_000) => "failureDetector.patienceMs" in 100..=3_600_000,
-        /// How many accusers shorten the time to refute from twice to once `patience`; 1 while only two members are living.
+        /// How many accusers shorten the time to refute from twice to once `patience`; 1 while only two
+        /// members are living.
         pub accusers: usize = 2 => in 1..=2,
         /// Up to this many live members, every pair exchanges heartbeats.
         pub observe_all_up_to: usize = 8 => "failureDetector.observeAllUpTo" in 0..=64,
-        /// Enables liveness connections: idle TCP connections that reveal a killed process within a fraction of a second
-        /// (docs/protocol/failure-detection.md#killed-processes). Both ends must enable them. Disable them behind a service mesh sidecar.
+        /// Enables liveness connections: idle TCP connections that reveal a killed process within a fraction
+        /// of a second (docs/protocol/failure-detection.md#killed-processes). Both ends must enable them.
+        /// Disable them behind a service mesh sidecar.
         pub lines: bool = true => "failureDetector.lines",
-        /// Contact period, +- 10 %. With probability min(1/2, dead / (dead + living)) the contact goes to a dead member.
+        /// Contact period, +- 10 %. With probability min(1/2, dead / (dead + living)) the contact goes to a
+        /// dead member.
         pub contact_period: Duration = ms(5_000) => in 100..=3_600_000,
         /// Time after which a member without any answer counts as alone.
         pub alone_after: Duration = ms(60_000),
@@ -203,7 +219,8 @@ options! {
 }
 
 impl Detector {
-    /// Whether an experiment has switched this rule off. Only the simulator is built with the feature `experiments`.
+    /// Whether an experiment has switched this rule off. Only the simulator is built with the feature
+    /// `experiments`.
     pub(crate) fn lacks(&self, rule: DetectorRule) -> bool {
         cfg!(feature = "experiments") && self.without == Some(rule)
     }
@@ -213,7 +230,8 @@ options! {
     /// Anti-entropy (rules `S1`-`S7`).
     #[derive(Clone, Copy, PartialEq, Debug)]
     pub struct AntiEntropy {
-        /// Minimum age of the entries that members compare, so that writes in flight do not count as differences.
+        /// Minimum age of the entries that members compare, so that writes in flight do not count as
+        /// differences.
         pub settle_secs: u8 = 3 => "antiEntropy.settleMs" in 1_000..=60_000,
         /// How long a difference between two members must persist before it is repaired.
         pub confirm: Duration = ms(1_000) => "antiEntropy.confirmMs" in 100..=60_000,
@@ -221,8 +239,8 @@ options! {
         pub session_gap: Duration = ms(1_000),
         /// Random delay before a session.
         pub session_jitter: Duration = ms(400),
-        /// Whether members that were away for long are kept from bringing deleted values back (`S7`). A simulator sets it to false to show that
-        /// such values do come back.
+        /// Whether members that were away for long are kept from bringing deleted values back (`S7`). A
+        /// simulator sets it to false to show that such values do come back.
         #[doc(hidden)]
         pub stale_check: bool = true,
         /// The rule that an experiment has switched off.
@@ -231,10 +249,12 @@ options! {
     }
 }
 
-/// A rule that keeps entries from staying lost. An experiment can switch it off, to see that the simulator notices.
+/// A rule that keeps entries from staying lost. An experiment can switch it off, to see that the simulator
+/// notices.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RepairRule {
-    /// `S5`: only records that differ can be two versions of one entry. Without it there are no full sessions either, which would repair that.
+    /// `S5`: only records that differ can be two versions of one entry. Without it there are no full sessions
+    /// either, which would repair that.
     Lists,
     /// `S8`: a difference that stays is exchanged whole.
     Whole,
@@ -257,7 +277,8 @@ pub enum RepairRule {
 }
 
 impl AntiEntropy {
-    /// Whether an experiment has switched this rule off. Only the simulator is built with the feature `experiments`.
+    /// Whether an experiment has switched this rule off. Only the simulator is built with the feature
+    /// `experiments`.
     pub(crate) fn lacks(&self, rule: RepairRule) -> bool {
         cfg!(feature = "experiments") && self.without == Some(rule)
     }
@@ -267,15 +288,16 @@ options! {
     /// Limits of sizes and counts.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct Limits {
-        /// Maximum size of the member list, including dead and left members. The longest departed are evicted first. With this many live
-        /// members, no more can join.
+        /// Maximum size of the member list, including dead and left members. The longest departed are evicted
+        /// first. With this many live members, no more can join.
         pub members_max: usize = 16_384 => "limits.membersMax" in 2..=65_535,
-        /// Maximum size of a state key in bytes. The prefix that hearsay adds for claims, sessions and namespaces counts too.
+        /// Maximum size of a state key in bytes. The prefix that hearsay adds for claims, sessions and
+        /// namespaces counts too.
         pub key_bytes_max: usize = 512 => "limits.keyBytesMax" in 1..=512,
         /// Maximum size of an encoded value, message or answer in bytes.
         pub value_bytes_max: usize = 1_048_576 => "limits.valueBytesMax" in 1..=16_777_216,
-        /// Maximum number of state entries; further entries are rejected. Deleted and expired keys count for a day, and use about 0.2 kB of
-        /// memory each.
+        /// Maximum number of state entries; further entries are rejected. Deleted and expired keys count for
+        /// a day, and use about 0.2 kB of memory each.
         pub entries_max: usize = 16_000_000 => "limits.entriesMax" in 1..,
         /// Maximum total size of state keys and values in bytes; further writes are rejected.
         pub store_bytes_max: usize = 4_294_967_296 => "limits.storeBytesMax" in 1_024..,
@@ -289,8 +311,8 @@ options! {
         pub needs_max: usize = 65_536,
         /// Most changes in the store's log, from which the entries of an earlier second are derived.
         pub change_log_max: usize = 262_144,
-        /// Maximum size of a UDP datagram in bytes. The default fits every network path. Larger datagrams are sent only where MTU probes
-        /// succeed (docs/networking.md#mtu).
+        /// Maximum size of a UDP datagram in bytes. The default fits every network path. Larger datagrams are
+        /// sent only where MTU probes succeed (docs/networking.md#mtu).
         pub datagram_bytes_max: usize = 1_232 => "limits.datagramBytesMax" in 1_200..=65_000,
     }
 }
@@ -300,11 +322,13 @@ options! {
     pub struct LockTimes {
         /// A process whose event loop is blocked for this long releases its locks (docs/locks.md).
         pub blocked_max: Duration = ms(30_000) => "locks.blockedMaxMs" in 1_000..=86_400_000,
-        /// Treats a member that has been dead this long as exited, so that locks recover after most voters' hosts are lost
-        /// (docs/locks.md#when-no-lock-is-granted). During a longer partition, two members can then hold the same lock. Default never.
+        /// Treats a member that has been dead this long as exited, so that locks recover after most voters'
+        /// hosts are lost (docs/locks.md#when-no-lock-is-granted). During a longer partition, two members can
+        /// then hold the same lock. Default never.
         pub presume_dead_after: Option<Duration> = None => "locks.presumeDeadAfterMs" in 10_000..=31_536_000_000,
-        /// With `'auto'`, the first member that needs a lock bootstraps the group of voters. With `'manual'`, only `cluster.bootstrapLocks()`
-        /// does, which rules out a split brain (docs/locks.md#bootstrap-manually). Set the same on all members.
+        /// With `'auto'`, the first member that needs a lock bootstraps the group of voters. With `'manual'`,
+        /// only `cluster.bootstrapLocks()` does, which rules out a split brain
+        /// (docs/locks.md#bootstrap-manually). Set the same on all members.
         pub bootstrap: Bootstrap = Bootstrap::Auto => "locks.bootstrap",
     }
 }
@@ -341,22 +365,27 @@ options! {
         pub detector: Detector = Detector::lan(),
         /// How members find and repair differences between their records.
         pub anti_entropy: AntiEntropy = AntiEntropy::lan(),
-        /// Outgoing limit for membership and state, in bytes per second including headers. Set the same on all members, because each
-        /// forwards the others' writes. Unless you set it, UDP uses at most 4 MB/s of it and TCP the rest. Heartbeats count but are never
-        /// delayed, and a new member's initial sync has a separate 10 MB/s. If set, it is also the default of `messageBytesPerSecondMax`.
+        /// Outgoing limit for membership and state, in bytes per second including headers. Set the same on
+        /// all members, because each forwards the others' writes. Unless you set it, UDP uses at most 4 MB/s
+        /// of it and TCP the rest. Heartbeats count but are never delayed, and a new member's initial sync
+        /// has a separate 10 MB/s. If set, it is also the default of `messageBytesPerSecondMax`.
         pub bytes_per_second_max: u64 = 250_000_000 => "bandwidth.bytesPerSecondMax" in 10_000..,
-        /// The part of `bytes_per_second_max` that datagrams may use. They have no congestion control, so only a user's setting raises it.
+        /// The part of `bytes_per_second_max` that datagrams may use. They have no congestion control, so
+        /// only a user's setting raises it.
         pub datagram_bytes_per_second_max: u64 = 4_000_000,
-        /// Outgoing limit for broadcasts, requests, queries and answers, in bytes per second to all members combined.
+        /// Outgoing limit for broadcasts, requests, queries and answers, in bytes per second to all members
+        /// combined.
         pub message_bytes_per_second_max: u64 = 2_000_000_000 => "bandwidth.messageBytesPerSecondMax" in 10_000..,
-        /// How long dead and left members stay in the member list. Until then, dead members are contacted periodically so that partitions
-        /// heal.
+        /// How long dead and left members stay in the member list. Until then, dead members are contacted
+        /// periodically so that partitions heal.
         pub forget_dead_after: Duration = ms(86_400_000) => "forgetDeadAfterMs" in 1_000..=31_536_000_000,
-        /// How long broadcasts are retained. A member that is unreachable for less than this receives the ones it missed.
+        /// How long broadcasts are retained. A member that is unreachable for less than this receives the
+        /// ones it missed.
         pub broadcast_retention: Duration = ms(60_000) => "broadcastRetentionMs" in 1_000..=3_600_000,
         /// How long the tombstones of deleted keys are kept.
         pub tombstone_lifetime: Duration = ms(86_400_000),
-        /// How long `start` and `join` wait for another member's state. Joining then continues in the background.
+        /// How long `start` and `join` wait for another member's state. Joining then continues in the
+        /// background.
         pub join_timeout: Duration = ms(1_000) => "joinTimeoutMs" in 10..=600_000,
         /// Times and counts for locks.
         pub locks: LocksConfig = LockTimes::lan().within(LocksConfig::lan()),
@@ -368,8 +397,8 @@ options! {
         pub host_hash: Option<u64> = None,
         /// The round-trip time that is assumed before any was measured.
         pub rtt_initial: Duration = ms(100),
-        /// How many bits the hashes have that stand for records in messages. Simulations let all members have few, to show that no record gets
-        /// lost where several share a hash.
+        /// How many bits the hashes have that stand for records in messages. Simulations let all members have
+        /// few, to show that no record gets lost where several share a hash.
         #[doc(hidden)]
         pub hashes: Hashes = Hashes::Whole,
     }
@@ -393,7 +422,8 @@ impl Config {
         c.detector.patience = ms(8_000);
         c.rtt_initial = ms(250);
         c.bytes_per_second_max = 256_000;
-        // Each level of the relay tree costs a trip between regions, so the tree is wider and has fewer levels.
+        // Each level of the relay tree costs a trip between regions, so the tree is wider and has fewer
+        // levels.
         c.gossip.relay_width = 5;
         c.locks = LockTimes::lan().within(LocksConfig::wan());
         c
@@ -404,8 +434,8 @@ impl Config {
         self.bytes_per_second_max.min(self.datagram_bytes_per_second_max)
     }
 
-    /// Bytes a second that bulk transfers over streams and all other traffic may use together. None below 10 MB/s: there datagrams carry
-    /// as much, because a writer sends only one copy of them (`T4`).
+    /// Bytes a second that bulk transfers over streams and all other traffic may use together. None below 10
+    /// MB/s: there datagrams carry as much, because a writer sends only one copy of them (`T4`).
     pub fn bulk_rate(&self) -> Option<u64> {
         Some(self.bytes_per_second_max).filter(|rate| *rate >= 10_000_000)
     }

@@ -4,9 +4,9 @@ use std::fmt;
 use std::ops::{RangeFrom, RangeInclusive};
 use std::time::Duration;
 
-/// Declares a struct of the configuration: each field with its default. `=> "name" in range` makes a field an option of `Cluster.start`;
-/// `scripts/build/generate.mjs` then writes its type and its check in TypeScript and its row in `docs/options.md`, with the comment for users.
-/// A field with a range only is checked.
+/// Declares a struct of the configuration: each field with its default. `=> "name" in range` makes a field an
+/// option of `Cluster.start`; `scripts/build/generate.mjs` then writes its type and its check in TypeScript
+/// and its row in `docs/options.md`, with the comment for users. A field with a range only is checked.
 macro_rules! options {
     ($(#[$meta:meta])* pub struct $name:ident {
         $($(#[$doc:meta])* pub $field:ident: $type:ty = $default:expr
@@ -153,7 +153,8 @@ impl Within for Above {
 /// An option is unknown or out of its range.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ConfigError {
-    /// The name of the option as users write it, such as `gossip.fanout`; of a field that is none, its own name.
+    /// The name of the option as users write it, such as `gossip.fanout`; of a field that is none, its own
+    /// name.
     pub path: &'static str,
     /// The range as the declaration has it; empty if there is none.
     pub must: &'static str,

@@ -85,25 +85,27 @@ impl Detector {
     /// A small cluster is fully connected. In a larger one, each member connects to ln N +
     /// [`SPARE_CONNECTIONS`] random peers. The members in `voters`, a group that includes this member, are
     /// always fully connected.
-    pub fn line_partners(&mut self, roster: &Roster, voters: &[MemberId]) -> Vec<MemberId> {
+    pub fn connection_partners(&mut self, roster: &Roster, voters: &[MemberId]) -> Vec<MemberId> {
         let me = roster.my_id();
         let connections = &mut self.connections;
-        if !self.running || !has_lines(roster, me) {
+        if !self.running || !has_liveness_connections(roster, me) {
             connections.chosen.clear();
             connections.chosen_at = None;
         } else if connections.chosen_at != Some(roster.changes()) {
             connections.chosen_at = Some(roster.changes());
-            let all = roster.living() <= self.config.observe_all_up_to;
-            let eligible = roster.living_profiles().filter(|p| p.id != me && p.has_lines()).map(|p| p.id);
+            let all = roster.live_count() <= self.config.observe_all_up_to;
+            let eligible =
+                roster.live_profiles().filter(|p| p.id != me && p.has_liveness_connections()).map(|p| p.id);
             connections.chosen = if all {
                 eligible.filter(|id| edges::initiates_edge(me, *id)).collect()
             } else {
-                preferred(me, eligible, (roster.living() as f64).ln().ceil() as usize + SPARE_CONNECTIONS)
+                preferred(me, eligible, (roster.live_count() as f64).ln().ceil() as usize + SPARE_CONNECTIONS)
             };
         }
         let mut partners = connections.chosen.clone();
         if connections.chosen_at.is_some() {
-            let is_mine = |id: &&MemberId| edges::initiates_edge(me, **id) && has_lines(roster, **id);
+            let is_mine =
+                |id: &&MemberId| edges::initiates_edge(me, **id) && has_liveness_connections(roster, **id);
             let more = voters.iter().filter(is_mine).filter(|id| !connections.chosen.contains(id));
             partners.extend(more);
         }
@@ -111,7 +113,7 @@ impl Detector {
     }
 
     /// Records that a liveness connection to `id` has opened or closed.
-    pub fn handle_line(&mut self, now: Now, id: MemberId, is_open: bool) {
+    pub fn handle_connection(&mut self, now: Now, id: MemberId, is_open: bool) {
         let open = &mut self.connections.open;
         if is_open {
             self.metrics.lines_opened += 1;
@@ -128,7 +130,7 @@ impl Detector {
     }
 
     /// Whether a liveness connection to `id` is open.
-    pub fn has_line(&self, id: MemberId) -> bool {
+    pub fn has_connection(&self, id: MemberId) -> bool {
         self.connections.is_open(id)
     }
 
@@ -136,10 +138,13 @@ impl Detector {
     /// other connections may have led to members that exited with it.
     pub fn queue_port_check(&mut self, id: MemberId, roster: &Roster, rng: &mut Rng) {
         let me = roster.my_id();
-        if !self.needs_witnesses(id, me) || self.connections.is_open(id) || !has_lines(roster, me) {
+        if !self.needs_witnesses(id, me)
+            || self.connections.is_open(id)
+            || !has_liveness_connections(roster, me)
+        {
             return;
         }
-        let all = roster.living() <= self.config.observe_all_up_to;
+        let all = roster.live_count() <= self.config.observe_all_up_to;
         let port_checks = &mut self.connections.port_checks;
         if port_checks.len() < PORT_CHECKS_MAX
             && (all || rng.chance(PORT_CHECKERS / roster.alive().max(1) as f64))
@@ -148,8 +153,8 @@ impl Detector {
         }
     }
 
-    /// Returns true once after members have joined, so that the host calls [`Detector::line_partners`] early.
-    /// Only heartbeats can detect a member that is killed before it has liveness connections.
+    /// Returns true once after members have joined, so that the host calls [`Detector::connection_partners`]
+    /// early. Only heartbeats can detect a member that is killed before it has liveness connections.
     pub fn take_new_partners(&mut self) -> bool {
         std::mem::take(&mut self.connections.has_new_partners)
     }
@@ -161,24 +166,24 @@ impl Detector {
 
     /// Accepts another member's report that the exit of a dead member was witnessed. Returns false if that
     /// was already known, or if this member has reason to doubt it.
-    pub fn confirm_end(&mut self, id: MemberId) -> bool {
+    pub fn confirm_exit(&mut self, id: MemberId) -> bool {
         !self.connections.doubtful.contains(&id) && self.connections.exited.insert(id)
     }
 
     /// Withdraws the exit verdict for a member that has responded after all. Later reports of its exit are
     /// ignored.
-    pub fn doubt_end(&mut self, id: MemberId) {
+    pub fn doubt_exit(&mut self, id: MemberId) {
         if self.connections.exited.remove(&id) {
             self.connections.doubtful.insert(id);
         }
     }
 
     /// Whether the process exit of a dead member was witnessed.
-    pub fn was_gone(&self, id: MemberId) -> bool {
+    pub fn is_exit_witnessed(&self, id: MemberId) -> bool {
         self.connections.exited.contains(&id)
     }
 }
 
-fn has_lines(roster: &Roster, id: MemberId) -> bool {
-    roster.is_living(id) && roster.profile(id).is_some_and(|profile| profile.has_lines())
+fn has_liveness_connections(roster: &Roster, id: MemberId) -> bool {
+    roster.is_live(id) && roster.profile(id).is_some_and(|profile| profile.has_liveness_connections())
 }

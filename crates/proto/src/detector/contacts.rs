@@ -277,7 +277,7 @@ impl Detector {
         }
         let late: Vec<_> = self.contacts.awaited.extract_if(.., |a| a.due <= now).map(|a| a.id).collect();
         for id in late {
-            self.probe_living(now, id, roster);
+            self.probe_if_live(now, id, roster);
         }
         if now + self.contact_slack() >= self.contacts.period_ends_at {
             self.contacts.period_ends_at = now + rng.jitter(CONTACT_PERIOD, 0.1);
@@ -300,7 +300,7 @@ impl Detector {
     /// Picks a random alive member, falling back to a suspect.
     fn random_member(&self, roster: &Roster, rng: &mut Rng) -> Option<MemberId> {
         let alive = roster.pick_alive(rng, 1, &[]).pop();
-        alive.or_else(|| roster.pick_living(rng, 1).pop())
+        alive.or_else(|| roster.pick_live(rng, 1).pop())
     }
 
     /// Picks the member for a periodic contact (`J4`).
@@ -312,7 +312,7 @@ impl Detector {
     /// The other contacts go to random live members. A fully connected cluster prefers members that have
     /// never sent a heartbeat, and needs no contact (`None`) if there are none and no member is dead.
     pub fn contact_target(&mut self, roster: &Roster, rng: &mut Rng) -> Option<MemberId> {
-        let (dead, live_count) = (roster.dead(), roster.living());
+        let (dead, live_count) = (roster.dead(), roster.live_count());
         let is_full_mesh = live_count <= self.config.observe_all_up_to;
         let unheard = if is_full_mesh { self.pick_unmonitored(roster, rng) } else { None };
         if dead == 0 && is_full_mesh {
@@ -323,14 +323,14 @@ impl Detector {
             self.contacts.dead_share %= 1.0;
             return roster.pick_dead(rng);
         }
-        unheard.or_else(|| roster.pick_living(rng, 1).pop())
+        unheard.or_else(|| roster.pick_live(rng, 1).pop())
     }
 
     /// Picks a live member that should send heartbeats to this member but does not. If it crashed before its
     /// first heartbeat, no member is monitoring it.
     fn pick_unmonitored(&self, roster: &Roster, rng: &mut Rng) -> Option<MemberId> {
         let me = roster.my_id();
-        let unheard = roster.living_ids().filter(|&id| id != me && !self.edges.is_monitored(id));
+        let unheard = roster.live_ids().filter(|&id| id != me && !self.edges.is_monitored(id));
         let unheard: Vec<MemberId> = unheard.collect();
         unheard.get(rng.below(unheard.len())).copied()
     }

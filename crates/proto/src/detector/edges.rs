@@ -352,9 +352,9 @@ impl Detector {
         if !self.running {
             return;
         }
-        let gone: Vec<MemberId> = self.edges.ids().filter(|&id| !roster.is_living(id)).collect();
+        let gone: Vec<MemberId> = self.edges.ids().filter(|&id| !roster.is_live(id)).collect();
         gone.into_iter().for_each(|id| self.edges.remove(id));
-        let live_count = roster.living();
+        let live_count = roster.live_count();
         let k = self.config.partners;
         if live_count <= self.config.observe_all_up_to {
             self.edges.is_full_mesh = true;
@@ -363,7 +363,7 @@ impl Detector {
             for edge in &mut self.edges.list {
                 edge.chosen = initiates_edge(me, edge.id);
             }
-            for id in roster.living_ids().filter(|&id| id != me && initiates_edge(me, id)) {
+            for id in roster.live_ids().filter(|&id| id != me && initiates_edge(me, id)) {
                 if self.edges.get(id).is_none() {
                     self.add_edge(now, id, true, false);
                 }
@@ -408,7 +408,7 @@ impl Detector {
         for id in missing {
             match self.edges.get_mut(id) {
                 Some(edge) => edge.permanent = true,
-                None if roster.is_living(id) && id != roster.my_id() => self.add_edge(now, id, false, true),
+                None if roster.is_live(id) && id != roster.my_id() => self.add_edge(now, id, false, true),
                 None => {}
             }
         }
@@ -446,7 +446,7 @@ impl Detector {
         self.edges.observed.insert(id);
         match self.edges.get_mut(id) {
             Some(edge) => edge.permanent = true,
-            None if self.running && roster.is_living(id) && id != roster.my_id() => {
+            None if self.running && roster.is_live(id) && id != roster.my_id() => {
                 self.add_edge(now.mono, id, false, true);
             }
             None => {}
@@ -465,7 +465,7 @@ impl Detector {
 
     /// When an observed ID leaves the roster, observes the instance that replaced it, if there is one.
     pub(super) fn follow_observed(&mut self, id: MemberId, roster: &Roster) {
-        if roster.live(id).is_none()
+        if roster.status(id).is_none()
             && self.edges.observed.remove(&id)
             && let Some(next) = roster.successor(id)
         {
@@ -478,7 +478,7 @@ impl Detector {
     pub(super) fn record_beat(&mut self, now: Mono, from: MemberId, seq: u32, roster: &Roster) -> bool {
         let watched = &mut self.edges.watched;
         if !watched.contains_key(&from) {
-            if watched.len() >= crate::detector::WATCHED_MAX || !roster.is_living(from) {
+            if watched.len() >= crate::detector::WATCHED_MAX || !roster.is_live(from) {
                 return false;
             }
             watched.insert(from, Box::new(Arrivals::new(now, &self.config)));
@@ -507,9 +507,11 @@ impl Detector {
         }
         let acks = self.edges.list.iter().filter_map(|e| e.ack_by);
         let next = acks.fold(self.edges.next_beat, Mono::min);
-        // `is_under_doubt` is the expensive check, so it runs only for a timer that would be the earliest.
+        // `is_probed_or_suspect` is the expensive check, so it runs only for a timer that would be the
+        // earliest.
         let silences = self.edges.all_arrivals().map(|(id, arrivals)| (id, arrivals.silent_at()));
-        silences.fold(next, |next, (id, at)| if at < next && !self.is_under_doubt(id) { at } else { next })
+        silences
+            .fold(next, |next, (id, at)| if at < next && !self.is_probed_or_suspect(id) { at } else { next })
     }
 
     /// Sends due BEATs (`D2`), and probes members whose heartbeats are overdue (`D4`).
@@ -525,8 +527,8 @@ impl Detector {
         }
         silent.extend(self.edges.all_arrivals().filter(|(_, r)| r.silent_at() <= now).map(|(id, _)| id));
         for id in silent {
-            if !self.is_under_doubt(id) {
-                self.probe_living(now, id, roster);
+            if !self.is_probed_or_suspect(id) {
+                self.probe_if_live(now, id, roster);
             }
         }
     }

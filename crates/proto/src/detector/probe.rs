@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::contacts::{PARTITION_SWEEP_CONTACTS, RequestKind};
-use super::{Detector, DetectorAction, Evidence};
+use super::{Detector, DetectorAction, VerdictInfo};
 use crate::config::DetectorRule;
 use crate::member::{Claim, Incarnation, MemberId};
 use crate::rng::Rng;
@@ -126,14 +126,14 @@ impl Detector {
 
     /// Whether `id` is a suspect, or has a running or queued probe. Missed heartbeats then start no further
     /// probe.
-    pub fn is_under_doubt(&self, id: MemberId) -> bool {
+    pub fn is_probed_or_suspect(&self, id: MemberId) -> bool {
         self.suspicions.contains(id) || self.probes.contains(id)
     }
 
     /// Probes `id` if it is a live peer.
-    pub fn probe_living(&mut self, now: Mono, id: MemberId, roster: &Roster) {
-        if let Some((incarnation, liveness)) = roster.live(id)
-            && liveness.is_living()
+    pub fn probe_if_live(&mut self, now: Mono, id: MemberId, roster: &Roster) {
+        if let Some((incarnation, liveness)) = roster.status(id)
+            && liveness.is_live()
             && id != roster.my_id()
         {
             self.start_probe(now, id, incarnation, None);
@@ -265,7 +265,7 @@ impl Detector {
         let (answers, unanswered_since) = (self.answers, self.unanswered_since(now));
         let Some(probe) = self.probes.running.get_mut(&id) else { return };
         // Drop the probe if the target has left, died or refuted in the meantime.
-        let live = roster.live(id).filter(|(_, liveness)| liveness.is_living());
+        let live = roster.status(id).filter(|(_, liveness)| liveness.is_live());
         let Some((incarnation, _)) = live.filter(|(known, _)| *known <= probe.incarnation) else {
             self.end_probe(now, id);
             return;
@@ -278,7 +278,7 @@ impl Detector {
             let pinging_since = self.answered_at.max(probe.first_began_at);
             self.unanswered = Some((unanswered_since.unwrap_or(pinging_since), now));
             if now - pinging_since >= ISOLATION_TIMEOUT {
-                self.declare_alone(now, id);
+                self.declare_isolated(now, id);
                 return;
             }
             let due = now + ISOLATED_DELAY * (1 + probe.isolated_tries);
@@ -305,7 +305,7 @@ impl Detector {
             }
             let phi = self.edges.phi(now, id, &self.config).unwrap_or(0.0);
             self.metrics.accusations += 1;
-            self.record_verdict(id, || Evidence::Probe { phi, pings, relays, relayed });
+            self.record_verdict(id, || VerdictInfo::Probe { phi, pings, relays, relayed });
             self.actions.push_back(DetectorAction::Accuse { id, phi });
         }
     }
@@ -322,7 +322,7 @@ impl Detector {
             return;
         }
         self.probes.search_from = now + SEARCH_INTERVAL;
-        let asked = (roster.living() / SEARCH_DIVISOR).clamp(1, SEARCH_MAX);
+        let asked = (roster.live_count() / SEARCH_DIVISOR).clamp(1, SEARCH_MAX);
         let others = roster.pick(rng, asked, |id| roster.is_alive(id) && !self.probes.running.contains(&id));
         for id in others {
             let seq = self.requests.push(now, id, RequestKind::Ping);
@@ -331,13 +331,13 @@ impl Detector {
     }
 
     /// Marks a member as dead locally, without gossiping it (`D14`).
-    pub(super) fn declare_alone(&mut self, now: Mono, id: MemberId) {
+    pub(super) fn declare_isolated(&mut self, now: Mono, id: MemberId) {
         self.end_probe(now, id);
         self.suspicions.remove(id);
         self.contacts.stop_waiting_for(id);
         self.alone.insert(id);
         self.metrics.deaths += 1;
-        self.record_verdict(id, || Evidence::Alone);
-        self.actions.push_back(DetectorAction::DeclareAlone { id });
+        self.record_verdict(id, || VerdictInfo::Isolated);
+        self.actions.push_back(DetectorAction::DeclareIsolated { id });
     }
 }

@@ -10,7 +10,7 @@ const VERDICTS_MAX: usize = 1_024;
 
 /// The observations behind a suspicion or death.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Evidence {
+pub enum VerdictInfo {
     /// This member suspects the peer because a probe failed.
     Probe {
         /// Phi when the probe finished, or 0 if the peer is not monitored.
@@ -29,32 +29,32 @@ pub enum Evidence {
         /// Time since the first accusation.
         suspected_for: Duration,
         /// Number of unanswered final pings (`D10`).
-        questions: u32,
+        final_pings: u32,
         /// Whether another member had already reported the death.
         reported: bool,
     },
     /// This member is isolated, and marked the peer as dead only locally (`D14`).
-    Alone,
+    Isolated,
 }
 
 /// Details of the latest verdicts, or `None` if recording is disabled.
 #[derive(Debug, Default)]
-pub(super) struct VerdictLog(Option<Vec<(MemberId, Evidence)>>);
+pub(super) struct VerdictLog(Option<Vec<(MemberId, VerdictInfo)>>);
 
 impl Detector {
     /// Enables or disables the recording of verdict details.
-    pub fn keep_evidence(&mut self, on: bool) {
+    pub fn record_verdicts(&mut self, on: bool) {
         self.verdicts = VerdictLog(on.then(Vec::new));
     }
 
     /// Removes and returns the details of the latest verdict about `id`.
-    pub fn take_evidence(&mut self, id: MemberId) -> Option<Evidence> {
+    pub fn take_verdict(&mut self, id: MemberId) -> Option<VerdictInfo> {
         let queue = self.verdicts.0.as_mut()?;
         let at = queue.iter().rposition(|(of, _)| *of == id)?;
         Some(queue.swap_remove(at).1)
     }
 
-    pub(super) fn record_verdict(&mut self, id: MemberId, info: impl FnOnce() -> Evidence) {
+    pub(super) fn record_verdict(&mut self, id: MemberId, info: impl FnOnce() -> VerdictInfo) {
         if let Some(queue) = &mut self.verdicts.0
             && queue.len() < VERDICTS_MAX
         {

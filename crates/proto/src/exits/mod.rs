@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use hearsay_base::Backoff;
 use hearsay_locks::Locks;
-use hearsay_locks::types::{Time, stretch};
+use hearsay_locks::types::{Time, with_drift_margin};
 
 pub use seeds::SeedChecks;
 
@@ -131,7 +131,7 @@ struct Instance {
     /// Its newest incarnation; `None` once it has left. A member that leaves raises it, and `forceLeave` does
     /// not.
     incarnation: Option<Incarnation>,
-    is_living: bool,
+    is_live: bool,
     is_forwarded: bool,
     /// Whether a witness has accused this incarnation. The failure detector forgets that when a restarted
     /// process takes the name.
@@ -172,7 +172,7 @@ pub struct ExitDetector {
 impl ExitDetector {
     pub fn new(config: &Config) -> ExitDetector {
         ExitDetector {
-            lease_max: stretch(config.locks.session),
+            lease_max: with_drift_margin(config.locks.session),
             instances: BTreeMap::new(),
             pings: BTreeMap::new(),
             expiring: BTreeMap::new(),
@@ -223,7 +223,7 @@ impl ExitDetector {
     /// Whether the record of another living instance has the address of this one.
     fn has_rival(&self, id: MemberId) -> bool {
         let Some(address) = self.address_of(id) else { return false };
-        self.instances.iter().any(|(other, i)| *other != id && i.is_living && i.address == address)
+        self.instances.iter().any(|(other, i)| *other != id && i.is_live && i.address == address)
     }
 
     /// What the locks may conclude about an instance.
@@ -249,7 +249,7 @@ impl ExitDetector {
     /// Handles a new member, or a change of a member's liveness or record.
     pub fn handle_member(&mut self, id: MemberId, roster: &Roster) -> Vec<ExitAction> {
         let profile = roster.profile(id).filter(|p| p.revision & HAS_LOCKS != 0);
-        let Some((profile, (incarnation, liveness))) = profile.zip(roster.live(id)) else {
+        let Some((profile, (incarnation, liveness))) = profile.zip(roster.status(id)) else {
             return Vec::new();
         };
         let (address, has_left) = (profile.address, liveness == Liveness::Left);
@@ -262,11 +262,11 @@ impl ExitDetector {
         let has_run = before.is_some_and(|instance| {
             instance.address != address || instance.displaced_at.is_some() && known < Some(incarnation)
         });
-        let is_back = liveness.is_living() && before.is_some_and(|instance| !instance.is_living);
+        let is_back = liveness.is_live() && before.is_some_and(|instance| !instance.is_live);
         let instance = Instance {
             address,
             incarnation: Some(incarnation).filter(|_| !has_left),
-            is_living: liveness.is_living(),
+            is_live: liveness.is_live(),
             is_forwarded: profile.is_forwarded(),
             has_witness: known == Some(incarnation) && before.is_some_and(|instance| instance.has_witness),
             has_announced_leave: has_left && !is_given_up,
@@ -289,7 +289,7 @@ impl ExitDetector {
 
     /// Records that a newer instance has taken the name of `old`, which therefore counts as dead.
     pub fn handle_replaced(&mut self, old: MemberId) -> Option<ExitAction> {
-        self.instances.get_mut(&old)?.is_living = false;
+        self.instances.get_mut(&old)?.is_live = false;
         Some(ExitAction::Report(old))
     }
 
@@ -310,9 +310,9 @@ impl ExitDetector {
     pub fn contenders(&self, address: SocketAddr, roster: &Roster) -> Vec<MemberId> {
         let is_own = address == roster.me().address();
         let there = || self.instances.iter().filter(|(_, instance)| instance.address == address);
-        let live = there().filter(|(_, instance)| instance.is_living).count();
+        let live = there().filter(|(_, instance)| instance.is_live).count();
         there()
-            .filter(|(_, instance)| is_own || live > usize::from(instance.is_living))
+            .filter(|(_, instance)| is_own || live > usize::from(instance.is_live))
             .map(|(id, _)| *id)
             .collect()
     }
@@ -333,7 +333,7 @@ impl ExitDetector {
                 continue;
             }
             let Some(instance) = self.instances.get_mut(&id) else { continue };
-            let has_ended = cx.locks.has_ended(id);
+            let has_ended = cx.locks.counts_as_exited(id);
             // A new instance has no lock session yet, so no other instance could take its answers for its
             // own.
             instance.is_contested |= new_id != Some(id) || has_ended;
@@ -393,8 +393,8 @@ impl ExitDetector {
         let is_doubted = match self.instances.get(&sender) {
             Some(instance) if instance.has_announced_leave => false,
             Some(instance) if instance.displaced_at.is_some() => true,
-            Some(instance) if instance.is_living => false,
-            _ => cx.locks.has_ended(sender),
+            Some(instance) if instance.is_live => false,
+            _ => cx.locks.counts_as_exited(sender),
         };
         if is_doubted { self.check_running(cx, sender, from) } else { None }
     }
@@ -411,7 +411,7 @@ impl ExitDetector {
             return None;
         }
         let seq = cx.rng.u32();
-        self.checks.insert(cx.now, id, (seq, cx.locks.has_ended(id)));
+        self.checks.insert(cx.now, id, (seq, cx.locks.counts_as_exited(id)));
         Some(ExitAction::Ping { to: address, seq })
     }
 
@@ -467,7 +467,7 @@ impl ExitDetector {
             self.refuted.insert(cx.now, id, (member.name().clone(), from));
         }
         let mut actions = vec![ExitAction::Refuted(id)];
-        if cx.roster.is_living(id) {
+        if cx.roster.is_live(id) {
             actions.push(ExitAction::Report(id));
         }
         // The instance may run at another address than that of its record.

@@ -24,7 +24,7 @@ impl Gossip {
     }
 
     fn is_alone(&self) -> bool {
-        self.roster.living() <= 1
+        self.roster.live_count() <= 1
     }
 
     /// Takes a new address, if there is one, and tells the user.
@@ -76,7 +76,7 @@ impl Gossip {
                 let (me, alone) = (self.roster.me().address(), self.is_alone());
                 let choice = self.own_address.handle_answer(now.mono, nonce, to, me, alone);
                 self.take_choice(now, choice);
-            } else if !is_unknown || self.own_address.may_answer_stranger(now.mono) {
+            } else if !is_unknown || self.own_address.may_answer_unknown_sender(now.mono) {
                 let recorded = claimed.or_else(|| Some(self.roster.profile(sender)?.address));
                 // The recorded address comes first, so that it stays if both work.
                 for to in recorded.into_iter().filter(|&r| r != from).chain([from]) {
@@ -97,7 +97,7 @@ impl Gossip {
         let choice = self.own_address.end_round(now.mono, self.roster.me().address());
         self.take_choice(now, choice);
         if self.own_address.is_round_due(now.mono, self.is_alone()) {
-            for id in self.roster.pick_living(&mut self.rng, VOTERS) {
+            for id in self.roster.pick_live(&mut self.rng, VOTERS) {
                 let Some(to) = self.address_of(id) else { continue };
                 if let Some(query) = self.own_address.next_query(now.mono, to, true, &mut self.rng) {
                     self.post_to(to, query, Class::Detector);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::member::MemberId;
-use crate::tables::take_out;
+use crate::tables::remove_and_shrink;
 use crate::time::{Mono, Second};
 use crate::wire::Roots;
 
@@ -30,7 +30,7 @@ impl Beats {
 
     /// An ACK has come. Returns the settled second and the roots of its BEAT.
     pub(super) fn take(&mut self, from: MemberId, seq: u32) -> Option<(Second, Roots)> {
-        take_out(&mut self.0, &(from, seq)).map(|(_, settled, roots)| (settled, roots))
+        remove_and_shrink(&mut self.0, &(from, seq)).map(|(_, settled, roots)| (settled, roots))
     }
 
     /// Forgets the BEATs to a member that is gone.

@@ -73,7 +73,7 @@ impl Gossip {
         let mut streams = Streams { now: now.mono, transfer, roster };
         relay.send_batches(now.mono, roster, own_records_from, &mut streams);
         let mut find = |id| find_for_repair(store, roster, index, id);
-        sync.send_frames(now, &mut streams, &mut RepairSource { find: &mut find, room: &mut |_| 0 })
+        sync.send_frames(now, &mut streams, &mut RepairSource { find: &mut find, max_payload: &mut |_| 0 })
             || self.transfer.has_work()
     }
 

@@ -57,14 +57,14 @@ impl Gossip {
     /// Whether the store rejects entries, or cannot fit the missing ones. The first test alone would miss the
     /// moments after an overwrite, in which a full store accepts entries.
     pub(super) fn is_store_full(&self, now: Now) -> bool {
-        self.store.refuses() || self.health.capacity.has_missing_entries(now.mono, self.store_level())
+        self.store.rejects_writes() || self.health.capacity.has_missing_entries(now.mono, self.store_level())
     }
 
     /// Pauses anti-entropy, because a session with `peer` found an entry that does not fit in the store.
     pub(super) fn pause_repair(&mut self, now: Now, peer: MemberId) {
         let level = self.store_level();
         self.health.capacity.pause_repair(now.mono, peer, level, &self.health.heal);
-        self.sync.handle_no_room();
+        self.sync.handle_store_full();
     }
 
     /// Counts a replicated entry that did not fit in the store, and notifies its writer.

@@ -16,7 +16,7 @@ impl Gossip {
     /// A member that started while its clock was far ahead has a generation that others refuse. If it is
     /// alone when the clock is right, it takes a new one, by which it can join.
     pub(crate) fn reset_future_generation(&mut self, now: Now) {
-        if self.roster.living() > 1 {
+        if self.roster.live_count() > 1 {
             return;
         }
         let latest = now.wall.0.saturating_add(GENERATION_AHEAD_MAX.as_millis() as u64 / 2);
@@ -55,7 +55,7 @@ impl Gossip {
         let (clocks, beat_period) = (&mut self.health.clocks, self.config.detector.beat_period);
         clocks.check_pause(now.mono, self.waits_until);
         let Some(own) = clocks.handle_reading(now, from, wall_ms, beat_period) else { return };
-        self.store.set_clock_off(own.off_ms);
+        self.store.set_clock_offset(own.off_ms);
         if own.is_newly_wrong {
             self.emit(Event::ClockOff { off_ms: own.off_ms });
         }

@@ -54,7 +54,7 @@ impl Gossip {
     }
 
     fn report_saved_voters_to_all(&mut self) {
-        let others = self.roster.living_ids().filter(|id| *id != self.roster.my_id());
+        let others = self.roster.live_ids().filter(|id| *id != self.roster.my_id());
         others.collect::<Vec<_>>().into_iter().for_each(|to| self.report_saved_voters(to, false));
     }
 
@@ -99,25 +99,25 @@ impl Gossip {
     }
 
     pub(super) fn cold_start_deadline(&self) -> Mono {
-        self.cold_start.deadline(self.locks_term(), self.join.has_what_fits(), &self.roster)
+        self.cold_start.deadline(self.locks_term(), self.join.has_all_it_can_store(), &self.roster)
     }
 
     pub(super) fn cold_start_timeout(&mut self, now: Now) {
-        let (term, is_synced) = (self.locking.locks.term(), self.join.has_what_fits());
+        let (term, is_synced) = (self.locking.locks.term(), self.join.has_all_it_can_store());
         let presume = self.config.locks.presume_dead_after.map(Duration::from_micros);
         let Some(unmerged) = self.cold_start.handle_timeout(now.mono, term, is_synced, presume, &self.roster)
         else {
             return;
         };
         // Heartbeats compare the entries, but in a large cluster only those of a few partners.
-        for id in unmerged.into_iter().filter(|id| self.roster.is_living(*id)) {
+        for id in unmerged.into_iter().filter(|id| self.roster.is_live(*id)) {
             self.detector.confirm(now, id);
         }
         let named = self.cold_start.missing(&self.roster);
         let named = named.iter().filter_map(|name| self.roster.by_name(name)).map(|member| member.id());
         let mut peers: Vec<MemberId> = named.collect();
-        peers.extend(self.roster.pick_living(&mut self.rng, REPORT_PEERS));
-        peers.retain(|id| *id != self.roster.my_id() && self.roster.is_living(*id));
+        peers.extend(self.roster.pick_live(&mut self.rng, REPORT_PEERS));
+        peers.retain(|id| *id != self.roster.my_id() && self.roster.is_live(*id));
         peers.sort_unstable();
         peers.dedup();
         peers.into_iter().for_each(|to| self.report_saved_voters(to, true));

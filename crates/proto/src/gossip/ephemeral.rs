@@ -64,13 +64,13 @@ impl Gossip {
     /// Tells the store whether this writer is living. To be called before an entry of it is written or
     /// merged.
     pub(crate) fn expect_writer(&mut self, writer: MemberId) {
-        self.store.expect_writer(writer, self.roster.is_living(writer));
+        self.store.expect_writer(writer, self.roster.is_live(writer));
     }
 
     /// Tells watchers of an entry that has come. If it is ephemeral and its writer is not living, it has no
     /// value, and the key's old value has ended.
     pub(crate) fn emit_arrived(&mut self, entry: &Arc<Entry>, had: bool) {
-        if entry.is_ephemeral() && !self.roster.is_living(entry.version.writer) {
+        if entry.is_ephemeral() && !self.roster.is_live(entry.version.writer) {
             let ended = Entry { value: Arc::default(), tombstone: true, ..(**entry).clone() };
             self.emit_change(&Arc::new(ended), had);
         } else {
@@ -91,7 +91,7 @@ impl Gossip {
     /// Tells the store which writers of ephemeral values are living.
     pub(crate) fn update_live_writers(&mut self) {
         let roster = &self.roster;
-        self.store.update_writers(&|id| roster.is_living(id));
+        self.store.update_writers(&|id| roster.is_live(id));
     }
 
     /// Called before this member takes a new id. Its ephemeral values will be written again under that id.
@@ -134,7 +134,7 @@ impl Gossip {
             if self.store.version_of(&key).is_some_and(|version| version > entry.version) {
                 continue;
             }
-            if !self.store.has_room_for(&key, &entry.value)
+            if !self.store.has_capacity_for(&key, &entry.value)
                 || self.set_ephemeral(now, &key, entry.value.clone()).is_err()
             {
                 if self.ephemerals.refused.is_empty() {

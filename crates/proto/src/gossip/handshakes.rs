@@ -26,8 +26,7 @@ impl Gossip {
                 && address.port() == to.port()
                 && self.observed_addresses.stream_to(address) == to
         });
-        let rank =
-            |id: &MemberId| (self.roster.is_living(*id), self.roster.profile(*id).map(|p| p.generation));
+        let rank = |id: &MemberId| (self.roster.is_live(*id), self.roster.profile(*id).map(|p| p.generation));
         there.map(|(id, _)| id).max_by_key(rank).unwrap_or(MemberId::NONE)
     }
 

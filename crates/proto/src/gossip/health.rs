@@ -74,7 +74,8 @@ impl Gossip {
         let others = live_peers(&self.roster);
         let dead = self.roster.dead();
         // That nobody is heard says nothing about the network if all others have certainly ended.
-        let may_be_running = || others > 0 || self.roster.dead_ids().any(|id| !self.detector.was_gone(id));
+        let may_be_running =
+            || others > 0 || self.roster.dead_ids().any(|id| !self.detector.is_exit_witnessed(id));
         let silence = self.detector.long_silence(now).filter(|_| may_be_running());
         let health = &self.health;
         let findings = health.reports.findings(now, &self.roster, |at| health.is_unjoinable(now.mono, at));
@@ -140,17 +141,15 @@ impl Gossip {
     }
 
     /// The living member whose record has this address.
-    pub fn living_at(&self, address: SocketAddr) -> Option<Member> {
-        let found = self
-            .roster
-            .living_ids()
-            .find(|id| self.roster.profile(*id).is_some_and(|p| p.address == address));
+    pub fn live_at(&self, address: SocketAddr) -> Option<Member> {
+        let found =
+            self.roster.live_ids().find(|id| self.roster.profile(*id).is_some_and(|p| p.address == address));
         found.and_then(|id| self.roster.get(id))
     }
 
     /// Addresses of a few living members, which the host can ask over a stream while no datagram arrives.
-    pub fn some_others(&mut self, count: usize) -> Vec<SocketAddr> {
-        let ids = self.roster.pick_living(&mut self.rng, count);
+    pub fn pick_peer_addresses(&mut self, count: usize) -> Vec<SocketAddr> {
+        let ids = self.roster.pick_live(&mut self.rng, count);
         ids.into_iter().filter_map(|id| self.roster.profile(id).map(|p| p.address)).collect()
     }
 
@@ -174,7 +173,7 @@ impl Gossip {
 
     /// Tells the member at this address that no stream can be opened to it.
     pub fn report_no_stream(&mut self, address: SocketAddr) {
-        if self.living_at(address).is_some() {
+        if self.live_at(address).is_some() {
             self.post_to(address, Message::NoStream, Class::Members);
         }
     }
@@ -197,7 +196,7 @@ impl Gossip {
     /// INQUIRY, from a member or from a process that cannot become one: answers it.
     pub(crate) fn handle_inquiry(&mut self, now: Now, stream: StreamId, name: Arc<str>, address: SocketAddr) {
         // The datagrams of a living member do arrive. It may ask because streams failed before.
-        if self.living_at(address).is_none() {
+        if self.live_at(address).is_none() {
             self.health.reports.record_no_datagram(now.mono, address, name);
         }
         self.send_frame(now, stream, &[Message::Noted { wall_ms: now.wall.0 }]);

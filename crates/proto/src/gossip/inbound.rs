@@ -14,7 +14,7 @@ use crate::join::{HOP_REFUSED, HelloVerdict, Matched, PullProgress, WelcomeVerdi
 use crate::member::{Claim, Liveness, Member, MemberId, READS_PARTIAL_LISTS};
 use crate::record::{Record, RumorId, Tree};
 use crate::replica::Known;
-use crate::sync::{self, Comparison, Mine};
+use crate::sync::{self, Comparison, LocalRoots};
 use crate::time::{Now, Stamp};
 use crate::wire::{
     self, AckFlags, Beat, Cluster, Compared, DecodeError, Decoded, Framing, HEADER_FEEDBACK, HEADER_UNREADY,
@@ -130,7 +130,7 @@ impl Gossip {
     /// Records that a datagram of a known member has arrived, and from which address.
     fn record_sender(&mut self, now: Now, from: SocketAddr, sender: MemberId) {
         let Some(recorded) = self.roster.profile(sender).map(|p| p.address) else { return };
-        if self.roster.is_living(sender) {
+        if self.roster.is_live(sender) {
             self.check_cut_off(now);
         }
         self.detector.handle_sender_alive(now, sender);
@@ -313,17 +313,17 @@ impl Gossip {
             self.handle_claim(now, from.id, claim);
             return;
         }
-        let before = self.roster.live(claim.id);
+        let before = self.roster.status(claim.id);
         self.handle_claim(now, from.id, claim);
         let held_against = before.is_some_and(|(incarnation, liveness)| {
-            claim.liveness == Liveness::Alive && !liveness.is_living() && incarnation >= claim.incarnation
+            claim.liveness == Liveness::Alive && !liveness.is_live() && incarnation >= claim.incarnation
         });
         if held_against {
             if let Some(mine) = self.accusation_of(claim.id) {
                 self.post_claim(from.id, mine);
             }
             self.sync.handle_claim(now, from.id);
-        } else if self.roster.live(claim.id) != before {
+        } else if self.roster.status(claim.id) != before {
             self.sync.handle_claim(now, from.id);
         }
     }
@@ -337,7 +337,7 @@ impl Gossip {
         Some(Roots {
             members: self.roster.root(),
             entries: self.store.settled_root(now, settled).unwrap_or(0),
-            living: u16::try_from(self.roster.living()).unwrap_or(u16::MAX),
+            living: u16::try_from(self.roster.live_count()).unwrap_or(u16::MAX),
         })
     }
 
@@ -351,9 +351,9 @@ impl Gossip {
         let watched = self.detector.handle_beat(now, from, beat, &self.roster);
         let settled = beat.clock.second().minus(u32::from(beat.settle_secs));
         let would_mislead = !sender.is_ready && self.is_too_new(now, settled);
-        let mine = (!self.join.is_joining() && !self.leave.has_begun()).then(|| Mine {
+        let mine = (!self.join.is_joining() && !self.leave.has_begun()).then(|| LocalRoots {
             members: self.roster.root(),
-            living: self.roster.living(),
+            living: self.roster.live_count(),
             entries: self.store.settled_root(now, settled).filter(|_| !would_mislead),
         });
         let (members, mut entries) = sync::compare(beat.roots.as_ref(), mine.as_ref());
@@ -476,7 +476,7 @@ impl Gossip {
                 // after a restart. One that is still joining will copy the state anyway.
                 let has_cluster =
                     from.is_ready && from.cluster.is_some_and(|cluster| !cluster.ids.is_empty());
-                if has_cluster && self.roster.living() == 1 && !self.join.is_joining() {
+                if has_cluster && self.roster.live_count() == 1 && !self.join.is_joining() {
                     self.health.heal.record_unseen_by(
                         now.mono,
                         self.advertised_clock(now).second(),
@@ -649,7 +649,7 @@ impl Gossip {
             self.handle_record(now, from, record, Source::Page);
         }
         if self.health.capacity.entries_refused() > refused {
-            self.join.handle_no_room(now);
+            self.join.handle_store_full(now);
         }
         for claim in &page.claims {
             self.handle_claim(now, from, claim);

@@ -82,10 +82,10 @@ impl Gossip {
             me.liveness = Liveness::Left;
         });
         self.detector.stop();
-        for (to, farewell) in self.join.farewells(now.mono, &self.roster) {
+        for (to, farewell) in self.join.leave_hellos(now.mono, &self.roster) {
             self.send_join_message(now, to, self.observed_addresses.address_for(to), farewell);
         }
-        if self.roster.living() == 0 {
+        if self.roster.live_count() == 0 {
             return self.end_leave(now);
         }
         let claim = self.alive_claim();
@@ -125,7 +125,7 @@ impl Gossip {
 
     /// How long a rumor is told until all members know it.
     fn spread_time(&self) -> Duration {
-        let rounds = ((self.roster.living() as f64 + 1.0).ln() / 3.0).ceil() as u32 + 1;
+        let rounds = ((self.roster.live_count() as f64 + 1.0).ln() / 3.0).ceil() as u32 + 1;
         self.config.gossip.interval * rounds + Duration::from_millis(50)
     }
 

@@ -1,7 +1,7 @@
 //! Emits the log records of [`logging`] with the evidence of the failure detector and the store.
 
 use super::Gossip;
-use crate::detector::Evidence;
+use crate::detector::VerdictInfo;
 use crate::entry::Entry;
 use crate::health::logging::{self, Rejection};
 use crate::member::MemberId;
@@ -14,13 +14,13 @@ impl Gossip {
     pub fn set_logging(&mut self, on: bool) {
         if self.health.logger.is_on() != on {
             self.health.logger.switch(on);
-            self.detector.keep_evidence(on);
+            self.detector.record_verdicts(on);
         }
     }
 
     /// Logs that this member suspects another one after a failed probe.
     pub(super) fn log_accusation(&mut self, id: MemberId) {
-        if let Some(Evidence::Probe { phi, pings, relays, relayed }) = self.detector.take_evidence(id) {
+        if let Some(VerdictInfo::Probe { phi, pings, relays, relayed }) = self.detector.take_verdict(id) {
             self.emit(Event::Logged(logging::failed_probe(&self.roster, id, phi, pings, relays, relayed)));
         }
     }
@@ -42,11 +42,11 @@ impl Gossip {
 
     /// Logs that a member was declared dead.
     pub(super) fn log_death(&mut self, id: MemberId) {
-        let record = match self.detector.take_evidence(id) {
-            Some(Evidence::Death { accusers, suspected_for, questions, reported }) => {
+        let record = match self.detector.take_verdict(id) {
+            Some(VerdictInfo::Death { accusers, suspected_for, final_pings: questions, reported }) => {
                 logging::death(&self.roster, id, &accusers, suspected_for, questions, reported)
             }
-            Some(Evidence::Alone) => logging::death_in_isolation(&self.roster, id),
+            Some(VerdictInfo::Isolated) => logging::death_in_isolation(&self.roster, id),
             _ => return,
         };
         self.emit(Event::Logged(record));

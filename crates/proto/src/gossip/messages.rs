@@ -41,7 +41,7 @@ impl Gossip {
 
     /// The other living members.
     pub fn peers(&self) -> Vec<Peer> {
-        let live = self.members_not_left(false).into_iter().filter(|member| member.liveness.is_living());
+        let live = self.members_not_left(false).into_iter().filter(|member| member.liveness.is_live());
         live.filter(|member| member.id() != self.id())
             .map(|member| Peer {
                 id: member.id(),
@@ -75,7 +75,7 @@ impl Gossip {
     pub fn query_targets(&self, tags: &Tags) -> Result<BTreeMap<MemberId, Arc<str>>, CallError> {
         self.check_open()?;
         check_tags(tags)?;
-        let is_asked = |member: &Member| member.liveness.is_living() && has_tags(&member.profile.tags, tags);
+        let is_asked = |member: &Member| member.liveness.is_live() && has_tags(&member.profile.tags, tags);
         let asked = self.members_not_left(false).into_iter().filter(is_asked);
         Ok(asked.map(|member| (member.id(), Arc::clone(member.name()))).collect())
     }

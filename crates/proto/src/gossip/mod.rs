@@ -85,7 +85,7 @@ use crate::wire;
 use beats::Beats;
 pub use health::HealthSignals;
 use leave::Leave;
-pub use liveness_connections::LineEnd;
+pub use liveness_connections::ConnectionPeer;
 pub use locks::BootstrapProblem;
 use notice_limiter::NoticeLimiter;
 use outbound::{Outbox, ReadyOutput};
@@ -427,7 +427,7 @@ impl Gossip {
             .chain(self.health.tables())
             .chain(self.notice_limiter.tables());
         let never_synced =
-            ("members never synchronised", self.staleness.strangers(), self.config.limits.members_max);
+            ("members never synchronised", self.staleness.never_synced(), self.config.limits.members_max);
         match tables.into_iter().chain(per_peer).chain([never_synced]).find(|(_, len, max)| len > max) {
             Some((name, len, max)) => Err(format!("{name} holds {len}, more than {max}")),
             None => self.outbox.audit().and_then(|()| self.relay.audit()),

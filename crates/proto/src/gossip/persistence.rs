@@ -60,7 +60,7 @@ impl Gossip {
             rows.iter().flat_map(|(_, hash)| hash).for_each(|hash| self.store.prefetch(hash.key_hash));
             rows.iter().for_each(|(row, hash)| self.restore_row(now, row, hash.as_ref()));
         }
-        self.join.hold_entries(self.store.rows() >= ENTRIES_TO_SKIP_PULL);
+        self.join.set_restored_entries(self.store.rows() >= ENTRIES_TO_SKIP_PULL);
     }
 
     fn restore_row(&mut self, now: Now, row: &Write, hash: Option<&EntryHash>) {

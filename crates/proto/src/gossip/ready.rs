@@ -36,7 +36,7 @@ impl Gossip {
             let after = self.config.locks.presume_dead_after.map(Duration::from_micros);
             after.is_some_and(|after| self.gone_for(now, id) >= Some(after))
         };
-        let is_displaced = |id| self.roster.profile(id).is_some_and(|p| self.living_at(p.address).is_some());
+        let is_displaced = |id| self.roster.profile(id).is_some_and(|p| self.live_at(p.address).is_some());
         let may_run = |id: &MemberId| !(self.has_exit_evidence(*id) || is_presumed(*id) || is_displaced(*id));
         self.join.dead_sources(&self.roster).filter(may_run).take(AWAITS_MAX).collect()
     }
@@ -64,6 +64,6 @@ impl Gossip {
     /// Records whether a member is ready that has compared its entries, or gives them.
     pub(super) fn record_ready(&mut self, id: MemberId, is_ready: bool) {
         let is_believed = is_ready || self.config.anti_entropy.lacks(RepairRule::Vouched);
-        self.join.record_other(id, is_believed);
+        self.join.record_peer_synced(id, is_believed);
     }
 }

@@ -13,7 +13,7 @@ use crate::replica::{Replica, Replicas};
 use crate::roster::{Merged, Roster};
 use crate::store::{MergedEntry, RefusedEntry, Retention, Store};
 use crate::sync::members::MemberIndex;
-use crate::sync::{Arrived, Fate, Found, Unequal};
+use crate::sync::{Arrived, Divergence, Found, MergeOutcome};
 use crate::time::{CLOCK_AHEAD_MAX, Now, Second, Stamp};
 use crate::wire::{Compared, HOP_COLD, Message, Span};
 
@@ -131,7 +131,7 @@ impl Gossip {
     fn send_successor(&mut self, to: MemberId, old: &Member) {
         let newer = self.roster.by_name(old.name()).filter(|known| {
             let is_newer = (known.profile.generation, known.id()) > (old.profile.generation, old.id());
-            is_newer && !known.liveness.is_living()
+            is_newer && !known.liveness.is_live()
         });
         if let Some(newer) = newer {
             self.post(to, Message::member(HOP_COLD, for_sending(newer)), Class::Members);
@@ -140,13 +140,13 @@ impl Gossip {
 
     /// Tells components that a record has arrived, so that they stop asking for it. Returns whether
     /// anti-entropy had asked for it (`S5`).
-    fn record_arrived(&mut self, now: Now, id: RumorId, fate: Fate) -> Arrived {
-        let is_new = fate == Fate::Stored;
+    fn record_arrived(&mut self, now: Now, id: RumorId, outcome: MergeOutcome) -> Arrived {
+        let is_new = outcome == MergeOutcome::Stored;
         self.rumors.handle_arrived(now, id);
         self.transfer.handle_arrived(now, id, &self.roster);
         self.rumor_counts.records_new += u64::from(is_new);
         self.rumor_counts.records_known += u64::from(!is_new);
-        self.sync.handle_arrived(now, id, fate)
+        self.sync.handle_arrived(now, id, outcome)
     }
 
     /// Merges a member record.
@@ -192,7 +192,7 @@ impl Gossip {
                 (false, false)
             }
         };
-        self.record_arrived(now, rumor, Fate::of(is_new));
+        self.record_arrived(now, rumor, MergeOutcome::of(is_new));
         if is_new {
             // The replaced record need not be spread any more.
             self.rumors.drop_member(record.name(), rumor);
@@ -256,7 +256,7 @@ impl Gossip {
         let hash = self.roster.hasher().entry(entry);
         let rumor = hash.rumor();
         if self.may_be_deleted(now, from, entry, source) {
-            self.record_arrived(now, rumor, Fate::Rejected);
+            self.record_arrived(now, rumor, MergeOutcome::Rejected);
             self.traffic.dropped_records_refused += 1;
             return false;
         }
@@ -265,13 +265,13 @@ impl Gossip {
         }
         let merged = self.store.merge_hashed(now, entry, &hash);
         let is_new = matches!(merged, MergedEntry::Accepted { .. });
-        let fate = match merged {
-            MergedEntry::Refused(RefusedEntry::Full) => Fate::NoRoom,
-            MergedEntry::Refused(why) if why != RefusedEntry::Old => Fate::Rejected,
-            _ => Fate::of(is_new),
+        let outcome = match merged {
+            MergedEntry::Refused(RefusedEntry::Full) => MergeOutcome::StoreFull,
+            MergedEntry::Refused(why) if why != RefusedEntry::Old => MergeOutcome::Rejected,
+            _ => MergeOutcome::of(is_new),
         };
-        let arrived = self.record_arrived(now, rumor, fate);
-        if fate == Fate::NoRoom && (arrived.wanted || matches!(source, Source::Repair(_))) {
+        let arrived = self.record_arrived(now, rumor, outcome);
+        if outcome == MergeOutcome::StoreFull && (arrived.wanted || matches!(source, Source::Repair(_))) {
             self.pause_repair(now, from);
         }
         if let Source::Relay(span) = source
@@ -395,7 +395,8 @@ impl Gossip {
         if self.relay.carries(&record) || self.relay.batches_large(now.mono, &record, &self.roster) {
             self.rumors.drop_entry(&entry.key);
             // A member that is leaving does not count itself as live.
-            if self.roster.living() <= 1 && !self.leave.has_begun() && self.own_records_from() <= now.mono {
+            if self.roster.live_count() <= 1 && !self.leave.has_begun() && self.own_records_from() <= now.mono
+            {
                 self.relay.put_unsent(now.mono, id);
                 return false;
             }
@@ -413,7 +414,7 @@ impl Gossip {
         let record = Record::Member(member.clone());
         match self.relay.carries(&record) {
             true if own => self.relay.put_me(now.mono, record, id),
-            true => self.relay.put_newcomer(now.mono, record, id),
+            true => self.relay.put_joining_member(now.mono, record, id),
             false => self.rumors.put_member(now, member, id, 0, own, &mut self.rng),
         }
     }
@@ -451,9 +452,9 @@ impl Gossip {
 
     /// Members that have held something else than this one for a minute or more, although both have exchanged
     /// all that differs (`S8`): the name of each, whether members or entries differ, and for how long.
-    pub fn unequal(&self, now: Now) -> Vec<(Arc<str>, Tree, Duration)> {
-        let named = |unequal: Unequal| Some((self.name_of(unequal.peer)?, unequal.tree, unequal.lasting));
-        self.sync.unequal(now).into_iter().filter_map(named).collect()
+    pub fn divergences(&self, now: Now) -> Vec<(Arc<str>, Tree, Duration)> {
+        let named = |unequal: Divergence| Some((self.name_of(unequal.peer)?, unequal.tree, unequal.lasting));
+        self.sync.divergences(now).into_iter().filter_map(named).collect()
     }
 
     /// For how long this member's entries have differed from those of most of its peers without being

@@ -4,7 +4,7 @@ use super::Gossip;
 use crate::entry::Version;
 use crate::member::MemberId;
 use crate::rng::Rng;
-use crate::roster::{Roster, place_of};
+use crate::roster::{Roster, ring_position};
 use crate::store::Retention;
 use crate::time::Now;
 
@@ -17,8 +17,8 @@ pub(super) fn draw_id(rng: &mut Rng) -> MemberId {
 /// The member that wrote this version. The writer of a short entry is found only while it is live.
 pub(super) fn writer_of(version: Version, roster: &Roster) -> MemberId {
     let Some(place) = Retention::writer_place(version) else { return version.writer };
-    let found = roster.living_at(roster.living_below(place));
-    found.filter(|id| place_of(*id) == place).unwrap_or(version.writer)
+    let found = roster.live_at(roster.live_below(place));
+    found.filter(|id| ring_position(*id) == place).unwrap_or(version.writer)
 }
 
 impl Gossip {

@@ -90,7 +90,7 @@ impl Gossip {
         self.staleness.handle_pull(now, winner, false, &self.roster);
         // Comparisons and sessions under way refer to the dropped entries.
         self.beats.clear();
-        let live: Vec<MemberId> = self.roster.living_ids().collect();
+        let live: Vec<MemberId> = self.roster.live_ids().collect();
         live.into_iter().for_each(|id| self.sync.handle_gone(now, id));
         self.emit(Event::Rejoined { dropped });
         let Some(member) = self.roster.get(winner) else { return };

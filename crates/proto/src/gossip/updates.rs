@@ -50,12 +50,12 @@ impl PeerProbes for Detector {
         Detector::is_unreachable(self, id)
     }
 
-    fn is_under_doubt(&self, id: MemberId) -> bool {
-        Detector::is_under_doubt(self, id)
+    fn is_probed_or_suspect(&self, id: MemberId) -> bool {
+        Detector::is_probed_or_suspect(self, id)
     }
 
     fn probe(&mut self, now: Mono, id: MemberId, roster: &Roster) {
-        self.probe_living(now, id, roster);
+        self.probe_if_live(now, id, roster);
         // Any datagram from the member completes the probe, which would hide a link that fails only towards
         // it.
         self.check_link(now, id);

@@ -82,7 +82,7 @@ pub struct Voter {
     pub zone: Option<String>,
     /// Equal for the members on one machine: a hash, or else the IP address.
     pub host: Option<String>,
-    pub is_keeper: bool,
+    pub is_coordinator: bool,
     pub presence: Presence,
 }
 
@@ -179,12 +179,12 @@ impl Gossip {
                 address: profile.map(|p| p.address),
                 zone: profile.and_then(|p| zone_of(p)).map(str::to_owned),
                 host: profile.map(|p| Host::of(p).label()),
-                is_keeper: voter.id == state.keeper,
+                is_coordinator: voter.id == state.coordinator,
                 presence: voter.presence,
             }
         };
         let mut voters: Vec<Voter> = state.voters.iter().map(describe).collect();
-        voters.sort_by(|a, b| (!a.is_keeper, &a.name).cmp(&(!b.is_keeper, &b.name)));
+        voters.sort_by(|a, b| (!a.is_coordinator, &a.name).cmp(&(!b.is_coordinator, &b.name)));
         voters
     }
 
@@ -230,7 +230,7 @@ impl Gossip {
             let (there, rest): (Vec<&Profile>, Vec<&Profile>) = live.iter().copied().partition(is_there);
             let is_elsewhere = |profile| domain_of(profile).is_some_and(|other| other != domain);
             if state.is_quorum(|id| rest.iter().any(|profile| profile.id == id))
-                || !self.roster.living_profiles().any(is_elsewhere)
+                || !self.roster.live_profiles().any(is_elsewhere)
             {
                 return None;
             }

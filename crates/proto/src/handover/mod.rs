@@ -107,7 +107,7 @@ struct Inherited(BTreeMap<MemberId, Stamp>);
 
 impl Inherited {
     fn record(&mut self, writer: MemberId, stamp: Stamp, roster: &Roster) {
-        if roster.is_living(writer) {
+        if roster.is_live(writer) {
             let newest = self.0.entry(writer).or_insert(stamp);
             *newest = stamp.max(*newest);
         }
@@ -118,7 +118,7 @@ impl Inherited {
     fn must_hand_over(&self, version: Version, roster: &Roster, entries: &impl HandoverEntries) -> bool {
         let writer = entries.writer_of(version);
         let is_inherited = self.0.get(&writer).is_some_and(|newest| version.stamp <= *newest);
-        writer == roster.my_id() || !roster.is_living(writer) || is_inherited
+        writer == roster.my_id() || !roster.is_live(writer) || is_inherited
     }
 }
 
@@ -217,7 +217,7 @@ impl Handover {
         Some(match &active.target {
             Some(target) if target.has_confirmed_all() => 0,
             Some(target) => {
-                let from = self.matches.lack_from(|id| roster.is_living(id) && !active.leaving.contains(&id));
+                let from = self.matches.lack_from(|id| roster.is_live(id) && !active.leaving.contains(&id));
                 entries.ids_from(from, |_| true).filter(|id| target.is_unconfirmed(id)).count()
             }
             // A cluster that this member cannot reach may continue without its writes.
@@ -315,7 +315,7 @@ impl Handover {
 
     /// Records that this member confirms a version that has arrived after `to` polled for it.
     pub fn record_confirmed(&mut self, to: MemberId, writer: MemberId, stamp: Stamp, roster: &Roster) {
-        if self.inherited.0.contains_key(&to) || !roster.is_living(to) {
+        if self.inherited.0.contains_key(&to) || !roster.is_live(to) {
             self.inherited.record(writer, stamp, roster);
         }
     }
@@ -333,7 +333,7 @@ impl Handover {
         // After the timeout, a new target could not confirm anything.
         let Some(active) = self.active.as_deref_mut().filter(|active| now < active.until) else { return };
         let gone = std::mem::take(&mut active.gone);
-        active.target.take_if(|target| !roster.is_living(target.id) || active.leaving.contains(&target.id));
+        active.target.take_if(|target| !roster.is_live(target.id) || active.leaving.contains(&target.id));
         let is_silent = |target: &HandoverTarget| {
             !target.has_confirmed_all() && target.answered_at + wait * OFFER_WAITS + TARGET_TIMEOUT <= now
         };

@@ -150,7 +150,7 @@ impl Capacity {
     /// STORE_FULL.
     pub fn record_refused(&mut self, now: Mono, writer: MemberId, roster: &Roster) -> bool {
         self.count_refused();
-        if !roster.is_living(writer) {
+        if !roster.is_live(writer) {
             return false;
         }
         self.refused_writers.insert(now, writer, ());
@@ -160,7 +160,7 @@ impl Capacity {
     /// Returns the writers of rejected entries that must be sent STORE_FULL again.
     pub fn take_due_notices(&mut self, now: Mono, roster: &Roster) -> Vec<MemberId> {
         let writers = self.refused_writers.iter(now).map(|(id, ())| *id);
-        writers.filter(|id| roster.is_living(*id) && self.notified.insert_new(now, *id)).collect()
+        writers.filter(|id| roster.is_live(*id) && self.notified.insert_new(now, *id)).collect()
     }
 
     /// Resets the count of rejected entries and stops notifying their writers.
@@ -176,7 +176,7 @@ impl Capacity {
 
     /// The names of the live members that reject this member's entries because their store is full.
     pub fn full_members(&self, now: Mono, roster: &Roster) -> Vec<Arc<str>> {
-        let ids = self.full_members.iter(now).map(|(id, ())| *id).filter(|id| roster.is_living(*id));
+        let ids = self.full_members.iter(now).map(|(id, ())| *id).filter(|id| roster.is_live(*id));
         ids.filter_map(|id| roster.profile(id)).map(|profile| profile.name.clone()).collect()
     }
 }

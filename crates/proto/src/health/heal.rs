@@ -190,7 +190,7 @@ impl Heal {
     /// Records whether this member is cut off: it is in a minority, or all peers have been silent for the
     /// failure detector's patience (`was_silent`).
     pub fn check_cut_off(&mut self, now: Mono, roster: &Roster, was_silent: bool) {
-        let (alive, live) = (roster.alive(), roster.living());
+        let (alive, live) = (roster.alive(), roster.live_count());
         let is_minority = alive < live && 2 * alive <= live + roster.dead();
         if is_minority || was_silent {
             self.cut_off_at = Some(now);

@@ -55,7 +55,7 @@ impl Health {
         // they are fewer than the silent seeds.
         let outnumber = |seeds: &[SocketAddr]| others == 0 || seeds.len() > others + 1;
         if others > 0 && outnumber(&seeds) {
-            seeds.retain(|&address| !roster.living_profiles().any(|profile| profile.address == address));
+            seeds.retain(|&address| !roster.live_profiles().any(|profile| profile.address == address));
         }
         if !outnumber(&seeds) {
             seeds.clear();
@@ -71,5 +71,5 @@ impl Health {
 
 /// The number of live members other than this one.
 pub fn live_peers(roster: &Roster) -> usize {
-    roster.living() - usize::from(roster.is_living(roster.my_id()))
+    roster.live_count() - usize::from(roster.is_live(roster.my_id()))
 }

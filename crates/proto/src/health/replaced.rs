@@ -72,7 +72,7 @@ pub(super) fn replaced_members(now: Now, roster: &Roster) -> BTreeSet<MemberId> 
     });
     let deaths: Vec<Death<'_>> = deaths.collect();
     let earliest = deaths.first().map_or(0, |death| death.at.saturating_sub(OVERLAP_MS));
-    let all = roster.living_ids().chain(gone.iter().map(|(id, _)| *id)).filter_map(profile);
+    let all = roster.live_ids().chain(gone.iter().map(|(id, _)| *id)).filter_map(profile);
     replaced(&deaths, all.filter(|p| p.generation.0 >= earliest).collect())
 }
 

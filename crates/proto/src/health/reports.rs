@@ -129,8 +129,8 @@ impl Reports {
             return LiveAddresses::default();
         }
         LiveAddresses {
-            addresses: roster.living_profiles().map(|p| p.address).collect(),
-            names: roster.living_profiles().map(|p| Arc::clone(&p.name)).collect(),
+            addresses: roster.live_profiles().map(|p| p.address).collect(),
+            names: roster.live_profiles().map(|p| Arc::clone(&p.name)).collect(),
         }
     }
 

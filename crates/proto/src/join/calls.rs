@@ -20,7 +20,7 @@ const ADDRESSES_MAX: usize = 8;
 fn interval(roster: &Roster, is_coordinator: bool) -> Duration {
     // The phases of the other members are random, so only the coordinator's calls leave no gap in a large
     // cluster.
-    let members = if is_coordinator { 0 } else { u32::try_from(roster.living()).unwrap_or(u32::MAX) };
+    let members = if is_coordinator { 0 } else { u32::try_from(roster.live_count()).unwrap_or(u32::MAX) };
     CALL_INTERVAL.max(INTERVAL_PER_MEMBER * members)
 }
 

@@ -11,7 +11,7 @@ use super::{Join, JoinAction, PendingHello, Phase};
 use crate::member::{Member, MemberId};
 use crate::rng::Rng;
 use crate::roster::Roster;
-use crate::tables::{Recent, take_out};
+use crate::tables::{Recent, remove_and_shrink};
 use crate::time::{Mono, Now};
 use crate::wire::{CLUSTER_IDS_MAX, Cluster, Message};
 
@@ -98,7 +98,7 @@ impl Join {
     }
 
     /// Generates an identity for a newly bootstrapped cluster, unless one was restored.
-    pub fn draw_cluster(&mut self, rng: &mut Rng) {
+    pub fn generate_cluster_id(&mut self, rng: &mut Rng) {
         if self.identity.ids.is_empty() {
             self.identity.add(&[rng.u64().max(1)]);
         }
@@ -201,7 +201,7 @@ impl Join {
     /// Handles a CLUSTER rejection of a HELLO, which shows that `from` belongs to another cluster.
     pub fn handle_refused(&mut self, now: Now, from: SocketAddr) {
         if self.has_pending_hello(now, from) {
-            take_out(&mut self.pending, &from);
+            remove_and_shrink(&mut self.pending, &from);
             self.record_other_cluster(now.mono, from);
         }
     }
@@ -245,7 +245,7 @@ impl Join {
         if self.identity.generate_at <= now {
             self.identity.generate_at = Mono::FAR;
             let me = roster.my_id();
-            let smallest = || roster.living_ids().all(|id: MemberId| me <= id);
+            let smallest = || roster.live_ids().all(|id: MemberId| me <= id);
             if !self.identity.ids.is_empty() {
                 // An identity has arrived in the meantime.
             } else if self.identity.generates_anyway || smallest() {

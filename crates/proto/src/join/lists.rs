@@ -66,7 +66,7 @@ impl Join {
     /// Starts pulling from a random known member, for when this member was admitted but missed the WELCOME.
     /// Returns false if no other member is known.
     pub(super) fn pull_from_any(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) -> bool {
-        let other = roster.pick_living(rng, 1).first().and_then(|&id| roster.get(id));
+        let other = roster.pick_live(rng, 1).first().and_then(|&id| roster.get(id));
         if let Some(other) = &other {
             self.begin_pull(now, other, false, &[], roster);
         }
@@ -81,7 +81,7 @@ impl Join {
         self.next_hello_at = Mono::FAR;
         self.metrics.renewals += 1;
         // Stale entries were dropped, so the state restored from disk is incomplete.
-        self.holds_entries = false;
+        self.has_restored_entries = false;
         self.readiness.reset(now);
         self.begin_pull(now.mono, from, false, &[], roster);
     }
@@ -187,7 +187,7 @@ impl Join {
             Tree::Members => {
                 self.actions.push_back(JoinAction::StartDetector);
                 self.partner_contacts = PARTNER_CONTACT_DELAYS.map(|after| now + after);
-                if self.holds_entries {
+                if self.has_restored_entries {
                     self.finish_join(now);
                     return;
                 }
@@ -198,7 +198,7 @@ impl Join {
             }
             Tree::Entries => {
                 self.finish_join(now);
-                if is_complete && !self.readiness.lacks_entries() && !self.lacks_room() {
+                if is_complete && !self.readiness.lacks_entries() && !self.is_store_full() {
                     self.handle_pulled(source.id, pull.is_some_and(|p| !p.has_unsynced_source));
                 }
             }
@@ -220,7 +220,8 @@ impl Join {
         }
         self.phase = Phase::Joined;
         (self.readiness.joined_at, self.readiness.pull_at) = (now, now + PULL_RETRY_INTERVAL);
-        self.readiness.pull_ready_at = if self.holds_entries { now + PULL_RETRY_INTERVAL } else { now };
+        self.readiness.pull_ready_at =
+            if self.has_restored_entries { now + PULL_RETRY_INTERVAL } else { now };
         self.actions.push_back(JoinAction::Joined);
         self.end_join_call(true);
     }
@@ -283,7 +284,7 @@ impl Join {
     /// address must admit this member first.
     fn resend_pull(&mut self, now: Mono, roster: &Roster) {
         if let Some(pull) = self.pull.as_mut() {
-            pull.source.admitted &= roster.is_living(pull.source.id);
+            pull.source.admitted &= roster.is_live(pull.source.id);
         }
         self.send_pull(now, roster);
     }

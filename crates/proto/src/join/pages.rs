@@ -38,7 +38,7 @@ impl MemberOrder {
         let hasher = roster.hasher();
         self.order.extend(
             roster
-                .living_ids()
+                .live_ids()
                 .filter_map(|id| Some((hasher.key_hash(roster.profile(id)?.name.as_bytes()), id))),
         );
         self.order.sort_unstable();
@@ -66,7 +66,7 @@ impl MemberOrder {
         let mut bytes = PAGE_OVERHEAD_BYTES;
         let start = self.order.partition_point(|&(key_hash, _)| key_hash < from);
         for &(key_hash, id) in self.order.iter().skip(start) {
-            let Some(member) = roster.get(id).filter(|m| m.liveness.is_living()) else { continue };
+            let Some(member) = roster.get(id).filter(|m| m.liveness.is_live()) else { continue };
             let claim = claim_of(id);
             let record = Record::Member(member);
             let more = record_bytes(&record) + claim.as_ref().map_or(0, claim_bytes);

@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::rows::{Acquaintance, Batch, Own, Write};
+use self::rows::{Batch, Own, SavedPeer, Write};
 use crate::config::Config;
 use crate::member::{Generation, Incarnation, Liveness, MemberId};
 use crate::roster::Roster;
@@ -97,7 +97,7 @@ impl Persistence {
     }
 
     /// Registers a peer's row that was loaded from disk. Returns `false` if the member limit is reached.
-    pub fn restore(&mut self, member: &Acquaintance) -> bool {
+    pub fn restore(&mut self, member: &SavedPeer) -> bool {
         if self.members.len() >= self.members_max && !self.members.contains_key(&member.name) {
             return false;
         }
@@ -109,7 +109,7 @@ impl Persistence {
 
     /// Returns the cluster identity stored in this row, or `None` if the row describes a peer. Identities are
     /// saved as member rows with invalid names, so that older releases can read the file.
-    pub fn restore_cluster(&mut self, row: &Acquaintance) -> Option<u64> {
+    pub fn restore_cluster(&mut self, row: &SavedPeer) -> Option<u64> {
         let id = row.id.0;
         if *row.name != *cluster_row(id) {
             return None;
@@ -127,7 +127,7 @@ impl Persistence {
         writes.extend(gone.map(|&id| Write::NoMember(cluster_row(id))));
         let new = ids.iter().filter(|id| !self.clusters.contains(id));
         writes.extend(new.map(|&id| {
-            Write::Member(Acquaintance {
+            Write::Member(SavedPeer {
                 name: cluster_row(id),
                 generation: Generation(0),
                 id: MemberId(id),
@@ -233,7 +233,7 @@ impl Persistence {
                 continue;
             }
             self.members.insert(profile.name.clone(), saved);
-            writes.push(Write::Member(Acquaintance {
+            writes.push(Write::Member(SavedPeer {
                 name: profile.name.clone(),
                 generation: profile.generation,
                 id: profile.id,

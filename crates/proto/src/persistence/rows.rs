@@ -35,7 +35,7 @@ pub struct Own {
 
 /// A peer that is saved so that it can be contacted after a restart (`J4`).
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Acquaintance {
+pub struct SavedPeer {
     pub name: Arc<str>,
     /// Generation of the peer's last known process instance.
     pub generation: Generation,
@@ -56,7 +56,7 @@ pub enum Write {
     /// Each peer's last synchronized time (`S7`).
     History(Vec<(MemberId, Second)>),
     /// A peer's row.
-    Member(Acquaintance),
+    Member(SavedPeer),
     /// Removes the row of the member with this name.
     NoMember(Arc<str>),
     /// The newest version of a key, by the hash of the key ([`crate::record::RecordHasher::key_hash`]).
@@ -69,7 +69,7 @@ impl Write {
     /// The name of the row, if this writes or removes a part of a vote (`L22`) or of the saved voters
     /// (`U12`).
     pub fn vote_name(&self) -> Option<&Arc<str>> {
-        let (Write::Member(Acquaintance { name, .. }) | Write::NoMember(name)) = self else { return None };
+        let (Write::Member(SavedPeer { name, .. }) | Write::NoMember(name)) = self else { return None };
         name.starts_with([super::votes::MARK, VOTER, FORMER_ID]).then_some(name)
     }
 
@@ -99,7 +99,7 @@ layout! {
         seen: Wall,
         name: Arc<str> as Rest,
     };
-    struct Acquaintance {
+    struct SavedPeer {
         generation: Generation as Long,
         id: MemberId,
         incarnation: Incarnation as Long,

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use hearsay_base::codec::{Field, Limits, Reader};
 use hearsay_locks::types::{LastVote, SavedVote, VoteRow, VotedTerms};
 
-use super::rows::{Acquaintance, Write};
+use super::rows::{SavedPeer, Write};
 use crate::member::{Generation, Incarnation, Liveness, MemberId};
 
 /// First character of the names of these rows.
@@ -23,8 +23,8 @@ const PART_BYTES: usize = 16;
 /// ballot.
 const PARTS_MAX: usize = 20;
 
-/// The name of a vote's row. It includes `directory_id`, so that a copied directory cannot vote on behalf of the
-/// process that uses the original.
+/// The name of a vote's row. It includes `directory_id`, so that a copied directory cannot vote on behalf of
+/// the process that uses the original.
 fn name(id: MemberId, directory_id: u64) -> Arc<str> {
     format!("{MARK}{:016x}{directory_id:016x}", id.0).into()
 }
@@ -45,7 +45,7 @@ pub fn write(row: VoteRow, directory_id: u64, own: SocketAddr) -> Vec<Write> {
     let row = |name, first, second, liveness| {
         let (generation, incarnation) = (Generation(first), Incarnation(second));
         // Older releases treat this row as a peer's. Our own address keeps them from contacting another host.
-        Write::Member(Acquaintance { name, generation, id: vote.id, incarnation, liveness, address: own })
+        Write::Member(SavedPeer { name, generation, id: vote.id, incarnation, liveness, address: own })
     };
     let liveness = if vote.accepted { Liveness::Suspect } else { Liveness::Left };
     let mut writes = vec![row(name(vote.id, directory_id), vote.number, vote.group, liveness)];
@@ -65,7 +65,7 @@ pub fn write(row: VoteRow, directory_id: u64, own: SocketAddr) -> Vec<Write> {
 }
 
 /// Whether this is the row of a vote.
-pub fn is_vote(row: &Acquaintance) -> bool {
+pub fn is_vote(row: &SavedPeer) -> bool {
     row.name.starts_with(MARK)
 }
 
@@ -78,7 +78,7 @@ pub struct Restored {
 
 impl Restored {
     /// Adds a row, unless it was written in another directory.
-    pub fn add(&mut self, row: &Acquaintance, directory_id: u64) {
+    pub fn add(&mut self, row: &SavedPeer, directory_id: u64) {
         let Some(suffix) = row.name.strip_prefix(&*name(row.id, directory_id)) else { return };
         let (id, first, second) = (row.id, row.generation.0, row.incarnation.0);
         if suffix.is_empty() {
@@ -126,15 +126,15 @@ mod tests {
     /// A vote in term 7. With `is_largest`, it has accepted a proposal and both terms have the maximum size.
     fn saved(is_largest: bool) -> SavedVote {
         let voters = (1..=5).map(MemberId).collect();
-        let mut current = Term { group: 6, number: 7, keeper: ID, voters, base: 99, heir: None };
-        current.heir = is_largest.then(|| Box::new(current.clone()));
+        let mut current = Term { group: 6, number: 7, coordinator: ID, voters, base: 99, merged_into: None };
+        current.merged_into = is_largest.then(|| Box::new(current.clone()));
         let accepted = is_largest.then(|| (Ballot(3, ID), Term { number: 8, ..current.clone() }));
         let vote = LastVote { id: ID, group: 6, number: 7, accepted: is_largest };
         SavedVote { vote, terms: Some(VotedTerms { current, accepted }) }
     }
 
     /// The rows of directory 1 after these changes.
-    fn rows_after(changes: impl IntoIterator<Item = VoteRow>) -> Vec<Acquaintance> {
+    fn rows_after(changes: impl IntoIterator<Item = VoteRow>) -> Vec<SavedPeer> {
         let mut rows = BTreeMap::new();
         for write in changes.into_iter().flat_map(|row| write(row, 1, own())) {
             match write {
@@ -146,7 +146,7 @@ mod tests {
         rows.into_values().collect()
     }
 
-    fn restore(rows: &[Acquaintance], directory_id: u64) -> Vec<SavedVote> {
+    fn restore(rows: &[SavedPeer], directory_id: u64) -> Vec<SavedVote> {
         let mut restored = Restored::default();
         rows.iter().rev().for_each(|row| restored.add(row, directory_id));
         restored.take()
@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn vote_row_without_terms_stays_compatible_with_older_releases() {
-        let row = Acquaintance {
+        let row = SavedPeer {
             name: "\u{2}00000000000000050000000000000001".into(),
             generation: Generation(7),
             id: ID,

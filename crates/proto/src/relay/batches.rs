@@ -15,7 +15,7 @@ use crate::bulk::BulkStreams;
 use crate::member::{MemberId, TAKES_BATCHES};
 use crate::output::StreamId;
 use crate::record::Record;
-use crate::roster::{Roster, place_of};
+use crate::roster::{Roster, ring_position};
 use crate::time::{Mono, Stamp};
 use crate::wire::{BATCH_BYTES_MAX, Span, append_to_batch, decode_batch, record_message_bytes};
 
@@ -98,12 +98,12 @@ impl Batches {
     /// reachable by stream.
     fn can_batch(&mut self, now: Mono, roster: &Roster) -> bool {
         if self.supported.is_none_or(|(changes, _)| changes != roster.changes()) {
-            let all = roster.living_profiles().all(|profile| profile.revision & TAKES_BATCHES != 0);
+            let all = roster.live_profiles().all(|profile| profile.revision & TAKES_BATCHES != 0);
             self.supported = Some((roster.changes(), all));
         }
         let others = members_of(roster, all_others(roster));
         let mut is_reached = others.is_empty();
-        for id in others.take(CANDIDATES).filter_map(|index| roster.living_at(index)) {
+        for id in others.take(CANDIDATES).filter_map(|index| roster.live_at(index)) {
             self.probe(now, id);
             is_reached |= self.health(roster, id) != Health::Blocked;
         }
@@ -125,7 +125,7 @@ impl Batches {
     fn route(&mut self, now: Mono, roster: &Roster, delivery: &Delivery) {
         let members = members_of(roster, delivery.span);
         let middle = members.start + members.len() / 2;
-        let Some(second) = roster.living_at(middle).filter(|_| !members.is_empty()).map(place_of) else {
+        let Some(second) = roster.live_at(middle).filter(|_| !members.is_empty()).map(ring_position) else {
             return;
         };
         let Span { first, last } = delivery.span;
@@ -136,7 +136,7 @@ impl Batches {
         // If two members share the first place, the first half is empty. Skip it, because its span would mean
         // the whole ring.
         for (members, span) in halves.into_iter().skip(usize::from(second == first)) {
-            let candidates = members.take(CANDIDATES).filter_map(|index| roster.living_at(index));
+            let candidates = members.take(CANDIDATES).filter_map(|index| roster.live_at(index));
             let candidates: Vec<MemberId> = candidates.filter(|id| *id != roster.my_id()).collect();
             self.route_half(now, roster, &candidates, Delivery { span, ..delivery.clone() });
         }
@@ -150,7 +150,7 @@ impl Batches {
             return;
         };
         for (index, &id) in candidates.iter().enumerate().take(head + 1) {
-            let (place, last) = (place_of(id), half.span.last);
+            let (place, last) = (ring_position(id), half.span.last);
             if self.health(roster, id) == Health::Blocked {
                 let span = if index == head { Span { first: place, last } } else { only(id) };
                 self.by_datagram.push_back(Delivery { span, ..half.clone() });
@@ -197,12 +197,12 @@ impl Batches {
 
 /// The span of a single member.
 fn only(id: MemberId) -> Span {
-    Span { first: place_of(id), last: place_of(id) }
+    Span { first: ring_position(id), last: ring_position(id) }
 }
 
 /// The span of the whole ring without this member.
 fn all_others(roster: &Roster) -> Span {
-    let place = place_of(roster.my_id());
+    let place = ring_position(roster.my_id());
     Span { first: place.wrapping_add(1), last: place.wrapping_sub(1) }
 }
 
@@ -339,18 +339,18 @@ impl Relay {
     fn serve_links(&mut self, now: Mono, roster: &Roster, streams: &mut dyn BulkStreams) {
         let Batches { links, to_route, by_datagram, unsent, .. } = &mut self.batches;
         links.retain(|&id, link| {
-            let is_living = roster.is_living(id);
-            if !is_living || !link.connect(now, id, streams) {
+            let is_live = roster.is_live(id);
+            if !is_live || !link.connect(now, id, streams) {
                 for mut copy in link.block() {
                     to_route.extend(copy.take_span());
                     let own = Delivery { batch: copy.batch, span: only(id), may_bypass: false };
-                    by_datagram.extend(is_living.then_some(own));
+                    by_datagram.extend(is_live.then_some(own));
                 }
-                if is_living && !by_datagram.is_empty() {
+                if is_live && !by_datagram.is_empty() {
                     link.probe(now);
                     link.connect(now, id, streams);
                 }
-                return is_living;
+                return is_live;
             }
             to_route.extend(link.bypass_if_late(now));
             if let Some(batch) = link.send(now, streams) {

@@ -31,7 +31,7 @@ use crate::member::MemberId;
 use crate::metrics::RumorMetrics;
 use crate::record::{Record, RumorId, Tree};
 use crate::rng::Rng;
-use crate::roster::{Roster, place_of};
+use crate::roster::{Roster, ring_position};
 use crate::time::Mono;
 use crate::wire::{HEADER_BYTES, HEADER_RELAYS, Message, RelayGroup, Span, record_message_bytes};
 
@@ -211,7 +211,7 @@ impl Relay {
 
     /// Queues the record of a joining member that this member admitted. Those admitted within 20 ms are sent
     /// together (`J1`).
-    pub fn put_newcomer(&mut self, now: Mono, record: Record, id: RumorId) {
+    pub fn put_joining_member(&mut self, now: Mono, record: Record, id: RumorId) {
         if self.joining_members.len() < FORWARD_QUEUE_MAX {
             self.joining_members.push_back(Arc::new(RelayRecord::new(record, id, true, now)));
         } else {
@@ -392,7 +392,7 @@ impl Relay {
             self.announce_joins_at = now + JOIN_ANNOUNCE_INTERVAL;
             for relayed in std::mem::take(&mut self.joining_members) {
                 // The joining member may have died or left meanwhile.
-                if context.roster.is_living(relayed.author()) {
+                if context.roster.is_live(relayed.author()) {
                     self.spread(now, context, &relayed, rng);
                 }
             }
@@ -419,7 +419,7 @@ impl Relay {
     /// spreader instead (`T4`).
     fn spread(&mut self, now: Mono, context: &RelayContext<'_>, relayed: &Arc<RelayRecord>, rng: &mut Rng) {
         self.queue_id(now, relayed.record.tree(), relayed.id);
-        let ring = tree::ring_after(place_of(context.me));
+        let ring = tree::ring_after(ring_position(context.me));
         let blocks = tree::blocks(context.roster, context.me, ring, self.width);
         if blocks.len() <= 2 || self.pace.take_allowance(now, (relayed.bytes + self.overhead) * blocks.len())
         {
@@ -442,7 +442,7 @@ impl Relay {
                 self.send(
                     now,
                     to,
-                    RecordCopy::new(relayed, Purpose::Forward(tree::ring_after(place_of(to)))),
+                    RecordCopy::new(relayed, Purpose::Forward(tree::ring_after(ring_position(to)))),
                 );
             }
             None => self.send_to_blocks(now, context, relayed, &blocks),
@@ -489,7 +489,7 @@ impl Relay {
 
     /// Whether a peer can forward records: it is live, uses the tree, and is not silent.
     fn can_take_span(&self, now: Mono, context: &RelayContext<'_>, id: MemberId) -> bool {
-        context.roster.is_living(id)
+        context.roster.is_live(id)
             && !self.non_relaying_members.contains(&id)
             && !self.peers.is_silent(now, id)
     }

@@ -17,7 +17,7 @@ use super::{
 use crate::budget::{Budget, Class};
 use crate::member::MemberId;
 use crate::record::{RumorId, Tree};
-use crate::roster::place_of;
+use crate::roster::ring_position;
 use crate::time::Mono;
 use crate::wire::{Message, RelayGroup, Span};
 
@@ -86,10 +86,11 @@ impl ChosenRecords {
 impl Relay {
     /// Returns the first responsive member after this one on the ring, and the members skipped on the way.
     fn next_on_ring(&self, now: Mono, context: &RelayContext<'_>) -> (Option<MemberId>, Vec<MemberId>) {
-        let after = place_of(context.me).checked_add(1).map_or(0, |place| context.roster.living_below(place));
+        let after =
+            ring_position(context.me).checked_add(1).map_or(0, |place| context.roster.live_below(place));
         let mut skipped = Vec::new();
-        for step in 0..SUCCESSOR_CANDIDATES_MAX.min(context.roster.living()) {
-            let Some(id) = context.roster.living_at(after + step).filter(|id| *id != context.me) else {
+        for step in 0..SUCCESSOR_CANDIDATES_MAX.min(context.roster.live_count()) {
+            let Some(id) = context.roster.live_at(after + step).filter(|id| *id != context.me) else {
                 break;
             };
             if self.can_take_span(now, context, id) {
@@ -163,7 +164,7 @@ impl Relay {
         context: &RelayContext<'_>,
         budget: &mut Budget,
     ) -> Option<Datagram> {
-        if !context.roster.is_living(to) {
+        if !context.roster.is_live(to) {
             let copies = self.peers.forget_records(to);
             self.queue_takeover(to, copies);
         } else if self.may_send_oldest_id(now, context, to) {

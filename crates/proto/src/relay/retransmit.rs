@@ -8,7 +8,7 @@ use super::records::{Purpose, RecordCopy};
 use super::{Relay, RelayContext, tree};
 use crate::member::MemberId;
 use crate::rng::Rng;
-use crate::roster::place_of;
+use crate::roster::ring_position;
 use crate::time::Mono;
 
 /// After this many timeouts, the sender takes over the peer's span and uses helpers to reach the peer.
@@ -27,7 +27,7 @@ impl Relay {
             self.take_over(now, context, from, &copy);
         }
         while let Some(sent) = self.in_flight.take_expired(now) {
-            let is_live = context.roster.is_living(sent.to);
+            let is_live = context.roster.is_live(sent.to);
             let mut silent = false;
             if let Some(peer) = self.peers.get_mut(sent.to) {
                 silent = peer.record_timeout(now);
@@ -55,7 +55,7 @@ impl Relay {
     ) {
         // Skip the retry for a silent peer, because the members in its span are waiting for the record.
         copy.attempts = if silent { ATTEMPTS_BEFORE_HELP.max(copy.attempts + 1) } else { copy.attempts + 1 };
-        let is_live = context.roster.is_living(to);
+        let is_live = context.roster.is_live(to);
         if is_live && copy.attempts < ATTEMPTS_BEFORE_HELP {
             self.send(now, to, copy);
             return;
@@ -78,7 +78,7 @@ impl Relay {
             return;
         }
         if copy.attempts == ATTEMPTS_BEFORE_HELP && copy.purpose == Purpose::Store {
-            let help = RecordCopy::new(&copy.relayed, Purpose::DeliverTo(place_of(to)));
+            let help = RecordCopy::new(&copy.relayed, Purpose::DeliverTo(ring_position(to)));
             for _ in 0..if silent { 2 } else { 1 } {
                 self.delegate(now, context, to, &help, rng);
             }
@@ -108,7 +108,7 @@ impl Relay {
         let fit = |id: MemberId| {
             id != context.me
                 && id != except
-                && copy.purpose != Purpose::DeliverTo(place_of(id))
+                && copy.purpose != Purpose::DeliverTo(ring_position(id))
                 && self.can_take_span(now, context, id)
         };
         if let Some(helper) = context.roster.pick(rng, 1, fit).pop() {

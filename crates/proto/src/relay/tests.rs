@@ -68,11 +68,11 @@ fn tree_delivers_a_record_to_every_member_exactly_once() {
         let members = ids(count, count as u64);
         let roster = roster(&members);
         let (mut got, mut peers) = (BTreeMap::new(), BTreeSet::new());
-        let depth = deliver(&roster, members[0], tree::ring_after(place_of(members[0])), &mut got);
+        let depth = deliver(&roster, members[0], tree::ring_after(ring_position(members[0])), &mut got);
         assert_eq!((got.len(), got.values().copied().max().unwrap_or(1)), (count - 1, 1), "{count} members");
         assert!(!got.contains_key(&members[0]));
         assert!(depth as f64 <= (count as f64).log(3.0) + 2.0, "{count} members, depth {depth}");
-        for block in tree::blocks(&roster, members[0], tree::ring_after(place_of(members[0])), 3) {
+        for block in tree::blocks(&roster, members[0], tree::ring_after(ring_position(members[0])), 3) {
             peers.extend(block.candidates(&roster).next());
         }
         assert!(peers.len() as f64 <= 2.0 * (count as f64).log(3.0) + 2.0, "{count}: {}", peers.len());
@@ -83,16 +83,16 @@ fn tree_delivers_a_record_to_every_member_exactly_once() {
 fn spans_leave_no_gap_for_a_member_that_the_sender_does_not_know() {
     let members = ids(100, 1);
     let roster = roster(&members);
-    let blocks = tree::blocks(&roster, members[0], tree::ring_after(place_of(members[0])), 3);
+    let blocks = tree::blocks(&roster, members[0], tree::ring_after(ring_position(members[0])), 3);
     let inside =
         |span: Span, place: u32| place.wrapping_sub(span.first) <= span.last.wrapping_sub(span.first);
     let mut spans: Vec<Span> = blocks.iter().map(|block| block.span).collect();
-    spans.sort_by_key(|span| span.first.wrapping_sub(place_of(members[0])));
+    spans.sort_by_key(|span| span.first.wrapping_sub(ring_position(members[0])));
     for pair in spans.windows(2) {
         assert_eq!(pair[1].first, pair[0].last.wrapping_add(1), "{pair:?}");
     }
     for id in &members[1..] {
-        assert_eq!(spans.iter().filter(|span| inside(**span, place_of(*id))).count(), 1);
+        assert_eq!(spans.iter().filter(|span| inside(**span, ring_position(*id))).count(), 1);
     }
 }
 
@@ -105,8 +105,8 @@ fn members_compute_the_same_blocks_for_a_span() {
         roster(&other)
     });
     let span = Span {
-        first: place_of(members[7]).wrapping_sub(1 << 30),
-        last: place_of(members[7]).wrapping_add(1 << 29),
+        first: ring_position(members[7]).wrapping_sub(1 << 30),
+        last: ring_position(members[7]).wrapping_add(1 << 29),
     };
     let spans = |roster: &Roster| -> Vec<Span> {
         tree::blocks(roster, members[7], span, 3).iter().map(|block| block.span).collect()
@@ -116,7 +116,7 @@ fn members_compute_the_same_blocks_for_a_span() {
     let mut without = roster(&members);
     without.set_liveness(Mono(1), members[7], Liveness::Dead);
     let mut got = BTreeMap::new();
-    deliver(&without, members[7], tree::ring_after(place_of(members[7])), &mut got);
+    deliver(&without, members[7], tree::ring_after(ring_position(members[7])), &mut got);
     assert_eq!((got.len(), got.values().copied().max()), (199, Some(1)));
 }
 

@@ -148,7 +148,7 @@ fn joining_members_are_announced_together() {
     let mut site = TestMember::new(&Config::lan());
     let put = |site: &mut TestMember, at, tag| {
         let writer = site.members[5];
-        site.relay.put_newcomer(Mono(at), entry(&format!("{tag}"), 1, writer), id(tag))
+        site.relay.put_joining_member(Mono(at), entry(&format!("{tag}"), 1, writer), id(tag))
     };
     put(&mut site, 1, 1);
     let first: Vec<Datagram> = std::iter::from_fn(|| site.poll(Mono(1))).collect();

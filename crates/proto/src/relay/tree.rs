@@ -31,7 +31,7 @@ impl Block {
             .flatten()
             .filter(|&at| at < self.members)
             .take(CANDIDATES_MAX)
-            .filter_map(|at| roster.living_at(self.first + at))
+            .filter_map(|at| roster.live_at(self.first + at))
     }
 }
 
@@ -42,9 +42,9 @@ pub(super) fn ring_after(place: u32) -> Span {
 
 /// The ring index of the first live member in a span, and the number of live members in it.
 pub(super) fn live_members(roster: &Roster, span: Span) -> (usize, usize) {
-    let n = roster.living();
-    let first = roster.living_below(span.first);
-    let end = span.last.checked_add(1).map_or(n, |next| roster.living_below(next));
+    let n = roster.live_count();
+    let first = roster.live_below(span.first);
+    let end = span.last.checked_add(1).map_or(n, |next| roster.live_below(next));
     let count = if span.first <= span.last { end.saturating_sub(first) } else { n - first + end };
     (first, count.min(n))
 }
@@ -53,7 +53,7 @@ pub(super) fn live_members(roster: &Roster, span: Span) -> (usize, usize) {
 pub(super) fn member_at(roster: &Roster, place: u32) -> Option<MemberId> {
     match live_members(roster, Span { first: place, last: place }) {
         (_, 0) => None,
-        (first, _) => roster.living_at(first),
+        (first, _) => roster.live_at(first),
     }
 }
 
@@ -80,7 +80,7 @@ fn blocks_on_side(members: usize, largest: usize, width: usize) -> Vec<(usize, u
 ///
 /// Members with the same member list compute the same blocks, so one can take over from another (`T8`).
 pub(super) fn blocks(roster: &Roster, centre: MemberId, span: Span, width: usize) -> Vec<Block> {
-    let n = roster.living();
+    let n = roster.live_count();
     let (first, count) = live_members(roster, span);
     if count == 0 {
         return Vec::new();
@@ -108,7 +108,7 @@ pub(super) fn blocks(roster: &Roster, centre: MemberId, span: Span, width: usize
     // member to the right.
     let from_left = |distance: usize| (at + n - distance) % n;
     let from_right = |distance: usize| (at + distance - usize::from(!known)) % n;
-    let place = |index: usize| roster.living_at(index).map_or(0, crate::roster::place_of);
+    let place = |index: usize| roster.live_at(index).map_or(0, crate::roster::ring_position);
     let block = |first: usize, members: usize, middle: usize, begins: bool, ends: bool| {
         let (own_first, own_last) = (place(first), place(first + members - 1));
         let next = place(first + members);

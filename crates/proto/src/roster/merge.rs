@@ -70,7 +70,7 @@ impl Roster {
         if profile {
             self.swap_profile(now.mono, slot, p.clone());
         }
-        let live = match self.merge_live(now.mono, p.id, record.incarnation, record.liveness) {
+        let live = match self.merge_status(now.mono, p.id, record.incarnation, record.liveness) {
             Ok(live) => live,
             Err(refusal) if !profile => return Merged::Refused(refusal),
             Err(_) => None,
@@ -87,7 +87,7 @@ impl Roster {
     /// # Errors
     /// [`Refusal::IncarnationJump`] if the incarnation exceeds the known one by more than
     /// [`INCARNATION_JUMP_MAX`].
-    pub fn merge_live(
+    pub fn merge_status(
         &mut self,
         now: Mono,
         id: MemberId,

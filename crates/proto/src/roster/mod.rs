@@ -24,7 +24,7 @@ use crate::rng::Rng;
 use crate::time::Mono;
 
 /// A member's position on the relay tree's ring: the low 32 bits of its random ID.
-pub fn place_of(id: MemberId) -> u32 {
+pub fn ring_position(id: MemberId) -> u32 {
     id.0 as u32
 }
 
@@ -157,17 +157,17 @@ impl Roster {
     }
 
     /// The incarnation and liveness of the member with this ID.
-    pub fn live(&self, id: MemberId) -> Option<(Incarnation, Liveness)> {
+    pub fn status(&self, id: MemberId) -> Option<(Incarnation, Liveness)> {
         self.find_slot(id).map(|s| (self.slots[s as usize].incarnation, self.slots[s as usize].liveness))
     }
 
     pub fn liveness(&self, id: MemberId) -> Option<Liveness> {
-        self.live(id).map(|(_, l)| l)
+        self.status(id).map(|(_, l)| l)
     }
 
     /// Whether the member is *live*: alive or suspect.
-    pub fn is_living(&self, id: MemberId) -> bool {
-        self.liveness(id).is_some_and(Liveness::is_living)
+    pub fn is_live(&self, id: MemberId) -> bool {
+        self.liveness(id).is_some_and(Liveness::is_live)
     }
 
     /// Whether the member is alive, and so not a suspect.
@@ -193,13 +193,13 @@ impl Roster {
     }
 
     /// Number of live (alive or suspect) members, including this one.
-    pub fn living(&self) -> usize {
+    pub fn live_count(&self) -> usize {
         self.ring.len()
     }
 
     /// Whether the number of live members has reached the limit, so that no more can join.
     pub fn is_full(&self) -> bool {
-        self.living() >= self.members_max
+        self.live_count() >= self.members_max
     }
 
     /// Number of alive members, excluding suspects and including this member.
@@ -223,17 +223,17 @@ impl Roster {
     }
 
     /// IDs of the live members, including this one, in no particular order.
-    pub fn living_ids(&self) -> impl Iterator<Item = MemberId> + '_ {
+    pub fn live_ids(&self) -> impl Iterator<Item = MemberId> + '_ {
         self.ring.iter().map(|&(_, s)| self.slots[s as usize].profile.id)
     }
 
-    /// Profiles of the live members, in the same order as [`Roster::living_ids`].
-    pub fn living_profiles(&self) -> impl Iterator<Item = &Profile> + '_ {
+    /// Profiles of the live members, in the same order as [`Roster::live_ids`].
+    pub fn live_profiles(&self) -> impl Iterator<Item = &Profile> + '_ {
         self.ring.iter().map(|&(_, s)| &*self.slots[s as usize].profile)
     }
 
     /// The live member at a ring index, wrapping around. `None` if no member is live.
-    pub fn living_at(&self, index: usize) -> Option<MemberId> {
+    pub fn live_at(&self, index: usize) -> Option<MemberId> {
         let (_, slot) = self.ring.get(index.checked_rem(self.ring.len())?)?;
         Some(self.slots[*slot as usize].profile.id)
     }
@@ -243,20 +243,21 @@ impl Roster {
     /// # Errors
     /// If the member is not live, returns the index where it would be inserted.
     pub fn ring_index(&self, id: MemberId) -> Result<usize, usize> {
-        self.ring.binary_search(&(place_of(id), self.find_slot(id).unwrap_or(0)))
+        self.ring.binary_search(&(ring_position(id), self.find_slot(id).unwrap_or(0)))
     }
 
     /// Number of live members before ring position `place`, which is also the index of the first one at or
     /// after it.
-    pub fn living_below(&self, place: u32) -> usize {
+    pub fn live_below(&self, place: u32) -> usize {
         self.ring.partition_point(|&(other, _)| other < place)
     }
 
     /// This member's successor on the ring, skipping suspects if possible. `None` if no other member is live.
     pub fn next_on_ring(&self) -> Option<MemberId> {
-        let after = place_of(self.me).checked_add(1).map_or(0, |place| self.living_below(place));
-        let others =
-            || (after..after + self.living()).filter_map(|at| self.living_at(at)).filter(|&id| id != self.me);
+        let after = ring_position(self.me).checked_add(1).map_or(0, |place| self.live_below(place));
+        let others = || {
+            (after..after + self.live_count()).filter_map(|at| self.live_at(at)).filter(|&id| id != self.me)
+        };
         others().take(RING_SCAN_MAX).find(|id| self.is_alive(*id)).or_else(|| others().next())
     }
 
@@ -322,14 +323,14 @@ impl Roster {
     }
 
     /// Picks up to `count` distinct random live peers.
-    pub fn pick_living(&self, rng: &mut Rng, count: usize) -> Vec<MemberId> {
+    pub fn pick_live(&self, rng: &mut Rng, count: usize) -> Vec<MemberId> {
         self.pick(rng, count, |_| true)
     }
 
-    /// Like [`Roster::pick_living`], but includes at most one suspect if there are enough alive peers. This
+    /// Like [`Roster::pick_live`], but includes at most one suspect if there are enough alive peers. This
     /// keeps gossip spreading after a mass failure.
-    pub fn pick_hearers(&self, rng: &mut Rng, count: usize) -> Vec<MemberId> {
-        let picked = self.pick_living(rng, count);
+    pub fn pick_gossip_targets(&self, rng: &mut Rng, count: usize) -> Vec<MemberId> {
+        let picked = self.pick_live(rng, count);
         let (mut targets, suspects): (Vec<_>, Vec<_>) = picked.into_iter().partition(|id| self.is_alive(*id));
         if let Some(first) = suspects.first() {
             targets.extend(self.pick_alive(rng, suspects.len() - 1, &targets));
@@ -422,14 +423,14 @@ impl Roster {
     }
 
     fn ring_key(&self, slot: u32) -> (u32, u32) {
-        (place_of(self.slots[slot as usize].profile.id), slot)
+        (ring_position(self.slots[slot as usize].profile.id), slot)
     }
 
     /// Sets a slot's liveness and adds it to the matching lists and counters. The slot must not be in any of
     /// them yet.
     fn add_to_counts(&mut self, slot: u32, liveness: Liveness, since: Mono) {
         self.slots[slot as usize].liveness = liveness;
-        if liveness.is_living() {
+        if liveness.is_live() {
             let key = self.ring_key(slot);
             let at = self.ring.partition_point(|other| *other < key);
             self.ring.insert(at, key);
@@ -515,8 +516,8 @@ impl Roster {
             if self.find_slot(s.profile.id) != Some(slot) || self.find_name(&s.profile.name) != Some(slot) {
                 return Err(format!("{} is not indexed", s.profile.name));
             }
-            if s.liveness.is_living() != self.ring.binary_search(&self.ring_key(slot)).is_ok()
-                || s.liveness.is_living() == self.gone.contains_key(&s.profile.id)
+            if s.liveness.is_live() != self.ring.binary_search(&self.ring_key(slot)).is_ok()
+                || s.liveness.is_live() == self.gone.contains_key(&s.profile.id)
             {
                 return Err(format!("{} counts in the wrong list", s.profile.name));
             }

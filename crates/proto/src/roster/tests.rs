@@ -50,7 +50,7 @@ fn a_higher_generation_replaces_the_slot_and_retires_the_old_id() {
         r.merge(NOW, &member("a", 6, 41, 0, Liveness::Alive)),
         Merged::Replaced { old: MemberId(40), was: Liveness::Alive }
     );
-    assert_eq!(r.living(), 2);
+    assert_eq!(r.live_count(), 2);
     r.audit().unwrap();
 }
 
@@ -59,14 +59,14 @@ fn merge_live_orders_by_incarnation_then_liveness_and_ignores_dead() {
     let mut r = roster();
     r.merge(NOW, &member("a", 5, 50, 3, Liveness::Alive));
     let id = MemberId(50);
-    assert_eq!(r.merge_live(NOW.mono, id, Incarnation(3), Liveness::Dead), Ok(None));
-    assert_eq!(r.merge_live(NOW.mono, id, Incarnation(3), Liveness::Suspect), Ok(Some(Liveness::Alive)));
-    assert_eq!(r.merge_live(NOW.mono, id, Incarnation(3), Liveness::Alive), Ok(None));
+    assert_eq!(r.merge_status(NOW.mono, id, Incarnation(3), Liveness::Dead), Ok(None));
+    assert_eq!(r.merge_status(NOW.mono, id, Incarnation(3), Liveness::Suspect), Ok(Some(Liveness::Alive)));
+    assert_eq!(r.merge_status(NOW.mono, id, Incarnation(3), Liveness::Alive), Ok(None));
     assert_eq!(r.set_liveness(NOW.mono, id, Liveness::Dead), Some(Liveness::Suspect));
-    assert_eq!(r.merge_live(NOW.mono, id, Incarnation(3), Liveness::Alive), Ok(None));
-    assert_eq!(r.merge_live(NOW.mono, id, Incarnation(4), Liveness::Alive), Ok(Some(Liveness::Dead)));
+    assert_eq!(r.merge_status(NOW.mono, id, Incarnation(3), Liveness::Alive), Ok(None));
+    assert_eq!(r.merge_status(NOW.mono, id, Incarnation(4), Liveness::Alive), Ok(Some(Liveness::Dead)));
     assert_eq!(
-        r.merge_live(NOW.mono, id, Incarnation(4 + 65_537), Liveness::Alive),
+        r.merge_status(NOW.mono, id, Incarnation(4 + 65_537), Liveness::Alive),
         Err(Refusal::IncarnationJump)
     );
     r.audit().unwrap();
@@ -131,7 +131,7 @@ fn newer_instance_with_own_name_is_reported_but_not_merged() {
     assert_eq!(r.my_id(), MemberId(1));
     r.renew_me(NOW.mono, Generation(10), MemberId(88));
     assert_eq!(r.me().id(), MemberId(88));
-    assert_eq!(r.living(), 1);
+    assert_eq!(r.live_count(), 1);
     r.audit().unwrap();
 }
 
@@ -145,7 +145,7 @@ fn picks_are_distinct_live_peers() {
     let mut rng = Rng::from_number(3);
     let mut seen = BTreeSet::new();
     for _ in 0..400 {
-        let picked = r.pick_living(&mut rng, 4);
+        let picked = r.pick_live(&mut rng, 4);
         assert_eq!(picked.len(), 4);
         let distinct: BTreeSet<_> = picked.iter().copied().collect();
         assert_eq!(distinct.len(), 4);
@@ -153,7 +153,7 @@ fn picks_are_distinct_live_peers() {
         seen.extend(distinct);
     }
     assert_eq!(seen.len(), 39);
-    assert_eq!(r.pick_living(&mut rng, 100).len(), 39);
+    assert_eq!(r.pick_live(&mut rng, 100).len(), 39);
     assert_eq!(r.pick_dead(&mut rng), Some(MemberId(107)));
 }
 

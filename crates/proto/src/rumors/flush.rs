@@ -84,8 +84,8 @@ impl FlushQueue {
     }
 }
 
-/// Adds a rumor to a datagram. A record is added in full if `in_full`, and otherwise by ID. Returns `false` if
-/// it does not fit.
+/// Adds a rumor to a datagram. A record is added in full if `in_full`, and otherwise by ID. Returns `false`
+/// if it does not fit.
 pub(super) fn add_to_datagram(content: &mut PayloadBuilder, rumor: &Rumor, in_full: bool) -> bool {
     match &rumor.item {
         Item::Claim(claim) => content.add_claim(claim),
@@ -207,7 +207,7 @@ impl Rumors {
 /// Picks random peers for a flush. If the relay tree is enabled, one of them is the ring successor. Every
 /// member is some member's successor, so none is missed by all random picks and has to wait for a tick.
 fn flush_peers(gossip: &Gossip, roster: &Roster, rng: &mut Rng) -> Vec<MemberId> {
-    let mut peers = roster.pick_hearers(rng, gossip.flush_peers);
+    let mut peers = roster.pick_gossip_targets(rng, gossip.flush_peers);
     let next = roster.next_on_ring().filter(|next| gossip.has_tree() && !peers.contains(next));
     if let (Some(next), [_, .., last]) = (next, peers.as_mut_slice()) {
         *last = next;

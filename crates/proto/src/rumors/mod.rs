@@ -379,8 +379,8 @@ impl Rumors {
         budget: &mut Budget,
         rng: &mut Rng,
     ) -> Option<DatagramPayload> {
-        if roster.living() != self.live_count {
-            self.live_count = roster.living();
+        if roster.live_count() != self.live_count {
+            self.live_count = roster.live_count();
             self.spread = Spread::new(self.live_count, self.gossip.flush_peers, PUSHED_SHARE);
         }
         if let Some(reply) = self.replies.pop_front() {

@@ -29,7 +29,7 @@ impl Rumors {
             return;
         }
         self.tick_due = next_tick(now, self.tick_phase.unwrap_or_default(), self.gossip.interval);
-        self.tick_peers = roster.pick_hearers(rng, self.gossip.fanout);
+        self.tick_peers = roster.pick_gossip_targets(rng, self.gossip.fanout);
         let before = Mono(now.0.saturating_sub(TICK_FROM_AGE.as_nanos() as u64));
         for tree in 0..self.flush_queues.len() {
             let mut numbers = self.hot.for_tick(tree, before);

@@ -150,8 +150,8 @@ impl Wants {
     }
 }
 
-/// Takes as many IDs from the front of `ids` as fit in a message of `max_bytes` bytes. Returns them with the size
-/// of that message.
+/// Takes as many IDs from the front of `ids` as fit in a message of `max_bytes` bytes. Returns them with the
+/// size of that message.
 fn take_first(ids: &mut Vec<RumorId>, max_bytes: usize) -> (Vec<RumorId>, usize) {
     let taken: Vec<RumorId> = ids.drain(..content::ids_that_fit(max_bytes).min(ids.len())).collect();
     let bytes = if taken.is_empty() { 0 } else { content::ids_bytes(taken.len()) };

@@ -47,10 +47,10 @@ fn value_received_under_a_fast_clock_is_revived_after_correction() {
     let entry = value(b"k", HALF_HOUR_MS);
     assert!(matches!(s.merge(at(1_000, HOUR_MS), &entry), MergedEntry::Accepted { .. }));
     assert_eq!(s.get(at(1_000, HOUR_MS), b"k"), None, "it has expired by the local clock");
-    s.set_clock_off(HOUR_MS as i64);
+    s.set_clock_offset(HOUR_MS as i64);
     // Much later, but still within the TTL.
     settle(&mut s, at(600_000, HOUR_MS));
-    s.set_clock_off(0);
+    s.set_clock_offset(0);
     let announced = settle(&mut s, at(601_000, 0));
     assert_eq!(announced, std::slice::from_ref(&entry), "watchers get it");
     assert_eq!(s.get(at(602_000, 0), b"k"), Some(entry.clone()));
@@ -79,11 +79,11 @@ fn value_is_revived_even_if_it_seemed_to_expire_just_before_arrival() {
 #[test]
 fn member_with_a_fast_clock_rejects_a_premature_tombstone() {
     let mut s = store();
-    s.set_clock_off(HOUR_MS as i64);
+    s.set_clock_offset(HOUR_MS as i64);
     let entry = value(b"k", HALF_HOUR_MS);
     let now = at(1_000, HOUR_MS);
     assert_eq!(s.merge(now, &tombstone_of(&entry)), MergedEntry::Refused(RefusedEntry::Ahead));
-    s.set_clock_off(0);
+    s.set_clock_offset(0);
     assert!(matches!(s.merge(at(2_000, 0), &entry), MergedEntry::Accepted { .. }), "as from any other");
     // Before any peer has reported its time, the tombstone is accepted. The value that follows is retained.
     let mut early = store();
@@ -92,7 +92,7 @@ fn member_with_a_fast_clock_rejects_a_premature_tombstone() {
     settle(&mut early, at(2_000, 0));
     assert_eq!(early.get(at(2_000, 0), b"k"), Some(entry));
     // A tombstone is accepted if its value has also expired by the peers' clocks.
-    s.set_clock_off(HOUR_MS as i64);
+    s.set_clock_offset(HOUR_MS as i64);
     let over = tombstone_of(&value(b"over", 1_000));
     assert!(matches!(s.merge(at(2_000, HOUR_MS), &over), MergedEntry::Accepted { .. }));
 }
@@ -176,7 +176,7 @@ fn retained_values_are_discarded_once_certainly_expired() {
 fn prematurely_expired_value_can_be_deleted_and_blocks_a_default() {
     let (mut s, now) = (store(), at(1_000, HOUR_MS));
     s.merge(now, &value(b"k", HALF_HOUR_MS));
-    s.set_clock_off(HOUR_MS as i64);
+    s.set_clock_offset(HOUR_MS as i64);
     assert_eq!(s.set_default(now, b"k", b"default"[..].into(), ME), Ok(None), "the others have a value");
     assert!(s.delete(now, b"k", ME).unwrap().is_some());
     assert_eq!(s.delete(now, b"k", ME), Ok(None), "only once");
@@ -190,7 +190,7 @@ fn prematurely_expired_value_can_be_deleted_and_blocks_a_default() {
 #[test]
 fn only_the_latest_expired_value_of_a_key_is_retained() {
     let mut s = store();
-    s.set_clock_off(HOUR_MS as i64);
+    s.set_clock_offset(HOUR_MS as i64);
     let mut write = |n: u64| {
         let version = Version { stamp: Stamp::at(Wall(START_MS + n)), writer: MemberId(9) };
         let entry = Arc::new(Entry { version, ..(*value(b"k", HALF_HOUR_MS)).clone() });

@@ -118,7 +118,7 @@ impl EarlyExpiries {
 impl Store {
     /// Sets by how many milliseconds the local wall clock is ahead of the peers' clocks. Negative if it is
     /// behind.
-    pub fn set_clock_off(&mut self, off_ms: i64) {
+    pub fn set_clock_offset(&mut self, off_ms: i64) {
         let ahead_ms = u64::try_from(off_ms).unwrap_or(0);
         self.early.ahead_ms = if ahead_ms > millis(CLOCK_AHEAD_MAX) { ahead_ms } else { 0 };
     }
@@ -134,9 +134,9 @@ impl Store {
         std::mem::take(&mut self.early.has_revived_ephemerals)
     }
 
-    /// Retains a value that has expired by the local clock, if that clock may be wrong. `is_long_expired` means
-    /// that the value arrived, from a peer or from disk, so long after its expiry that the clocks probably
-    /// differ.
+    /// Retains a value that has expired by the local clock, if that clock may be wrong. `is_long_expired`
+    /// means that the value arrived, from a peer or from disk, so long after its expiry that the clocks
+    /// probably differ.
     pub(super) fn retain_expired(&mut self, key_hash: u64, entry: &Arc<Entry>, is_long_expired: bool) {
         let at = self.last_now.mono;
         let Some(end) = self.end_ms(EntryMeta::of(entry)) else { return };

@@ -38,13 +38,13 @@ fn a_quota_rejects_only_local_growth() {
     assert_eq!(s.set(at(0), &third, bytes(1), None, ME).err(), rejected("entriesMax", 2));
     assert_eq!(s.set_default(at(0), &third, bytes(1), ME).err(), rejected("entriesMax", 2));
     assert_eq!(s.set_ephemeral(at(0), &third, bytes(1), ME).err(), rejected("entriesMax", 2));
-    assert!(!s.refuses());
+    assert!(!s.rejects_writes());
     s.set(at(0), &key("ab", "3"), bytes(1), None, ME).unwrap();
     s.set(at(0), b"3", bytes(1), None, ME).unwrap();
     let merged = other.set(at(1), &third, bytes(1), None, MemberId(2)).unwrap();
     assert!(matches!(s.merge(at(1), &merged), MergedEntry::Accepted { .. }));
     s.set(at(2), &third, bytes(5), None, ME).unwrap();
-    assert!(s.delete_elsewhere(at(2), &key("a", "4"), ME).is_some());
+    assert!(s.delete_unknown_key(at(2), &key("a", "4"), ME).is_some());
     assert!(s.delete(at(2), &third, ME).unwrap().is_some());
     assert_eq!(s.quotas_reached().len(), 1);
     assert!(s.delete(at(2), &key("a", "1"), ME).unwrap().is_some());

@@ -56,7 +56,7 @@ fn other_keys_keep_their_tombstones_for_a_day() {
     for other in [b"plain".to_vec(), [NAMESPACED, b"other\0id"].concat()] {
         assert_eq!(s.set(at(0), &other, b"value"[..].into(), TTL, A).unwrap().version.writer, A);
     }
-    s.delete_elsewhere(at(0), &key(), A).unwrap();
+    s.delete_unknown_key(at(0), &key(), A).unwrap();
     assert_eq!((rows_at(&mut s, 23 * HOUR), rows_at(&mut s, 25 * HOUR)), (3, 0));
 }
 
@@ -162,7 +162,7 @@ fn accidental_mark_is_ignored_on_entries_that_cannot_be_short() {
     // As a retention, its last byte would mean 1 s.
     let older = MemberId(0x1234_5678_b5e7_d300);
     let mut s = store();
-    s.delete_elsewhere(at(0), b"plain", older).unwrap();
+    s.delete_unknown_key(at(0), b"plain", older).unwrap();
     assert_eq!(rows_at(&mut s, 23 * HOUR), 1);
 
     for ttl_ms in [None, TTL, Some(crate::entry::ephemeral_ttl_ms(0))] {

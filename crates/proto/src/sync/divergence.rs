@@ -8,7 +8,7 @@ use super::schedule::Plan;
 use super::session::Findings;
 use crate::member::MemberId;
 use crate::record::Tree;
-use crate::tables::{make_room, take_out};
+use crate::tables::{make_room, remove_and_shrink};
 use crate::time::{Mono, Second};
 
 const PEERS_MAX: usize = 64;
@@ -31,7 +31,7 @@ const REPORT_DELAY: Duration = Duration::from_secs(60);
 
 /// A difference that repair has failed to remove.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Unequal {
+pub struct Divergence {
     /// The peer whose replica differs.
     pub peer: MemberId,
     /// Whether members or entries differ.
@@ -106,7 +106,7 @@ impl Differences {
 
     /// Records that the roots are equal. Returns whether that ends a difference that needed a full session.
     pub fn record_equal(&mut self, peer: MemberId, tree: Tree) -> bool {
-        take_out(&mut self.all, &(peer, tree)).is_some_and(|known| known.full_sessions > 0)
+        remove_and_shrink(&mut self.all, &(peer, tree)).is_some_and(|known| known.full_sessions > 0)
     }
 
     /// Records a session that finished its search. Returns whether the difference was transient: under load
@@ -163,23 +163,23 @@ impl Differences {
     /// Forgets the difference in entries, because the peer skipped the comparison. Its own health check
     /// reports the cause, such as a full store.
     pub fn record_uncompared(&mut self, peer: MemberId) {
-        take_out(&mut self.all, &(peer, Tree::Entries));
+        remove_and_shrink(&mut self.all, &(peer, Tree::Entries));
     }
 
     pub fn forget(&mut self, peer: MemberId) {
         for tree in [Tree::Members, Tree::Entries] {
-            take_out(&mut self.all, &(peer, tree));
+            remove_and_shrink(&mut self.all, &(peer, tree));
         }
     }
 
     /// The differences to report to the user, oldest first.
-    pub fn lasting(&self, now: Mono) -> Vec<Unequal> {
+    pub fn lasting(&self, now: Mono) -> Vec<Divergence> {
         let old = self.all.iter().filter(|(_, known)| {
             let is_seen = known.seen_at + DIFFERENCE_TTL > now;
             is_seen && known.full_sessions > 0 && known.since + REPORT_DELAY <= now
         });
-        let mut old: Vec<Unequal> = old
-            .map(|(&(peer, tree), known)| Unequal { peer, tree, lasting: now.since(known.since) })
+        let mut old: Vec<Divergence> = old
+            .map(|(&(peer, tree), known)| Divergence { peer, tree, lasting: now.since(known.since) })
             .collect();
         old.sort_by_key(|divergence| std::cmp::Reverse(divergence.lasting));
         old

@@ -11,7 +11,7 @@ use hearsay_base::Backoff;
 
 use crate::member::MemberId;
 use crate::record::RumorId;
-use crate::tables::{Timed, take_out};
+use crate::tables::{Timed, remove_and_shrink};
 use crate::time::Mono;
 
 /// Maximum retries of a WANT before its record moves to the back of the queue.
@@ -88,8 +88,8 @@ impl FetchQueue {
         let open = self.open.entry(peer).or_default();
         *open = if more { *open + 1 } else { open.saturating_sub(1) };
         if *open == 0 {
-            take_out(&mut self.open, &peer);
-            take_out(&mut self.progress, &peer);
+            remove_and_shrink(&mut self.open, &peer);
+            remove_and_shrink(&mut self.progress, &peer);
         }
     }
 
@@ -164,7 +164,7 @@ impl FetchQueue {
         }
         while self.pending.len() < self.pending_max {
             let Some((id, requeues)) = self.queue.pop_front() else { break };
-            let Some(peer) = take_out(&mut self.queued, &id) else { continue };
+            let Some(peer) = remove_and_shrink(&mut self.queued, &id) else { continue };
             self.pending.insert(
                 id,
                 now + wait(peer),
@@ -184,7 +184,7 @@ impl FetchQueue {
                 (progress.last, progress.up_to) = (now, progress.up_to.max(pending.requested_at));
                 pending.peer
             }
-            None => take_out(&mut self.queued, &id)?,
+            None => remove_and_shrink(&mut self.queued, &id)?,
         };
         self.last_arrived_at = now;
         self.count(peer, false);
@@ -242,7 +242,7 @@ impl FetchQueue {
         self.queued.retain(|_, target| *target != peer);
         let queued = &self.queued;
         self.queue.retain(|(id, _)| queued.contains_key(id));
-        take_out(&mut self.open, &peer);
-        take_out(&mut self.progress, &peer);
+        remove_and_shrink(&mut self.open, &peer);
+        remove_and_shrink(&mut self.progress, &peer);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::member::MemberId;
-use crate::tables::{make_room, take_out};
+use crate::tables::{make_room, remove_and_shrink};
 use crate::time::Mono;
 
 const PEERS_MAX: usize = 64;
@@ -43,7 +43,7 @@ impl Lag {
 
     /// Forgets a peer that is gone, or that does not compare its entries.
     pub fn forget(&mut self, peer: MemberId) {
-        take_out(&mut self.peers, &peer);
+        remove_and_shrink(&mut self.peers, &peer);
     }
 
     /// How long this member has differed from more than half of its peers. Roots do not show which side lacks

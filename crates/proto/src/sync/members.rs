@@ -27,7 +27,7 @@ impl LiveMember {
     }
 
     fn offer(&self, roster: &Roster) -> Option<Offer> {
-        let claim = Claim::plain(self.id, roster.live(self.id)?.0, Liveness::Alive);
+        let claim = Claim::plain(self.id, roster.status(self.id)?.0, Liveness::Alive);
         Some(Offer { id: self.rumor(roster)?, large: false, claim: Some(claim), written: None })
     }
 }
@@ -60,9 +60,9 @@ impl MemberIndex {
         let hasher = roster.hasher();
         self.built = Some(roster.changes());
         self.members.clear();
-        self.members.reserve_exact(roster.living());
-        self.members.extend(roster.living_ids().filter_map(|id| {
-            let (profile, (incarnation, _)) = (roster.profile(id)?, roster.live(id)?);
+        self.members.reserve_exact(roster.live_count());
+        self.members.extend(roster.live_ids().filter_map(|id| {
+            let (profile, (incarnation, _)) = (roster.profile(id)?, roster.status(id)?);
             let element = hasher.member_element(id, hasher.profile_hash(profile), incarnation.0);
             let (key_hash, version) =
                 (hasher.key_hash(profile.name.as_bytes()), hasher.member_version(element));

@@ -17,7 +17,7 @@ mod tests;
 
 pub mod members;
 
-pub use divergence::Unequal;
+pub use divergence::Divergence;
 pub use lag::Lag;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -72,7 +72,7 @@ pub enum SyncAction {
 
 /// The local values that are compared with the roots in a BEAT (`S1`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Mine {
+pub struct LocalRoots {
     /// Merkle root of the live members.
     pub members: u32,
     /// The number of live members, including this one.
@@ -83,7 +83,7 @@ pub struct Mine {
 
 /// Compares a BEAT's roots with the local ones (`S1`), and returns the results for (members, entries). A
 /// member that is still joining has no roots.
-pub fn compare(remote: Option<&Roots>, local: Option<&Mine>) -> (Compared, Compared) {
+pub fn compare(remote: Option<&Roots>, local: Option<&LocalRoots>) -> (Compared, Compared) {
     let (Some(remote), Some(local)) = (remote, local) else { return (Compared::Not, Compared::Not) };
     let (a, b) = (usize::from(remote.living), local.living.min(usize::from(u16::MAX)));
     let members = if a.abs_diff(b) > 8.max(a.max(b) / 20) {
@@ -118,12 +118,12 @@ pub struct RepairSource<'a> {
     /// rare.
     pub find: &'a mut dyn FnMut(RumorId) -> Vec<Found>,
     /// Returns the maximum payload of a datagram to this peer.
-    pub room: &'a mut dyn FnMut(MemberId) -> usize,
+    pub max_payload: &'a mut dyn FnMut(MemberId) -> usize,
 }
 
 /// The outcome of merging a received record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Fate {
+pub enum MergeOutcome {
     /// It changed the member list or the store.
     Stored,
     /// This member already had it, or does not need it.
@@ -131,13 +131,13 @@ pub enum Fate {
     /// This member lacks it, but rejected it.
     Rejected,
     /// This member lacks it, but is too full to store it.
-    NoRoom,
+    StoreFull,
 }
 
-impl Fate {
+impl MergeOutcome {
     /// The outcome for a record that was not rejected.
-    pub fn of(is_new: bool) -> Fate {
-        if is_new { Fate::Stored } else { Fate::Known }
+    pub fn of(is_new: bool) -> MergeOutcome {
+        if is_new { MergeOutcome::Stored } else { MergeOutcome::Known }
     }
 }
 
@@ -376,7 +376,7 @@ impl Sync {
 
     /// The peers whose replicas have differed from the local one for so long that repair seems ineffective,
     /// oldest first.
-    pub fn unequal(&self, now: Now) -> Vec<Unequal> {
+    pub fn divergences(&self, now: Now) -> Vec<Divergence> {
         self.schedule.differences.lasting(now.mono)
     }
 
@@ -462,9 +462,9 @@ impl Sync {
     }
 
     /// Handles any received RECORD, whether or not anti-entropy requested it.
-    pub fn handle_arrived(&mut self, now: Now, id: RumorId, fate: Fate) -> Arrived {
+    pub fn handle_arrived(&mut self, now: Now, id: RumorId, outcome: MergeOutcome) -> Arrived {
         let Some(peer) = self.fetches.arrived(now.mono, id) else { return Arrived::default() };
-        let is_new = fate == Fate::Stored;
+        let is_new = outcome == MergeOutcome::Stored;
         self.metrics.records_received += 1;
         self.handle_reply(now, peer);
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == peer) {
@@ -473,8 +473,9 @@ impl Sync {
         }
         // The request may have gone to another peer that announced the record too.
         if let Some(session) = &mut self.session {
-            session.findings.has_rejected |= matches!(fate, Fate::Rejected | Fate::NoRoom);
-            session.findings.is_store_full |= fate == Fate::NoRoom;
+            session.findings.has_rejected |=
+                matches!(outcome, MergeOutcome::Rejected | MergeOutcome::StoreFull);
+            session.findings.is_store_full |= outcome == MergeOutcome::StoreFull;
         }
         self.pump_fetches(now);
         self.check_finished(now);
@@ -512,7 +513,7 @@ impl Sync {
 
     /// Records that an entry found by a session was rejected because this member is full. That explains the
     /// difference, so no full session follows, and no hold-off delays the repair once space is freed.
-    pub fn handle_no_room(&mut self) {
+    pub fn handle_store_full(&mut self) {
         // Large records arrive by stream, so `handle_arrived` does not see them.
         if let Some(session) = &mut self.session {
             (session.findings.has_rejected, session.findings.is_store_full) = (true, true);

@@ -164,7 +164,7 @@ impl Sync {
             (to, self.outgoing.pop_payload()?)
         } else {
             let &(to, _) = self.outgoing.order.front()?;
-            let max_payload = (source.room)(to).max(self.max_payload);
+            let max_payload = (source.max_payload)(to).max(self.max_payload);
             self.outgoing.may_send(now.mono, budget, max_payload + self.outgoing.overhead).then_some(())?;
             (to, self.take_records(now, to, max_payload, false, source))
         };
@@ -176,8 +176,8 @@ impl Sync {
         self.metrics.bytes_sent += messages.iter().map(message_bytes).sum::<usize>() as u64;
     }
 
-    /// Dequeues as many records for `to` as fit in `max_payload` bytes, from its stream's queue or the datagram
-    /// queue.
+    /// Dequeues as many records for `to` as fit in `max_payload` bytes, from its stream's queue or the
+    /// datagram queue.
     pub(super) fn take_records(
         &mut self,
         now: Now,

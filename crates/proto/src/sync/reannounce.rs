@@ -61,8 +61,8 @@ impl Reannouncements {
         self.announced.values().map(|a| a.deadline).min().unwrap_or(Mono::FAR)
     }
 
-    /// Retries the announcements that are overdue. Stops after [`RETRIES_MAX`], because the peer may have received
-    /// the versions another way.
+    /// Retries the announcements that are overdue. Stops after [`RETRIES_MAX`], because the peer may have
+    /// received the versions another way.
     pub fn handle_timeout(&mut self, now: Mono, wait: Duration) {
         let fresh = &mut self.fresh;
         self.announced.retain(|peer, announced| {

@@ -9,7 +9,7 @@ use super::{RepairSource, Sync};
 use crate::bulk::{BulkStreams, StreamState};
 use crate::member::{MemberId, REPAIRS_BY_STREAM};
 use crate::output::StreamId;
-use crate::tables::take_out;
+use crate::tables::remove_and_shrink;
 use crate::time::{Mono, Now};
 use crate::wire::Message;
 
@@ -116,7 +116,7 @@ impl Sync {
             let (stream, state) = (sync_stream.stream, streams.state(sync_stream.stream));
             let is_needed = is_used || !sync_stream.outgoing.is_empty() || self.fetches.open(peer) > 0;
             if state == StreamState::Closed || !is_needed && sync_stream.active_at + IDLE <= now.mono {
-                if take_out(&mut self.sync_streams, &peer)
+                if remove_and_shrink(&mut self.sync_streams, &peer)
                     .is_some_and(|sync_stream| !sync_stream.has_received)
                 {
                     self.failed_streams.insert(now.mono, peer, ());

@@ -22,7 +22,7 @@ use crate::metrics::TransferMetrics;
 use crate::output::StreamId;
 use crate::record::{Record, RumorId, Tree};
 use crate::roster::Roster;
-use crate::tables::take_out;
+use crate::tables::remove_and_shrink;
 use crate::time::{Mono, Now};
 use crate::wire::{Message, Page};
 
@@ -35,7 +35,7 @@ pub trait StreamSource {
     /// else 200.
     fn record(&mut self, id: RumorId) -> Option<(u8, Record)>;
     /// The other entries whose ID collides with this record's.
-    fn namesakes(&mut self, _id: RumorId, _of: &Record) -> Vec<Record> {
+    fn id_collisions(&mut self, _id: RumorId, _of: &Record) -> Vec<Record> {
         Vec::new()
     }
     /// The page of members or entries that starts at the key hash `from`. It has up to `bytes_max` bytes, but
@@ -150,7 +150,7 @@ impl Transfer {
     /// Sends a PULL to `address`, which requests all members or entries from the key hash `cursor` onward. An
     /// unfinished PULL for the same tree is assumed to have stalled, and its stream is closed.
     pub fn pull(&mut self, now: Now, tree: Tree, address: SocketAddr, cursor: u64, roster: &Roster) {
-        if let Some(stalled) = take_out(&mut self.pulls, &tree) {
+        if let Some(stalled) = remove_and_shrink(&mut self.pulls, &tree) {
             self.close(now, stalled, roster);
         }
         match self.stream_to(now.mono, address) {
@@ -271,11 +271,11 @@ impl Transfer {
     }
 
     fn remove(&mut self, stream: StreamId) -> Option<Box<Stream>> {
-        let s = take_out(&mut self.streams, &stream)?;
+        let s = remove_and_shrink(&mut self.streams, &stream)?;
         self.ready.remove(&stream);
         self.blocked.remove(&stream);
         if s.opened_here {
-            take_out(&mut self.by_address, &s.address);
+            remove_and_shrink(&mut self.by_address, &s.address);
         }
         Some(s)
     }
@@ -320,7 +320,7 @@ impl Transfer {
         }
         let failed: Vec<Tree> = self.pulls.iter().filter(|(_, p)| **p == stream).map(|(t, _)| *t).collect();
         for tree in failed {
-            take_out(&mut self.pulls, &tree);
+            remove_and_shrink(&mut self.pulls, &tree);
             self.actions.push_back(TransferAction::PullFailed { tree, busy: false });
         }
         if let Some(Sending { message, to: Some(to), .. }) = s.sending {

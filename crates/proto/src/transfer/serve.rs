@@ -291,7 +291,7 @@ impl Transfer {
                     return s.sending.is_none().then_some(busy);
                 };
                 // Send all entries with this ID, because the requester cannot specify which one it lacks.
-                for record in source.namesakes(id, &record) {
+                for record in source.id_collisions(id, &record) {
                     if let Some(to) = s.peer.filter(|_| s.queue.len() < QUEUE_MAX) {
                         s.queue.push_front(QueuedItem::Push { to, message: Message::Record { hop, record } });
                     }

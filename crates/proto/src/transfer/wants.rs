@@ -9,7 +9,7 @@ use crate::member::{Liveness, MemberId};
 use crate::output::StreamId;
 use crate::record::RumorId;
 use crate::roster::Roster;
-use crate::tables::take_out;
+use crate::tables::remove_and_shrink;
 use crate::time::{Mono, Now};
 use crate::wire::Message;
 
@@ -78,7 +78,7 @@ impl Transfer {
             }
             return;
         }
-        take_out(&mut self.waiting, &id);
+        remove_and_shrink(&mut self.waiting, &id);
         let at = now.mono;
         let want = self.wants.entry(id).or_insert_with(|| Want::new(at, from, repair));
         want.repair |= repair;
@@ -103,7 +103,7 @@ impl Transfer {
 
     /// Stops requesting a record that has arrived by any route.
     pub fn handle_arrived(&mut self, now: Now, id: RumorId, roster: &Roster) {
-        take_out(&mut self.waiting, &id);
+        remove_and_shrink(&mut self.waiting, &id);
         if let Some(want) = self.wants.remove(&id) {
             if let Some(s) = want.stream.and_then(|s| self.streams.get_mut(&s)) {
                 s.requested.remove(&id);
@@ -135,7 +135,7 @@ impl Transfer {
         while self.wants.len() < self.wants_max
             && let Some((id, from)) = self.waiting.pop_first()
         {
-            if roster.is_living(from) {
+            if roster.is_live(from) {
                 self.wants.insert(id, Want::new(now, from, true));
             } else {
                 orphans += 1;
@@ -167,7 +167,7 @@ impl Transfer {
                 break;
             }
             let Some(want) = self.wants.get_mut(&id) else { continue };
-            want.announcers.retain(|&a| roster.is_living(a) || want.leaver == Some(a));
+            want.announcers.retain(|&a| roster.is_live(a) || want.leaver == Some(a));
             if want.announcers.is_empty() {
                 self.abandon(id);
                 orphans += 1;

@@ -50,7 +50,7 @@ pub trait PeerProbes {
     /// Whether a live member answers only through relays (`D18`).
     fn is_unreachable(&self, id: MemberId) -> bool;
     /// Whether a member is being probed or is a suspect.
-    fn is_under_doubt(&self, id: MemberId) -> bool;
+    fn is_probed_or_suspect(&self, id: MemberId) -> bool;
     /// Probes a member and the direct link to it.
     fn probe(&mut self, now: Mono, id: MemberId, roster: &Roster);
 }

@@ -86,7 +86,7 @@ impl Updates {
         {
             round.full_members.insert(me);
         }
-        if is_of_round && (is_remembered || is_void) && writer != me && roster.is_living(writer) {
+        if is_of_round && (is_remembered || is_void) && writer != me && roster.is_live(writer) {
             self.send(writer, Message::NoRoom { key_hash, version });
         }
     }

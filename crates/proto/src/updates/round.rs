@@ -91,7 +91,7 @@ impl Updates {
     /// The live members that have not done their part of the current stage.
     pub(super) fn unanswered(&self, view: UpdateView<'_>, round: &Round) -> Vec<MemberId> {
         let held = view.store.version_of(&round.key);
-        view.roster.living_ids().filter(|id| !self.has_answered(view, round, held, *id)).collect()
+        view.roster.live_ids().filter(|id| !self.has_answered(view, round, held, *id)).collect()
     }
 
     /// Whether the members that have answered could elect a lock coordinator (`L2`). "All live members" alone
@@ -105,7 +105,7 @@ impl Updates {
             |id| self.has_answered(view, round, held, id) && !(is_write && round.full_members.contains(&id));
         let answered = term.voters.iter().filter(|id| counts(**id)).count();
         let is_half = answered * 2 == term.voters.len();
-        answered * 2 > term.voters.len() || is_half && counts(term.keeper)
+        answered * 2 > term.voters.len() || is_half && counts(term.coordinator)
     }
 
     /// Whether the current stage has all its answers, and the round still holds its lock.

@@ -264,7 +264,7 @@ impl Updates {
             round.progress = progress;
         }
         let may_become_suspect =
-            now < progress.at + timeout * 2 && members.iter().any(|id| cx.peers.is_under_doubt(*id));
+            now < progress.at + timeout * 2 && members.iter().any(|id| cx.peers.is_probed_or_suspect(*id));
         is_due && !may_become_suspect
     }
 

@@ -12,7 +12,8 @@ pub fn kind_name(kind: usize) -> Option<&'static str> {
     (!name.is_empty()).then_some(name)
 }
 
-/// Adds the messages of a plain datagram or frame to `counts`, by kind. Kinds beyond the end of the table count as kind 0.
+/// Adds the messages of a plain datagram or frame to `counts`, by kind. Kinds beyond the end of the table
+/// count as kind 0.
 pub fn count_kinds(plain: &[u8], framing: Framing, counts: &mut [u64; KINDS]) {
     let mut rest = plain.get(HEADER_BYTES..).unwrap_or_default();
     while let Some((&kind, after)) = rest.split_first() {

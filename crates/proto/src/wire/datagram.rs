@@ -71,8 +71,8 @@ pub fn begin(header: &Header, buf: &mut Vec<u8>) {
 
 /// Appends one message with its kind and length.
 ///
-/// Returns false and leaves `buf` unchanged if the message breaks a rule of the wire format or is too long for the length field. So a
-/// caller's fault costs one message and not the whole datagram.
+/// Returns false and leaves `buf` unchanged if the message breaks a rule of the wire format or is too long
+/// for the length field. So a caller's fault costs one message and not the whole datagram.
 pub fn encode_message<'a, M: Layout<'a> + Field<'a>>(
     message: &M,
     buf: &mut Vec<u8>,
@@ -102,7 +102,8 @@ fn body_bytes<'a>(message: &impl Layout<'a>) -> usize {
     count.0
 }
 
-/// Exact bytes of a message in a datagram, including kind and length. In a frame it has two more. Allocates nothing.
+/// Exact bytes of a message in a datagram, including kind and length. In a frame it has two more. Allocates
+/// nothing.
 pub fn message_bytes(message: &Message) -> usize {
     Framing::Datagram.head_bytes() + body_bytes(message)
 }
@@ -137,7 +138,8 @@ pub fn peek_header(bytes: &[u8]) -> Decode<Header> {
     Ok(Header { version, flags, label: r.u16()?, sender: MemberId(r.u64()?) })
 }
 
-/// Decodes a plain datagram or frame. The caller checks the label in the header. The memory used stays in proportion to `bytes`.
+/// Decodes a plain datagram or frame. The caller checks the label in the header. The memory used stays in
+/// proportion to `bytes`.
 ///
 /// # Errors
 /// [`DecodeError`] if any part is malformed.
@@ -147,8 +149,8 @@ pub fn decode(bytes: &[u8], limits: &Limits, framing: Framing) -> Decode<Decoded
     Ok(Decoded { header, messages, skipped })
 }
 
-/// Decodes a single message with its kind and length, such as one that was put together from the pieces of [`Message::Part`]. Returns None if
-/// its kind is unknown.
+/// Decodes a single message with its kind and length, such as one that was put together from the pieces of
+/// [`Message::Part`]. Returns None if its kind is unknown.
 ///
 /// # Errors
 /// [`DecodeError`] if the message is malformed.

@@ -23,7 +23,8 @@ pub const AWAITS_MAX: usize = 8;
 /// Hop count of a record that its receiver announces to others as an id only.
 pub const HOP_COLD: u8 = 255;
 
-/// Least bytes of a HELLO with kind and length. It is padded with zeros, so that no answer to an unknown sender is larger (`J6`).
+/// Least bytes of a HELLO with kind and length. It is padded with zeros, so that no answer to an unknown
+/// sender is larger (`J6`).
 pub const HELLO_BYTES: usize = 96;
 /// Most claims in one CLAIMS.
 pub const CLAIMS_MAX: usize = 255;
@@ -33,42 +34,48 @@ pub const PEERS_MAX: usize = 6;
 pub const LEAVING_MAX: usize = 64;
 /// Most keys in a POLL_KEYS, so that it fits the smallest datagram.
 pub const POLLED_KEYS_MAX: usize = 40;
-/// The deepest level of the Merkle tree that a WALK or DIFF may name. The children of its nodes are the buckets.
+/// The deepest level of the Merkle tree that a WALK or DIFF may name. The children of its nodes are the
+/// buckets.
 pub const WALK_LEVEL_MAX: u8 = 3;
 
-/// Flag of [`Header`]: the sender spreads rumors by Demers' rules with feedback. Each record or id that it sends and that the receiver
-/// knew is to be answered by SEEN.
+/// Flag of [`Header`]: the sender spreads rumors by Demers' rules with feedback. Each record or id that it
+/// sends and that the receiver knew is to be answered by SEEN.
 pub const HEADER_FEEDBACK: u8 = 1;
 /// Flag of [`Header`]: the sender passes records on along the relay tree and acknowledges RELAY (`T13`).
 pub const HEADER_RELAYS: u8 = 2;
 
-/// Flag of [`Header`]: the sender knows identities of clusters. All members do, and those of the release before this one look at it.
+/// Flag of [`Header`]: the sender knows identities of clusters. All members do, and those of the release
+/// before this one look at it.
 pub const HEADER_CLUSTER: u8 = 4;
-/// Flag of [`Header`]: the sender is not ready, so it may lack entries (`J1`). Members of the last release never say so.
+/// Flag of [`Header`]: the sender is not ready, so it may lack entries (`J1`). Members of the last release
+/// never say so.
 pub const HEADER_UNREADY: u8 = 8;
-/// Flag of the header: the datagram is for one process (`H6`). The host gets it with the receiver's id as its last 8 bytes, which it
-/// authenticates and does not send.
+/// Flag of the header: the datagram is for one process (`H6`). The host gets it with the receiver's id as its
+/// last 8 bytes, which it authenticates and does not send.
 pub const HEADER_BOUND: u8 = 0x40;
 
 /// Most identities in a CLUSTER.
 pub const CLUSTER_IDS_MAX: usize = 8;
 
-/// What a member says of its cluster (`J9`): together with a HELLO or WELCOME, or to other members of the cluster.
+/// What a member says of its cluster (`J9`): together with a HELLO or WELCOME, or to other members of the
+/// cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Cluster {
     /// Set in a refusal, which is sent instead of a WELCOME: the receiver belongs to another cluster.
     pub refused: bool,
-    /// With a refusal: the receiver would fit this cluster, but as many members live here as [`Limits::members_max`](crate::config::Limits)
-    /// allows. Members of the release before this one ignore such a refusal.
+    /// With a refusal: the receiver would fit this cluster, but as many members live here as
+    /// [`Limits::members_max`](crate::config::Limits) allows. Members of the release before this one ignore
+    /// such a refusal.
     pub full: bool,
     /// With a HELLO: whether a user gave the receiver's address as a seed.
     pub named: bool,
     /// With a HELLO: whether the sender knows the receiver's id from its own cluster.
     pub known: bool,
-    /// With a HELLO: hash of the name of the member that the sender knows at the receiver's address; 0 if it knows none.
+    /// With a HELLO: hash of the name of the member that the sender knows at the receiver's address; 0 if it
+    /// knows none.
     pub name: u64,
-    /// Identities of the sender's cluster, ascending. The first one is the cluster's own; the others are of clusters that became part of
-    /// it.
+    /// Identities of the sender's cluster, ascending. The first one is the cluster's own; the others are of
+    /// clusters that became part of it.
     pub ids: Vec<u64>,
 }
 
@@ -105,7 +112,8 @@ pub struct SavedVoters {
 pub struct Header {
     /// Wire version.
     pub version: u8,
-    /// Bit flags: [`HEADER_FEEDBACK`], [`HEADER_RELAYS`], [`HEADER_CLUSTER`], [`HEADER_UNREADY`], [`HEADER_BOUND`]; unknown ones are ignored.
+    /// Bit flags: [`HEADER_FEEDBACK`], [`HEADER_RELAYS`], [`HEADER_CLUSTER`], [`HEADER_UNREADY`],
+    /// [`HEADER_BOUND`]; unknown ones are ignored.
     pub flags: u8,
     /// Hash of the cluster's label. Datagrams with another one are dropped.
     pub label: u16,
@@ -161,7 +169,8 @@ pub struct Beat {
     pub clock: Stamp,
     /// How old entries must be for the sender to compare them, in whole seconds.
     pub settle_secs: u8,
-    /// Set in a single heartbeat that contacts a member or confirms a difference. It does not count as one of the regular heartbeats.
+    /// Set in a single heartbeat that contacts a member or confirms a difference. It does not count as one of
+    /// the regular heartbeats.
     pub once: bool,
     /// Whether the sender has received no datagram for long (`D15`).
     pub deaf: bool,
@@ -179,7 +188,8 @@ pub struct WalkItem {
     pub children: [u32; 16],
 }
 
-/// The answer for a node of a WALK: which of its children differ, and the digests of the children of each of those.
+/// The answer for a node of a WALK: which of its children differ, and the digests of the children of each of
+/// those.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DiffItem {
     /// Level of the node.
@@ -187,19 +197,21 @@ pub struct DiffItem {
     pub index: u16,
     /// Bit i is set if child i differs.
     pub bitmap: u16,
-    /// For each set bit, from low to high, the digests of that child's 16 children. If the answer had to be cut off, the last ones are
-    /// missing and are asked for again.
+    /// For each set bit, from low to high, the digests of that child's 16 children. If the answer had to be
+    /// cut off, the last ones are missing and are asked for again.
     pub children: Vec<[u32; 16]>,
 }
 
 /// A record in a LIST, given by hashes of its key and of its version.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ListTag {
-    /// The record's bucket. It is sent as the difference to the record before, or not at all if the range has only one bucket.
+    /// The record's bucket. It is sent as the difference to the record before, or not at all if the range has
+    /// only one bucket.
     pub bucket: u16,
     /// 16 more bits of the hash of the key or name ([`RecordHasher::tag`]).
     pub tag: u16,
-    /// Hash of the version: for entries the tag of its [`RumorId`], for members [`RecordHasher::member_version`].
+    /// Hash of the version: for entries the tag of its [`RumorId`], for members
+    /// [`RecordHasher::member_version`].
     pub version: u32,
 }
 
@@ -294,17 +306,20 @@ messages! {
             /// The number in the BEAT or PING.
             seq: u32,
             flags: AckFlags,
-            /// If the PING came through a relay: the member that asked the relay, and to which the relay passes the ACK.
+            /// If the PING came through a relay: the member that asked the relay, and to which the relay
+            /// passes the ACK.
             origin: Option<MemberId> as Last<8>,
         },
-        /// Checks that the receiver is running; answered by ACK. 7 B, or 15 B if a relay sends it for another member.
+        /// Checks that the receiver is running; answered by ACK. 7 B, or 15 B if a relay sends it for another
+        /// member.
         3 "ping" Ping {
             /// Names the question for the answer.
             seq: u32,
             /// If a relay sends it: the member that asked the relay.
             origin: Option<MemberId> as Last<8>,
         },
-        /// Requests an indirect ping of `target`; answered by RECEIPT, and by the target's ACK if it arrives. 15 B.
+        /// Requests an indirect ping of `target`; answered by RECEIPT, and by the target's ACK if it arrives.
+        /// 15 B.
         4 "ping_via" PingVia {
             /// Names the question for the answers.
             seq: u32,
@@ -316,7 +331,8 @@ messages! {
             /// The number in the PING_VIA.
             seq: u32,
         },
-        /// Gossips the liveness of members. 4 B, and about 11, 21 or 31 B for each claim without, with one or with two accusers.
+        /// Gossips the liveness of members. 4 B, and about 11, 21 or 31 B for each claim without, with one or
+        /// with two accusers.
         6 "claims" Claims(claims: Vec<Claim> as U8<CLAIMS_MAX>),
         /// Sends a member record or an entry. 5 B and the record.
         7 "record" Record {
@@ -324,12 +340,14 @@ messages! {
             hop: u8,
             record: Record,
         },
-        /// Announces records that the sender has, so that the receiver can request missing ones with WANT. 4 B, and 6 B for each id.
+        /// Announces records that the sender has, so that the receiver can request missing ones with WANT. 4
+        /// B, and 6 B for each id.
         8 "ihave" IHave {
             (
                 /// Whether an anti-entropy session sends it.
                 repair,
-                /// Whether the records are too large for datagrams, so that they must be asked for over a stream.
+                /// Whether the records are too large for datagrams, so that they must be asked for over a
+                /// stream.
                 large
             ),
             ids: Vec<RumorId> as Rest,
@@ -344,7 +362,8 @@ messages! {
             ),
             ids: Vec<RumorId> as Rest,
         },
-        /// Requests to join the cluster. Answered by CHALLENGE, or by WELCOME if it has the cookie of one. Padded to 96 B.
+        /// Requests to join the cluster. Answered by CHALLENGE, or by WELCOME if it has the cookie of one.
+        /// Padded to 96 B.
         10 "hello" Hello {
             /// The cookie of a CHALLENGE; 0 in the first HELLO.
             cookie: u64,
@@ -377,11 +396,13 @@ messages! {
             tree: Tree,
             /// The second as of which entries are compared; 0 for members.
             settled: Second,
-            /// A random number for each session, which goes into the digests so that a collision does not last.
+            /// A random number for each session, which goes into the digests so that a collision does not
+            /// last.
             salt: u32,
             items: Vec<WalkItem> as Rest,
         },
-        /// Answers WALK with the child nodes that differ. 12 B, for each node 6 B, and 64 B for each of its children that differ.
+        /// Answers WALK with the child nodes that differ. 12 B, for each node 6 B, and 64 B for each of its
+        /// children that differ.
         16 "diff" Diff {
             /// The number in the WALK.
             seq: u32,
@@ -391,8 +412,8 @@ messages! {
             /// One item for each node of the WALK.
             items: Vec<DiffItem> as Rest,
         },
-        /// Lists the sender's records in buckets that differ. The receiver asks for those that it lacks, and announces those that the sender
-        /// lacks. 12 B, 5 B for each range, and 6 to 8 B for each record.
+        /// Lists the sender's records in buckets that differ. The receiver asks for those that it lacks, and
+        /// announces those that the sender lacks. 12 B, 5 B for each range, and 6 to 8 B for each record.
         17 "list" List {
             /// Names the anti-entropy session.
             seq: u32,
@@ -401,16 +422,20 @@ messages! {
             settled: Second,
             ranges: Vec<ListRange> as Rest,
         },
-        /// Rejects a request: the receiver should retry later or with another member. Has either a tree (4 B) or an id (9 B).
+        /// Rejects a request: the receiver should retry later or with another member. Has either a tree (4 B)
+        /// or an id (9 B).
         18 "busy" Busy {
             /// The tree of the session or PULL that is refused.
             tree: Option<Tree> as Last<1>,
-            /// The record whose transfer is refused. In a datagram: a version that was asked for and no longer exists.
+            /// The record whose transfer is refused. In a datagram: a version that was asked for and no
+            /// longer exists.
             id: Option<RumorId> as Last<6>,
         } if tree.is_some() != id.is_some() => Truncated,
-        /// Checks which of these versions, or newer ones, the receiver has; answered by SEEN. 4 B, and 6 B for each id.
+        /// Checks which of these versions, or newer ones, the receiver has; answered by SEEN. 4 B, and 6 B
+        /// for each id.
         19 "poll" Poll(ids: Vec<RumorId> as Flagged),
-        /// Confirms that the sender has these versions, in response to POLL or to a rumor that requests feedback. 4 B, and 6 B for each id.
+        /// Confirms that the sender has these versions, in response to POLL or to a rumor that requests
+        /// feedback. 4 B, and 6 B for each id.
         20 "seen" Seen(ids: Vec<RumorId> as Flagged),
         /// A direct message over a stream, which identifies the receiving process instance; answered by DONE.
         21 "direct_message" Direct {
@@ -431,23 +456,24 @@ messages! {
             status: AnswerStatus,
             payload: Arc<[u8]> as Payload,
         },
-        /// Reports when the sender last synchronized with each member, before old entries are exchanged (`S7`). Answered by a HISTORY. The
-        /// sender's own ID appears several times; `staleness::HistorySummary` explains those rows. 5 B, and 12 B for each row.
+        /// Reports when the sender last synchronized with each member, before old entries are exchanged
+        /// (`S7`). Answered by a HISTORY. The sender's own ID appears several times;
+        /// `staleness::HistorySummary` explains those rows. 5 B, and 12 B for each row.
         24 "heard" History {
             /// How many living members were synchronised with the sender lately.
             living: u16,
             /// For each member the second up to which the sender knows everything that member knew.
             table: Vec<(MemberId, Second)> as Rest,
         },
-        /// A fragment of a long message on a stream (`R6`). The pieces up to the last one make a message with kind and length as in a
-        /// frame. Other messages may come between them.
+        /// A fragment of a long message on a stream (`R6`). The pieces up to the last one make a message with
+        /// kind and length as in a frame. Other messages may come between them.
         25 "part" Part {
             /// Whether the message is complete now.
             last: bool,
             bytes: Arc<[u8]> as Rest,
         },
-        /// Names the members to which the receiver must forward the RECORDs that follow in this datagram (`T2`). Answered by RELAYED. 5 B,
-        /// and 1 or 9 B for each group.
+        /// Names the members to which the receiver must forward the RECORDs that follow in this datagram
+        /// (`T2`). Answered by RELAYED. 5 B, and 1 or 9 B for each group.
         26 "relay" Relay {
             /// Names this datagram for the acknowledgement.
             number: u16,
@@ -463,7 +489,8 @@ messages! {
         },
         /// Reports the address at which the sender reaches the receiver (`J7`). 19 B, or 31 B with IPv6.
         28 "reach" Reach {
-            /// Whether the sender asks for the same message back, to learn at which address it is reached itself.
+            /// Whether the sender asks for the same message back, to learn at which address it is reached
+            /// itself.
             asks: bool,
             /// A random number that names the question; an answer repeats it.
             nonce: u64,
@@ -474,17 +501,19 @@ messages! {
         29 "padding" Padding { bytes: usize as Zeros },
         /// Identifies the sender's cluster (`J9`). 20 B with one identity.
         30 "cluster" Cluster(cluster: Cluster),
-        /// The sender has left, and will answer only these remaining queries of the receiver. If there are [`LEAVING_MAX`], there may be
-        /// others. 3 B, and 4 B for each query.
+        /// The sender has left, and will answer only these remaining queries of the receiver. If there are
+        /// [`LEAVING_MAX`], there may be others. 3 B, and 4 B for each query.
         40 "leaving" Leaving(queries: Vec<u32> as Rest<LEAVING_MAX>),
-        /// Checks over a stream that the receiver is running, when none of its datagrams arrive. Answered by NOTED.
+        /// Checks over a stream that the receiver is running, when none of its datagrams arrive. Answered by
+        /// NOTED.
         41 "inquiry" Inquiry {
             /// Name of the sender.
             name: Arc<str> as U8,
             /// Address of the sender.
             address: SocketAddr,
         } if name_is_valid(name) => Name,
-        /// Reports the sender's wall clock. It answers INQUIRY, and comes with HELLO and WELCOME and sometimes with an ACK. 11 B.
+        /// Reports the sender's wall clock. It answers INQUIRY, and comes with HELLO and WELCOME and
+        /// sometimes with an ACK. 11 B.
         42 "inquiry_ack" Noted {
             /// The sender's wall clock in milliseconds.
             wall_ms: u64,
@@ -495,13 +524,15 @@ messages! {
         44 "locks" Locks(message: Box<LockMessage>),
         /// Like DIRECT, but accepted only by the process instance `to`; answered by DONE.
         45 "direct_message_to_run" DirectTo {
-            /// The run for which the message is, so that a later run with the same name and address does not take it.
+            /// The run for which the message is, so that a later run with the same name and address does not
+            /// take it.
             to: MemberId,
             seq: u32,
             topic: Arc<str> as Varint<TOPIC_BYTES_MAX>,
             payload: Arc<[u8]> as Payload,
         },
-        /// Reserves the stamp of an atomic update (`U6`); answered by RESERVED, and by the entry if the receiver has a newer one. 19 or 35 B.
+        /// Reserves the stamp of an atomic update (`U6`); answered by RESERVED, and by the entry if the
+        /// receiver has a newer one. 19 or 35 B.
         51 "reserve" Reserve {
             /// Hash of the key.
             key_hash: u64,
@@ -532,17 +563,21 @@ messages! {
         },
         /// Begins a frame whose other messages belong to an anti-entropy session (`S9`).
         55 "repair" Repair,
-        /// Tells a writer that the sender has no room for its entries. Repeated every 5 s while that lasts. 3 B.
+        /// Tells a writer that the sender has no room for its entries. Repeated every 5 s while that lasts. 3
+        /// B.
         58 "store_full" StoreFull,
-        /// Tells the caller of an atomic update that the sender had no room for this version of the key (`U11`). 27 B.
+        /// Tells the caller of an atomic update that the sender had no room for this version of the key
+        /// (`U11`). 27 B.
         59 "no_room" NoRoom {
             /// Hash of the key.
             key_hash: u64,
             version: Version,
         },
-        /// Accompanies BEAT and ACK: the unsynced sender waits for the state of these dead members, which may still be running (`J1`).
+        /// Accompanies BEAT and ACK: the unsynced sender waits for the state of these dead members, which may
+        /// still be running (`J1`).
         61 "awaits" Awaits(members: Vec<MemberId> as Rest<AWAITS_MAX>),
-        /// Like LIST for entries, but leaves out keys that only one of the two members has (`S13`). Its size is that of a LIST.
+        /// Like LIST for entries, but leaves out keys that only one of the two members has (`S13`). Its size
+        /// is that of a LIST.
         62 "partial_list" PartialList {
             (
                 /// The receiver must not announce keys that the sender lacks.
@@ -554,9 +589,11 @@ messages! {
             settled: Second,
             ranges: Vec<ListRange> as Rest,
         },
-        /// Accompanies a POLL for keys that were overwritten, whose ids the receiver may never see; answered by SEEN. 3 B, and 28 B for each key.
+        /// Accompanies a POLL for keys that were overwritten, whose ids the receiver may never see; answered
+        /// by SEEN. 3 B, and 28 B for each key.
         63 "poll_keys" PollKeys(keys: Vec<PolledKey> as Rest<POLLED_KEYS_MAX>),
-        /// Reports the voters of the newest saved term, and whether the sender still waits for their directories (`U12`).
+        /// Reports the voters of the newest saved term, and whether the sender still waits for their
+        /// directories (`U12`).
         68 "saved_voters" SavedVoters(report: SavedVoters),
         /// Reports that the sender has left a group of voters that had granted locks (`L18`).
         69 "groups_merged" GroupsMerged {

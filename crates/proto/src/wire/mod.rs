@@ -1,8 +1,8 @@
-//! The messages between members and their encoding. [`Message`] is the table of all messages; encoder, decoder and the documentation of the
-//! bytes (`docs/protocol/wire-format.md`) follow from it.
+//! The messages between members and their encoding. [`Message`] is the table of all messages; encoder,
+//! decoder and the documentation of the bytes (`docs/protocol/wire-format.md`) follow from it.
 //!
-//! A datagram or frame is decoded as a whole or dropped. Messages of unknown kinds, which later versions may send, are skipped and counted.
-//! [`encode_message`] refuses what a decoder would refuse.
+//! A datagram or frame is decoded as a whole or dropped. Messages of unknown kinds, which later versions may
+//! send, are skipped and counted. [`encode_message`] refuses what a decoder would refuse.
 
 mod batch;
 mod count;

@@ -66,12 +66,14 @@ layout! {
         if ids.first() != Some(&0) && ids.is_sorted_by(|a, b| a < b) => Order;
 }
 
-/// Whether these may be a member's tags: at most 512 bytes when encoded, with keys and values of at most 255 bytes.
+/// Whether these may be a member's tags: at most 512 bytes when encoded, with keys and values of at most 255
+/// bytes.
 pub fn tags_are_valid(tags: &Tags) -> bool {
     tags_bytes(tags) <= TAGS_BYTES_MAX && tags.iter().all(|(k, v)| k.len() <= 255 && v.len() <= 255)
 }
 
-/// Whether the Merkle tree has this node, and it has children: levels 0..=3 of the 16-ary tree over 65,536 buckets.
+/// Whether the Merkle tree has this node, and it has children: levels 0..=3 of the 16-ary tree over 65,536
+/// buckets.
 fn has_children(level: u8, index: u16) -> bool {
     level <= WALK_LEVEL_MAX && u32::from(index) < 1 << (4 * u32::from(level.min(WALK_LEVEL_MAX)))
 }
@@ -110,7 +112,8 @@ pub(super) fn put_record(record: &Record, out: &mut impl Sink) {
     }
 }
 
-/// Longest value of an entry. That of a query has the name of its asker, its topic and its filter beside the payload.
+/// Longest value of an entry. That of a query has the name of its asker, its topic and its filter beside the
+/// payload.
 pub(super) const ENTRY_BYTES_MAX: usize = VALUE_BYTES_CEILING + 4_096;
 
 /// The type of the record, a `Tree`, then the record.
@@ -129,7 +132,8 @@ impl Field<'_> for Record {
         match self {
             Record::Member(member) => member.check(limits),
             Record::Entry(entry) => {
-                // The store refuses values over the limit of this member. The rest of the datagram has to arrive all the same.
+                // The store refuses values over the limit of this member. The rest of the datagram has to
+                // arrive all the same.
                 must(entry.value.len() <= ENTRY_BYTES_MAX, DecodeError::Value)?;
                 entry.check(limits)
             }
@@ -137,8 +141,8 @@ impl Field<'_> for Record {
     }
 }
 
-/// `tree: Tree, from: u64, next: u64, last: bool`, the number of records as varint, and the records without their types. With members, their
-/// claims follow in the same way.
+/// `tree: Tree, from: u64, next: u64, last: bool`, the number of records as varint, and the records without
+/// their types. With members, their claims follow in the same way.
 impl Field<'_> for Page {
     fn put(&self, out: &mut impl Sink) {
         self.tree.put(out);
@@ -172,7 +176,8 @@ impl Field<'_> for Page {
     }
 }
 
-/// A byte with the liveness in bits 0-3 and the number of accusers in bits 4-7, then `id: MemberId, incarnation: Incarnation` and the accusers.
+/// A byte with the liveness in bits 0-3 and the number of accusers in bits 4-7, then
+/// `id: MemberId, incarnation: Incarnation` and the accusers.
 impl Field<'_> for Claim {
     fn put(&self, out: &mut impl Sink) {
         out.u8(self.liveness as u8 | (self.accusers.len() as u8) << 4);
@@ -187,8 +192,8 @@ impl Field<'_> for Claim {
         let accusers = (0..head >> 4).map(|_| Field::read(r)).collect::<Decode<_>>()?;
         Ok(Claim { id, incarnation, liveness, accusers })
     }
-    /// None accuses a living member; one or two different ones a suspect; one says that a member is dead; with left there is none, or the
-    /// member that says so (`S6`).
+    /// None accuses a living member; one or two different ones a suspect; one says that a member is dead;
+    /// with left there is none, or the member that says so (`S6`).
     fn check(&self, limits: &Limits) -> Decode<()> {
         let holds = match (self.liveness, self.accusers.as_slice()) {
             (Liveness::Alive | Liveness::Left, [])
@@ -202,8 +207,8 @@ impl Field<'_> for Claim {
     }
 }
 
-/// `first: u16, last: u16`, the number of records as varint, and for each record `tag: u16, version: u32`. If `first` is not `last`, the step
-/// from the bucket before comes first, as varint.
+/// `first: u16, last: u16`, the number of records as varint, and for each record `tag: u16, version: u32`. If
+/// `first` is not `last`, the step from the bucket before comes first, as varint.
 impl Field<'_> for ListRange {
     fn put(&self, out: &mut impl Sink) {
         (self.first, self.last).put(out);

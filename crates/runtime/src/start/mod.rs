@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use hearsay_proto::gossip::{Gossip, Identity};
 use hearsay_proto::member::{
-    HAS_LINES, HAS_LOCKS, HAS_NOISE, IS_FORWARDED, READS_CONTEXT, READS_LONG_CONTEXT,
+    HAS_LIVENESS_CONNECTIONS, HAS_LOCKS, HAS_NOISE, IS_FORWARDED, READS_CONTEXT, READS_LONG_CONTEXT,
 };
 use tokio::net::TcpListener;
 
@@ -124,7 +124,7 @@ async fn begin(
     let origin = Instant::now();
     let frame_bytes_max = config.frame_bytes_max();
     let message_config = config.clone();
-    let has_lines = config.detector.lines;
+    let has_liveness_connections = config.detector.lines;
     let (mut directory_id, mut generation_stored) = (None, None);
     let mut store = match storage {
         None => test_parts.store,
@@ -161,8 +161,13 @@ async fn begin(
     }
     let forwarded = if interfaces::is_own(address, local) { 0 } else { IS_FORWARDED };
     let noise = if keys.is_empty() { 0 } else { HAS_NOISE };
-    gossip
-        .add_abilities(HAS_LOCKS | noise | READS_CONTEXT | forwarded | if has_lines { HAS_LINES } else { 0 });
+    gossip.add_abilities(
+        HAS_LOCKS
+            | noise
+            | READS_CONTEXT
+            | forwarded
+            | if has_liveness_connections { HAS_LIVENESS_CONNECTIONS } else { 0 },
+    );
     gossip.add_abilities(READS_LONG_CONTEXT);
     getrandom::fill(&mut seed).map_err(|error| Error::System(std::io::Error::other(error)))?;
     let Sockets { udp, tcp, receive_buffer_bytes, send_buffer_bytes, .. } = sockets;
@@ -194,7 +199,7 @@ async fn begin(
         driver.spawn(address::watch(Arc::clone(&shared), advertise, found));
     }
     if port_owner.is_some() {
-        driver.spawn(port_sharing::take_over_port(driver.acceptor(), port, has_lines));
+        driver.spawn(port_sharing::take_over_port(driver.acceptor(), port, has_liveness_connections));
     }
     process.spawn(supervise(shared, listener, Box::new(driver))).ok_or(Error::Stopped)?;
     Ok(handle)
@@ -216,7 +221,7 @@ fn restore(
 ) -> Result<(Box<Gossip>, DiskStore), Error> {
     gossip.enable_persistence(now_since(origin));
     if let Some(id) = directory_id {
-        gossip.use_folder(id);
+        gossip.use_directory(id);
     }
     restore_rows(&mut gossip, &mut store, origin)?;
     let batch = gossip.persist_own(now_since(origin));

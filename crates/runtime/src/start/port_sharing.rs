@@ -162,10 +162,11 @@ fn is_challenge(datagram: &mut [u8], sealer: &Sealer) -> bool {
 ///
 /// A liveness connection reports the exit before a replacement process can start. Otherwise the replacement
 /// would get the port, consider itself the first process, and could use a name that is already taken.
-pub(crate) async fn take_over_port(acceptor: Acceptor, port: SocketAddr, has_lines: bool) {
+pub(crate) async fn take_over_port(acceptor: Acceptor, port: SocketAddr, has_liveness_connections: bool) {
     let sockets = 'free: loop {
         let shared = &acceptor.streams.shared;
-        let has_exited = has_lines && liveness::until_closed(shared, reachable(port)).await.is_some();
+        let has_exited =
+            has_liveness_connections && liveness::until_closed(shared, reachable(port)).await.is_some();
         let pauses = if has_exited {
             &liveness::PORT_CHECK_DELAYS[..]
         } else {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use hearsay_proto::entry::Version;
 use hearsay_proto::member::MemberId;
-use hearsay_proto::persistence::rows::{Acquaintance, Own, Write};
+use hearsay_proto::persistence::rows::{Own, SavedPeer, Write};
 use hearsay_proto::time::Second;
 
 use super::{DiskStore, Failure, rows};
@@ -25,7 +25,7 @@ struct StoreSummary {
     own: Option<Own>,
     /// For each member, the last second at which this store had all of that member's data.
     synced: BTreeMap<MemberId, Second>,
-    members: BTreeMap<Arc<str>, Acquaintance>,
+    members: BTreeMap<Arc<str>, SavedPeer>,
     entries: HashMap<u64, Version>,
 }
 
@@ -131,7 +131,7 @@ fn put_members(mut mine: StoreSummary, theirs: &StoreSummary, their_own: &Own, b
     rows::put(&Write::Own(own), body);
     rows::put(&Write::History(mine.synced.into_iter().collect()), body);
     for member in theirs.members.values() {
-        let run = |member: &Acquaintance| (member.generation, member.incarnation);
+        let run = |member: &SavedPeer| (member.generation, member.incarnation);
         let is_known = mine.members.get(&member.name).is_some_and(|known| run(known) >= run(member));
         // Processes that shared this path may have saved each other as peers. Skip those rows, because their
         // stores are being merged.

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use hearsay_proto::entry::{Entry, KEY_BYTES_MAX};
 use hearsay_proto::member::NAME_BYTES_MAX;
-use hearsay_proto::persistence::rows::{Acquaintance, Own, Saved, Write};
+use hearsay_proto::persistence::rows::{Own, Saved, SavedPeer, Write};
 use hearsay_proto::wire::{Decode, Field, Form, Reader, Rest, Sink};
 
 const OWN: u8 = 1;
@@ -57,8 +57,7 @@ impl<'a> Row<'a> {
             (HISTORY, []) => value(self.value, <Rest>::read).map(Write::History),
             (MEMBER, key) => {
                 let name: Arc<str> = std::str::from_utf8(key).ok().filter(|name| is_name(name))?.into();
-                value(self.value, Acquaintance::read)
-                    .map(|member| Write::Member(Acquaintance { name, ..member }))
+                value(self.value, SavedPeer::read).map(|member| Write::Member(SavedPeer { name, ..member }))
             }
             (ENTRY, key) => {
                 let entry: Entry = value(self.value, Saved::read)?;
@@ -168,7 +167,7 @@ pub(super) fn put(write: &Write, out: &mut Vec<u8>) {
     match write {
         Write::Own(own) => put_row(OWN, &[], own, Own::put, out),
         Write::History(table) => put_row(HISTORY, &[], table, <Rest>::put, out),
-        Write::Member(member) => put_row(MEMBER, member.name.as_bytes(), member, Acquaintance::put, out),
+        Write::Member(member) => put_row(MEMBER, member.name.as_bytes(), member, SavedPeer::put, out),
         Write::NoMember(name) => put_row(NO_MEMBER, name.as_bytes(), &(), |(), _| {}, out),
         Write::Entry { key_hash, entry } => {
             put_row(ENTRY, &key_hash.to_le_bytes(), &**entry, Saved::put, out)
@@ -205,7 +204,7 @@ mod tests {
         let own = Own { name, generation, id, incarnation, clock, seen };
         let member = |address: &str| {
             let (name, liveness, address) = ("api-2".into(), Liveness::Suspect, address.parse().unwrap());
-            Write::Member(Acquaintance { name, generation, id, incarnation, liveness, address })
+            Write::Member(SavedPeer { name, generation, id, incarnation, liveness, address })
         };
         let entry = |value: &[u8], ttl_ms| {
             let version = Version { stamp: Stamp(5), writer: MemberId(6) };

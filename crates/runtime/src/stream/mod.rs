@@ -121,7 +121,7 @@ impl Streams {
         mut socket: TcpStream,
         outgoing: mpsc::Receiver<Vec<u8>>,
     ) {
-        let ends = self.shared.with(|gossip, _| (gossip.id(), gossip.stream_receiver_at(to).id));
+        let ends = self.shared.with(|gossip, _| (gossip.id(), gossip.stream_receiver_at(to)));
         let Ok((me, receiver)) = ends else { return };
         let opening = Box::pin(handshake::open(&self.shared, &mut socket, Purpose::Gossip, me, receiver));
         let Ok(Ok(Opened { sealer, inbound, unsent })) = timeout(STALL_TIMEOUT, opening).await else {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hearsay_base::Backoff;
-use hearsay_proto::gossip::LineEnd;
+use hearsay_proto::gossip::ConnectionPeer;
 use hearsay_proto::member::MemberId;
 use hearsay_proto::output::SeedCheck;
 use socket2::SockRef;
@@ -57,7 +57,7 @@ const UDP_PROBE_TIMEOUTS: [u64; 4] = [4, 16, 50, 80];
 const RESETS_ON_KILL: bool = cfg!(windows);
 
 /// The peer's identity, and the cluster key that authenticated it.
-type PeerIdentity = (LineEnd, Option<Arc<Key>>);
+type PeerIdentity = (ConnectionPeer, Option<Arc<Key>>);
 
 /// This member's outgoing liveness connections.
 #[derive(Default)]
@@ -76,7 +76,7 @@ impl LivenessConnections {
     /// Opens a connection to each partner that the engine chose, and closes all others.
     pub(crate) fn refresh(&mut self, shared: &Arc<Shared>, tasks: &mut JoinSet<()>) {
         self.due = None;
-        let Ok(partners) = shared.with(|gossip, _| gossip.line_partners()) else { return };
+        let Ok(partners) = shared.with(|gossip, _| gossip.connection_partners()) else { return };
         self.by_partner.retain(|id, task| {
             let stays = partners.contains(id);
             if !stays {
@@ -146,7 +146,7 @@ pub(crate) async fn until_closed(shared: &Shared, port: SocketAddr) -> Option<()
 
 /// The member's current address, unless an injected fault partitions it.
 fn address_of(shared: &Shared, id: MemberId) -> Option<SocketAddr> {
-    let at = shared.with(|gossip, _| gossip.line_address(id)).ok()??;
+    let at = shared.with(|gossip, _| gossip.connection_address(id)).ok()??;
     (!shared.faults.is_cut(at)).then_some(at)
 }
 
@@ -203,7 +203,7 @@ async fn identify(shared: &Shared, socket: &mut TcpStream, first: u8) -> Option<
 /// Sends `prefix` and this member's identity in one packet.
 async fn send_identity(shared: &Shared, socket: &mut TcpStream, prefix: &[u8]) -> Option<()> {
     let resets = RESETS_ON_KILL && is_within_machine(socket);
-    let plain = shared.with(|gossip, _| gossip.line_name(resets)).ok()?;
+    let plain = shared.with(|gossip, _| gossip.connection_greeting(resets)).ok()?;
     let mut sealed = Vec::new();
     shared.sealer.seal(&plain, &mut sealed).ok()?;
     let length = u16::try_from(sealed.len()).ok()?.to_le_bytes();
@@ -218,7 +218,7 @@ async fn read_identity(shared: &Shared, socket: &mut TcpStream) -> Option<PeerId
     let mut sealed = vec![0; length];
     socket.read_exact(&mut sealed).await.ok()?;
     let (plain, key) = shared.sealer.open_with_key(&mut sealed).ok()?;
-    Some((shared.with(|gossip, _| gossip.line_end(plain)).ok()??, key))
+    Some((shared.with(|gossip, _| gossip.connection_peer(plain)).ok()??, key))
 }
 
 /// Sends BYE when it is dropped. This also covers a failed handshake, because the peer may already consider
@@ -241,7 +241,7 @@ impl Drop for ByeOnDrop<'_> {
 /// An established liveness connection. Dropping it notifies the engine, even if its task was aborted.
 struct LivenessConnection<'a> {
     shared: &'a Shared,
-    end: LineEnd,
+    end: ConnectionPeer,
     key: Option<Arc<Key>>,
     connection: ByeOnDrop<'a>,
 }
@@ -258,10 +258,10 @@ enum CloseReason {
 }
 
 impl<'a> LivenessConnection<'a> {
-    fn new(mut end: LineEnd, connection: ByeOnDrop<'a>) -> LivenessConnection<'a> {
+    fn new(mut end: ConnectionPeer, connection: ByeOnDrop<'a>) -> LivenessConnection<'a> {
         let shared = connection.shared;
         end.resets &= is_within_machine(&connection.socket);
-        if shared.with(|gossip, now| gossip.handle_line(now, end.id, true)).is_ok() {
+        if shared.with(|gossip, now| gossip.handle_connection(now, end.id, true)).is_ok() {
             shared.wake.set();
         }
         LivenessConnection { shared, end, key: None, connection }
@@ -292,7 +292,7 @@ impl<'a> LivenessConnection<'a> {
 
 impl Drop for LivenessConnection<'_> {
     fn drop(&mut self) {
-        if self.shared.with(|gossip, now| gossip.handle_line(now, self.end.id, false)).is_ok() {
+        if self.shared.with(|gossip, now| gossip.handle_connection(now, self.end.id, false)).is_ok() {
             self.shared.wake.set();
         }
     }
@@ -316,7 +316,11 @@ async fn handle_close(shared: &Shared, id: MemberId, reason: CloseReason) {
     }
     let report = |has_exited: bool| {
         let _ = shared.with(|gossip, now| {
-            if has_exited { gossip.handle_process_ended(now, id) } else { gossip.handle_line_broken(now, id) }
+            if has_exited {
+                gossip.handle_process_exited(now, id)
+            } else {
+                gossip.handle_connection_broken(now, id)
+            }
         });
         shared.wake.set();
     };
@@ -337,7 +341,7 @@ async fn handle_close(shared: &Shared, id: MemberId, reason: CloseReason) {
 /// Checks a member's ports after a peer has reported its exit.
 pub(crate) async fn confirm_exit(shared: Arc<Shared>, id: MemberId) {
     if check_ports(&shared, id, &PORT_CHECK_DELAYS).await == PortStatus::Exited {
-        let _ = shared.with(|gossip, now| gossip.handle_process_ended(now, id));
+        let _ = shared.with(|gossip, now| gossip.handle_process_exited(now, id));
         shared.wake.set();
     }
 }
@@ -366,7 +370,7 @@ pub(crate) async fn check_seed(shared: Arc<Shared>, check: SeedCheck) {
     match timeout(PORT_TIMEOUT, connect_once(check.at)).await {
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
             if matches!(is_datagram_refused(check.at).await, Ok(true)) {
-                let _ = shared.with(|gossip, now| gossip.handle_nobody_at(now, check));
+                let _ = shared.with(|gossip, now| gossip.handle_seed_refused(now, check));
                 shared.wake.set();
             }
         }
@@ -461,7 +465,7 @@ mod tests {
         vec![[3; 32]]
     }
 
-    fn liveness_over(shared: &Shared, end: LineEnd, socket: TcpStream) -> LivenessConnection<'_> {
+    fn liveness_over(shared: &Shared, end: ConnectionPeer, socket: TcpStream) -> LivenessConnection<'_> {
         LivenessConnection::new(end, ByeOnDrop { shared, socket })
     }
 
@@ -551,7 +555,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.2:0").await.unwrap();
         let socket = connect(listener.local_addr().unwrap()).await.unwrap();
         let accepted = listener.accept().await.unwrap().0;
-        let mut liveness = liveness_over(&shared, LineEnd { id: OTHER, resets: true }, socket);
+        let mut liveness = liveness_over(&shared, ConnectionPeer { id: OTHER, resets: true }, socket);
         SockRef::from(&accepted).set_linger(Some(Duration::ZERO)).unwrap();
         drop(accepted);
         assert_eq!(liveness.closed_within(Duration::from_secs(60)).await, Some(CloseReason::Broken));
@@ -640,14 +644,14 @@ mod tests {
         let at = listener.local_addr().unwrap();
         for (resets, reason) in [(false, CloseReason::Broken), (true, CloseReason::Closed)] {
             let (socket, accepted) = (connect(at).await.unwrap(), listener.accept().await.unwrap().0);
-            let mut liveness = liveness_over(&shared, LineEnd { id: OTHER, resets }, socket);
+            let mut liveness = liveness_over(&shared, ConnectionPeer { id: OTHER, resets }, socket);
             assert_eq!(liveness.closed_within(Duration::from_millis(1)).await, None);
             SockRef::from(&accepted).set_linger(Some(Duration::ZERO)).unwrap();
             drop(accepted);
             assert_eq!(liveness.closed_within(PORT_TIMEOUT).await, Some(reason), "reset");
         }
         let (socket, accepted) = (connect(at).await.unwrap(), listener.accept().await.unwrap().0);
-        let end = LineEnd { id: OTHER, resets: false };
+        let end = ConnectionPeer { id: OTHER, resets: false };
         let (mut liveness, other) =
             (liveness_over(&shared, end, socket), liveness_over(&shared, end, accepted));
         drop(other);

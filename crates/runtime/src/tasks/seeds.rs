@@ -88,8 +88,9 @@ async fn follow(shared: Arc<Shared>, lookup: SeedLookup, mut seeds: watch::Recei
                 // Seeds that restart at new addresses wait only about a second to be contacted before they
                 // bootstrap (`L17`).
                 let members = u32::try_from(live_members(&shared)).unwrap_or(u32::MAX);
-                let is_coordinator =
-                    |gossip: &mut Gossip, _| gossip.locks_term().is_some_and(|t| t.keeper == gossip.id());
+                let is_coordinator = |gossip: &mut Gossip, _| {
+                    gossip.locks_term().is_some_and(|t| t.coordinator == gossip.id())
+                };
                 let share = if shared.with(is_coordinator).unwrap_or(false) { 0.0 } else { jitter() };
                 sleep(PER_MEMBER_DELAY.max((PER_MEMBER_DELAY * members).mul_f64(share))).await;
             } else {
@@ -168,7 +169,7 @@ fn update_engine(shared: &Shared, act: impl FnOnce(&mut Gossip, Now)) {
 }
 
 fn live_members(shared: &Shared) -> usize {
-    shared.with(|gossip, _| gossip.living()).unwrap_or(1)
+    shared.with(|gossip, _| gossip.live_count()).unwrap_or(1)
 }
 
 /// Interval between one member's lookups, given the number of live members.

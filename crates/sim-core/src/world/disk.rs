@@ -8,7 +8,7 @@ use std::time::Duration;
 use hearsay_proto::Gossip;
 use hearsay_proto::entry::Entry;
 use hearsay_proto::member::{Generation, MemberId};
-use hearsay_proto::persistence::rows::{Acquaintance, Batch, Own, Write};
+use hearsay_proto::persistence::rows::{Batch, Own, SavedPeer, Write};
 use hearsay_proto::rng::Rng;
 use hearsay_proto::time::{Now, Second};
 
@@ -28,7 +28,7 @@ pub struct Disk {
     pub is_full: bool,
     own: Option<Own>,
     history: Vec<(MemberId, Second)>,
-    members: BTreeMap<Arc<str>, Acquaintance>,
+    members: BTreeMap<Arc<str>, SavedPeer>,
     entries: BTreeMap<u64, Arc<Entry>>,
     under_way: Option<Batch>,
     /// Identity of the folder, which a copy of it does not have.
@@ -103,7 +103,7 @@ impl Disk {
 
     pub(super) fn restore(&self, gossip: &mut Gossip, now: Now) {
         gossip.enable_persistence(now);
-        gossip.use_folder(self.folder);
+        gossip.use_directory(self.folder);
         for rows in self.rows().chunks(ROWS_PER_READ) {
             gossip.restore(now, rows);
         }

@@ -78,7 +78,7 @@ impl World {
             return;
         }
         let Some(gossip) = self.hosts[host].gossip.as_mut() else { return };
-        let partners = gossip.line_partners();
+        let partners = gossip.connection_partners();
         let at: Vec<usize> = partners.into_iter().filter_map(|id| self.host_of(host, id)).collect();
         let end = self.end_of(host);
         let mine: Vec<End> = others(&self.lines.open, end).collect();
@@ -98,7 +98,7 @@ impl World {
 
     /// The host at which a member is, as another knows it.
     fn host_of(&self, by: usize, id: MemberId) -> Option<usize> {
-        let other = self.host_at(self.gossip(by)?.line_address(id)?)?;
+        let other = self.host_at(self.gossip(by)?.connection_address(id)?)?;
         (self.id_of(other) == Some(id)).then_some(other)
     }
 
@@ -130,7 +130,7 @@ impl World {
         if let Some(id) = self.id_of(other)
             && self.hosts[end.0].runs == end.1
         {
-            self.command(end.0, |g, now| g.handle_line(now, id, is_open));
+            self.command(end.0, |g, now| g.handle_connection(now, id, is_open));
         }
     }
 
@@ -153,7 +153,7 @@ impl World {
         let has_left = self.gossip(host).is_none_or(Gossip::has_left);
         for (other, runs) in self.take_lines(host) {
             if has_left {
-                self.command(other, |g, now| g.handle_line(now, id, false));
+                self.command(other, |g, now| g.handle_connection(now, id, false));
             } else {
                 let delay = self.network.draw_delay(&mut self.net_rng);
                 self.queue.push(
@@ -170,7 +170,7 @@ impl World {
         self.network.partition(|other| u32::from(other == host));
         self.network.refuses = true;
         for (other, runs) in self.take_lines(host) {
-            self.command(other, |g, now| g.handle_line(now, id, false));
+            self.command(other, |g, now| g.handle_connection(now, id, false));
             self.queue.push(self.now, SimEvent::Look { host: other, runs, id, times: 0 });
         }
     }
@@ -182,8 +182,8 @@ impl World {
             let Some(other_id) = self.id_of(other) else { continue };
             for (at, of) in [(host, other_id), (other, id)] {
                 self.command(at, |g, now| {
-                    g.handle_line(now, of, false);
-                    g.handle_line_broken(now, of);
+                    g.handle_connection(now, of, false);
+                    g.handle_connection_broken(now, of);
                 });
             }
         }
@@ -211,7 +211,7 @@ impl World {
             }
             return;
         }
-        self.with(host, |g, now| g.handle_line(now, id, false));
+        self.with(host, |g, now| g.handle_connection(now, id, false));
         self.queue.push(self.now, SimEvent::Look { host, runs, id, times: 0 });
     }
 
@@ -244,7 +244,7 @@ impl World {
         if self.hosts[host].runs != runs || self.hosts[host].gossip.is_none() {
             return;
         }
-        let Some(at) = self.gossip(host).and_then(|g| g.line_address(id)) else { return };
+        let Some(at) = self.gossip(host).and_then(|g| g.connection_address(id)) else { return };
         let other = self.host_at(at);
         let refused = other.is_some_and(|other| self.refused(host, other));
         let there = other.filter(|_| !refused).and_then(|other| self.id_of(other));
@@ -268,7 +268,7 @@ impl World {
             return;
         }
         if times == 0 {
-            self.with(host, |g, now| g.handle_line_broken(now, id));
+            self.with(host, |g, now| g.handle_connection_broken(now, id));
         }
         if let Some(pause) = PORT_CHECK_DELAYS.get(times + 1) {
             let next = self.now + took + Duration::from_millis(*pause);
@@ -308,13 +308,13 @@ impl World {
 
     pub(super) fn found_vacant(&mut self, host: usize, runs: u64, look: SeedCheck) {
         if self.hosts[host].runs == runs {
-            self.with(host, |g, now| g.handle_nobody_at(now, look));
+            self.with(host, |g, now| g.handle_seed_refused(now, look));
         }
     }
 
     pub(super) fn found_gone(&mut self, host: usize, runs: u64, id: MemberId) {
         if self.hosts[host].runs == runs {
-            self.with(host, |g, now| g.handle_process_ended(now, id));
+            self.with(host, |g, now| g.handle_process_exited(now, id));
         }
     }
 }

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use hearsay_proto::member::{HAS_LINES, HAS_LOCKS, IS_FORWARDED, Member, Tags};
+use hearsay_proto::member::{HAS_LIVENESS_CONNECTIONS, HAS_LOCKS, IS_FORWARDED, Member, Tags};
 use hearsay_proto::output::StreamId;
 use hearsay_proto::rng::Rng;
 use hearsay_proto::roster::share_profiles;
@@ -364,7 +364,7 @@ impl World {
             tags,
         };
         let config = self.configs.get(&host).unwrap_or(&self.config).clone();
-        let has_lines = config.detector.lines;
+        let has_liveness_connections = config.detector.lines;
         match Gossip::new(config, identity, seed, self.clock(host)) {
             Ok(mut gossip) => {
                 let now = self.clock(host);
@@ -374,7 +374,11 @@ impl World {
                 }
                 gossip.set_logging(self.watched == Some(host));
                 let is_proxied = self.locks && self.proxied == Some(host);
-                let bits = [(self.locks, HAS_LOCKS), (is_proxied, IS_FORWARDED), (has_lines, HAS_LINES)];
+                let bits = [
+                    (self.locks, HAS_LOCKS),
+                    (is_proxied, IS_FORWARDED),
+                    (has_liveness_connections, HAS_LIVENESS_CONNECTIONS),
+                ];
                 gossip.add_abilities(bits.iter().filter(|(is_so, _)| *is_so).map(|(_, bit)| bit).sum());
                 Some(gossip)
             }
@@ -429,7 +433,7 @@ impl World {
             return;
         }
         let Some(gossip) = h.gossip.as_ref() else { return };
-        let living = gossip.living();
+        let living = gossip.live_count();
         let next = match living {
             0 | 1 => (pause * 3 / 2).min(RESOLVE_PAUSE_MAX),
             _ => RESOLVE_PAUSE_MAX.max(RESOLVE_PER_MEMBER * living as u32),

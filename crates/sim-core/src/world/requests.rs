@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearsay_messages::{Ended, ExchangeEvent, Messenger};
+use hearsay_messages::{ExchangeEvent, FailureReason, Messenger};
 use hearsay_proto::member::{Member, Tags};
 use hearsay_proto::output::CallError;
 use hearsay_proto::time::Mono;
@@ -22,7 +22,7 @@ pub enum RequestEvent {
     /// The answer to a request has come.
     Answered { number: u64, status: u8, payload: Vec<u8> },
     /// A request has ended without an answer.
-    Ended { number: u64, why: Ended },
+    Ended { number: u64, why: FailureReason },
 }
 
 impl From<ExchangeEvent<'_>> for RequestEvent {

@@ -159,7 +159,7 @@ fn split_join(members: usize, taken: bool, required: (f64, f64), seed: u64) -> R
     let seeds = world.usual_seeds(members);
     world.start_as(members, if taken { owner } else { members }, &seeds, Tags::new());
     world.expect(Duration::from_secs(10), CHECK_EVERY, "its own side knows it", |w| {
-        (0..half).chain([members]).all(|h| w.gossip(h).is_some_and(|g| g.living() == half + 1))
+        (0..half).chain([members]).all(|h| w.gossip(h).is_some_and(|g| g.live_count() == half + 1))
     });
     world.run(Duration::from_secs(20).saturating_sub(world.now.since(at)));
     world.network.heal();
@@ -172,7 +172,7 @@ fn split_join(members: usize, taken: bool, required: (f64, f64), seed: u64) -> R
     };
     let views = world.seconds_until(healed, FULL_WITHIN, CHECK_EVERY, |w| {
         let out = stopped(w);
-        w.up().filter(|h| !out.contains(h)).all(|h| w.gossip(h).is_some_and(|g| g.living() == expected))
+        w.up().filter(|h| !out.contains(h)).all(|h| w.gossip(h).is_some_and(|g| g.live_count() == expected))
     });
     let out = stopped(&world);
     out.iter().for_each(|&h| world.crash(h));

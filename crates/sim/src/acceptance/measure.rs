@@ -121,7 +121,7 @@ fn known_dead(world: &World, victim: usize) -> bool {
     world
         .up()
         .filter(|&h| h != victim)
-        .all(|h| world.gossip(h).is_none_or(|g| g.member(&name).is_none_or(|m| !m.liveness.is_living())))
+        .all(|h| world.gossip(h).is_none_or(|g| g.member(&name).is_none_or(|m| !m.liveness.is_live())))
 }
 
 /// Lets random members fail `count` times, each time after the cluster has come to rest.
@@ -146,7 +146,7 @@ pub fn series(
         match blow {
             Blow::CrashYoung | Blow::KilledYoung => {
                 world.start_usual(victim);
-                let joined = |w: &World| w.gossip(victim).is_some_and(|g| g.living() > 1);
+                let joined = |w: &World| w.gossip(victim).is_some_and(|g| g.live_count() > 1);
                 world.run_until(Duration::from_secs(10), Duration::from_millis(10), joined);
                 let young = rng.up_to(Duration::from_secs(1));
                 world.run(young);

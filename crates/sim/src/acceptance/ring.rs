@@ -105,7 +105,7 @@ fn heal(members: usize, seed: u64) -> Row {
     let mut followers = BTreeMap::new();
     for host in [0, half - 1, half, members - 1] {
         let known = world.gossip(host).map(|g| g.members()).unwrap_or_default();
-        let living = known.into_iter().filter(|m| m.liveness.is_living());
+        let living = known.into_iter().filter(|m| m.liveness.is_live());
         let ring = ring(20, living.map(|m| m.name().to_string()));
         followers.insert(host, Follower { ring, changes: 0 });
     }

@@ -125,7 +125,7 @@ pub fn roster(members: usize) -> Roster {
 
 /// Simulates one write of 64 bytes by a random member, until all members have it or nothing more is sent.
 pub fn spread(config: &Config, roster: &Roster, loss: f64, seed: u64) -> Spread {
-    let members = roster.living();
+    let members = roster.live_count();
     let mut rng = Rng::from_number(seed);
     let origin = rng.below(members);
     let entry = Entry {

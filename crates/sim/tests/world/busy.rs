@@ -159,7 +159,7 @@ fn slow_a_busy_cluster_without_faults_wastes_little_and_reports_nothing() {
         let mut most_behind = Duration::ZERO;
         busy.run_until(SECOND * 100, |world| {
             for (host, gossip) in world.members() {
-                assert_eq!(gossip.unequal(world.clock(host)), [], "{writes:?}");
+                assert_eq!(gossip.divergences(world.clock(host)), [], "{writes:?}");
                 most_behind = most_behind.max(gossip.behind(world.clock(host)));
             }
             false
@@ -180,7 +180,7 @@ fn slow_roots_that_differ_under_load_do_not_delay_a_repair() {
     busy.world.network.loss = Loss::Independent(0.1);
     busy.run_until(SECOND * 90, |world| {
         for (host, gossip) in world.members() {
-            assert_eq!(gossip.unequal(world.clock(host)), []);
+            assert_eq!(gossip.divergences(world.clock(host)), []);
             assert!(gossip.behind(world.clock(host)) < SECOND * 15);
         }
         false

@@ -78,7 +78,11 @@ fn a_member_that_lacks_keys_repairs_the_ones_it_holds_and_fetches_the_rest_when_
         let fetched = world.gossip(full).unwrap().metrics(world.clock(full)).sync.records_received;
         assert!(fetched <= 20 * EXTRA as u64, "{what}: {fetched} records fetched in vain");
         for (host, gossip) in world.members() {
-            assert_eq!(gossip.unequal(world.clock(host)), [], "{what}: a full store explains the difference");
+            assert_eq!(
+                gossip.divergences(world.clock(host)),
+                [],
+                "{what}: a full store explains the difference"
+            );
             assert_eq!(gossip.behind(world.clock(host)) > SECOND * 30, host == full, "{what}: {host}");
         }
         miss_changes(&mut world, full);

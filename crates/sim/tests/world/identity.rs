@@ -23,7 +23,7 @@ fn cluster(world: &mut World, hosts: &[usize]) {
 }
 
 fn sees(world: &World, hosts: &[usize], living: usize) -> bool {
-    hosts.iter().all(|&h| world.gossip(h).is_some_and(|g| g.living() == living))
+    hosts.iter().all(|&h| world.gossip(h).is_some_and(|g| g.live_count() == living))
 }
 
 fn identities(world: &World, hosts: &[usize]) -> BTreeSet<Option<u64>> {

@@ -34,7 +34,7 @@ fn dead(world: &World) -> BTreeSet<u32> {
 /// Time from now until all others know that this host's member is dead, in seconds.
 fn killed(world: &mut World, host: usize) -> f64 {
     world.crash(host);
-    let knows = |w: &World| w.up().all(|h| w.gossip(h).is_some_and(|g| g.living() == w.up().count()));
+    let knows = |w: &World| w.up().all(|h| w.gossip(h).is_some_and(|g| g.live_count() == w.up().count()));
     let took = world.run_until(Duration::from_secs(30), Duration::from_millis(10), knows);
     took.expect("all know").as_secs_f64()
 }

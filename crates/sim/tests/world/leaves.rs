@@ -122,7 +122,7 @@ fn an_heir_hands_on_what_it_took_although_it_has_not_heard_of_the_leave() {
     world.network.mute(0);
     world.run(MS);
     world.vanish(0);
-    assert_eq!(world.gossip(1).map(Gossip::living), Some(3));
+    assert_eq!(world.gossip(1).map(Gossip::live_count), Some(3));
     world.leave(1, MS * 20);
     world.run(MS * 50);
     assert_eq!(unconfirmed.take(), 1);
@@ -135,7 +135,7 @@ fn a_newcomer_gets_all_from_the_only_other_member_although_that_leaves_at_once()
     (0..20).for_each(|n| world.write(0, &n.to_string(), vec![7; 100_000]));
     world.run(Duration::from_secs(60));
     world.start(1, &[0]);
-    world.run_until(TIMEOUT, MS, |world| world.gossip(0).is_some_and(|gossip| gossip.living() == 2));
+    world.run_until(TIMEOUT, MS, |world| world.gossip(0).is_some_and(|gossip| gossip.live_count() == 2));
     world.leave(0, TIMEOUT);
     world.run(TIMEOUT);
     assert_eq!(world.gossip(1).map(Gossip::len), Some(20));

@@ -98,7 +98,7 @@ fn a_difference_that_stays_is_told_on_both_members() {
         world.write(1 - lacks, "key", &[7; 100][..]);
         world.run(SECOND * 75);
         for (host, gossip) in world.members() {
-            assert_eq!(gossip.unequal(world.clock(host)).len(), 1, "host {host}, if {lacks} lacks it");
+            assert_eq!(gossip.divergences(world.clock(host)).len(), 1, "host {host}, if {lacks} lacks it");
         }
     }
 }
@@ -115,7 +115,8 @@ fn a_repair_of_large_values_that_takes_minutes_is_no_difference_that_stays() {
         world.run(SECOND * 30);
         world.network.heal();
         let took = world.run_until(SECOND * 300, SECOND, |world| {
-            let told = world.members().find(|(host, gossip)| !gossip.unequal(world.clock(*host)).is_empty());
+            let told =
+                world.members().find(|(host, gossip)| !gossip.divergences(world.clock(*host)).is_empty());
             assert_eq!(told.map(|(host, _)| host), None, "host {writer} wrote");
             is_whole(world)
         });

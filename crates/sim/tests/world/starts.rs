@@ -53,7 +53,7 @@ fn an_only_seed_that_is_found_after_its_restart_locks_once_it_has_the_state() {
         world.crash(0);
         world.start(0, &[0]);
         let locks =
-            |world: &World| world.gossip(0).is_some_and(|g| g.living() > 1 && g.may_lock(world.clock(0)));
+            |world: &World| world.gossip(0).is_some_and(|g| g.live_count() > 1 && g.may_lock(world.clock(0)));
         assert!(world.run_until(SECOND * 60, SECOND / 1_000, locks).is_some(), "seed {seed}");
         assert!(world.get(0, "orders").is_some(), "seed {seed}");
     }

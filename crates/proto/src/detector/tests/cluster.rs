@@ -117,23 +117,23 @@ impl Cluster {
             return;
         }
         let hot = self.with(me, |m, now, rng| {
-            let (known, liveness) = m.roster.live(claim.id)?;
+            let (known, liveness) = m.roster.status(claim.id)?;
             match claim.liveness {
-                Liveness::Suspect if liveness.is_living() && claim.incarnation >= known => {
-                    if m.d.handle_suspicion(now, claim, &m.roster, rng) == News::Old {
+                Liveness::Suspect if liveness.is_live() && claim.incarnation >= known => {
+                    if m.d.handle_suspicion(now, claim, &m.roster, rng) == SuspicionOutcome::Unchanged {
                         return None;
                     }
                     let hot = m.d.claim_of(claim.id);
-                    let _ = m.roster.merge_live(now.mono, claim.id, claim.incarnation, Liveness::Suspect);
+                    let _ = m.roster.merge_status(now.mono, claim.id, claim.incarnation, Liveness::Suspect);
                     m.d.handle_member(now, claim.id, &m.roster, rng);
                     hot
                 }
-                Liveness::Dead if liveness.is_living() => {
+                Liveness::Dead if liveness.is_live() => {
                     m.d.handle_death_report(now, claim, &m.roster);
                     None
                 }
                 Liveness::Alive => {
-                    let _ = m.roster.merge_live(now.mono, claim.id, claim.incarnation, Liveness::Alive);
+                    let _ = m.roster.merge_status(now.mono, claim.id, claim.incarnation, Liveness::Alive);
                     m.d.handle_member(now, claim.id, &m.roster, rng);
                     None
                 }
@@ -198,7 +198,7 @@ impl Cluster {
                     self.accusations.push((self.now.mono, id));
                     let claim = self.with(me, |m, _, _| Claim {
                         id,
-                        incarnation: m.roster.live(id).map_or(Incarnation(0), |l| l.0),
+                        incarnation: m.roster.status(id).map_or(Incarnation(0), |l| l.0),
                         liveness: Liveness::Suspect,
                         accusers: vec![Accuser::new(me, phi)],
                     });
@@ -212,19 +212,19 @@ impl Cluster {
                         self.spread(me, &claim);
                     }
                 }
-                DetectorAction::Declare { id } | DetectorAction::DeclareAlone { id } => {
+                DetectorAction::Declare { id } | DetectorAction::DeclareIsolated { id } => {
                     self.deaths.push((self.now.mono, me, id));
                     self.with(me, |m, now, rng| {
                         m.roster.set_liveness(now.mono, id, Liveness::Dead);
                         m.d.handle_member(now, id, &m.roster, rng);
                     });
-                    let incarnation = self.members[&me].roster.live(id).map_or(Incarnation(0), |l| l.0);
+                    let incarnation = self.members[&me].roster.status(id).map_or(Incarnation(0), |l| l.0);
                     if matches!(action, DetectorAction::Declare { .. }) {
                         let accusers = vec![Accuser::new(me, 0.0)];
                         self.spread(me, &Claim { id, incarnation, liveness: Liveness::Dead, accusers });
                     }
                 }
-                DetectorAction::UndoAlone { id } => {
+                DetectorAction::UndoIsolated { id } => {
                     self.with(me, |m, now, rng| {
                         m.roster.set_liveness(now.mono, id, Liveness::Alive);
                         m.d.handle_member(now, id, &m.roster, rng);

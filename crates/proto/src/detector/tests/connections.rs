@@ -12,7 +12,7 @@ fn quiet(n: u64) -> (World, u64) {
     (w, x)
 }
 
-fn witnessed(w: &mut World, x: u64, witnesses: &[u64]) -> News {
+fn witnessed(w: &mut World, x: u64, witnesses: &[u64]) -> SuspicionOutcome {
     let accusers = witnesses.iter().map(|&a| Accuser::witness(id(a))).collect();
     w.receive_claim(&Claim { id: id(x), incarnation: Incarnation(0), liveness: Liveness::Suspect, accusers })
 }
@@ -24,11 +24,11 @@ fn declared(w: &mut World, x: u64) -> Duration {
 #[test]
 fn d16_two_witnesses_leave_one_round_to_refute() {
     let (mut w, x) = quiet(100);
-    assert_eq!(witnessed(&mut w, x, &[7]), News::New);
-    assert_eq!(witnessed(&mut w, x, &[8]), News::MoreAccusers);
+    assert_eq!(witnessed(&mut w, x, &[7]), SuspicionOutcome::New);
+    assert_eq!(witnessed(&mut w, x, &[8]), SuspicionOutcome::MoreAccusers);
     let took = declared(&mut w, x);
     assert!(took >= MS(95) && took <= MS(110), "{took:?}");
-    assert!(w.d.was_gone(id(x)));
+    assert!(w.d.is_exit_witnessed(id(x)));
 }
 
 #[test]
@@ -38,16 +38,16 @@ fn d16_single_witness_counts_as_an_ordinary_accuser() {
     w.suspect(x, 0, &[8]);
     let took = declared(&mut w, x);
     assert!(took >= MS(3_900) && took <= MS(4_010), "{took:?}");
-    assert!(!w.d.was_gone(id(x)));
+    assert!(!w.d.is_exit_witnessed(id(x)));
 }
 
 #[test]
 fn d16_witnesses_replace_ordinary_accusers() {
     let (mut w, x) = quiet(100);
     w.suspect(x, 0, &[7, 8]);
-    assert_eq!(witnessed(&mut w, x, &[7]), News::MoreAccusers, "it knows more now");
-    assert_eq!(witnessed(&mut w, x, &[9]), News::MoreAccusers);
-    assert_eq!(witnessed(&mut w, x, &[7, 9, 10]), News::Old);
+    assert_eq!(witnessed(&mut w, x, &[7]), SuspicionOutcome::MoreAccusers, "it knows more now");
+    assert_eq!(witnessed(&mut w, x, &[9]), SuspicionOutcome::MoreAccusers);
+    assert_eq!(witnessed(&mut w, x, &[7, 9, 10]), SuspicionOutcome::Unchanged);
     assert!(declared(&mut w, x) <= MS(110));
 }
 
@@ -69,21 +69,21 @@ fn d16_one_witness_suffices_if_it_saw_all_other_members_exit() {
     assert!(w.logged(0, |a| *a == DetectorAction::Declare { id: id(x) }).is_empty(), "one more may live");
     witnessed(&mut w, others[1], &[1]);
     declared(&mut w, x);
-    assert!(w.d.was_gone(id(x)));
+    assert!(w.d.is_exit_witnessed(id(x)));
 }
 
 #[test]
 fn d16_open_connection_extends_the_time_to_refute() {
     let (mut w, x) = quiet(100);
-    w.d.handle_line(w.now, id(x), true);
+    w.d.handle_connection(w.now, id(x), true);
     witnessed(&mut w, x, &[7, 8]);
     let took = declared(&mut w, x);
     assert!(took >= MS(495) && took <= MS(510), "it has all rounds of a probe to refute: {took:?}");
     let (mut w, x) = quiet(100);
-    w.d.handle_line(w.now, id(x), true);
+    w.d.handle_connection(w.now, id(x), true);
     witnessed(&mut w, x, &[7, 8]);
     w.run(MS(20));
-    w.d.handle_line(w.now, id(x), false);
+    w.d.handle_connection(w.now, id(x), false);
     let took = declared(&mut w, x);
     assert!(took >= MS(75) && took <= MS(90), "one round in all: {took:?}");
 }
@@ -100,7 +100,7 @@ fn d16_live_member_can_refute_two_witnesses() {
 
 #[test]
 fn d16_small_cluster_connects_all_pairs_and_large_cluster_a_stable_sample() {
-    let partners = |w: &mut World| w.d.line_partners(&w.roster, &[]);
+    let partners = |w: &mut World| w.d.connection_partners(&w.roster, &[]);
     let mut w = World::started(8);
     let mine = partners(&mut w);
     assert_eq!(
@@ -152,11 +152,11 @@ fn d16_reported_exit_counts_as_enough_witnesses() {
     let (mut w, x) = quiet(100);
     witnessed(&mut w, x, &[7]);
     assert_eq!(w.d.phi(w.now, id(x), &w.roster), Some(f64::INFINITY));
-    w.d.handle_end_reported(w.now, id(x));
+    w.d.handle_exit_reported(w.now, id(x));
     assert!(declared(&mut w, x) <= MS(110));
     w.set(id(x), Liveness::Dead);
-    assert!(w.d.was_gone(id(x)));
+    assert!(w.d.is_exit_witnessed(id(x)));
     w.set(id(x), Liveness::Left);
-    assert!(!w.d.was_gone(id(x)));
+    assert!(!w.d.is_exit_witnessed(id(x)));
     assert_ne!(Accuser::new(id(7), 65_534.0 / 64.0), Accuser::witness(id(7)));
 }

@@ -179,7 +179,7 @@ fn d2_heartbeat_interval_stays_bounded_when_edges_change() {
     for round in 0..200u64 {
         w.run(MS(137));
         let lost = w.partners().into_iter().nth((round % 4) as usize).unwrap();
-        if round % 3 == 0 && w.roster.living() > 20 {
+        if round % 3 == 0 && w.roster.live_count() > 20 {
             w.set(lost, Liveness::Dead);
         }
         for (at, action) in w.log[seen..].iter().cloned() {
@@ -305,7 +305,7 @@ fn d3_recreated_edge_starts_above_its_old_sequence_numbers() {
     while !w.partners().contains(&p) {
         let other = w.partners().pop_first().unwrap();
         w.set(other, Liveness::Dead);
-        let back = w.roster.live(other).unwrap().0.0 + 1;
+        let back = w.roster.status(other).unwrap().0.0 + 1;
         w.refute(other.0, back);
     }
     let first = w.beats_to(from, p)[0].1;
@@ -432,13 +432,13 @@ fn j4_contacts_are_periodic_and_include_a_share_of_dead_members() {
     (2..=6).for_each(|n| w.set(id(n), Liveness::Dead));
     for _ in 0..2_000 {
         let target = w.d.contact_target(&w.roster, &mut w.rng).unwrap();
-        hits += usize::from(!w.roster.is_living(target));
+        hits += usize::from(!w.roster.is_live(target));
     }
     // 5 of 20 known members are dead, so every fourth contact goes to a dead one.
     assert!((499..=501).contains(&hits), "{hits}");
     (7..=20).for_each(|n| w.set(id(n), Liveness::Dead));
     for _ in 0..20 {
-        assert!(w.d.contact_target(&w.roster, &mut w.rng).is_some_and(|t| !w.roster.is_living(t)));
+        assert!(w.d.contact_target(&w.roster, &mut w.rng).is_some_and(|t| !w.roster.is_live(t)));
     }
 }
 
@@ -460,9 +460,8 @@ fn j4_revival_triggers_one_contact_to_a_dead_member_within_a_second() {
         w.down.insert(id(n));
         w.set(id(n), Liveness::Dead);
     });
-    let dead_contacts = |w: &World, from: usize| {
-        w.contacts(from).iter().filter(|(_, to, _)| !w.roster.is_living(*to)).count()
-    };
+    let dead_contacts =
+        |w: &World, from: usize| w.contacts(from).iter().filter(|(_, to, _)| !w.roster.is_live(*to)).count();
     w.set(id(2), Liveness::Alive);
     let from = w.log.len();
     (0..3).for_each(|_| w.d.handle_revival(w.now, &mut w.rng));

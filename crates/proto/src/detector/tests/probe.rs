@@ -68,7 +68,7 @@ fn d5_probe_of_a_suspect_carries_the_claim_and_ignores_beats() {
     w.down.insert(id(x));
     w.beat(x, 1);
     w.log.clear();
-    assert_eq!(w.suspect(x, 0, &[7]), News::New);
+    assert_eq!(w.suspect(x, 0, &[7]), SuspicionOutcome::New);
     w.run(MS(50));
     w.beat(x, 2);
     w.run(MS(460));
@@ -111,14 +111,14 @@ fn d6b_isolated_member_backs_off_and_suspects_no_peer() {
     assert!(w.roster.is_alive(x));
     // D14: after a minute the target is marked as dead locally, until any datagram arrives.
     w.run(MS(30_000));
-    assert!(!w.logged(0, |a| *a == DetectorAction::DeclareAlone { id: x }).is_empty());
+    assert!(!w.logged(0, |a| *a == DetectorAction::DeclareIsolated { id: x }).is_empty());
     assert!(w.logged(0, |a| matches!(a, DetectorAction::Declare { .. })).is_empty());
     assert_eq!(w.roster.liveness(x), Some(Liveness::Dead));
-    let alone = w.logged(0, |a| matches!(a, DetectorAction::DeclareAlone { .. })).len();
+    let alone = w.logged(0, |a| matches!(a, DetectorAction::DeclareIsolated { .. })).len();
     w.d.handle_sender_alive(w.now, id(50));
     w.drain();
     assert!(w.roster.is_alive(x));
-    assert_eq!(w.logged(0, |a| matches!(a, DetectorAction::UndoAlone { .. })).len(), alone);
+    assert_eq!(w.logged(0, |a| matches!(a, DetectorAction::UndoIsolated { .. })).len(), alone);
     w.d.handle_sender_alive(w.now, id(50));
     assert_eq!(w.d.poll_action(), None, "taken back once");
 }

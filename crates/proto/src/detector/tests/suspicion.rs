@@ -14,20 +14,20 @@ fn quiet(n: u64) -> (World, u64) {
 #[test]
 fn d8_handle_suspicion_reports_new_suspicions_and_new_accusers() {
     let (mut w, x) = quiet(100);
-    assert_eq!(w.suspect(x, 3, &[7]), News::New);
+    assert_eq!(w.suspect(x, 3, &[7]), SuspicionOutcome::New);
     assert_eq!(w.d.claim_of(id(x)).unwrap().incarnation, Incarnation(3));
-    assert_eq!(w.suspect(x, 3, &[7]), News::Old);
-    assert_eq!(w.suspect(x, 2, &[8]), News::Old);
-    assert_eq!(w.suspect(x, 3, &[7, 8]), News::MoreAccusers);
-    assert_eq!(w.suspect(x, 3, &[9]), News::Old, "c are enough");
+    assert_eq!(w.suspect(x, 3, &[7]), SuspicionOutcome::Unchanged);
+    assert_eq!(w.suspect(x, 2, &[8]), SuspicionOutcome::Unchanged);
+    assert_eq!(w.suspect(x, 3, &[7, 8]), SuspicionOutcome::MoreAccusers);
+    assert_eq!(w.suspect(x, 3, &[9]), SuspicionOutcome::Unchanged, "c are enough");
     let accusers: Vec<MemberId> = w.d.claim_of(id(x)).unwrap().accusers.iter().map(|a| a.id).collect();
     assert_eq!(accusers, [id(7), id(8)]);
-    assert_eq!(w.suspect(x, 4, &[9]), News::New, "a newer incarnation is suspected anew");
+    assert_eq!(w.suspect(x, 4, &[9]), SuspicionOutcome::New, "a newer incarnation is suspected anew");
     assert_eq!(w.d.suspicions().len(), 1);
     w.set(id(20), Liveness::Dead);
     let y = (21..100).find(|&p| !w.partners().contains(&id(p)) && p != x).unwrap();
-    assert_eq!(w.suspect(y, 0, &[20]), News::Old, "I hold its only accuser dead");
-    assert_eq!(w.suspect(y, 0, &[20, 21]), News::New);
+    assert_eq!(w.suspect(y, 0, &[20]), SuspicionOutcome::Unchanged, "I hold its only accuser dead");
+    assert_eq!(w.suspect(y, 0, &[20, 21]), SuspicionOutcome::New);
 }
 
 #[test]
@@ -171,9 +171,9 @@ fn d10_isolated_member_repeats_final_pings_and_declares_no_death() {
     w.suspect(x, 0, &[7, 8]);
     w.down = (2..=100).map(id).collect();
     w.run(MS(59_000));
-    assert!(w.roster.is_living(id(x)));
+    assert!(w.roster.is_live(id(x)));
     w.run(MS(6_000));
-    assert_eq!(w.logged(0, |a| *a == DetectorAction::DeclareAlone { id: id(x) }).len(), 1);
+    assert_eq!(w.logged(0, |a| *a == DetectorAction::DeclareIsolated { id: id(x) }).len(), 1);
     assert_eq!(w.d.metrics.deaths_declared, 0);
 }
 
@@ -200,10 +200,10 @@ fn d10_final_pings_precede_the_death_even_after_a_pause() {
     w.suspect(x, 0, &[7, 8]);
     w.stall(MS(30_000));
     w.run(MS(400));
-    assert!(w.roster.is_living(id(x)));
+    assert!(w.roster.is_live(id(x)));
     assert_eq!(w.logged(0, |a| is_claims(a, id(x))).len(), 4);
     w.run(MS(600));
-    assert!(!w.roster.is_living(id(x)));
+    assert!(!w.roster.is_live(id(x)));
 }
 
 #[test]

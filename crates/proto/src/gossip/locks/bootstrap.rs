@@ -50,11 +50,11 @@ impl Gossip {
 
     /// Call after a message from which this member may have learned its first term.
     pub(super) fn handle_first_term(&mut self, now: Now, from: MemberId) {
-        let Some(founded_ms) = self.locks_term().map(Term::founded_ms) else { return };
+        let Some(bootstrapped_at_ms) = self.locks_term().map(Term::bootstrapped_at_ms) else { return };
         self.resume_calls(now);
         // A joining member gets the term with its WELCOME. One that is synced before it hears of an older
         // group has synced only with other restarted seeds, and lacks what the holders of locks wrote.
-        if self.join.is_ready() && founded_ms < self.roster.me().profile.generation.0 {
+        if self.join.is_ready() && bootstrapped_at_ms < self.roster.me().profile.generation.0 {
             self.health.heal.record_unseen_by(now.mono, self.advertised_clock(now).second(), from);
         }
     }
@@ -69,7 +69,9 @@ impl Gossip {
     pub(in crate::gossip) fn calls_deadline(&self) -> Mono {
         let is_calling = !self.leave.has_begun() && !self.config.locks.lacks(LockRule::CallSeeds);
         let term = self.locks_term().filter(|_| is_calling);
-        term.map_or(Mono::FAR, |term| self.join.call_at(&self.roster, term.keeper == self.roster.my_id()))
+        term.map_or(Mono::FAR, |term| {
+            self.join.call_at(&self.roster, term.coordinator == self.roster.my_id())
+        })
     }
 
     /// Whether this member knows a group of voters and none of its seeds is live. The host must then resolve

@@ -73,17 +73,17 @@ impl Gossip {
             ExitAction::Report(id) => self.report_verdict(now, id),
             ExitAction::GiveUp(id) => {
                 let at = self.locking.time(now);
-                self.locking.locks.give_up(at, id);
+                self.locking.locks.remove_by_operator(at, id);
             }
             ExitAction::Contest { address, new_id } => self.contest_address(now, address, new_id),
             ExitAction::Displaced(id) => {
                 let at = self.locking.time(now);
                 if self.config.locks.lacks(LockRule::AddressWait) {
-                    self.locking.locks.handle_peer(at, id, Presence::Ended);
+                    self.locking.locks.handle_peer(at, id, Presence::Exited);
                 }
             }
             ExitAction::Refuted(id) => {
-                self.detector.doubt_end(id);
+                self.detector.doubt_exit(id);
                 let at = self.locking.time(now);
                 self.locking.locks.clear_exit(at, id);
             }
@@ -91,8 +91,10 @@ impl Gossip {
     }
 
     fn exit_verdict(&self, id: MemberId) -> Verdict {
-        let witnesses =
-            Witnesses { saw_exit: self.detector.was_gone(id), is_connected: self.detector.has_line(id) };
+        let witnesses = Witnesses {
+            saw_exit: self.detector.is_exit_witnessed(id),
+            is_connected: self.detector.has_connection(id),
+        };
         self.exits.verdict(id, &self.roster, witnesses)
     }
 
@@ -100,7 +102,7 @@ impl Gossip {
         let (at, verdict) = (self.locking.time(now), self.exit_verdict(id));
         if verdict != Verdict::Running {
             self.resume_calls(now);
-        } else if self.locking.locks.has_ended(id)
+        } else if self.locking.locks.counts_as_exited(id)
             && let Some(address) = self.address_of(id)
         {
             // The news that the instance runs may be older than its exit, so only its answer clears the exit.
@@ -111,7 +113,7 @@ impl Gossip {
             Verdict::Running => locks.handle_peer(at, id, Presence::Alive),
             Verdict::Silent => locks.handle_peer(at, id, Presence::Dead),
             Verdict::Displaced(since) => locks.presume_exit(at, id, since),
-            Verdict::Exited => locks.handle_peer(at, id, Presence::Ended),
+            Verdict::Exited => locks.handle_peer(at, id, Presence::Exited),
         }
     }
 
@@ -123,7 +125,7 @@ impl Gossip {
             for id in
                 self.exits.contenders(address, &self.roster).into_iter().filter(|id| new_id != Some(*id))
             {
-                self.locking.locks.handle_peer(at, id, Presence::Ended);
+                self.locking.locks.handle_peer(at, id, Presence::Exited);
             }
         }
         self.with_exits(now, |exits, cx| exits.contest(cx, address, new_id));

@@ -17,7 +17,7 @@ use crate::budget::Class;
 use crate::exits::SeedChecks;
 use crate::member::{Liveness, MemberId};
 use crate::output::{CallError, Event, LockRefusal};
-use crate::persistence::rows::{Acquaintance, Write};
+use crate::persistence::rows::{SavedPeer, Write};
 use crate::persistence::votes;
 use crate::persistence::votes::Restored;
 use crate::time::{Mono, Now};
@@ -114,12 +114,12 @@ impl Gossip {
     /// Lets this member save its votes in a directory that no other process can use at the same time.
     /// `directory` must differ for each directory, also for a copy of one. Call it after
     /// [`Gossip::enable_persistence`] and before [`Gossip::restore`].
-    pub fn use_folder(&mut self, directory: u64) {
+    pub fn use_directory(&mut self, directory: u64) {
         self.locking.directory = Some(directory);
         self.locking.locks.persist_votes();
     }
 
-    pub(crate) fn locks_restore(&mut self, row: &Acquaintance) {
+    pub(crate) fn locks_restore(&mut self, row: &SavedPeer) {
         if let Some(directory) = self.locking.directory {
             self.locking.restored.add(row, directory);
         }
@@ -171,7 +171,7 @@ impl Gossip {
 
     fn update_locks_joined(&mut self, at: Time) {
         // A member that is alone may found a group in the very call that asks for its first lock.
-        let counts = self.locking.locks.counts_strangers_at(at) && !self.presumes_dead(at);
+        let counts = self.locking.locks.needs_unknown_seeds_at(at) && !self.presumes_dead(at);
         let unknown_seeds = if counts { self.unknown_seeds().len() } else { 0 };
         let joined = self.check_unseen_seeds(at);
         self.locking.locks.set_joined(joined, unknown_seeds);
@@ -218,7 +218,7 @@ impl Gossip {
     /// again. If no call comes for `locks.blocked_max` more, all locks are given back (`L21`).
     pub fn attend_locks(&mut self, now: Now) -> Duration {
         let at = self.locking.time(now);
-        Duration::from_micros(self.locking.locks.attend(at))
+        Duration::from_micros(self.locking.locks.report_event_loop(at))
     }
 
     /// Whether this member has met the rest of the cluster: after it had asked its seeds, each was a living
@@ -228,7 +228,7 @@ impl Gossip {
     pub fn has_met(&mut self, now: Now) -> bool {
         if !self.locking.has_met {
             let at = self.locking.time(now);
-            self.locking.locks.await_unseen(at);
+            self.locking.locks.request_seed_check(at);
             let joined_at = self.check_unseen_seeds(at).at;
             let sees_rest = self.seeds_refused_at() > joined_at || at >= joined_at + MEET_MAX;
             self.locking.has_met = self.locking.seed_checks.is_empty() || joined_at > 0 && sees_rest;
@@ -279,7 +279,7 @@ impl Gossip {
         };
         let missing = state.voters.iter().filter(|v| v.presence != Presence::Alive).map(|v| {
             let name = self.name_of(v.id).unwrap_or_else(|| format!("{:?}", v.id).into());
-            let how = if v.presence == Presence::Ended { "exited" } else { "dead" };
+            let how = if v.presence == Presence::Exited { "exited" } else { "dead" };
             format!("{name} ({how} for {} s)", v.since.as_secs())
         });
         let missing: Vec<String> = missing.collect();
@@ -355,7 +355,7 @@ impl Gossip {
         }
         let at = self.locking.time(now);
         self.update_locks_joined(at);
-        if self.locking.locks.is_canvassed(from, &message) {
+        if self.locking.locks.is_bootstrap_query(from, &message) {
             self.send_hello_to_unseen_seeds(now);
         }
         let voted_in = self.group_voted_in().filter(|_| !self.locking.locks.is_retiring(at));

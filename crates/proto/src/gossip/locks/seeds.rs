@@ -27,7 +27,7 @@ impl Gossip {
 
     /// The time after which each seed that is no live member has refused, on any machine; 0 if one has not.
     pub(super) fn seeds_refused_at(&self) -> Time {
-        self.locking.seed_checks.all_refused_at(|at| self.join.living_at(at, &self.roster).is_some())
+        self.locking.seed_checks.all_refused_at(|at| self.join.live_at(at, &self.roster).is_some())
     }
 
     /// Records whether this member has ever seen more than half of its seeds. From then on it knows the
@@ -58,8 +58,8 @@ impl Gossip {
             let has_unresolved = !self.join.knows_seeds() && self.unknown_seeds().iter().any(is_name);
             self.locking.seed_checks.set_unresolved(has_unresolved);
         }
-        let (mut newcomers, vacant_at) = if self.locking.locks.awaits_unseen() {
-            let member_at = |seed| self.join.living_at(seed, &self.roster);
+        let (mut newcomers, vacant_at) = if self.locking.locks.needs_seed_check() {
+            let member_at = |seed| self.join.live_at(seed, &self.roster);
             self.locking.seed_checks.survey(member_at, |seed| self.trusts_refusal(seed))
         } else {
             (Vec::new(), 0)
@@ -67,7 +67,7 @@ impl Gossip {
         newcomers.retain(|id| self.roster.profile(*id).is_some_and(|p| p.revision & HAS_LOCKS != 0));
         // A lone member becomes ready late, because a process might still start at its seeds. Locks need not
         // wait for that.
-        let is_alone = self.roster.living() == 1
+        let is_alone = self.roster.live_count() == 1
             && self.join.knows_seeds()
             && (1..Time::MAX).contains(&vacant_at)
             && vacant_at > self.locking.joined_at;
@@ -98,7 +98,7 @@ impl Gossip {
             checks.set(self.join.addresses_to_find(&self.roster));
             self.join.record_vacant(now.mono, &self.roster, &|at| checks.is_vacant_for_readiness(at));
         }
-        let is_lock_waiting = self.locking.locks.awaits_unseen();
+        let is_lock_waiting = self.locking.locks.needs_seed_check();
         if !is_lock_waiting && !is_join_waiting {
             return Vec::new();
         }
@@ -110,10 +110,10 @@ impl Gossip {
     /// Members that started at the same moment may have formed separate clusters, and the lock would
     /// otherwise wait until a periodic contact merges them (`J4`).
     pub(crate) fn send_hello_to_open_seeds(&mut self, now: Now) {
-        if self.locking.locks.awaits_unseen() {
+        if self.locking.locks.needs_seed_check() {
             let at = self.locking.clock(now);
             for seed in self.locking.seed_checks.take_unrefused(at) {
-                self.join.greet_unseen(now, seed, &self.roster);
+                self.join.send_hello_if_unseen(now, seed, &self.roster);
             }
         }
     }
@@ -122,7 +122,7 @@ impl Gossip {
     /// otherwise do so only after many seconds (`J4`).
     pub(super) fn send_hello_to_unseen_seeds(&mut self, now: Now) {
         for seed in self.locking.seed_checks.addresses() {
-            self.join.greet_unseen(now, seed, &self.roster);
+            self.join.send_hello_if_unseen(now, seed, &self.roster);
         }
     }
 
@@ -133,7 +133,7 @@ impl Gossip {
     }
 
     /// The host has found that both ports of this address refuse connections.
-    pub fn handle_nobody_at(&mut self, now: Now, check: SeedCheck) {
+    pub fn handle_seed_refused(&mut self, now: Now, check: SeedCheck) {
         if self.locking.seed_checks.handle_refused(check) {
             self.locks_timeout(now);
         }

@@ -119,7 +119,8 @@ fn confirmations_survive_loss() {
     }
 }
 
-/// While one member is replaced by another, as in a deployment, the call must not fail before its time is over.
+/// While one member is replaced by another, as in a deployment, the call must not fail before its time is
+/// over.
 #[test]
 fn who_takes_the_place_of_a_dead_member_counts() {
     let mut net = members(3, 3);

@@ -8,7 +8,8 @@ fn secs(n: u64) -> Duration {
     Duration::from_secs(n)
 }
 
-/// For how long the survivor of two members reports that it hears nobody, two minutes after the other one has ended so.
+/// For how long the survivor of two members reports that it hears nobody, two minutes after the other one has
+/// ended so.
 fn silence_after(end: impl FnOnce(&mut World)) -> Option<Duration> {
     let mut world = World::joined(2);
     world.run(secs(10));
@@ -24,7 +25,7 @@ fn a_survivor_is_isolated_only_if_nobody_knows_whether_the_other_one_has_ended()
     let is_killed = silence_after(|w| {
         w.hosts[1].up = false;
         let id = w.id(1);
-        w.command(0, |g, now| g.handle_process_ended(now, id));
+        w.command(0, |g, now| g.handle_process_exited(now, id));
     });
     assert_eq!(is_killed, None);
     let leaves = silence_after(|w| {

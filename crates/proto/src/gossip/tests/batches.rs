@@ -1,7 +1,7 @@
 //! Batches (`T15`-`T18`) follow the rules that guard entries in datagrams.
 
 use super::*;
-use crate::roster::place_of;
+use crate::roster::ring_position;
 use crate::wire::Span;
 
 const HOUR_MS: u64 = 3_600_000;
@@ -17,7 +17,7 @@ fn an_old_entry_from_a_stale_member_is_not_forwarded() {
         let entry = Entry { key: value(key), value: value("v"), version, tombstone: false, ttl_ms: None };
         wire::append_to_batch(&entry, &mut entries);
     }
-    let place = place_of(world.id(1));
+    let place = ring_position(world.id(1));
     let span = Some(Span { first: place, last: place });
     world.command(0, |g, now| g.handle_batch(now, StreamId(1_001), never_synced, span, entries.into()));
     world.run(Duration::from_millis(100));

@@ -113,7 +113,7 @@ fn an_overwrite_does_not_hide_that_a_member_has_no_room_for_a_missing_key() {
     write(&mut world, "held", &"2".repeat(600));
     world.run(secs(1));
     assert!(value(&world, b, "held").is_some_and(|held| held.starts_with('2')));
-    assert!(is_full(&world) && !world.hosts[b].gossip.store.refuses());
+    assert!(is_full(&world) && !world.hosts[b].gossip.store.rejects_writes());
     for step in 0..1_500 {
         world.command(b, |g, now| g.set(now, b"held", vec![b'2'; 600].into(), None)).unwrap();
         world.pass(Duration::from_millis(50));

@@ -28,7 +28,7 @@ fn the_report_that_no_datagram_arrives_ends_when_its_sender_has_joined() {
     world.command(seed, |g, now| g.handle_inquiry(now, StreamId(2), "other".into(), address(9)));
     assert_eq!(signs(&world, seed).no_datagram.len(), 2);
     world.join(early, seed);
-    world.run_until(secs(5), |w| w.hosts[seed].gossip.living() == 2);
+    world.run_until(secs(5), |w| w.hosts[seed].gossip.live_count() == 2);
     assert_eq!(signs(&world, seed).no_datagram, [("other".into(), address(9))]);
 }
 
@@ -63,7 +63,7 @@ fn a_clock_that_was_ahead_is_a_sign_until_others_take_what_its_member_writes() {
 fn the_dead_are_named_until_they_or_their_successors_live() {
     let mut world = World::joined(3);
     world.hosts[1].up = false;
-    world.run_until(secs(60), |w| w.hosts[0].gossip.living() == 2);
+    world.run_until(secs(60), |w| w.hosts[0].gossip.live_count() == 2);
     world.run(secs(100));
     let lost = signs(&world, 0).lost;
     assert!(matches!(&lost[..], [one] if &*one.name == "b" && one.address == address(1)));
@@ -72,7 +72,7 @@ fn the_dead_are_named_until_they_or_their_successors_live() {
     let gone = gossip.members().into_iter().filter_map(|m| gossip.gone_for(world.now_of(0), m.id()));
     assert_eq!(gone.count(), 1);
     world.hosts[1].up = true;
-    world.run_until(secs(60), |w| w.hosts[0].gossip.living() == 3);
+    world.run_until(secs(60), |w| w.hosts[0].gossip.live_count() == 3);
     assert_eq!(signs(&world, 0).lost, []);
 }
 

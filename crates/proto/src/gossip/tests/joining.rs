@@ -14,7 +14,7 @@ fn secs(n: u64) -> Duration {
 #[test]
 fn who_leaves_while_a_seed_lets_it_in_counts_as_left_and_not_as_dead() {
     let has_proved_its_address = |world: &World| world.hosts[1].sent == 2;
-    let was_let_in = |world: &World| world.hosts[0].gossip.living() == 2;
+    let was_let_in = |world: &World| world.hosts[0].gossip.live_count() == 2;
     for moment in [has_proved_its_address, was_let_in] {
         let mut world = World::new();
         world.add("a", 0);
@@ -22,7 +22,7 @@ fn who_leaves_while_a_seed_lets_it_in_counts_as_left_and_not_as_dead() {
         world.add("b", 0);
         world.join(1, 0);
         world.run_until(secs(1), moment);
-        assert_eq!(world.hosts[1].gossip.living(), 1, "its WELCOME has not come");
+        assert_eq!(world.hosts[1].gossip.live_count(), 1, "its WELCOME has not come");
         world.command(1, |g, now| g.leave(now, secs(2)));
         assert_eq!(world.hosts[1].events.last(), Some(&Event::LeaveEnded));
         world.run(secs(1));
@@ -36,16 +36,16 @@ fn who_missed_a_welcome_is_no_stranger_to_a_cluster_without_an_identity() {
     let mut world = World::new();
     let members = ["a", "b"].map(|name| world.add(name, 0));
     members.into_iter().for_each(|host| world.join(host, 1 - host));
-    world.run_until(secs(2), |w| members.iter().all(|host| w.hosts[*host].gossip.living() == 2));
+    world.run_until(secs(2), |w| members.iter().all(|host| w.hosts[*host].gossip.live_count() == 2));
     world.add("c", 0);
     let seed = |host| Seed { name: format!("seed-{host}"), addresses: Ok(vec![address(host)]) };
     world.command(2, |g, now| g.join(now, members.map(seed).into()));
     world.run_until(secs(1), |w| w.hosts[2].sent == 2);
     world.isolate(2);
-    world.run_until(secs(1), |w| members.iter().any(|host| w.hosts[*host].gossip.living() == 3));
+    world.run_until(secs(1), |w| members.iter().any(|host| w.hosts[*host].gossip.live_count() == 3));
     world.cut.clear();
     assert!(members.iter().all(|host| world.hosts[*host].gossip.join.cluster_ids().is_empty()));
-    world.run_until(secs(2), |w| w.hosts.iter().all(|host| host.gossip.living() == 3));
+    world.run_until(secs(2), |w| w.hosts.iter().all(|host| host.gossip.live_count() == 3));
     let refused = |event: &Event| matches!(event, Event::OtherCluster { .. });
     assert!(!world.hosts.iter().any(|host| host.events.iter().any(refused)));
 }
@@ -80,7 +80,7 @@ fn who_joins_two_old_clusters_is_named_in_the_log_of_their_members() {
         world.join(host, seed);
     }
     world.run(secs(70));
-    assert_eq!(world.hosts[1].gossip.living(), 2, "they know nothing of each other");
+    assert_eq!(world.hosts[1].gossip.live_count(), 2, "they know nothing of each other");
     let merged = |world: &World, host: usize| -> Vec<String> {
         let text = |event: &Event| match event {
             Event::Logged(note) if note.text.starts_with("this cluster merged with another") => {
@@ -93,7 +93,7 @@ fn who_joins_two_old_clusters_is_named_in_the_log_of_their_members() {
     assert!((0..4).all(|host| merged(&world, host).is_empty()));
     // As if its seeds had been mixed up.
     world.join(1, 2);
-    world.run_until(secs(10), |w| w.hosts.iter().all(|h| h.gossip.living() == 4));
+    world.run_until(secs(10), |w| w.hosts.iter().all(|h| h.gossip.live_count() == 4));
     world.run(secs(5));
     assert_eq!(merged(&world, 2), [format!(r#"{{"address":"{}"}}"#, address(1))]);
     assert!((0..4).all(|host| merged(&world, host).len() == 1), "each tells it once");

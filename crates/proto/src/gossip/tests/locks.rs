@@ -85,7 +85,8 @@ fn a_member_that_was_ready_before_the_others_came_has_seen_them_too() {
     assert!(gets_a_lock(&mut world, 0));
 }
 
-/// Of three seeds, the second has left, and somebody may run at the third who was never met. Such a member might hold the lock.
+/// Of three seeds, the second has left, and somebody may run at the third who was never met. Such a member
+/// might hold the lock.
 #[test]
 fn who_is_alone_waits_for_somebody_at_a_seed_that_was_never_met() {
     let mut world = World::new();
@@ -100,8 +101,9 @@ fn who_is_alone_waits_for_somebody_at_a_seed_that_was_never_met() {
     assert!(missing.ends_with(&format!("not seen yet: {}", address(2))), "{missing}");
 }
 
-/// Whoever gets a lock reads what earlier holders have spread to all whom they saw. So a member that they did not see must know when it may lack
-/// something, and those on their side must not take themselves for such a member.
+/// Whoever gets a lock reads what earlier holders have spread to all whom they saw. So a member that they did
+/// not see must know when it may lack something, and those on their side must not take themselves for such a
+/// member.
 #[test]
 fn slow_who_was_out_of_sight_of_lock_holders_is_whole_once_it_has_what_they_wrote() {
     // One that is alone for a short time does not hold the others dead.
@@ -121,7 +123,7 @@ fn slow_who_was_out_of_sight_of_lock_holders_is_whole_once_it_has_what_they_wrot
             world.command(4, |g, now| g.set(now, key, b"v".as_slice().into(), None)).unwrap();
             world.cut.clear();
             // Nobody gives a lock to a member that counts as dead.
-            let sees = |world: &World, host: usize| world.hosts[host].gossip.living() == 5;
+            let sees = |world: &World, host: usize| world.hosts[host].gossip.live_count() == 5;
             let mut lacked = false;
             for _ in 0..30_000 {
                 world.run(Duration::from_millis(1));
@@ -159,7 +161,7 @@ fn voters(patience: [u64; 5]) -> World {
 /// Waits until host 1 has declared host 0 dead, and then writes a key there.
 fn write_without_first(world: &mut World) {
     world.run_until(secs(30), |world| {
-        world.hosts[1].gossip.member("a").is_some_and(|a| !a.liveness.is_living())
+        world.hosts[1].gossip.member("a").is_some_and(|a| !a.liveness.is_live())
     });
     world.command(1, |g, now| g.set(now, b"k", b"v".as_slice().into(), None)).unwrap();
     world.run(Duration::from_millis(10));
@@ -169,9 +171,8 @@ fn write_without_first(world: &mut World) {
 fn assert_catches_up_first(world: &mut World) {
     let may_lock = |world: &World| world.hosts[0].gossip.may_lock(world.now_of(0));
     let has_key = |world: &World| world.hosts[0].gossip.get(world.now_of(0), b"k").is_some();
-    world.run_until(secs(30), |world| {
-        world.hosts[1].gossip.member("a").is_some_and(|a| a.liveness.is_living())
-    });
+    world
+        .run_until(secs(30), |world| world.hosts[1].gossip.member("a").is_some_and(|a| a.liveness.is_live()));
     world.run(Duration::from_millis(2));
     assert!(!has_key(world), "the repair takes a moment");
     world.run_until(secs(10), may_lock);
@@ -226,7 +227,8 @@ fn the_verdict_of_a_seed_that_has_just_answered_makes_a_member_catch_up_before_i
     assert_catches_up_first(&mut world);
 }
 
-/// After a short partition the members disagree on who is suspect or dead, and their claims arrive in any order.
+/// After a short partition the members disagree on who is suspect or dead, and their claims arrive in any
+/// order.
 #[test]
 fn slow_a_lock_is_usable_after_a_short_partition_only_with_the_writes_made_meanwhile() {
     let is_granted = |world: &World, wanted| {

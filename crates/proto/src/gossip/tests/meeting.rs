@@ -22,7 +22,7 @@ fn seed_has_it_after(wait: Duration, seed: u64, write_default: bool) -> Duration
     net.run(wait);
     net.add("seed", 0);
     net.command(1, |g, now| g.join(now, Vec::new()));
-    net.run_until(secs(20), |net| net.hosts[1].gossip.living() == 2);
+    net.run_until(secs(20), |net| net.hosts[1].gossip.live_count() == 2);
     net.run_until(secs(60), |net| net.hosts[1].gossip.get(net.now_of(1), b"k").is_some())
 }
 

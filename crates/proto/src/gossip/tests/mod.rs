@@ -221,7 +221,7 @@ fn who_leaves_is_told_as_left_and_takes_no_commands_after() {
     for host in [0, 1] {
         assert_eq!(world.told(host), ["left c"]);
         assert_eq!(world.liveness(host, "c"), Some(Liveness::Left));
-        assert_eq!(world.hosts[host].gossip.living(), 2);
+        assert_eq!(world.hosts[host].gossip.live_count(), 2);
     }
     world.command(2, |g, now| g.handle_stream_accepted(now, StreamId(1), address(0)));
     let mut buf = Vec::new();
@@ -256,7 +256,7 @@ fn leaving_alone_or_while_joining_ends_at_once_and_nothing_begins_after() {
     world.add("b", 0);
     world.run(secs(2));
     world.join(1, 0);
-    while world.hosts[1].gossip.living() < 2 {
+    while world.hosts[1].gossip.live_count() < 2 {
         world.run(Duration::from_millis(1));
     }
     world.command(1, |g, now| g.leave(now, secs(2)));
@@ -289,7 +289,7 @@ fn a_false_accusation_is_refuted_with_a_higher_incarnation() {
     assert_eq!(world.hosts[1].gossip.me().unwrap().incarnation, Incarnation(1));
     assert_eq!(world.hosts[1].gossip.metrics(world.now_of(1)).detector.refuted_self, 1);
     for host in &world.hosts[..3] {
-        assert_eq!(host.gossip.roster.live(b), Some((Incarnation(1), Liveness::Alive)));
+        assert_eq!(host.gossip.roster.status(b), Some((Incarnation(1), Liveness::Alive)));
     }
     // An old claim changes nothing; one from far beyond is refused and counted.
     world.forget_events();
@@ -359,7 +359,8 @@ fn the_account_of_a_heal_counts_large_records_and_streams() {
     let heals: Vec<Healed> = (0..4).flat_map(|host| world.heals(host)).collect();
     assert_eq!(heals.len(), 4);
     let total = |of: fn(&Healed) -> u64| heals.iter().map(of).sum::<u64>();
-    // Each value crosses once by a session at least; a session that announced it to one whom a rumor served gives nothing.
+    // Each value crosses once by a session at least; a session that announced it to one whom a rumor served
+    // gives nothing.
     let (received, sent) = (total(|h| h.keys_received), total(|h| h.keys_sent));
     assert!((2..=4).contains(&received) && sent >= received, "{heals:?}");
     let bytes = total(|h| h.bytes) as usize;
@@ -628,13 +629,15 @@ fn a_clock_a_day_off_is_named_on_both_sides_and_the_member_joins_once_it_is_righ
             assert_eq!(signs.silent_seeds, [], "the clock is the cause, and no closed port");
         }
         assert!(!signs(&world, c).joined);
-        assert_eq!(world.hosts[0].gossip.living(), 2);
+        assert_eq!(world.hosts[0].gossip.live_count(), 2);
         // It asked over a stream before it was heard.
         world.command(0, |g, now| g.handle_inquiry(now, StreamId(1), "c".into(), address(c)));
         assert_eq!(signs(&world, 0).no_datagram, []);
 
         world.hosts[c].ahead_ms = right;
-        world.run_until(secs(20), |w| w.hosts.iter().all(|h| h.gossip.living() == 3 && h.gossip.is_ready()));
+        world.run_until(secs(20), |w| {
+            w.hosts.iter().all(|h| h.gossip.live_count() == 3 && h.gossip.is_ready())
+        });
         assert!(world.hosts[c].gossip.get(world.now_of(c), b"k").is_some());
         world.run(secs(5));
         for host in 0..3 {
@@ -674,7 +677,7 @@ fn whoever_finds_no_room_in_the_list_of_members_learns_why_and_joins_once_there_
     assert!(!signs(&world, 2).joined, "it must not go on alone");
 
     world.command(1, |g, now| g.leave(now, secs(1)));
-    world.run_until(secs(120), |w| w.hosts[2].gossip.living() == 2);
+    world.run_until(secs(120), |w| w.hosts[2].gossip.live_count() == 2);
     world.run(secs(5));
     assert_eq!((signs(&world, 0).refused_as_full, signs(&world, 2).refused_as_full), (vec![], vec![]));
 }

@@ -95,7 +95,7 @@ impl World {
             }
         }
         world.run(Duration::from_secs(8));
-        assert!(world.hosts.iter().all(|h| h.gossip.living() == count), "a full view before the test");
+        assert!(world.hosts.iter().all(|h| h.gossip.live_count() == count), "a full view before the test");
         world
     }
 

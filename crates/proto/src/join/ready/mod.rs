@@ -102,7 +102,7 @@ pub(super) struct Readiness {
     /// Bytes per second that one member may spend on responses to comparisons.
     answer_rate: f64,
     /// Whether a pulled entry was dropped because the store was full. Cleared by the next match.
-    lacks_room: bool,
+    is_store_full: bool,
 }
 
 impl Readiness {
@@ -124,7 +124,7 @@ impl Readiness {
             pull_ready_at: Mono(0),
             peers: Peers::default(),
             answer_rate: bytes_per_second_max as f64 * ANSWER_SHARE,
-            lacks_room: false,
+            is_store_full: false,
         }
     }
 
@@ -147,7 +147,7 @@ impl Readiness {
 
     /// Marks this member as unsynced, because its entries are incomplete and will be pulled again.
     pub(super) fn reset(&mut self, now: Now) {
-        (self.ready, self.lacks_room) = (false, false);
+        (self.ready, self.is_store_full) = (false, false);
         self.incomplete_at = now;
     }
 }
@@ -170,8 +170,8 @@ impl Join {
     }
 
     /// Whether this member is synced, or has all the entries that its clock and store capacity allow.
-    pub fn has_what_fits(&self) -> bool {
-        let lacks = self.readiness.lacks_entries() || self.lacks_room();
+    pub fn has_all_it_can_store(&self) -> bool {
+        let lacks = self.readiness.lacks_entries() || self.is_store_full();
         self.is_ready() || self.phase == Phase::Joined && lacks
     }
 
@@ -251,18 +251,18 @@ impl Join {
     }
 
     /// Whether this member serves its entries to joining members. `is_empty` is whether its store is empty.
-    pub fn gives_entries(&self, now: Mono, is_empty: bool) -> bool {
+    pub fn serves_entries(&self, now: Mono, is_empty: bool) -> bool {
         let is_new =
             is_empty && self.phase == Phase::Joined && now < self.readiness.joined_at + WITHHOLD_TIMEOUT;
         !(self.is_joining()
-            || self.lacks_room()
+            || self.is_store_full()
             || self.readiness.peers.awaits
             || is_new && !self.readiness.ready)
     }
 
     /// Whether this member needs only a matching comparison to become synced.
     fn awaits_match(&self) -> bool {
-        self.is_settled() && !self.readiness.ready && !self.readiness.lacks_entries() && !self.lacks_room()
+        self.is_settled() && !self.readiness.ready && !self.readiness.lacks_entries() && !self.is_store_full()
     }
 
     /// Age, in seconds, of the snapshots that this member offers for comparison.
@@ -276,7 +276,7 @@ impl Join {
     }
 
     /// Records whether a peer is synced, as reported in a comparison or with a list.
-    pub fn record_other(&mut self, id: MemberId, is_ready: bool) {
+    pub fn record_peer_synced(&mut self, id: MemberId, is_ready: bool) {
         if !self.readiness.ready {
             self.readiness.peers.record(id, is_ready);
         }
@@ -362,7 +362,7 @@ impl Join {
         }
         let is_fresh = settled >= self.readiness.fresh_from(now) || !self.needs_fresh_match;
         if is_fresh {
-            (self.readiness.refused_until, self.readiness.lacks_room) = (Second(0), false);
+            (self.readiness.refused_until, self.readiness.is_store_full) = (Second(0), false);
         }
         if !self.readiness.peers.is_ready(with) {
             self.readiness.peers.record_equal(with, is_fresh);
@@ -375,7 +375,7 @@ impl Join {
     /// before.
     pub fn compare_at(&self, roster: &Roster) -> Mono {
         let peers = &self.readiness.peers;
-        if self.awaits_match() && (roster.living() > 1 || peers.has_matched || self.is_found_seed()) {
+        if self.awaits_match() && (roster.live_count() > 1 || peers.has_matched || self.is_found_seed()) {
             peers.check_at
         } else {
             Mono::FAR
@@ -408,16 +408,16 @@ impl Join {
 
     /// Records that a pulled entry did not fit in the store. Finishing the pull then does not make this
     /// member synced, but a later match does.
-    pub fn handle_no_room(&mut self, now: Now) {
+    pub fn handle_store_full(&mut self, now: Now) {
         self.readiness.incomplete_at = now;
         (self.readiness.ready, self.readiness.is_reported) = (false, false);
-        self.readiness.lacks_room = true;
+        self.readiness.is_store_full = true;
     }
 
     /// Whether entries are missing because the store is full. Peers must not mistake the rest for the full
     /// state.
-    pub fn lacks_room(&self) -> bool {
-        self.readiness.lacks_room
+    pub fn is_store_full(&self) -> bool {
+        self.readiness.is_store_full
     }
 
     /// Records a sign of a cluster that this member cannot join, because of a wrong encryption key or clock
@@ -430,7 +430,7 @@ impl Join {
     /// Marks this member as synced, and emits `Ready` unless it already has.
     pub(super) fn become_ready(&mut self) {
         self.readiness.ready = true;
-        self.readiness.lacks_room = false;
+        self.readiness.is_store_full = false;
         self.readiness.peers = Peers::default();
         if !std::mem::replace(&mut self.readiness.is_reported, true) {
             self.actions.push_back(JoinAction::Ready);
@@ -459,8 +459,9 @@ impl Join {
         if self.phase != Phase::Bootstrapped || self.readiness.ready {
             return;
         }
-        let is_only_seed =
-            !self.awaits_seeds && roster.living() == 1 && self.seeds.include_only_me(roster.me().address());
+        let is_only_seed = !self.awaits_seeds
+            && roster.live_count() == 1
+            && self.seeds.include_only_me(roster.me().address());
         if is_only_seed || self.give_up_seeds_at() <= now {
             self.become_ready();
         }

@@ -88,23 +88,23 @@ impl Peers {
     }
 
     fn synced_peers<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = MemberId> + 'a {
-        self.ready.iter().filter(|(id, is_ready)| **is_ready && roster.is_living(**id)).map(|(id, _)| *id)
+        self.ready.iter().filter(|(id, is_ready)| **is_ready && roster.is_live(**id)).map(|(id, _)| *id)
     }
 
     /// Whether a cold start is complete: no peer is synced, and enough of them have matched. `has_met` is
     /// whether all members at the seeds have been found.
     pub(super) fn is_cold_start_complete(&mut self, now: Mono, has_met: bool, roster: &Roster) -> bool {
         let since = self.blocked_at.max(*self.since.get_or_insert(now));
-        self.ready.retain(|id, _| roster.is_living(*id));
-        self.sessions.retain(|id, _| roster.is_living(*id));
-        self.equal.retain(|id| roster.is_living(*id));
+        self.ready.retain(|id, _| roster.is_live(*id));
+        self.sessions.retain(|id, _| roster.is_live(*id));
+        self.equal.retain(|id| roster.is_live(*id));
         if self.awaits || now < self.sources.awaited_until || self.synced_peers(roster).next().is_some() {
             // The others may copy more, so their entries are compared again once no synced member is left.
             self.equal.clear();
             self.blocked_at = now;
             return false;
         }
-        let has_all = has_met && self.equal.len() >= roster.living().saturating_sub(1).min(EQUAL_MAX);
+        let has_all = has_met && self.equal.len() >= roster.live_count().saturating_sub(1).min(EQUAL_MAX);
         let has_waited =
             (since.max(self.differed_at) + NO_DIFFERENCE_DELAY).min(since + READY_TIMEOUT) <= now;
         has_all || self.has_matched && has_waited && self.sources.are_all_unsynced(roster)
@@ -122,7 +122,8 @@ impl Peers {
         let is_due = self.compare_at <= now;
         if is_due {
             let is_soon = self.since.is_none_or(|since| now < since + FAST_COMPARE_TTL);
-            let affordable = Duration::from_secs_f64((roster.living() * ANSWER_BYTES) as f64 / answer_rate);
+            let affordable =
+                Duration::from_secs_f64((roster.live_count() * ANSWER_BYTES) as f64 / answer_rate);
             self.compare_at = now
                 + if is_soon {
                     affordable.clamp(COMPARE_INTERVAL.0, COMPARE_INTERVAL.1)

@@ -36,7 +36,7 @@ impl Sources {
     pub(super) fn record(&mut self, id: MemberId, is_synced: bool, roster: &Roster) {
         self.members.insert(id, if is_synced { Reported::Synced } else { Reported::Unsynced });
         self.had_synced |= is_synced;
-        if self.members.len() > 2 * (roster.living() + roster.dead() + roster.left()) {
+        if self.members.len() > 2 * (roster.live_count() + roster.dead() + roster.left()) {
             self.members.retain(|id, _| roster.liveness(*id).is_some());
         }
     }
@@ -60,13 +60,11 @@ impl Sources {
     pub(super) fn dead<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = MemberId> + 'a {
         let may_have_more =
             self.members.iter().filter(|(_, reported)| self.had_synced || **reported != Reported::Unsynced);
-        may_have_more.map(|(id, _)| *id).filter(|id| roster.liveness(*id).is_some_and(|is| !is.is_living()))
+        may_have_more.map(|(id, _)| *id).filter(|id| roster.liveness(*id).is_some_and(|is| !is.is_live()))
     }
 
     /// Whether every live peer has reported that it is unsynced.
     pub(super) fn are_all_unsynced(&self, roster: &Roster) -> bool {
-        roster
-            .living_ids()
-            .all(|id| id == roster.my_id() || self.members.get(&id) == Some(&Reported::Unsynced))
+        roster.live_ids().all(|id| id == roster.my_id() || self.members.get(&id) == Some(&Reported::Unsynced))
     }
 }

@@ -545,7 +545,7 @@ impl World {
 
     /// Whether the live members in the roster of `n` are exactly `ids`.
     pub(super) fn sees(&self, n: usize, ids: impl Iterator<Item = usize>) -> bool {
-        let view: BTreeSet<MemberId> = self.peers[n].roster.living_ids().collect();
+        let view: BTreeSet<MemberId> = self.peers[n].roster.live_ids().collect();
         view == ids.map(|m| self.peers[m].roster.my_id()).collect()
     }
 
@@ -554,7 +554,7 @@ impl World {
         let mut reached = BTreeSet::from([self.peers[n].roster.my_id()]);
         loop {
             let views = self.peers.iter().filter(|p| reached.contains(&p.roster.my_id()));
-            let next: BTreeSet<MemberId> = views.flat_map(|p| p.roster.living_ids()).collect();
+            let next: BTreeSet<MemberId> = views.flat_map(|p| p.roster.live_ids()).collect();
             if next == reached {
                 return reached;
             }

@@ -67,7 +67,7 @@ fn full_sessions_repair_records_with_identical_hashes() {
         let sessions = repair(&mut net, 30);
         assert_eq!(net.peers[0].store.len(), 480, "after {sessions} sessions");
         net.compare(0, 1, true);
-        assert!(net.peers[0].sync.unequal(net.now()).is_empty());
+        assert!(net.peers[0].sync.divergences(net.now()).is_empty());
     }
 }
 
@@ -92,7 +92,7 @@ fn sessions_find_a_member_whose_short_hashes_collide() {
         net.compare(round % 2, (round + 1) % 2, true);
         net.run(Duration::from_secs(12));
     }
-    assert_eq!(net.peers[0].roster.living(), 900);
+    assert_eq!(net.peers[0].roster.live_count(), 900);
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn unrepairable_difference_is_reported_with_its_peer() {
         net.compare(0, 1, false);
         net.run(Duration::from_secs(2));
     }
-    let reported = net.peers[0].sync.unequal(net.now());
+    let reported = net.peers[0].sync.divergences(net.now());
     assert_eq!(
         reported.iter().map(|u| (u.peer, u.tree)).collect::<Vec<_>>(),
         [(MemberId(1001), Tree::Entries)]
@@ -116,5 +116,5 @@ fn unrepairable_difference_is_reported_with_its_peer() {
         net.run(Duration::from_secs(2));
     }
     assert!(net.is_equal());
-    assert!(net.peers[0].sync.unequal(net.now()).is_empty());
+    assert!(net.peers[0].sync.divergences(net.now()).is_empty());
 }

@@ -43,7 +43,7 @@ impl Peer {
             let entries = self.store.find_all(id).into_iter().map(Record::Entry).map(Found::Record);
             entries.chain(self.index.find(&self.roster, id)).collect()
         };
-        let mut source = RepairSource { find: &mut find, room: &mut |_| max_payload };
+        let mut source = RepairSource { find: &mut find, max_payload: &mut |_| max_payload };
         self.sync.poll_action(now, &mut self.budget, &mut source)
     }
 }
@@ -244,31 +244,31 @@ impl Net {
             Message::Record { record: Record::Entry(entry), .. } => {
                 let id = self.hasher.entry_rumor(&entry);
                 if self.refuse {
-                    p.sync.handle_arrived(now, id, Fate::Rejected);
+                    p.sync.handle_arrived(now, id, MergeOutcome::Rejected);
                     return;
                 }
                 match p.store.merge(now, &entry) {
                     MergedEntry::Accepted { .. } => {
-                        p.sync.handle_arrived(now, id, Fate::Stored);
+                        p.sync.handle_arrived(now, id, MergeOutcome::Stored);
                     }
                     MergedEntry::Stale { newer } => {
-                        if p.sync.handle_arrived(now, id, Fate::Known).wanted {
+                        if p.sync.handle_arrived(now, id, MergeOutcome::Known).wanted {
                             p.sync.handle_stale(now, from_id, newer);
                         }
                     }
                     MergedEntry::Known | MergedEntry::Refused(_) => {
-                        p.sync.handle_arrived(now, id, Fate::Known);
+                        p.sync.handle_arrived(now, id, MergeOutcome::Known);
                     }
                 }
             }
             Message::Record { record: Record::Member(member), .. } => {
                 let id = self.hasher.member_rumor(&member.profile);
                 let is_new = p.roster.merge(now, &member) != Merged::Unchanged;
-                p.sync.handle_arrived(now, id, Fate::of(is_new));
+                p.sync.handle_arrived(now, id, MergeOutcome::of(is_new));
             }
             Message::Claims(claims) => {
                 for claim in claims {
-                    let merged = p.roster.merge_live(now.mono, claim.id, claim.incarnation, claim.liveness);
+                    let merged = p.roster.merge_status(now.mono, claim.id, claim.incarnation, claim.liveness);
                     if merged.is_ok_and(|was| was.is_some()) {
                         p.sync.handle_claim(now, from_id);
                     }
@@ -312,9 +312,9 @@ impl Net {
     /// Peer `a` compares its roots with those of peer `b`, as a BEAT and its ACK do.
     fn compare(&mut self, a: usize, b: usize, quick: bool) -> (Compared, Compared) {
         let (now, settled) = (self.now(), self.settled());
-        let local = |p: &mut Peer| Mine {
+        let local = |p: &mut Peer| LocalRoots {
             members: p.roster.root(),
-            living: p.roster.living(),
+            living: p.roster.live_count(),
             entries: p.store.settled_root(now, settled).filter(|_| !p.store.is_full()),
         };
         let own = local(&mut self.peers[a]);

@@ -150,14 +150,14 @@ fn member_lists_converge_through_claims_and_records() {
             let id = MemberId(1000 + i);
             net.peers[i as usize % 2]
                 .roster
-                .merge_live(now.mono, id, Incarnation(3), Liveness::Alive)
+                .merge_status(now.mono, id, Incarnation(3), Liveness::Alive)
                 .unwrap();
         }
         for i in 20..25u64 {
             net.peers[0].roster.set_liveness(now.mono, MemberId(1000 + i), Liveness::Dead);
             net.peers[1]
                 .roster
-                .merge_live(now.mono, MemberId(1000 + i), Incarnation(1), Liveness::Alive)
+                .merge_status(now.mono, MemberId(1000 + i), Incarnation(1), Liveness::Alive)
                 .unwrap();
         }
         net.reset();
@@ -169,7 +169,7 @@ fn member_lists_converge_through_claims_and_records() {
             assert!(rounds < 8);
         }
         println!("members, loss {loss}: {rounds} rounds, {} datagrams, {} B", net.datagrams, net.bytes);
-        assert_eq!(net.peers[0].roster.living(), 322);
+        assert_eq!(net.peers[0].roster.live_count(), 322);
         if loss == 0.0 {
             assert_eq!(rounds, 1);
             assert!(
@@ -349,7 +349,7 @@ fn session_is_incomplete_if_a_large_record_does_not_fit() {
             net.run(Duration::from_micros(100));
         }
         if is_store_full {
-            net.peers[0].sync.handle_no_room();
+            net.peers[0].sync.handle_store_full();
         }
         net.run(Duration::from_secs(1));
         assert_eq!((net.peers[0].ended.len(), net.peers[0].completed), (1, usize::from(!is_store_full)));

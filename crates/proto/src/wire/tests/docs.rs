@@ -124,7 +124,7 @@ fn the_documentation_has_all_messages() {
         part::<SavedVoters>(),
         part::<LockMessage>(),
         part::<Holders>(),
-        part::<Live>(),
+        part::<SyncEntry>(),
         part::<LastVote>(),
         part::<Ballot>(),
     ]

@@ -45,7 +45,8 @@ fn path(file: &str) -> std::path::PathBuf {
     std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(file)
 }
 
-/// Checks that a file holds this text. If the environment variable `HEARSAY_UPDATE` is set, the file is written first.
+/// Checks that a file holds this text. If the environment variable `HEARSAY_UPDATE` is set, the file is
+/// written first.
 pub(crate) fn is_current(file: &str, text: &str) {
     if std::env::var_os("HEARSAY_UPDATE").is_some() {
         std::fs::write(path(file), text).unwrap();

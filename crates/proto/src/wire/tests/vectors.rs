@@ -1,25 +1,33 @@
-//! The bytes of one message of each kind and shape. Members of other releases read them, so they never change.
+//! The bytes of one message of each kind and shape. Members of other releases read them, so they never
+//! change.
 
 use std::collections::BTreeSet;
 
-use hearsay_locks::types::{Ballot, LastVote, Live, Term};
+use hearsay_locks::types::{Ballot, LastVote, SyncEntry, Term};
 use hearsay_locks::{Body, Holders, LockMessage};
 
 use super::*;
 
 fn lock_bodies() -> Vec<Body> {
     let (at, request, key, token) = (1_000, 7, 0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10, 9);
-    let heir =
-        Term { group: 3, number: 4, keeper: MemberId(2), voters: vec![MemberId(2)], base: 5, heir: None };
+    let heir = Term {
+        group: 3,
+        number: 4,
+        coordinator: MemberId(2),
+        voters: vec![MemberId(2)],
+        base: 5,
+        merged_into: None,
+    };
     let voters = vec![MemberId(1), MemberId(2)];
-    let term = Term { group: 9, number: 8, keeper: MemberId(1), voters, base: 1 << 40, heir: None };
-    let last = Term { heir: Some(Box::new(heir)), ..term.clone() };
+    let term =
+        Term { group: 9, number: 8, coordinator: MemberId(1), voters, base: 1 << 40, merged_into: None };
+    let last = Term { merged_into: Some(Box::new(heir)), ..term.clone() };
     let holders = Holders::These(vec![MemberId(6), MemberId(5)]);
     let ballot = Ballot(3, MemberId(4));
     let next = vec![MemberId(3)];
     vec![
-        Body::Ask { urgent: true, founds: Some(at) },
-        Body::Ask { urgent: false, founds: None },
+        Body::Ask { urgent: true, bootstrap_at: Some(at) },
+        Body::Ask { urgent: false, bootstrap_at: None },
         Body::Nothing { agrees: Some(at) },
         Body::Term(term.clone()),
         Body::Term(last.clone()),
@@ -52,7 +60,7 @@ fn lock_bodies() -> Vec<Body> {
         Body::Sync {
             at,
             next: 8,
-            live: vec![Live { request, key, token }, Live { request: 6, key: 1, token: 0 }],
+            live: vec![SyncEntry { request, key, token }, SyncEntry { request: 6, key: 1, token: 0 }],
         },
         Body::Former(LastVote { id: MemberId(5), group: 9, number: 8, accepted: true }),
         Body::Withdraw { asked: at },

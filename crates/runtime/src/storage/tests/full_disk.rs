@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use hearsay_proto::Gossip;
 use hearsay_proto::member::{Generation, Incarnation, Liveness, MemberId};
-use hearsay_proto::persistence::rows::Acquaintance;
+use hearsay_proto::persistence::rows::SavedPeer;
 use hearsay_proto::time::Now;
 
 use super::crashes::{TestRng, kill};
@@ -175,7 +175,7 @@ async fn slow_a_member_with_a_full_disk_votes_and_its_newest_vote_outlasts_the_r
     let disk = small_disk();
     let handle = start(&disk).await;
     // Votes are saved only if the directory has an identity, which an in-memory disk lacks.
-    handle.update(|gossip, _| gossip.use_folder(1)).unwrap();
+    handle.update(|gossip, _| gossip.use_directory(1)).unwrap();
     lock_and_release(&handle).await;
     let (keys, _) = fill(&handle, 0).await;
     let mut others = Vec::new();
@@ -206,7 +206,7 @@ async fn slow_a_member_with_a_full_disk_votes_and_its_newest_vote_outlasts_the_r
 
 /// Builds the rows of a vote in term `number`.
 fn vote(number: u64) -> Vec<Write> {
-    let row = |part| Acquaintance {
+    let row = |part| SavedPeer {
         name: format!("\u{2}{part:034x}").into(),
         generation: Generation(number),
         id: MemberId(1),

@@ -12,7 +12,7 @@ use hearsay_proto::Event;
 use hearsay_proto::entry::{Entry, Version};
 use hearsay_proto::log_record::{Fact, LogRecord};
 use hearsay_proto::member::{Generation, Incarnation, Liveness, MemberId};
-use hearsay_proto::persistence::rows::{Acquaintance, Own, Write};
+use hearsay_proto::persistence::rows::{Own, SavedPeer, Write};
 use hearsay_proto::time::{Second, Stamp, Wall};
 
 use super::disk::Disk;
@@ -62,7 +62,7 @@ fn own(generation: u64) -> Write {
 }
 
 fn member(name: &str, address: &str) -> Write {
-    Write::Member(Acquaintance {
+    Write::Member(SavedPeer {
         name: name.into(),
         generation: Generation(1),
         id: MemberId(2),

@@ -138,9 +138,9 @@ impl World {
         let mut settings = Settings {
             fanout,
             interest: self.interest,
-            judges: self.broken != Some(Broken::Judging),
-            forgets_requests: self.broken == Some(Broken::Numbers),
-            forgets_mail: self.broken == Some(Broken::Mail),
+            repairs_skipped: self.broken != Some(Broken::Judging),
+            skips_request_dedup: self.broken == Some(Broken::Numbers),
+            skips_message_dedup: self.broken == Some(Broken::Mail),
             ..Settings::new(config)
         };
         if let Some(bytes) = self.queue_bytes {

@@ -96,7 +96,7 @@ impl History {
         let caller = call.map_or(0, |call| self.users.calls[&call].host);
         let host = match self.users.rng.below(6) {
             0 => self.any_host(),
-            1 => self.users.keeper().unwrap_or(caller),
+            1 => self.users.coordinator().unwrap_or(caller),
             _ => caller,
         };
         let (other, fault) = (self.any_host(), self.users.rng.below(11));

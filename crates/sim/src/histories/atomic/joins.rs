@@ -100,7 +100,7 @@ fn members_that_join_after_the_source_is_dead_wait_for_it_too() {
     users.run_for(SECOND * 20);
     (3..5).for_each(|host| users.world.start(host, &[1, 2]));
     users.run_for(SECOND * 120);
-    assert_eq!((synced(&users), member(&users, 3).living()), (vec![0], 4));
+    assert_eq!((synced(&users), member(&users, 3).live_count()), (vec![0], 4));
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn a_half_filled_member_that_is_left_alone_gets_no_lock() {
     users.world.crash(2);
     users.run_for(SECOND * 120);
     let alone = member(&users, 1);
-    assert_eq!((alone.living(), alone.may_lock(users.world.clock(1))), (1, false));
+    assert_eq!((alone.live_count(), alone.may_lock(users.world.clock(1))), (1, false));
 }
 
 #[test]

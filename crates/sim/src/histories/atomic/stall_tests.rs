@@ -8,11 +8,11 @@ use hearsay_proto::gossip::UpdateRule;
 use super::tests::{about_to_write, secs, settled};
 use super::users::{KEYS, Kind, Step, Users};
 
-/// A settled cluster, and its hosts with the keeper first.
+/// A settled cluster, and its hosts with the coordinator first.
 fn cluster<const N: usize>(without: Option<UpdateRule>) -> (Users, [usize; N]) {
     let users = settled(N, N, Config::lan(), without);
-    let keeper = users.keeper().unwrap();
-    (users, std::array::from_fn(|index| (keeper + index) % N))
+    let coordinator = users.coordinator().unwrap();
+    (users, std::array::from_fn(|index| (coordinator + index) % N))
 }
 
 fn cut_link(users: &mut Users, a: usize, b: usize) {

@@ -63,8 +63,8 @@ fn the_checker_refuses_stale_reads_forks_and_falling_tokens() {
 fn a_member_that_joins_during_a_round_reads_its_write() {
     let outcome = |without| {
         let mut users = settled(4, 3, Config::lan(), without);
-        let keeper = users.keeper().unwrap();
-        let (writer, seed) = ((keeper + 1) % 3, (keeper + 2) % 3);
+        let coordinator = users.coordinator().unwrap();
+        let (writer, seed) = ((coordinator + 1) % 3, (coordinator + 2) % 3);
         let call = about_to_write(&mut users, writer);
         // The writer hears nothing of the join until its round is over, and never reaches the newcomer.
         users.world.pause(writer);
@@ -77,7 +77,7 @@ fn a_member_that_joins_during_a_round_reads_its_write() {
         users.take_step(call);
         users.call(3, 0, Kind::Change);
         users.run_to(users.world.now + secs(1), Some(Step::Resolve)).unwrap();
-        assert_eq!(users.world.gossip(writer).unwrap().living(), 3);
+        assert_eq!(users.world.gossip(writer).unwrap().live_count(), 3);
         let version = |host: usize| users.world.gossip(host).unwrap().version_of(KEYS[0]);
         assert!(version(3) < version(writer));
         users.world.network.heal();
@@ -94,15 +94,15 @@ fn a_keeper_that_is_partitioned_in_its_own_round_confirms_nothing() {
         let mut config = Config::lan();
         config.detector.patience = Duration::from_millis(patience_ms);
         let mut users = settled(5, 5, config, None);
-        let keeper = users.keeper().unwrap();
-        about_to_write(&mut users, keeper);
-        // With a companion, the keeper does not count as isolated and declares the others dead.
-        users.world.network.partition(|host| u32::from(host == keeper || host == (keeper + 1) % 5));
-        users.call((keeper + 2) % 5, 0, Kind::Change);
+        let coordinator = users.coordinator().unwrap();
+        about_to_write(&mut users, coordinator);
+        // With a companion, the coordinator does not count as isolated and declares the others dead.
+        users.world.network.partition(|host| u32::from(host == coordinator || host == (coordinator + 1) % 5));
+        users.call((coordinator + 2) % 5, 0, Kind::Change);
         users.run_for(secs(40));
         users.world.network.heal();
         users.run_for(secs(40));
-        users.call(keeper, 0, Kind::Read);
+        users.call(coordinator, 0, Kind::Read);
         users.run_for(secs(30));
         let outcome = (users.figures.of("resolved"), users.figures.of("in doubt"), users.failure);
         assert_eq!(outcome, (3, 1, None), "{patience_ms}");
@@ -113,18 +113,18 @@ fn a_keeper_that_is_partitioned_in_its_own_round_confirms_nothing() {
 fn a_partitioned_writer_whose_clock_is_8_s_ahead_undoes_nothing() {
     let outcome = |without| {
         let mut users = settled(3, 3, Config::local(), without);
-        let keeper = users.keeper().unwrap();
-        let writer = (keeper + 1) % 3;
+        let coordinator = users.coordinator().unwrap();
+        let writer = (coordinator + 1) % 3;
         users.world.hosts[writer].clock_offset_ms = 8_000;
         let call = about_to_write(&mut users, writer);
         users.delay(call, secs(1));
         users.world.network.partition(|host| u32::from(host == writer));
-        (0..5).for_each(|_| _ = users.call(keeper, 0, Kind::Change));
+        (0..5).for_each(|_| _ = users.call(coordinator, 0, Kind::Change));
         users.run_for(secs(7));
         assert_eq!(users.figures.of("resolved"), 6);
         users.world.network.heal();
         users.run_for(secs(40));
-        users.call(keeper, 0, Kind::Read);
+        users.call(coordinator, 0, Kind::Read);
         users.run_for(secs(30));
         (users.figures.of("resolved"), users.failure)
     };
@@ -136,25 +136,25 @@ fn a_partitioned_writer_whose_clock_is_8_s_ahead_undoes_nothing() {
 fn a_member_that_has_missed_updates_votes_only_after_it_has_them() {
     let failure = |without, healed_ms| {
         let mut users = settled(3, 3, Config::lan(), without);
-        let keeper = users.keeper().unwrap();
-        let others = [1, 2].map(|offset| (keeper + offset) % 3);
-        // The keeper replaces one voter after the other, and then confirms an update alone.
+        let coordinator = users.coordinator().unwrap();
+        let others = [1, 2].map(|offset| (coordinator + offset) % 3);
+        // The coordinator replaces one voter after the other, and then confirms an update alone.
         users.world.network.partition(|host| u32::from(host == others[0]));
-        users.call(keeper, 0, Kind::Change);
+        users.call(coordinator, 0, Kind::Change);
         users.run_for(secs(30));
-        users.world.network.partition(|host| u32::from(host != keeper));
-        users.call(keeper, 1, Kind::Change);
+        users.world.network.partition(|host| u32::from(host != coordinator));
+        users.call(coordinator, 1, Kind::Change);
         users.run_for(secs(30));
         assert_eq!(users.figures.of("resolved"), 3);
         // The partition heals briefly. Without memory, the others cannot catch up meanwhile.
         others.into_iter().for_each(|host| users.exhaust_memory(host, true));
         users.world.network.heal();
         let until = users.world.now + secs(60);
-        while users.world.gossip(keeper).unwrap().living() < 3 && users.world.now < until {
+        while users.world.gossip(coordinator).unwrap().live_count() < 3 && users.world.now < until {
             users.run_for(Duration::from_millis(10));
         }
         users.run_for(Duration::from_millis(healed_ms));
-        users.world.network.partition(|host| u32::from(host != keeper));
+        users.world.network.partition(|host| u32::from(host != coordinator));
         others.into_iter().for_each(|host| users.exhaust_memory(host, false));
         users.run_for(secs(40));
         users.call(others[0], 1, Kind::Read);
@@ -171,7 +171,7 @@ fn a_member_that_has_missed_updates_votes_only_after_it_has_them() {
 fn consecutive_updates_take_at_most_twice_as_long_as_a_single_one() {
     for members in [3, 10, 30] {
         let mut users = settled(members, members, Config::lan(), None);
-        let host = (users.keeper().unwrap() + 1) % members;
+        let host = (users.coordinator().unwrap() + 1) % members;
         let mut mean = |calls: u32, gap: Duration| {
             let mut spent = Duration::ZERO;
             for _ in 0..calls {

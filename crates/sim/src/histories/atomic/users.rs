@@ -137,8 +137,8 @@ impl Users {
         (self.registers, self.confirmed) = ([Register::new(), Register::new()], [None; KEYS.len()]);
     }
 
-    pub fn keeper(&self) -> Option<usize> {
-        let keeps = |gossip: &Gossip| gossip.locks_term().is_some_and(|term| term.keeper == gossip.id());
+    pub fn coordinator(&self) -> Option<usize> {
+        let keeps = |gossip: &Gossip| gossip.locks_term().is_some_and(|term| term.coordinator == gossip.id());
         self.world.members().find(|(_, gossip)| keeps(gossip)).map(|(host, _)| host)
     }
 
@@ -426,7 +426,7 @@ impl Users {
             let known =
                 writer.member(&self.world.running_name(host)).filter(|member| member.id() == other.id());
             let must_have =
-                known.is_some_and(|member| member.liveness.is_living()) && !self.full.contains(&host);
+                known.is_some_and(|member| member.liveness.is_live()) && !self.full.contains(&host);
             if must_have && other.version_of(key) < version {
                 verdict = Err(format!("the live host {host} lacks state {} after its call", call.result));
             }

@@ -82,7 +82,7 @@ impl Checker {
             // All members that decided before have ended. Tokens grow nevertheless, unless the founder's clock was set back.
             older.into_iter().filter(|old| *old != term.group).for_each(|old| self.inherit(old, term.group));
         }
-        let Some(heir) = &term.heir else { return };
+        let Some(heir) = &term.merged_into else { return };
         let ended = term.group;
         let left = self.held.values().flatten().find(|h| h.group == ended && !h.paused).cloned();
         if let Some(left) = left {

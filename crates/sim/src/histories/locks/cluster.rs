@@ -265,9 +265,9 @@ impl Cluster {
         self.look();
     }
 
-    /// The host of a member that is keeper in the term that it knows.
-    pub fn keeper(&self) -> Option<usize> {
-        let keeps = |gossip: &Gossip| gossip.locks_term().is_some_and(|term| term.keeper == gossip.id());
+    /// The host of a member that is coordinator in the term that it knows.
+    pub fn coordinator(&self) -> Option<usize> {
+        let keeps = |gossip: &Gossip| gossip.locks_term().is_some_and(|term| term.coordinator == gossip.id());
         self.world.members().find(|(_, gossip)| keeps(gossip)).map(|(host, _)| host)
     }
 
@@ -367,7 +367,7 @@ impl Cluster {
         let is_revived = check.terms().any(|term| term.number >= 1 << 20);
         figures.count("went on without voters that had ended", usize::from(is_revived));
         figures.count("founded apart", usize::from(check.apart));
-        figures.count("merged", usize::from(check.terms().any(|term| term.heir.is_some())));
+        figures.count("merged", usize::from(check.terms().any(|term| term.merged_into.is_some())));
         again.into_iter().for_each(|time| figures.time("all lock again", time));
         (figures, check.failure)
     }
@@ -445,10 +445,10 @@ impl Cluster {
     /// A host that is down counts as a member if the one of this group, `host`, cannot know that.
     fn is_founded_anew(&self, group: u64, host: usize) -> bool {
         let ids = self.ids();
-        // Who sees both sides may be in the other group by now, so its keeper stands for it as long as that one runs.
+        // Who sees both sides may be in the other group by now, so its coordinator stands for it as long as that one runs.
         let stands_for = |(_, gossip): (usize, &Gossip)| {
             let term = gossip.locks_term().filter(|term| term.group != group)?;
-            Some(if ids.contains_key(&term.keeper) { term.keeper } else { gossip.id() })
+            Some(if ids.contains_key(&term.coordinator) { term.coordinator } else { gossip.id() })
         };
         let others: BTreeSet<MemberId> = self.world.members().filter_map(stands_for).collect();
         let knows = |gossip: &Gossip, id: &MemberId| gossip.name_of(*id).is_some();

@@ -20,7 +20,7 @@ const ONE: Duration = Duration::from_secs(1);
 /// Longest time without a lock after a member has left.
 const LEFT: Duration = ONE;
 /// A voter that was killed is replaced within this time: witnesses need one probe round (`D16`), and the other voters a few round trips. If
-/// the keeper is killed sooner, both count as lost at once.
+/// the coordinator is killed sooner, both count as lost at once.
 const REPLACED: Duration = Duration::from_millis(300);
 /// Longest time without a lock if most voters may have been lost, or if nobody can know whether a process has ended.
 const MOST: Duration = Duration::from_secs(9);
@@ -105,17 +105,17 @@ fn faults(c: &mut Cluster, rng: &mut Rng) -> Duration {
     }
 }
 
-/// A voter is killed, and the keeper as soon as that one has been replaced. Others start at their addresses.
+/// A voter is killed, and the coordinator as soon as that one has been replaced. Others start at their addresses.
 fn kill_in_turn(c: &mut Cluster, rng: &mut Rng) -> Duration {
     load(c, Duration::from_secs(3));
-    let Some(keeper) = c.keeper() else { return Duration::ZERO };
-    let others: Vec<usize> = c.living().into_iter().filter(|host| *host != keeper).collect();
+    let Some(coordinator) = c.coordinator() else { return Duration::ZERO };
+    let others: Vec<usize> = c.living().into_iter().filter(|host| *host != coordinator).collect();
     let first = others[rng.below(others.len())];
     let apart = REPLACED + between(rng, 0, 300);
     bear(c, "killed in turn", ONE, |c| {
         c.crash(first);
         load(c, apart);
-        kill(c, &[keeper], between(rng, 0, 1_500));
+        kill(c, &[coordinator], between(rng, 0, 1_500));
         c.start(first);
     })
 }
@@ -134,7 +134,7 @@ fn replace(c: &mut Cluster, host: usize, pause: Duration) {
 fn scale(c: &mut Cluster, rng: &mut Rng, together: bool) -> Duration {
     let living = c.living();
     let (_, leaving) = living.split_at(3.min(living.len()));
-    // The keeper may leave at the same moment as all other voters.
+    // The coordinator may leave at the same moment as all other voters.
     let shrunk = bear(c, "shrinks", if together { MOST } else { LEFT }, |c| {
         for host in leaving {
             c.leave(*host);

@@ -69,7 +69,7 @@ fn rejected_newcomer(c: &mut Cluster, spare: usize) {
 
 pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
     let mut rng = Rng::from_number(seed);
-    // Of two voters, a keeper without a network decides alone, which the rule for reused addresses assumes not to happen.
+    // Of two voters, a coordinator without a network decides alone, which the rule for reused addresses assumes not to happen.
     let members = if seed % 3 == 1 { 3 } else { 2 } + rng.below(4);
     let mut config = Config::lan();
     config.locks.without = options.without;

@@ -21,7 +21,7 @@ fn fail(c: &Cluster, text: String) {
     c.check.borrow_mut().failure.get_or_insert(format!("{now:?}: although nothing fails, {text}"));
 }
 
-/// Longest time for a free lock: the keeper may have to call its member and to tell the voters of it, which takes a few round trips. Where a
+/// Longest time for a free lock: the coordinator may have to call its member and to tell the voters of it, which takes a few round trips. Where a
 /// term has few tokens, the next one must be on disks first: two batches, each of which takes up to three times the least.
 fn soon(c: &Cluster) -> Duration {
     Duration::from_millis(700) + 12 * c.world.network.delay + 6 * c.disk_latency()
@@ -106,7 +106,7 @@ fn leave(c: &mut Cluster, rng: &mut Rng, fresh: &mut u128) {
     let lost = c.lost.len();
     let mut left = Vec::new();
     for _ in 0..1 + usize::from(living.len() > 3 && rng.chance(0.3)) {
-        let leaver = c.keeper().filter(|_| rng.chance(0.7)).unwrap_or_else(|| any(c));
+        let leaver = c.coordinator().filter(|_| rng.chance(0.7)).unwrap_or_else(|| any(c));
         c.leave(leaver);
         left.push(leaver);
         c.run_for(between(rng, 0, 3_000));

@@ -176,8 +176,8 @@ fn swap(c: &mut Cluster, at_once: bool) {
         }
     }
     lock_between(c, 4_000, 9_000);
-    let keeper = c.keeper();
-    let Some(lost) = (0..3).find(|host| c.world.is_up(*host) && keeper != Some(*host)) else { return };
+    let coordinator = c.coordinator();
+    let Some(lost) = (0..3).find(|host| c.world.is_up(*host) && coordinator != Some(*host)) else { return };
     let Some(id) = c.world.gossip(lost).map(|gossip| gossip.id()) else { return };
     c.world.network.partition(|host| u32::from(host == lost));
     (3..c.hosts()).for_each(|host| c.start(host));
@@ -201,18 +201,18 @@ fn swap(c: &mut Cluster, at_once: bool) {
     lock_for(c, Duration::from_secs(if at_once { 30 } else { 20 }));
 }
 
-/// One voter no longer hears the keeper, while the others do. If it could replace the keeper before the lease is over, that one would
+/// One voter no longer hears the coordinator, while the others do. If it could replace the coordinator before the lease is over, that one would
 /// go on with those that hear it alone.
 fn rebel(c: &mut Cluster) {
     lock_between(c, 4_000, 9_000);
-    let Some(keeper) = c.keeper() else { return };
+    let Some(coordinator) = c.coordinator() else { return };
     let living = c.living();
-    let at = living.iter().position(|host| *host == keeper).unwrap_or(0);
+    let at = living.iter().position(|host| *host == coordinator).unwrap_or(0);
     let (holder, voter) = (living[(at + 1) % living.len()], living[(at + 2) % living.len()]);
     c.hold_for = None;
     c.lock(holder, 50, Duration::from_secs(5));
     c.run_for(Duration::from_secs(2));
-    for near in [keeper, holder] {
+    for near in [coordinator, holder] {
         c.world.network.cut(near, voter);
         c.world.network.cut(voter, near);
     }
@@ -221,22 +221,22 @@ fn rebel(c: &mut Cluster) {
         c.check.borrow().terms().count() != terms
     });
     c.world.network.heal();
-    c.world.network.partition(|host| u32::from(host == keeper || host == holder));
+    c.world.network.partition(|host| u32::from(host == coordinator || host == holder));
     c.lock(voter, 50, Duration::from_secs(20));
     c.run_for(Duration::from_secs(12));
     c.hold_for = Some(hold_for);
 }
 
-/// A member asks for its first lock just as it is cut off together with the keeper, whose lease still runs. If it got the lock before the
-/// voters have it on their list, the next keeper would not wait for it.
+/// A member asks for its first lock just as it is cut off together with the coordinator, whose lease still runs. If it got the lock before the
+/// voters have it on their list, the next coordinator would not wait for it.
 fn strand(c: &mut Cluster) {
     let hosts = c.living();
     c.hold_for = None;
     c.lock(hosts[0], 70, Duration::from_secs(10));
     c.run_between(8_000, 12_000);
-    if let Some(keeper) = c.keeper() {
-        let others: Vec<usize> = hosts[1..].iter().copied().filter(|host| *host != keeper).collect();
-        c.world.network.partition(|host| u32::from(host == keeper || host == others[0]));
+    if let Some(coordinator) = c.coordinator() {
+        let others: Vec<usize> = hosts[1..].iter().copied().filter(|host| *host != coordinator).collect();
+        c.world.network.partition(|host| u32::from(host == coordinator || host == others[0]));
         c.run_between(0, 1_500);
         c.lock(others[0], 71, Duration::from_secs(5));
         c.lock(others[1], 71, Duration::from_secs(20));
@@ -246,7 +246,7 @@ fn strand(c: &mut Cluster) {
     c.hold_for = Some(hold_for);
 }
 
-/// The keeper leaves, and the next one is cut off as soon as it has taken over. It has a lock of the keeper before, which the others must not
+/// The coordinator leaves, and the next one is cut off as soon as it has taken over. It has a lock of the coordinator before, which the others must not
 /// get while it still believes that it holds it.
 fn bequeath(c: &mut Cluster) {
     lock_between(c, 4_000, 9_000);
@@ -255,9 +255,9 @@ fn bequeath(c: &mut Cluster) {
         c.lock(host, 60 + host as u128, Duration::from_secs(5));
     }
     c.run_between(500, 2_500);
-    let Some(first) = c.keeper() else { return };
+    let Some(first) = c.coordinator() else { return };
     c.leave(first);
-    let next = |c: &Cluster| c.keeper().filter(|host| *host != first);
+    let next = |c: &Cluster| c.coordinator().filter(|host| *host != first);
     c.run_up_to(Duration::from_secs(3), Duration::from_millis(1), |c| next(c).is_some());
     if let Some(next) = next(c) {
         let wait = c.world.network.delay * c.rng.below(12) as u32;
@@ -306,7 +306,7 @@ pub(super) fn begin_anew(c: &mut Cluster) {
     heal(c);
 }
 
-/// Everybody waits for one lock, and the keeper leaves each time just after it has granted it. Many messages are late.
+/// Everybody waits for one lock, and the coordinator leaves each time just after it has granted it. Many messages are late.
 fn hurry(c: &mut Cluster) {
     let (reorder, by) = (c.world.network.reorder, c.world.network.reorder_by);
     (c.world.network.reorder, c.world.network.reorder_by) = (0.5, Duration::from_secs(3));
@@ -319,13 +319,13 @@ fn hurry(c: &mut Cluster) {
         let is_granted = |c: &Cluster| c.check.borrow().granted.len() != granted;
         c.run_up_to(Duration::from_secs(8), Duration::from_micros(200), is_granted);
         c.run_between(0, 4_000);
-        let Some(keeper) = c.keeper() else { break };
+        let Some(coordinator) = c.coordinator() else { break };
         let held = c.check.borrow().held.get(&1).and_then(|all| all.first()).map(|h| (h.host, h.request));
         if let Some((host, request)) = held.filter(|(host, _)| c.runs(*host)) {
             c.release(host, request);
         }
         c.run_for(Duration::from_micros(700));
-        c.leave(keeper);
+        c.leave(coordinator);
         c.run_between(100, 3_000);
         start_missing(c, 1.0);
     }
@@ -463,17 +463,17 @@ pub(super) fn finish(c: &mut Cluster) -> Option<Duration> {
     }
     let ids = c.ids();
     let known: Vec<Term> = c.world.members().filter_map(|(_, gossip)| gossip.locks_term().cloned()).collect();
-    let decide = |voters: &[MemberId], keeper: MemberId| {
+    let decide = |voters: &[MemberId], coordinator: MemberId| {
         let alive = voters.iter().filter(|v| ids.contains_key(v)).count();
-        alive * 2 > voters.len() || alive * 2 == voters.len() && ids.contains_key(&keeper)
+        alive * 2 > voters.len() || alive * 2 == voters.len() && ids.contains_key(&coordinator)
     };
-    let can = |term: &Term| decide(&term.voters, term.keeper);
+    let can = |term: &Term| decide(&term.voters, term.coordinator);
     // A new group waits for another one whose voters were lost, and tells its users whom to give up (`L23`).
     let awaits_lost = c.world.members().any(|(_, gossip)| {
         let rival = gossip.locks_state().filter(|s| gossip.locks_term().is_some_and(|t| t.group != s.group));
         rival.is_some_and(|rival| {
             let voters: Vec<MemberId> = rival.voters.iter().map(|voter| voter.id).collect();
-            !decide(&voters, rival.keeper) && voters.iter().any(|id| rival.dead.contains(id))
+            !decide(&voters, rival.coordinator) && voters.iter().any(|id| rival.dead.contains(id))
         })
     });
     // Before the first lock, most members must live.

@@ -17,7 +17,7 @@ use crate::histories::Figures;
 /// The key that all members want.
 const KEY: u128 = 1;
 const WAIT: Duration = Duration::from_secs(60);
-/// A proposal is awaited for so long, in which a keeper that is silent has been replaced.
+/// A proposal is awaited for so long, in which a coordinator that is silent has been replaced.
 const PROPOSED_WITHIN: Duration = Duration::from_secs(8);
 
 /// Runs until a host proposes a term, and returns it. Those that are cut off repeat their proposals in vain, and do not count.
@@ -38,14 +38,14 @@ fn await_proposal(c: &mut Cluster, sides: &[u32]) -> Option<usize> {
     proposer.get()
 }
 
-/// Gives the keeper a reason for a new term: members come, or one ends or leaves.
+/// Gives the coordinator a reason for a new term: members come, or one ends or leaves.
 fn provoke(c: &mut Cluster) {
     let living = c.living();
     if living.len() < c.hosts() && c.rng.chance(0.8) || living.is_empty() {
         (0..c.hosts()).filter(|host| !living.contains(host)).for_each(|host| c.start(host));
     } else {
         let any = living[c.rng.below(living.len())];
-        let host = c.keeper().filter(|_| c.rng.chance(0.5)).unwrap_or(any);
+        let host = c.coordinator().filter(|_| c.rng.chance(0.5)).unwrap_or(any);
         if c.rng.chance(0.5) { c.leave(host) } else { c.crash(host) }
     }
 }
@@ -111,11 +111,11 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
     c.run_between(3_000, 5_000);
     let mut sides = vec![0; hosts];
     for _ in 0..1 + rng.below(3) {
-        // If nobody else holds a lock, the next keeper has to wait for nobody.
+        // If nobody else holds a lock, the next coordinator has to wait for nobody.
         if rng.chance(0.4) {
             // A voter may miss who does.
             let behind = rng.below(first);
-            if rng.chance(0.6) && c.keeper() != Some(behind) {
+            if rng.chance(0.6) && c.coordinator() != Some(behind) {
                 sides[behind] = 1 + behind as u32;
                 c.partition(&sides);
                 c.run_between(0, 3_000);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use hearsay_messages::{Ended, status};
+use hearsay_messages::{FailureReason, status};
 use hearsay_proto::rng::Rng;
 use hearsay_proto::time::Mono;
 
@@ -129,7 +129,7 @@ impl Requests {
                 };
                 self.give_up(world, by, number);
                 let request = &mut self.all[asked];
-                if why == Ended::Unsent {
+                if why == FailureReason::Unsent {
                     request.may_run = false;
                 }
                 let (to, arrived) = (request.to, request.arrived);
@@ -140,7 +140,9 @@ impl Requests {
                     // Nobody answers a member that has left.
                     knew && awake && !check.left.contains_key(&by)
                 };
-                if arrived == (why == Ended::Unsent) && (arrived || why == Ended::MemberGone && can_know()) {
+                if arrived == (why == FailureReason::Unsent)
+                    && (arrived || why == FailureReason::MemberGone && can_know())
+                {
                     let did = if arrived { "arrived at" } else { "never arrived at" };
                     check.fail(format!("request {asked} of {by:?} {did} {to:?}, and ends with {why:?}"));
                 }

@@ -208,7 +208,7 @@ fn check(world: &World) -> Result<(), String> {
 /// Says which hosts do not see all others, or hold other records than they do.
 pub(crate) fn not_whole(world: &World) -> String {
     let up = world.up().count();
-    let living = world.members().map(|(host, gossip)| (host, gossip.living()));
+    let living = world.members().map(|(host, gossip)| (host, gossip.live_count()));
     let living: Vec<(usize, usize)> = living.filter(|&(_, living)| living != up).collect();
     if living.is_empty() {
         let keys: Vec<usize> = world.members().map(|(_, gossip)| gossip.len()).collect();

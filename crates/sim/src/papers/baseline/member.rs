@@ -197,7 +197,7 @@ impl Member {
             Timer::PushPull => {
                 cx.out.timers.push((cx.now + push_pull_period(self.known), Timer::PushPull));
                 cx.out.exchange_with =
-                    self.pick_but(cx.rng, 1, self.id, |v| is_living(v.liveness)).first().copied();
+                    self.pick_but(cx.rng, 1, self.id, |v| is_live(v.liveness)).first().copied();
             }
             Timer::Suspicion { subject, since } => {
                 let Some(suspicion) = self.suspicions.get(&subject).filter(|s| s.since == since) else {
@@ -222,7 +222,7 @@ impl Member {
             };
             self.next_probe += 1;
             let view = self.view[target as usize];
-            if !is_living(view.liveness) {
+            if !is_live(view.liveness) {
                 continue;
             }
             self.seq += 1;
@@ -301,7 +301,7 @@ impl Member {
             return;
         }
         let peers = self.pick_but(cx.rng, settings::GOSSIP_NODES, self.id, |v| {
-            is_living(v.liveness)
+            is_live(v.liveness)
                 || (v.liveness == Liveness::Dead
                     && cx.now.since(v.changed_at) <= settings::GOSSIP_TO_THE_DEAD)
         });
@@ -358,7 +358,7 @@ impl Member {
 
     fn change(&mut self, cx: &mut Context<'_>, subject: u32, liveness: Liveness, incarnation: u32) {
         let view = &mut self.view[subject as usize];
-        match (is_living(view.liveness), is_living(liveness)) {
+        match (is_live(view.liveness), is_live(liveness)) {
             (true, false) => self.living -= 1,
             (false, true) => self.living += 1,
             _ => {}
@@ -445,6 +445,6 @@ impl Member {
     }
 }
 
-fn is_living(liveness: Liveness) -> bool {
+fn is_live(liveness: Liveness) -> bool {
     matches!(liveness, Liveness::Alive | Liveness::Suspect)
 }

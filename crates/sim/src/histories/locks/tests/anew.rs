@@ -57,7 +57,7 @@ fn a_member_that_is_asked_to_found_a_group_looks_for_one_at_its_other_seeds() {
             c.run_for(SECOND * 5);
             c.leave(host);
         }
-        // By then the keeper has stopped greeting their addresses.
+        // By then the coordinator has stopped greeting their addresses.
         c.run_for(SECOND * 70);
         c.partition(&[0, 0, 1, 1, 1]);
         (2..5).for_each(|host| c.start(host));
@@ -113,8 +113,9 @@ fn two_holders(anew: bool) -> Option<String> {
     let mut check = Checker::default();
     check.same_seeds = true;
     for (host, beside) in [(0, false), (1, true)] {
-        let (group, keeper) = (host as u64 + 1, MemberId(host as u64 + 1));
-        let term = Term { group, number: 1, keeper, voters: vec![keeper], base: group, heir: None };
+        let (group, coordinator) = (host as u64 + 1, MemberId(host as u64 + 1));
+        let term =
+            Term { group, number: 1, coordinator, voters: vec![coordinator], base: group, merged_into: None };
         check.began(Mono(0), &term, beside, anew && beside);
         check.requests.insert((host, 1), 5);
         check.granted(Mono(0), host, 1, group, group);

@@ -36,7 +36,7 @@ fn a_newcomer_that_firewalls_reject_bootstraps_no_group() {
     is_found_only_without(LockRule::LocalRefusal, 2, "held twice");
 }
 
-/// A cluster with one spare host, whose member 0 is the keeper and holds key 1.
+/// A cluster with one spare host, whose member 0 is the coordinator and holds key 1.
 fn with_a_lock(members: usize, config: Config, random_names: bool) -> Cluster {
     let mut c = Cluster::new(1, members + 1, config, false);
     c.world.random_names = random_names;
@@ -45,7 +45,7 @@ fn with_a_lock(members: usize, config: Config, random_names: bool) -> Cluster {
     c.run_for(SECOND * 3);
     c.lock(0, 1, SECOND * 5);
     c.run_for(SECOND * 5);
-    assert_eq!((c.keeper(), c.check.borrow().granted.len()), (Some(0), 1));
+    assert_eq!((c.coordinator(), c.check.borrow().granted.len()), (Some(0), 1));
     c
 }
 
@@ -88,7 +88,7 @@ fn voters_that_restart_at_their_addresses_without_witnesses_are_replaced_after_t
             killed.clone().for_each(|host| c.crash(host));
             c.run_for(SECOND * down);
             killed.clone().for_each(|host| c.start(host));
-            // By then the lease of a keeper that has survived is over.
+            // By then the lease of a coordinator that has survived is over.
             c.run_for(SECOND * 3);
             let survivor = killed.end % members;
             let took = time_to_lock(&mut c, survivor, 2);
@@ -107,8 +107,8 @@ fn a_member_that_lost_its_address_counts_as_exited_for_revival_only() {
     c.start(5);
     c.run_for(SECOND * 8);
     let id = c.world.gossip(4).unwrap().id();
-    let keeper = c.world.gossip(0).unwrap();
-    assert!(keeper.locks_exited().any(|other| other == id) && !keeper.has_exit_evidence(id));
+    let coordinator = c.world.gossip(0).unwrap();
+    assert!(coordinator.locks_exited().any(|other| other == id) && !coordinator.has_exit_evidence(id));
 }
 
 #[test]

@@ -33,10 +33,10 @@ fn faults_just_as_a_group_is_founded_give_no_key_two_holders() {
     let replaced = [22_001_062, 22_004_492, 23_000_047, 25_000_429, 25_001_465];
     // The founder stands still until its waits are over, with an old answer unread.
     let paused = [27_003_109];
-    // The keeper of the older group does not know the member that reaches both, whose WELCOME and HELLO are lost.
+    // The coordinator of the older group does not know the member that reaches both, whose WELCOME and HELLO are lost.
     let unknown = [28_008_645];
     // A voter, and a member that does not vote, have met one with another group, and stand still before they can tell the founder. In
-    // the last one two groups meet whose voters have all been without a keeper for long.
+    // the last one two groups meet whose voters have all been without a coordinator for long.
     for seed in [17_006_681, 18_001_417, 19_003_107].into_iter().chain(replaced).chain(paused).chain(unknown)
     {
         assert_eq!(founding::run(seed, &RunOptions::default()).1, None, "seed {seed}");
@@ -47,7 +47,7 @@ fn faults_just_as_a_group_is_founded_give_no_key_two_holders() {
 #[test]
 fn faults_just_as_a_term_is_decided_give_no_key_two_holders() {
     let failure = |seed, without| terms::run(seed, &RunOptions { without, ..RunOptions::default() }).1;
-    // In the last one the keeper proposes a term again that has ended long ago among its new voters.
+    // In the last one the coordinator proposes a term again that has ended long ago among its new voters.
     for seed in (0..24).chain([35_000_160]) {
         assert_eq!(failure(seed, None), None, "seed {seed}");
     }
@@ -56,8 +56,8 @@ fn faults_just_as_a_term_is_decided_give_no_key_two_holders() {
 
 #[test]
 fn ordinary_deployments_go_on_locking_by_themselves() {
-    // In the first long seed a keeper is killed while the voters decide on others, and two voters take over at once. In the second one a voter
-    // is killed just as another one goes on that had stood still. In the third one the keeper stands still just as it proposes a term.
+    // In the first long seed a coordinator is killed while the voters decide on others, and two voters take over at once. In the second one a voter
+    // is killed just as another one goes on that had stood still. In the third one the coordinator stands still just as it proposes a term.
     for seed in (0..8).chain([8_201_852, 24_000_852, 32_007_384]) {
         assert_eq!(deployment::run(seed, false).1, None, "seed {seed}");
     }
@@ -109,17 +109,19 @@ fn busy(seed: u64, hosts: usize, members: usize) -> Cluster {
 fn voters_notice_the_end_of_the_keeper_even_if_all_others_end_that_had_lines_to_it() {
     for seed in 0..12 {
         let mut c = busy(seed, 20, 20);
-        let (ids, keeper) = (c.ids(), c.keeper().unwrap());
+        let (ids, coordinator) = (c.ids(), c.coordinator().unwrap());
         let lines = |c: &mut Cluster, host| -> Vec<usize> {
-            let partners = c.world.command(host, |gossip, _| gossip.line_partners()).unwrap();
+            let partners = c.world.command(host, |gossip, _| gossip.connection_partners()).unwrap();
             partners.iter().map(|id| ids[id]).collect()
         };
-        let voters = c.world.gossip(keeper).unwrap().locks_term().unwrap().voters.clone();
-        let others: Vec<usize> = voters.iter().map(|id| ids[id]).filter(|host| *host != keeper).collect();
+        let voters = c.world.gossip(coordinator).unwrap().locks_term().unwrap().voters.clone();
+        let others: Vec<usize> =
+            voters.iter().map(|id| ids[id]).filter(|host| *host != coordinator).collect();
         // Two of the five voters live on.
         let ends = |c: &mut Cluster, host| {
-            let has_line = lines(c, keeper).contains(&host) || lines(c, host).contains(&keeper);
-            host == keeper || (has_line || others.contains(&host)) && !others[..2].contains(&host)
+            let has_connection =
+                lines(c, coordinator).contains(&host) || lines(c, host).contains(&coordinator);
+            host == coordinator || (has_connection || others.contains(&host)) && !others[..2].contains(&host)
         };
         let ends: Vec<usize> = (0..20).filter(|host| ends(&mut c, *host)).collect();
         bear(&mut c, "killed", Duration::from_secs(9), |c| ends.iter().for_each(|host| c.crash(*host)));
@@ -130,16 +132,16 @@ fn voters_notice_the_end_of_the_keeper_even_if_all_others_end_that_had_lines_to_
 #[test]
 fn a_voter_that_goes_on_alone_takes_a_number_that_no_forgotten_term_has() {
     let mut c = busy(1, 7, 7);
-    let (ids, keeper) = (c.ids(), c.keeper().unwrap());
+    let (ids, coordinator) = (c.ids(), c.coordinator().unwrap());
     let term = |c: &Cluster, host| c.world.gossip(host).unwrap().locks_term().unwrap().clone();
-    let mut voters: Vec<usize> = term(&c, keeper).voters.iter().map(|id| ids[id]).collect();
-    voters.retain(|host| *host != keeper);
+    let mut voters: Vec<usize> = term(&c, coordinator).voters.iter().map(|id| ids[id]).collect();
+    voters.retain(|host| *host != coordinator);
     let last = voters.pop().unwrap();
-    // The keeper goes on without three voters, and ends before the last one hears of it.
+    // The coordinator goes on without three voters, and ends before the last one hears of it.
     c.world.network.partition(|host| u32::from(host == last));
     voters.iter().for_each(|host| c.crash(*host));
     c.run_for(Duration::from_secs(1));
-    let forgotten = term(&c, keeper).number;
+    let forgotten = term(&c, coordinator).number;
     assert!(forgotten > 1_000);
     (0..7).filter(|host| *host != last && !voters.contains(host)).for_each(|host| c.crash(host));
     c.world.network.heal();
@@ -153,11 +155,11 @@ fn a_keeper_that_comes_back_soon_knows_who_holds_locks() {
     // It is cut off just as it lets the voters decide on others, and one of them has to finish that.
     for micros in (0..40_u64).map(|n| 105_000 + 25 * n) {
         let mut c = busy(1, 6, 5);
-        let keeper = c.keeper().unwrap();
+        let coordinator = c.coordinator().unwrap();
         let gap = bear(&mut c, "cut off", Duration::from_secs(9), |c| {
-            c.crash((keeper + 1) % 5);
+            c.crash((coordinator + 1) % 5);
             load(c, Duration::from_micros(micros));
-            c.world.network.partition(|host| u32::from(host == keeper));
+            c.world.network.partition(|host| u32::from(host == coordinator));
             load(c, Duration::from_secs(4));
             c.world.network.heal();
         });
@@ -169,12 +171,12 @@ fn a_keeper_that_comes_back_soon_knows_who_holds_locks() {
 fn a_keeper_that_knows_the_holders_again_tells_the_voters_at_once() {
     for seed in 0..24 {
         let mut c = busy(seed, 4, 4);
-        // Half of the voters and the keeper are lost, so the next one does not know who may hold locks.
-        let keeper = c.keeper().unwrap();
-        kill(&mut c, &[keeper, (keeper + 1) % 4], Duration::from_millis(60 * seed));
-        // The first locks go to the new keeper itself, for which the voters need no list.
+        // Half of the voters and the coordinator are lost, so the next one does not know who may hold locks.
+        let coordinator = c.coordinator().unwrap();
+        kill(&mut c, &[coordinator, (coordinator + 1) % 4], Duration::from_millis(60 * seed));
+        // The first locks go to the new coordinator itself, for which the voters need no list.
         c.run_for(Duration::from_secs(1));
-        let next = c.keeper().unwrap();
+        let next = c.coordinator().unwrap();
         let granted = c.check.borrow().granted.len();
         while c.check.borrow().granted.len() == granted {
             c.lock(next, 1, Duration::from_secs(5));
@@ -210,7 +212,7 @@ fn a_newcomer_knows_of_the_group_as_soon_as_somebody_lets_it_in() {
     c.lock(0, 1, Duration::from_secs(30));
     c.run_for(Duration::from_secs(5));
     c.start(2);
-    let has_met = |c: &Cluster| c.world.gossip(2).is_some_and(|gossip| gossip.living() > 1);
+    let has_met = |c: &Cluster| c.world.gossip(2).is_some_and(|gossip| gossip.live_count() > 1);
     while !has_met(&c) {
         c.run_for(Duration::from_micros(100));
     }
@@ -334,10 +336,10 @@ fn newcomers_vote_at_once_where_few_voters_are_left() {
     c.run_for(Duration::from_secs(4));
     (3..5).for_each(|host| c.start(host));
     c.run_for(Duration::from_secs(1));
-    let keeper = c.keeper().unwrap();
-    (0..3).filter(|host| *host != keeper).for_each(|host| c.crash(host));
+    let coordinator = c.coordinator().unwrap();
+    (0..3).filter(|host| *host != coordinator).for_each(|host| c.crash(host));
     c.run_for(Duration::from_millis(500));
-    c.crash(keeper);
+    c.crash(coordinator);
     let began = c.world.now;
     c.lock(3, 1, Duration::from_secs(20));
     c.run_for(Duration::from_secs(20));
@@ -357,10 +359,10 @@ fn two_members_that_leave_together_hand_over_to_a_newcomer() {
     c.run_for(Duration::from_millis(100));
     c.start(2);
     c.run_for(Duration::from_millis(300));
-    let keeper = c.keeper().unwrap();
-    c.leave(keeper);
+    let coordinator = c.coordinator().unwrap();
+    c.leave(coordinator);
     c.run_for(Duration::from_millis(50));
-    c.leave(1 - keeper);
+    c.leave(1 - coordinator);
     let began = c.world.now;
     c.lock(2, 1, Duration::from_secs(20));
     c.run_for(Duration::from_secs(20));
@@ -424,7 +426,7 @@ fn a_copy_of_the_folder_of_a_keeper_does_not_say_that_it_has_ended() {
     c.run_for(Duration::from_secs(2));
     c.lock(0, 1, Duration::from_secs(10));
     c.run_for(Duration::from_secs(8));
-    assert_eq!((c.keeper(), c.check.borrow().granted.len()), (Some(0), 1));
+    assert_eq!((c.coordinator(), c.check.borrow().granted.len()), (Some(0), 1));
     c.world.copy_disk(0, 2);
     c.partition(&[1, 0, 0]);
     c.start(2);
@@ -441,7 +443,7 @@ fn voters_that_restart_with_their_disks_let_locks_go_on() {
     assert!(again.is_some_and(|time| time < Duration::from_secs(9)), "{again:?}");
 }
 
-/// Two of five voters are cut off, one of them the keeper, and nobody there needs a lock. The others replace them and end, and start again on
+/// Two of five voters are cut off, one of them the coordinator, and nobody there needs a lock. The others replace them and end, and start again on
 /// the side of the two, which must not believe that these were the last voters.
 #[test]
 fn a_quiet_keeper_that_was_replaced_revives_nothing() {
@@ -460,8 +462,8 @@ fn a_quiet_keeper_that_was_replaced_revives_nothing() {
         c.run_for(Duration::from_secs(10));
         c.release(0, first.unwrap());
         c.run_for(Duration::from_secs(10));
-        let keeper = c.keeper().unwrap();
-        let quiet = [keeper, (keeper + 1) % 5];
+        let coordinator = c.coordinator().unwrap();
+        let quiet = [coordinator, (coordinator + 1) % 5];
         let others: Vec<usize> = (0..5).filter(|host| !quiet.contains(host)).collect();
         c.world.network.partition(|host| u32::from(quiet.contains(&host)));
         (5..7).for_each(|host| c.start(host));
@@ -473,7 +475,7 @@ fn a_quiet_keeper_that_was_replaced_revives_nothing() {
         c.world.network.heal();
         c.world.network.partition(|host| u32::from(host < 5));
         others.iter().for_each(|host| c.start(*host));
-        c.lock(keeper, 1, Duration::from_secs(20));
+        c.lock(coordinator, 1, Duration::from_secs(20));
         c.run_for(Duration::from_secs(20));
         assert_eq!(c.check.borrow().granted.len(), 2, "disks: {disks}");
     }
@@ -487,13 +489,13 @@ fn broken_without(rule: LockRule, seeds: impl IntoIterator<Item = u64>) -> Optio
 
 #[test]
 fn histories_without_a_fault_notice_what_went_wrong_there() {
-    for rule in [LockRule::OnlyTold, LockRule::KeepOwn, LockRule::NewTokens] {
+    for rule in [LockRule::AckOnlyListed, LockRule::KeepOwn, LockRule::NewTokens] {
         let fault_free = (0..60).map(|n| 4 * n + 3);
         assert!(broken_without(rule, fault_free).is_some(), "{rule:?}");
     }
 }
 
-/// A member takes one lock after the other, and meanwhile waits for another one, of which the keeper has forgotten its request. Returns
+/// A member takes one lock after the other, and meanwhile waits for another one, of which the coordinator has forgotten its request. Returns
 /// whether it gets that one.
 #[test]
 fn a_member_that_is_busy_with_one_key_gets_another_one() {
@@ -535,16 +537,16 @@ fn nobody_loses_a_lock_when_the_member_leaves_that_grants_them() {
             held.push(c.lock(host, 1 + host as u128, Duration::from_secs(5)).unwrap());
         }
         c.run_for(Duration::from_secs(1 + seed % 4));
-        let keeper = c.keeper().unwrap();
-        c.release(keeper, held[keeper]);
-        c.leave(keeper);
+        let coordinator = c.coordinator().unwrap();
+        c.release(coordinator, held[coordinator]);
+        c.leave(coordinator);
         c.run_for(Duration::from_secs(10));
         assert_eq!(c.lost, [], "seed {seed}");
         assert_eq!(c.check.borrow_mut().failure.take(), None, "seed {seed}");
     }
 }
 
-/// The event loop of the keeper says again and again that it turns, more often than the keeper does anything by itself. That must put off
+/// The event loop of the coordinator says again and again that it turns, more often than the coordinator does anything by itself. That must put off
 /// nothing.
 #[test]
 fn a_keeper_renews_its_lease_however_often_its_event_loop_reports() {
@@ -555,7 +557,8 @@ fn a_keeper_renews_its_lease_however_often_its_event_loop_reports() {
     c.run_for(Duration::from_secs(1));
     c.lock(0, 1, Duration::from_secs(5)).unwrap();
     c.run_for(Duration::from_secs(60));
-    let keepers: std::collections::BTreeSet<_> = c.check.borrow().terms().map(|term| term.keeper).collect();
+    let keepers: std::collections::BTreeSet<_> =
+        c.check.borrow().terms().map(|term| term.coordinator).collect();
     assert_eq!(keepers.len(), 1, "nobody had to be elected");
     assert_eq!(c.lost, []);
 }

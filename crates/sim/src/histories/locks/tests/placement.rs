@@ -28,7 +28,7 @@ fn on_machines(seed: u64, machines: &[u64]) -> Cluster {
 
 /// The machine of each voter, in ascending order.
 fn voting_machines(c: &Cluster, machines: &[u64]) -> Vec<u64> {
-    let (ids, voters) = (c.ids(), c.world.gossip(c.keeper().unwrap()).unwrap().voters());
+    let (ids, voters) = (c.ids(), c.world.gossip(c.coordinator().unwrap()).unwrap().voters());
     let mut found: Vec<u64> = voters.iter().map(|voter| machines[ids[&voter.id]]).collect();
     found.sort_unstable();
     found
@@ -125,8 +125,8 @@ fn voters_follow_the_zone_tags() {
     assert!(risk(&mut c).is_some_and(|found| found.starts_with("the zone \"a\" (")));
     tag(&mut c, 6, "c");
     load(&mut c, SECOND * 3);
-    // The keeper stays a voter, and it runs in the first zone.
-    let keeper = machines[c.keeper().unwrap()];
-    assert_eq!(voting_machines(&c, &machines), [keeper, 6, 7]);
+    // The coordinator stays a voter, and it runs in the first zone.
+    let coordinator = machines[c.coordinator().unwrap()];
+    assert_eq!(voting_machines(&c, &machines), [coordinator, 6, 7]);
     assert_eq!(risk(&mut c), None);
 }

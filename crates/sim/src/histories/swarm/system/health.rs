@@ -69,7 +69,7 @@ fn judge(gossip: &mut Gossip, now: Now) -> Vec<Code> {
         (Code::UpdatesWaiting, is_waiting),
         (Code::StateIncomplete, !gossip.awaited_sources(now).is_empty()),
         (Code::StateBehind, gossip.behind(now) >= BEHIND_TIMEOUT),
-        (Code::StateDiffers, !gossip.unequal(now).is_empty()),
+        (Code::StateDiffers, !gossip.divergences(now).is_empty()),
         (Code::StoreFilling, !signals.store_full && signals.filling.is_some()),
         (Code::StoreFull, signals.store_full),
         (Code::WritesRefused, !signals.full_members.is_empty()),

@@ -317,8 +317,8 @@ impl<'a> History<'a> {
     fn look_up_seeds(&mut self, host: usize) {
         let Some(gossip) = self.users.world.gossip(host) else { return };
         if self.ticks.is_multiple_of(TICKS_PER_LOOKUP) && gossip.has_lost_seeds() {
-            let is_keeper = gossip.locks_term().is_some_and(|term| term.keeper == gossip.id());
-            if is_keeper || self.users.rng.chance(2.0 / gossip.living() as f64) {
+            let is_keeper = gossip.locks_term().is_some_and(|term| term.coordinator == gossip.id());
+            if is_keeper || self.users.rng.chance(2.0 / gossip.live_count() as f64) {
                 self.users.world.refresh_seeds(host);
             }
         }

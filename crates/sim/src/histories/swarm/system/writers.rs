@@ -142,7 +142,7 @@ impl Writers {
                 ));
             }
             let members = gossip.members();
-            let is_live = |id| members.iter().any(|member| member.id() == id && member.liveness.is_living());
+            let is_live = |id| members.iter().any(|member| member.id() == id && member.liveness.is_live());
             let mut ephemerals = (EPHEMERAL..EPHEMERAL + world.hosts.len() as u32).filter_map(read);
             if let Some(entry) = ephemerals.find(|entry| !is_live(entry.version.writer)) {
                 return Err(format!(

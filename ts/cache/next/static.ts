@@ -1,19 +1,19 @@
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
-import type { Cluster } from '../cluster.js'
-import { BoundedMap } from '../common/bounded.js'
-import { HearsayError, messageOf } from '../common/errors.js'
-import { checkVersion, HOSTS } from '../common/supported.js'
-import { performance } from '../common/timers.js'
-import { isBuild } from '../first-use.js'
+import type { Cluster } from '../../cluster.js'
+import { BoundedMap } from '../../common/bounded.js'
+import { HearsayError, messageOf } from '../../common/errors.js'
+import { checkVersion, HOSTS } from '../../common/supported.js'
+import { performance } from '../../common/timers.js'
+import { isBuild } from '../../first-use.js'
 import {
   adoptMember,
   configuredOptions,
   currentMember,
   runningMember,
   whenMemberStarted,
-} from '../lazy-cluster.js'
-import { type Durations, SharedTags } from './next-tags.js'
+} from '../../lazy-cluster.js'
+import { type Durations, SharedTags } from './tags.js'
 
 /** The `cacheHandler` interface of Next.js. */
 export interface NextCacheHandler {

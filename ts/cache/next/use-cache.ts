@@ -1,14 +1,14 @@
-import { spreadToAll, untilWhole } from '../any-cluster.js'
-import type { Cluster } from '../cluster.js'
-import { attempt, codeOf } from '../common/errors.js'
-import { isAnything, isNumber, optional, recordOf } from '../common/shapes.js'
-import { epochMs, setImmediate } from '../common/timers.js'
-import { isBuild } from '../first-use.js'
-import { Inbound } from '../messages/inbound.js'
-import type { Namespace } from '../namespace.js'
-import { leaveNow } from '../operation/leave-now.js'
-import { nameOf } from './names.js'
-import type { Cache, CacheCluster } from './types.js'
+import { spreadToAll, untilSynced } from '../../any-cluster.js'
+import type { Cluster } from '../../cluster.js'
+import { attempt, codeOf } from '../../common/errors.js'
+import { isAnything, isNumber, optional, recordOf } from '../../common/shapes.js'
+import { epochMs, setImmediate } from '../../common/timers.js'
+import { isBuild } from '../../first-use.js'
+import { Inbound } from '../../messages/inbound.js'
+import type { Namespace } from '../../namespace.js'
+import { leaveNow } from '../../operation/leave-now.js'
+import { nameOf } from '../names.js'
+import type { Cache, CacheCluster } from '../types.js'
 
 const SECOND = 1_000
 /** Maximum TTL of tags and entries: 30 days. */
@@ -115,7 +115,7 @@ async function openedOf(parts: NextCacheParts | undefined): Promise<Opened | und
   }
   let publish: Opened['publish'] = async () => {}
   try {
-    const { shareStatic } = await import('./next-static.js')
+    const { shareStatic } = await import('./static.js')
     publish = shareStatic(cluster as Cluster)
   } catch {
     // Outside of Next.js there are no static pages.
@@ -176,7 +176,7 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
       const found = own ?? ((await held?.pages.get(nameOf(key)).catch(() => undefined)) as Stored | undefined)
       if (held === undefined || found === undefined) return undefined
       // A joining instance can fetch entries before it has the revalidated tags, so report a miss until then.
-      if (own === undefined && held.cluster.size > 1 && untilWhole(held.cluster) !== undefined)
+      if (own === undefined && held.cluster.size > 1 && untilSynced(held.cluster) !== undefined)
         return undefined
       const { body, ...entry } = found
       const names = [...entry.tags, ...softTags]
