@@ -5,7 +5,7 @@ import { stoppedError } from './common/errors.js'
 import { Log } from './common/log.js'
 import { countMalformed } from './common/malformed.js'
 import type { Member, MemberFilter } from './common/member.js'
-import { Telemetry, telemetryOf } from './common/telemetry.js'
+import { Telemetry } from './common/telemetry.js'
 import { outsideTrace } from './common/untraced.js'
 import type { WaitOptions } from './common/wait.js'
 import { Claiming } from './coordination/claim-host.js'
@@ -183,7 +183,6 @@ export class Components {
     internals.native = host.native
     internals.log = this.log
     internals.telemetry = telemetry
-    telemetryOf.set(cluster, telemetry)
     internals.locks = this.locks
     internals.keyring = new Keyring(options.keys, (keys) => host.call((addon) => addon.setKeys([...keys])))
     internals.valueBytesMax = options.limits?.valueBytesMax

@@ -1,9 +1,5 @@
 import { Latencies } from './latencies.js'
-import { perProcess } from './per-process.js'
 import { Tracing } from './tracing.js'
-
-/** @internal The telemetry of each cluster, for `hearsay/opentelemetry`. */
-export const telemetryOf: WeakMap<object, Telemetry> = perProcess('telemetry', () => new WeakMap())
 
 /** @internal The traces and latency histograms of one cluster's public calls. */
 export class Telemetry {

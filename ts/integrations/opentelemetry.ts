@@ -11,10 +11,10 @@ import { callable, object } from '../common/check.js'
 import { HearsayError } from '../common/errors.js'
 import type { SchemaShape } from '../common/schema.js'
 import { checkVersion } from '../common/supported.js'
-import { telemetryOf } from '../common/telemetry.js'
 import { setLeaveTrace } from '../common/untraced.js'
 import { version } from '../common/version.js'
 import { FirstUse } from '../first-use.js'
+import { internalsOf } from '../internals.js'
 import { exportMetrics } from './opentelemetry/metrics.js'
 import { SpanTracer } from './opentelemetry/spans.js'
 
@@ -56,7 +56,7 @@ export function instrument<S extends SchemaShape>(
       false,
     )
   }
-  const telemetry = telemetryOf.get(checkedCluster(cluster))
+  const { telemetry } = internalsOf(checkedCluster(cluster))
   instrumentOptions(options ?? {}, 'instrument')
   if (telemetry === undefined) {
     const text = 'instrument needs a cluster from the same version of hearsay'
