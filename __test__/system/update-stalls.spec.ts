@@ -112,6 +112,26 @@ test('updates continue beside a member without room, whose own calls name the ca
   t.deepEqual([full.state.has('new'), b.state.get('new')], [false, 3])
 })
 
+test('health() reports updates that wait for a value which no live member has, until the key is set', async (t) => {
+  await using tc = await createTestCluster(2, { profile, logger: {} })
+  const [a, b] = tc.clusters as Five
+  await a.state.update('old', increment)
+  const full = await tc.add({ limits: { entriesMax: 1 } })
+  await until(() => full.state.has('old'))
+  await untilAllVote(tc.clusters)
+  t.is(await a.state.update('new', increment), 1)
+  await a.leave()
+  await b.leave()
+  const late = await tc.add({ seeds: [full.self.address] })
+  const isReported = () => late.health().problems.some(({ code }) => code === 'update-value-missing')
+  const waiting = late.state.update('new', increment, { timeoutMs: 120_000 })
+  await until(isReported)
+  late.state.set('new', 10)
+  await until(() => !isReported())
+  // The member without room is one of two voters, so the write has no quorum.
+  await t.throwsAsync(waiting, { code: 'ERR_HEARSAY_STORE_FULL' })
+})
+
 test('after a partition, all members name the leader of the side with the quorum', async (t) => {
   await using tc = await createTestCluster(3, { profile, logger: {} })
   const [a, b, c] = tc.clusters as Five

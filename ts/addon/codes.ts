@@ -1,5 +1,4 @@
-// Written by scripts/build/generate.mjs from crates/addon/src/codes.rs and `status` in
-// crates/messages/src/exchange.
+// Written by scripts/build/generate.mjs from crates/addon/src/codes.rs and `status` in crates/messages/src/exchange.
 
 /** The status of an answer, as the responding member sends it. */
 export const Status = {

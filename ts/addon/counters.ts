@@ -87,9 +87,7 @@ export interface Counters {
     fault: number
     /** Outgoing datagrams dropped because the send queue was full. */
     sendQueue: number
-    /**
-     * Datagrams that the kernel dropped because the receive buffer was full; 0 if the OS does not report it.
-     */
+    /** Datagrams that the kernel dropped because the receive buffer was full; 0 if the OS does not report it. */
     kernel: number
   }
   join: {
@@ -219,9 +217,7 @@ export interface Counters {
     receiveErrors: number
     /** Streams opened or accepted so far. */
     streamsTotal: number
-    /**
-     * Incoming connections closed because of a limit, fault injection, or a timeout before authentication.
-     */
+    /** Incoming connections closed because of a limit, fault injection, or a timeout before authentication. */
     streamsRefused: number
     /** Streams that could not be opened. */
     streamsFailed: number

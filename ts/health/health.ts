@@ -72,6 +72,7 @@ export type ProblemCode =
   | 'locks-not-bootstrapped'
   | 'lock-groups-merged'
   | 'updates-waiting'
+  | 'update-value-missing'
   | 'exit-refuted'
   | 'storage-failing'
 
@@ -287,6 +288,10 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
   'updates-waiting': ({ member, facts }) => [
     `all members have restarted, and updates have waited ${seconds(facts.waitedMs)} for ${member}, whose storage may have newer values`,
     `Start ${member} with its storage directory. If that is lost, its last updates are too: hearsay force-leave ${shellWord(member)}`,
+  ],
+  'update-value-missing': ({ facts }) => [
+    `updates of ${facts.keys === 1 ? '1 key' : `${facts.keys} keys`} time out, because a member had no room for the newest value and no live member has it`,
+    'The errors of `update` name the keys. Restart a member that has the values in its storage, or replace each value with `set`.',
   ],
   'exit-refuted': ({ member, address }) => [
     `${member} at ${address} counted as exited but is running, so a lock may have had two holders`,

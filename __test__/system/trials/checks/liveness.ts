@@ -40,7 +40,7 @@ const UNREACHABLE = [
   'updates-waiting',
   'state-behind',
 ]
-const FULL = ['store-full', 'memory-low', 'writes-refused']
+const FULL = ['update-value-missing', 'store-full', 'memory-low', 'writes-refused']
 const SLOW = ['overload', 'state-behind']
 /** The problems that name a fault as the cause. Faults that are not listed make members unreachable. */
 const CAUSES: Partial<Record<Injected['kind'], string[]>> = {

@@ -153,6 +153,11 @@ impl Gossip {
         self.updates.remove(request, self.roster.hasher().key_hash(key));
     }
 
+    /// The number of keys whose updates wait for a value that no live member has (`U11`).
+    pub fn missing_update_values(&self, now: Now) -> usize {
+        self.updates.missing_values(now.mono, &self.store)
+    }
+
     /// Disables a rule. It has an effect only in the simulator's build.
     #[doc(hidden)]
     pub fn update_without(&mut self, rule: Option<UpdateRule>) {

@@ -6,6 +6,7 @@
 //! to write.
 
 mod context;
+mod missing_values;
 mod no_room;
 mod reservations;
 mod round;
@@ -18,6 +19,7 @@ use std::time::Duration;
 use hearsay_base::Backoff;
 
 pub use self::context::{PeerProbes, UpdateAction, UpdateContext, UpdateStore, UpdateView};
+use self::missing_values::MissingValues;
 use self::no_room::Rejected;
 use self::reservations::Reservations;
 use self::round::{Basis, Round, Stage};
@@ -106,6 +108,7 @@ pub struct Updates {
     rounds: BTreeMap<u64, Round>,
     reservations: Reservations,
     rejected: Rejected,
+    missing_values: MissingValues,
     stalls: Stalls,
     actions: VecDeque<UpdateAction>,
     /// No round or idle lock is due before this time.
@@ -122,6 +125,7 @@ impl Updates {
             rounds: BTreeMap::new(),
             reservations: Reservations::default(),
             rejected: Rejected::default(),
+            missing_values: MissingValues::default(),
             stalls: Stalls::default(),
             actions: VecDeque::new(),
             due: None,
@@ -137,6 +141,11 @@ impl Updates {
 
     pub fn deadline(&self) -> Mono {
         self.due.filter(|_| !self.rounds.is_empty() || self.stalls.has_idle_locks()).unwrap_or(Mono::FAR)
+    }
+
+    /// The number of keys whose updates wait for a value that no live member has (`U11`).
+    pub fn missing_values(&self, now: Mono, store: &dyn UpdateStore) -> usize {
+        self.missing_values.count(now, |key_hash| store.version_at(key_hash))
     }
 
     fn wake_at(&mut self, at: Mono) {
@@ -319,6 +328,7 @@ impl Updates {
             return false;
         }
         let request = round.request;
+        self.missing_values.resolve(key_hash);
         if !is_reading {
             self.finish_round(cx.now.mono, key_hash, request);
         } else if self.is_superseded(cx.view(), round) {

@@ -254,6 +254,9 @@ impl Updates {
             progress.record(now);
         }
         let is_due = now >= progress.at + timeout;
+        if is_due && obstacle == UpdateObstacle::MissingValue {
+            self.missing_values.record(now, key_hash, cx.store.version_at(key_hash));
+        }
         if is_due && !std::mem::replace(&mut progress.has_probed, true) {
             let me = cx.roster.my_id();
             for id in members.iter().filter(|id| **id != me).take(PROBED_MAX) {

@@ -52,6 +52,12 @@ fn slow_the_whole_system_keeps_its_guarantees() {
 }
 
 #[test]
+fn slow_health_explains_updates_that_wait_for_a_lost_value() {
+    // All copies of an updated value are lost, while a member without room remembers its version.
+    assert!(run(&draw(1004, None)).of("long outages that health() explained") > 0);
+}
+
+#[test]
 fn slow_only_schedules_that_violate_an_assumption_are_excused() {
     let excuses = |disks, faults: Vec<(u64, Fault)>| {
         let figures = run(&scripted(disks, faults));
