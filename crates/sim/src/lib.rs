@@ -2,6 +2,7 @@
 
 pub mod acceptance;
 pub mod histories;
+pub mod large_model;
 pub mod papers;
 pub mod scenarios;
 pub mod table;

@@ -3,7 +3,7 @@
 use hearsay_proto::Config;
 
 use super::{Scale, Task, push};
-use crate::papers::large_model;
+use crate::large_model;
 use crate::scenarios::Settings;
 use crate::scenarios::update::Updates;
 use crate::stats::Quantiles;

@@ -4,7 +4,6 @@ pub mod baseline;
 mod demers;
 mod epidemic;
 mod karp;
-pub mod large_model;
 pub mod phi;
 mod rounds;
 mod serf;

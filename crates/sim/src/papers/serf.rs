@@ -4,7 +4,7 @@
 use hearsay_proto::Config;
 
 use super::Effort;
-use crate::papers::large_model::{self, Spread};
+use crate::large_model::{self, Spread};
 use crate::stats::Quantiles;
 use crate::table::Row;
 

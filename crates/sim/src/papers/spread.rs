@@ -6,7 +6,7 @@ use hearsay_proto::rng::Rng;
 
 use super::rounds::{self, Callers, Spread};
 use super::{Effort, mean, mean_and_error, serf};
-use crate::papers::large_model;
+use crate::large_model;
 use crate::papers::svg::{Curve, Plot};
 use crate::stats::Quantiles;
 use crate::table::Row;

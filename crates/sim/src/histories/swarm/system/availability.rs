@@ -53,7 +53,9 @@ impl Feature {
             Code::NotReady | Code::Isolated | Code::SeedSilent | Code::StateIncomplete => true,
             Code::MemberUnreachable | Code::Overload => true,
             Code::NoLockQuorum => matches!(self, Feature::Lock | Feature::Update(_)),
-            Code::UpdatesWaiting | Code::UpdateValueMissing | Code::WritesRefused => matches!(self, Feature::Update(_)),
+            Code::UpdatesWaiting | Code::UpdateValueMissing | Code::WritesRefused => {
+                matches!(self, Feature::Update(_))
+            }
             Code::StoreFull => self != Feature::Lock,
             Code::MemberDead | Code::StateBehind | Code::StateDiffers => self == Feature::State,
             Code::StoreFilling | Code::QuorumAtRisk | Code::LockGroupsMerged | Code::Other => false,
