@@ -8,6 +8,8 @@ pub mod codec;
 mod id;
 pub mod rng;
 pub mod tables;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 pub mod time;
 
 pub use backoff::Backoff;

@@ -3,10 +3,10 @@
 // Clippy exempts only `#[test]` functions from these lints, not their helpers.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing)]
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use hearsay_base::testing::{Network, Step};
 use hearsay_proto::address::{Interface, Local};
 use hearsay_proto::member::Tags;
 use hearsay_proto::time::{Mono, Now, Wall};
@@ -28,10 +28,10 @@ struct Host {
 }
 
 struct World {
-    now: u64,
+    now: Mono,
     hosts: Vec<Host>,
-    queue: BTreeMap<(u64, u64), (usize, SocketAddr, Vec<u8>)>,
-    sent: u64,
+    /// Each packet holds the receiving host, the source address and a datagram.
+    network: Network<(usize, SocketAddr, Vec<u8>)>,
 }
 
 fn same_subnet(a: IpAddr, b: IpAddr) -> bool {
@@ -40,11 +40,11 @@ fn same_subnet(a: IpAddr, b: IpAddr) -> bool {
 
 impl World {
     fn new() -> World {
-        World { now: 1_000 * MS, hosts: Vec::new(), queue: BTreeMap::new(), sent: 0 }
+        World { now: Mono(1_000 * MS), hosts: Vec::new(), network: Network::default() }
     }
 
     fn clock(&self) -> Now {
-        Now { mono: Mono(self.now), wall: Wall(1_700_000_000_000 + self.now / MS) }
+        Now { mono: self.now, wall: Wall(1_700_000_000_000 + self.now.0 / MS) }
     }
 
     /// Adds a member that advertises the first of `ips`. With `automatic`, address discovery may change that.
@@ -98,33 +98,26 @@ impl World {
         let source = self.hosts[host].ips.iter().copied().find(|&ip| same_subnet(ip, to.ip()));
         let receiver = self.hosts.iter().position(|h| h.ips.contains(&to.ip()));
         if let (Some(source), Some(receiver)) = (source, receiver) {
-            self.sent += 1;
             let datagram = (receiver, SocketAddr::new(source, PORT), bytes.to_vec());
-            self.queue.insert((self.now + MS, self.sent), datagram);
+            self.network.send(self.now + Duration::from_millis(1), datagram);
         }
     }
 
     fn run(&mut self, time: Duration) {
-        let end = self.now + time.as_nanos() as u64;
+        let end = self.now + time;
         loop {
-            let datagram = self.queue.first_key_value().map(|((at, _), _)| *at);
-            let timer = self.hosts.iter().map(|h| h.wait.0).min().unwrap();
-            let next = datagram.unwrap_or(u64::MAX).min(timer);
-            if next > end {
-                self.now = end;
-                return;
-            }
-            self.now = self.now.max(next);
-            if datagram == Some(next) {
-                let (_, (to, from, bytes)) = self.queue.pop_first().unwrap();
-                let now = self.clock();
-                self.hosts[to].gossip.handle_datagram(now, from, &bytes);
-                self.drain(to);
-            } else {
-                let host = self.hosts.iter().position(|h| h.wait.0 == timer).unwrap();
-                let now = self.clock();
-                self.hosts[host].gossip.handle_timeout(now);
-                self.drain(host);
+            let (deadline, due) = self.hosts.iter().enumerate().map(|(i, h)| (h.wait, i)).min().unwrap();
+            let Some(step) = self.network.step(&mut self.now, deadline, end) else { return };
+            let now = self.clock();
+            match step {
+                Step::Deliver((to, from, bytes)) => {
+                    self.hosts[to].gossip.handle_datagram(now, from, &bytes);
+                    self.drain(to);
+                }
+                Step::Timeout => {
+                    self.hosts[due].gossip.handle_timeout(now);
+                    self.drain(due);
+                }
             }
         }
     }

@@ -1,6 +1,7 @@
 //! A simulated network with a fixed delay.
 
 use hearsay_base::MemberId;
+use hearsay_base::testing::Network;
 use hearsay_locks::types::{LockEvent, MS, Time};
 use hearsay_locks::{Body, LockMessage, Locks};
 
@@ -18,15 +19,15 @@ pub struct Net {
     pub delivers: fn(usize, usize, &Body) -> bool,
     /// The index of a paused member. Messages to it are dropped.
     pub paused: Option<usize>,
-    /// Arrival time, sender, recipient and message.
-    in_flight: Vec<(Time, usize, usize, LockMessage)>,
+    /// Each packet holds a sender, a recipient and a message.
+    network: Network<(usize, usize, LockMessage), Time>,
 }
 
 impl Net {
     pub fn new() -> Net {
         let now = 60 * SECOND;
         let members = three_members(now).into();
-        Net { now, members, delivers: |_, _, _| true, paused: None, in_flight: Vec::new() }
+        Net { now, members, delivers: |_, _, _| true, paused: None, network: Network::default() }
     }
 
     /// Advances the clock by `time`, and returns the first member's events.
@@ -36,7 +37,7 @@ impl Net {
         while self.now < until {
             self.now += TICK;
             let now = self.now;
-            for (_, from, to, message) in self.in_flight.extract_if(.., |(at, ..)| *at <= now) {
+            while let Some((_, (from, to, message))) = self.network.pop_due(now) {
                 // Messages to members that are not simulated are dropped.
                 if let Some(member) = self.members.get_mut(to).filter(|_| self.paused != Some(to))
                     && (self.delivers)(from, to, &message.body)
@@ -50,7 +51,7 @@ impl Net {
                 }
                 member.handle_timeout(now);
                 while let Some((to, message)) = member.poll_message() {
-                    self.in_flight.push((now + DELAY, from, to.0 as usize - 1, message));
+                    self.network.send(now + DELAY, (from, to.0 as usize - 1, message));
                 }
             }
             events.extend(std::iter::from_fn(|| self.members[0].poll_event()));

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::common::Direct;
 use super::reliable::DIRECT_BIT;
 use super::*;
+use hearsay_base::testing::{Network, Step};
 use hearsay_base::time::{Now, Wall};
 use hearsay_proto::border::Peer;
 use hearsay_proto::config::Config;
@@ -364,8 +365,7 @@ struct Net {
     loss: f64,
     cut: Option<usize>,
     rng: Rng,
-    queue: BTreeMap<(Mono, u64), (usize, usize, Packet)>,
-    last: u64,
+    network: Network<(usize, usize, Packet)>,
     events: Vec<Vec<Event>>,
     /// Payloads of the requests that each member ran, and of the answers that it received.
     ran: Vec<Vec<Vec<u8>>>,
@@ -380,8 +380,7 @@ impl Net {
             loss,
             cut: None,
             rng: Rng::from_number(seed),
-            queue: BTreeMap::new(),
-            last: 0,
+            network: Network::default(),
             events: vec![Vec::new(); count],
             ran: vec![Vec::new(); count],
             answered: vec![Vec::new(); count],
@@ -410,9 +409,7 @@ impl Net {
     }
 
     fn put(&mut self, from: usize, to: usize, packet: Packet) {
-        self.last += 1;
-        let at = self.now + self.rng.up_to(SECOND / 20);
-        self.queue.insert((at, self.last), (from, to, packet));
+        self.network.send(self.now + self.rng.up_to(SECOND / 20), (from, to, packet));
     }
 
     fn act(&mut self, n: usize, action: Action) {
@@ -453,16 +450,10 @@ impl Net {
                 }
             }
             let deadline = self.members.iter().map(Exchange::deadline).min().unwrap();
-            let next = self.queue.first_key_value().map_or(Mono::FAR, |((at, _), _)| *at);
-            if deadline.min(next) > end {
-                self.now = end;
-                return;
-            }
-            self.now = self.now.max(deadline.min(next));
-            if next > deadline {
-                self.members.iter_mut().for_each(|member| member.handle_timeout(self.now));
-            } else if let Some((_, (from, to, packet))) = self.queue.pop_first() {
-                self.deliver(from, to, packet);
+            match self.network.step(&mut self.now, deadline, end) {
+                Some(Step::Deliver((from, to, packet))) => self.deliver(from, to, packet),
+                Some(Step::Timeout) => self.members.iter_mut().for_each(|m| m.handle_timeout(self.now)),
+                None => return,
             }
         }
     }

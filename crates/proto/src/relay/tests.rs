@@ -1,6 +1,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use hearsay_base::testing::{Network, Step};
+
 use super::*;
 use crate::entry::{Entry, Version};
 use crate::member::{Generation, Incarnation, Liveness, Member, Profile};
@@ -147,8 +149,8 @@ struct Cluster {
     got: Vec<BTreeSet<RumorId>>,
     /// The record IDs announced to each member.
     announced_ids: Vec<BTreeSet<RumorId>>,
-    flying: BTreeMap<(u64, usize), (usize, Datagram)>,
-    count: usize,
+    /// Each packet holds a sender and its datagram.
+    network: Network<(usize, Datagram)>,
     /// Returns whether datagrams are lost between this sender and receiver.
     broken: Box<dyn Fn(usize, usize) -> bool>,
     loss: f64,
@@ -173,8 +175,7 @@ impl Cluster {
             got: vec![BTreeSet::new(); count],
             announced_ids: vec![BTreeSet::new(); count],
             members,
-            flying: BTreeMap::new(),
-            count: 0,
+            network: Network::default(),
             broken: Box::new(|_, _| false),
             loss: 0.0,
             rng: Rng::from_number(5),
@@ -216,9 +217,8 @@ impl Cluster {
             assert!(datagram.messages.iter().map(message_bytes).sum::<usize>() <= Config::lan().room());
             let to = self.members.iter().position(|id| *id == datagram.to).unwrap();
             self.datagrams += 1;
-            self.count += 1;
             if !self.rng.chance(self.loss) && !(self.broken)(site, to) {
-                self.flying.insert((now.0 + 300_000, self.count), (site, datagram));
+                self.network.send(now + Duration::from_micros(300), (site, datagram));
             }
         }
         assert!(self.relays[site].deadline(Mono(0)) > now, "everything due was sent");
@@ -253,19 +253,12 @@ impl Cluster {
     fn run(&mut self, until_ms: u64) {
         let until = Mono(until_ms * 1_000_000);
         loop {
-            let due = |site: usize| (self.relays[site].deadline(Mono(0)).0, site);
-            let timer = (0..self.relays.len()).map(due).min().unwrap();
-            let arrival = self.flying.keys().next().map_or(u64::MAX, |(at, _)| *at);
-            let next = timer.0.min(arrival);
-            if next > until.0 {
-                self.now = until;
-                return;
-            }
-            self.now = self.now.max(Mono(next));
-            let arrived = if arrival <= timer.0 { self.flying.pop_first() } else { None };
-            match arrived {
-                Some((_, (from, datagram))) => self.arrive(from, datagram),
-                None => self.drain(timer.1),
+            let timer = |site: usize| (self.relays[site].deadline(Mono(0)), site);
+            let (deadline, site) = (0..self.relays.len()).map(timer).min().unwrap();
+            match self.network.step(&mut self.now, deadline, until) {
+                Some(Step::Deliver((from, datagram))) => self.arrive(from, datagram),
+                Some(Step::Timeout) => self.drain(site),
+                None => return,
             }
         }
     }

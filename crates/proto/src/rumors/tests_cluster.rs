@@ -1,11 +1,12 @@
 //! Tests rumors in simulated clusters with constant latency and random loss, without failure detection or
 //! anti-entropy.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
+
+use hearsay_base::testing::Network;
 
 use super::*;
 use crate::entry::Version;
@@ -73,9 +74,8 @@ enum Event {
 
 struct Cluster {
     sites: Vec<TestMember>,
-    agenda: BinaryHeap<Reverse<(Mono, usize)>>,
-    events: BTreeMap<usize, Event>,
-    planned: usize,
+    /// Also carries timers and scheduled writes, so that all events share one order.
+    network: Network<Event>,
     loss: f64,
     rng: Rng,
     hasher: RecordHasher,
@@ -101,9 +101,7 @@ impl Cluster {
         };
         let mut cluster = Cluster {
             sites: (0..n).map(site).collect(),
-            agenda: BinaryHeap::new(),
-            events: BTreeMap::new(),
-            planned: 0,
+            network: Network::default(),
             loss,
             rng: Rng::from_number(seed),
             hasher: RecordHasher::new("test"),
@@ -121,12 +119,6 @@ impl Cluster {
             cluster.drain(site);
         }
         cluster
-    }
-
-    fn plan(&mut self, at: Mono, event: Event) {
-        self.planned += 1;
-        self.events.insert(self.planned, event);
-        self.agenda.push(Reverse((at, self.planned)));
     }
 
     fn drain(&mut self, site: usize) {
@@ -148,7 +140,7 @@ impl Cluster {
                 if !self.rng.chance(self.loss) {
                     let messages = datagram.messages.clone();
                     let at = now.mono + Duration::from_micros(300);
-                    self.plan(at, Event::Arrival { to: to.0 as usize - 1, from, messages });
+                    self.network.send(at, Event::Arrival { to: to.0 as usize - 1, from, messages });
                 }
             }
         }
@@ -156,7 +148,7 @@ impl Cluster {
         if deadline != Mono::FAR && (deadline < self.sites[site].timer || self.sites[site].timer <= now.mono)
         {
             self.sites[site].timer = deadline;
-            self.plan(deadline, Event::Timer { site });
+            self.network.send(deadline, Event::Timer { site });
         }
     }
 
@@ -228,11 +220,7 @@ impl Cluster {
     }
 
     fn run(&mut self, until: Duration) {
-        while let Some(Reverse((at, number))) = self.agenda.pop() {
-            let event = self.events.remove(&number).unwrap();
-            if at.0 > until.as_nanos() as u64 {
-                break;
-            }
+        while let Some((at, event)) = self.network.pop_due(Mono(0) + until) {
             self.now = Now { mono: at, wall: Wall(at.0 / 1_000_000) };
             let site = match event {
                 Event::Arrival { to, from, messages } => {
@@ -318,7 +306,8 @@ fn single(n: usize, loss: f64, rumors: usize, config: &Config, seed: u64) -> (Cl
     for i in 0..rumors {
         let jitter = cluster.rng.below(1_000_000) as u64 * 1000;
         let site = cluster.rng.below(n);
-        cluster.plan(Mono((i as u64 * gap + 1_000) * 1_000_000 + jitter), Event::Write { site, count: 1 });
+        let at = Mono((i as u64 * gap + 1_000) * 1_000_000 + jitter);
+        cluster.network.send(at, Event::Write { site, count: 1 });
     }
     cluster.run(Duration::from_millis((rumors as u64 + 1) * gap));
     let figures = cluster.figures();
@@ -330,7 +319,7 @@ fn load(n: usize, loss: f64, per_second: u64, seconds: u64, config: &Config, see
     for _ in 0..per_second * seconds {
         let site = cluster.rng.below(n);
         let at = cluster.rng.below((seconds * 1_000_000_000) as usize) as u64;
-        cluster.plan(Mono(1_000_000 + at), Event::Write { site, count: 1 });
+        cluster.network.send(Mono(1_000_000 + at), Event::Write { site, count: 1 });
     }
     cluster
 }
@@ -369,7 +358,7 @@ fn slow_overload_delays_entries_but_not_claims() {
     let mut cluster = load(100, 0.05, 1500, 1, &config, 4);
     for i in 0..30u64 {
         let site = cluster.rng.below(100);
-        cluster.plan(Mono((300 + i * 45) * 1_000_000), Event::MemberNews { site });
+        cluster.network.send(Mono((300 + i * 45) * 1_000_000), Event::MemberNews { site });
     }
     cluster.run(Duration::from_secs(4));
     let f = cluster.figures();

@@ -1,6 +1,8 @@
 //! Runs many detectors on a lossy network with idealised gossip: each claim reaches all members after 20 to
 //! 220 ms. These tests check that the rules work together; `crates/sim` measures the whole protocol.
 
+use hearsay_base::testing::{Network, Step};
+
 use super::*;
 
 enum Wire {
@@ -18,13 +20,12 @@ struct Peer {
 
 struct Cluster {
     members: BTreeMap<MemberId, Peer>,
-    events: BTreeMap<(Mono, u64), (MemberId, MemberId, Wire)>,
+    network: Network<(MemberId, MemberId, Wire)>,
     timers: BTreeSet<(Mono, MemberId)>,
     timer_of: BTreeMap<MemberId, Mono>,
     now: Now,
     rng: Rng,
     loss: f64,
-    count: u64,
     datagrams: u64,
     accusations: Vec<(Mono, MemberId)>,
     deaths: Vec<(Mono, MemberId, MemberId)>,
@@ -50,13 +51,12 @@ impl Cluster {
         }
         let mut cluster = Cluster {
             members,
-            events: BTreeMap::new(),
+            network: Network::default(),
             timers: BTreeSet::new(),
             timer_of: BTreeMap::new(),
             now,
             rng,
             loss,
-            count: 0,
             datagrams: 0,
             accusations: Vec::new(),
             deaths: Vec::new(),
@@ -84,8 +84,7 @@ impl Cluster {
                 Duration::from_micros(150) + self.rng.up_to(Duration::from_micros(300))
             }
         };
-        self.count += 1;
-        self.events.insert((self.now.mono + delay, self.count), (from, to, wire));
+        self.network.send(self.now.mono + delay, (from, to, wire));
     }
 
     fn spread(&mut self, from: MemberId, claim: &Claim) {
@@ -253,29 +252,25 @@ impl Cluster {
     fn run(&mut self, time: Duration) {
         let end = self.now.mono + time;
         loop {
-            let input = self.events.first_key_value().map_or(Mono::FAR, |((at, _), _)| *at);
-            let (due, me) = self.timers.first().copied().unwrap();
-            let next = input.min(due);
-            if next > end {
-                break;
-            }
-            self.now.mono = self.now.mono.max(next);
-            if input <= due {
-                let (_, (from, to, wire)) = self.events.pop_first().unwrap();
-                self.take(from, to, wire);
-            } else {
-                self.with(me, |m, now, rng| {
-                    if m.starts <= now.mono {
-                        m.starts = Mono::FAR;
-                        m.d.start(now, &m.roster, rng);
-                    } else {
-                        m.d.handle_timeout(now, &m.roster, rng);
-                    }
-                });
-                self.drain(me);
+            let (deadline, me) = self.timers.first().copied().unwrap();
+            match self.network.step(&mut self.now.mono, deadline, end) {
+                Some(Step::Deliver((from, to, wire))) => self.take(from, to, wire),
+                Some(Step::Timeout) => self.handle_timeout(me),
+                None => return,
             }
         }
-        self.now.mono = end;
+    }
+
+    fn handle_timeout(&mut self, me: MemberId) {
+        self.with(me, |m, now, rng| {
+            if m.starts <= now.mono {
+                m.starts = Mono::FAR;
+                m.d.start(now, &m.roster, rng);
+            } else {
+                m.d.handle_timeout(now, &m.roster, rng);
+            }
+        });
+        self.drain(me);
     }
 
     fn crash(&mut self, at: usize) -> MemberId {

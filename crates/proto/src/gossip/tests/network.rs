@@ -2,6 +2,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use hearsay_base::testing::{Network, Step};
+
 use crate::gossip::{Gossip, Identity};
 use crate::member::Tags;
 use crate::output::{Event, Output, StreamId};
@@ -44,8 +46,10 @@ pub struct Host {
 pub struct World {
     pub mono: Mono,
     pub hosts: Vec<Host>,
-    queue: BTreeMap<(Mono, u64), (usize, Parcel)>,
-    order: u64,
+    /// Each packet is paired with the index of the receiving host.
+    network: Network<(usize, Parcel)>,
+    /// Counts packets and streams. Accepted streams derive their unique, odd IDs from it.
+    serial: u64,
     /// Pairs that hear nothing of each other.
     pub cut: BTreeSet<(usize, usize)>,
     /// A host whose datagrams are all lost. It still receives.
@@ -72,8 +76,8 @@ impl World {
         World {
             mono: Mono(1_000_000_000),
             hosts: Vec::new(),
-            queue: BTreeMap::new(),
-            order: 0,
+            network: Network::default(),
+            serial: 0,
             cut: BTreeSet::new(),
             muted: None,
             loss: 0.0,
@@ -153,8 +157,8 @@ impl World {
     }
 
     fn put(&mut self, after: Duration, host: usize, parcel: Parcel) {
-        self.order += 1;
-        self.queue.insert((self.mono + after, self.order), (host, parcel));
+        self.serial += 1;
+        self.network.send(self.mono + after, (host, parcel));
     }
 
     fn passes(&self, from: usize, to: usize) -> bool {
@@ -190,8 +194,8 @@ impl World {
                     match self.hosts.iter().position(|h| h.address == to).filter(|&to| self.passes(host, to))
                     {
                         Some(to) => {
-                            self.order += 1;
-                            let theirs = StreamId(2 * self.order + 1);
+                            self.serial += 1;
+                            let theirs = StreamId(2 * self.serial + 1);
                             self.hosts[host].streams.insert(stream, (to, theirs));
                             self.hosts[to].streams.insert(theirs, (host, stream));
                             self.put(DELAY, host, Parcel::Opened(stream));
@@ -247,22 +251,16 @@ impl World {
         let end = self.mono + time;
         loop {
             let due = (0..self.hosts.len()).filter(|&h| self.hosts[h].up).min_by_key(|&h| self.hosts[h].wait);
-            let timer = due.map_or(Mono::FAR, |h| self.hosts[h].wait);
-            let parcel = self.queue.first_key_value().map_or(Mono::FAR, |(&(at, _), _)| at);
-            if timer.min(parcel) > end {
-                break;
-            }
-            self.mono = self.mono.max(timer.min(parcel));
-            if parcel <= timer {
-                let Some((_, (host, parcel))) = self.queue.pop_first() else { break };
-                if self.hosts[host].up {
+            let deadline = due.map_or(Mono::FAR, |h| self.hosts[h].wait);
+            match (self.network.step(&mut self.mono, deadline, end), due) {
+                (Some(Step::Deliver((host, parcel))), _) if self.hosts[host].up => {
                     self.command(host, |g, now| deliver(g, now, parcel));
                 }
-            } else if let Some(host) = due {
-                self.command(host, |g, now| g.handle_timeout(now));
+                (Some(Step::Timeout), Some(host)) => self.command(host, |g, now| g.handle_timeout(now)),
+                (Some(_), _) => {}
+                (None, _) => return,
             }
         }
-        self.mono = end;
     }
 }
 

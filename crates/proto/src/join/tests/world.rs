@@ -6,6 +6,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hearsay_base::testing::{Network, Step};
+
 use crate::budget::{Budget, Class};
 use crate::config::{Config, Seed};
 use crate::entry::{Entry, Version};
@@ -111,8 +113,7 @@ pub(super) struct World {
     /// Whether new members are announced to all known members.
     pub(super) rumors: bool,
     pub(super) biggest: usize,
-    queue: BTreeMap<(Mono, u64), Event>,
-    sequence: u64,
+    network: Network<Event>,
     links: BTreeMap<(usize, StreamId), (usize, StreamId)>,
     last_timeout: Mono,
     same_time: u32,
@@ -134,8 +135,7 @@ impl World {
             bytes: 0,
             rumors: true,
             biggest: 0,
-            queue: BTreeMap::new(),
-            sequence: 0,
+            network: Network::default(),
             links: BTreeMap::new(),
             last_timeout: Mono(0),
             same_time: 0,
@@ -223,24 +223,20 @@ impl World {
             if done(self) {
                 return true;
             }
-            let event = self.queue.first_key_value().map_or(Mono::FAR, |((at, _), _)| *at);
             let timer = self.peers.iter().filter(|p| p.up).map(deadline).min().unwrap_or(Mono::FAR);
-            let next = event.min(timer);
-            if next > until {
-                self.set(until);
-                return done(self);
-            }
-            self.set(next);
-            if event <= timer {
-                if let Some((_, event)) = self.queue.pop_first() {
-                    self.handle(event);
-                }
-            } else {
-                for n in 0..self.peers.len() {
-                    if self.peers[n].up && deadline(&self.peers[n]) <= self.now.mono {
-                        self.timeout(n);
+            let mut now = self.now.mono;
+            let step = self.network.step(&mut now, timer, until);
+            self.set(now);
+            match step {
+                Some(Step::Deliver(event)) => self.handle(event),
+                Some(Step::Timeout) => {
+                    for n in 0..self.peers.len() {
+                        if self.peers[n].up && deadline(&self.peers[n]) <= self.now.mono {
+                            self.timeout(n);
+                        }
                     }
                 }
+                None => return done(self),
             }
         }
     }
@@ -266,8 +262,7 @@ impl World {
     }
 
     pub(super) fn push(&mut self, after: Duration, event: Event) {
-        self.sequence += 1;
-        self.queue.insert((self.now.mono + after, self.sequence), event);
+        self.network.send(self.now.mono + after, event);
     }
 
     pub(super) fn send(&mut self, n: usize, to: SocketAddr, message: Message) {
@@ -563,7 +558,7 @@ impl World {
     }
 
     pub(super) fn queue_is_empty(&self) -> bool {
-        self.queue.is_empty()
+        self.network.in_flight().next().is_none()
     }
 }
 

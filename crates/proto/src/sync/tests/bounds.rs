@@ -68,7 +68,7 @@ fn walk_response_depends_only_on_the_view() {
     net.compare(0, 1, true);
     let walk = loop {
         net.run(Duration::from_micros(100));
-        if let Some((_, _, messages)) = net.queue.values().next() {
+        if let Some((_, _, messages)) = net.network.in_flight().next() {
             break messages[0].clone();
         }
     };
@@ -100,7 +100,7 @@ fn one_session_runs_at_a_time_and_quick_ones_start_immediately() {
     net.compare(0, 2, true);
     net.run(Duration::from_millis(21));
     let requested: Vec<usize> =
-        net.queue.values().filter(|(from, ..)| *from == 0).map(|(_, to, _)| *to).collect();
+        net.network.in_flight().filter(|(from, ..)| *from == 0).map(|(_, to, _)| *to).collect();
     assert!(
         net.peers[0].sync.metrics().sessions <= 1 && requested.iter().all(|to| *to == requested[0]),
         "{requested:?}"

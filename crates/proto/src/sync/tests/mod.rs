@@ -8,6 +8,8 @@ mod rules;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use hearsay_base::testing::{Network, Step};
+
 use super::members::MemberIndex;
 use super::*;
 use crate::budget::Class;
@@ -67,9 +69,9 @@ impl Replicas for TestReplicas<'_> {
 
 struct Net {
     peers: Vec<Peer>,
-    queue: BTreeMap<(u64, u64), (usize, usize, Vec<Message>)>,
+    /// Each packet holds a sender, a receiver and a datagram's messages. Times are in microseconds.
+    network: Network<(usize, usize, Vec<Message>), u64>,
     now_us: u64,
-    number: u64,
     loss: f64,
     /// Drops the next datagram for which this returns `true`, given its sender and messages.
     lose_next: Option<fn(usize, &[Message]) -> bool>,
@@ -152,9 +154,8 @@ impl Net {
             .collect();
         Net {
             peers,
-            queue: BTreeMap::new(),
+            network: Network::default(),
             now_us: 200_000_000,
-            number: 0,
             loss,
             lose_next: None,
             synced: None,
@@ -191,9 +192,8 @@ impl Net {
             return;
         }
         if !self.rng.chance(self.loss) {
-            self.number += 1;
-            let late = 300 + self.rng.below(700) as u64;
-            self.queue.insert((self.now_us + late, self.number), (from, to, messages));
+            let delay_us = 300 + self.rng.below(700) as u64;
+            self.network.send(self.now_us + delay_us, (from, to, messages));
         }
     }
 
@@ -282,29 +282,25 @@ impl Net {
     fn run(&mut self, max: Duration) {
         let end = self.now_us + max.as_micros() as u64;
         loop {
-            let next = self.queue.first_key_value().map_or(u64::MAX, |((at, _), _)| *at);
-            let (timer, i) = (0..self.peers.len())
+            let (deadline, i) = (0..self.peers.len())
                 .map(|i| (self.peers[i].sync.deadline().0.div_ceil(1000), i))
                 .min()
                 .expect("peers");
-            let at = next.min(timer);
-            if at > end {
-                self.now_us = end;
-                return;
-            }
-            self.now_us = self.now_us.max(at);
-            if next <= timer {
-                let (_, (from, to, messages)) = self.queue.pop_first().expect("next");
-                for message in messages {
-                    self.receive(from, to, message);
+            match self.network.step(&mut self.now_us, deadline, end) {
+                Some(Step::Deliver((from, to, messages))) => {
+                    for message in messages {
+                        self.receive(from, to, message);
+                    }
+                    self.drain(to);
                 }
-                self.drain(to);
-            } else {
-                let now = self.now();
-                let p = &mut self.peers[i];
-                let mut both = TestReplicas(&mut p.store, &p.roster, &mut p.index);
-                p.sync.handle_timeout(now, &mut both, &mut self.rng);
-                self.drain(i);
+                Some(Step::Timeout) => {
+                    let now = self.now();
+                    let p = &mut self.peers[i];
+                    let mut both = TestReplicas(&mut p.store, &p.roster, &mut p.index);
+                    p.sync.handle_timeout(now, &mut both, &mut self.rng);
+                    self.drain(i);
+                }
+                None => return,
             }
         }
     }

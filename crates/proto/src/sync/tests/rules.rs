@@ -278,7 +278,7 @@ fn handle_gone_ends_the_session_with_that_peer() {
     let now = net.now();
     net.peers[0].sync.handle_gone(now, MemberId(1001));
     assert!(net.peers[0].sync.session.is_none() && net.peers[0].sync.fetches.is_empty());
-    net.queue.clear();
+    net.network.retain(|_| false);
     net.peers[1].sync.handle_gone(now, MemberId(1000));
     net.run(Duration::from_secs(5));
     assert_eq!(net.peers[0].sync.deadline(), Mono::FAR);
@@ -385,7 +385,7 @@ fn session_is_incomplete_if_a_record_was_abandoned() {
     let mut net = Net::new(2, 0.0, 35);
     await_records(&mut net);
     net.loss = 1.0;
-    net.queue.retain(|_, (_, _, messages)| messages.iter().all(|m| !matches!(kind(m), "want" | "record")));
+    net.network.retain(|(_, _, messages)| messages.iter().all(|m| !matches!(kind(m), "want" | "record")));
     while net.peers[0].sync.session.is_some() {
         // The peer keeps the session alive with other messages.
         net.receive(1, 0, Message::IHave { repair: true, large: false, ids: Vec::new() });
