@@ -19,7 +19,7 @@ pub fn address(port: usize) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 7000 + port as u16))
 }
 
-enum Parcel {
+enum Packet {
     Datagram(SocketAddr, Vec<u8>),
     Opened(StreamId),
     Accepted(StreamId, SocketAddr),
@@ -47,7 +47,7 @@ pub struct World {
     pub mono: Mono,
     pub hosts: Vec<Host>,
     /// Each packet is paired with the index of the receiving host.
-    network: Network<(usize, Parcel)>,
+    network: Network<(usize, Packet)>,
     /// Counts packets and streams. Accepted streams derive their unique, odd IDs from it.
     serial: u64,
     /// Pairs that hear nothing of each other.
@@ -156,12 +156,12 @@ impl World {
         result
     }
 
-    fn put(&mut self, after: Duration, host: usize, parcel: Parcel) {
+    fn put(&mut self, after: Duration, host: usize, packet: Packet) {
         self.serial += 1;
-        self.network.send(self.mono + after, (host, parcel));
+        self.network.send(self.mono + after, (host, packet));
     }
 
-    fn passes(&self, from: usize, to: usize) -> bool {
+    fn can_reach(&self, from: usize, to: usize) -> bool {
         self.hosts[to].up && !self.cut.contains(&(from.min(to), from.max(to)))
     }
 
@@ -183,31 +183,35 @@ impl World {
                     self.hosts[host].longest = self.hosts[host].longest.max(buf.len());
                     match self.hosts.iter().position(|h| h.address == to) {
                         Some(_) if self.muted == Some(host) => {}
-                        Some(to) if self.passes(host, to) && !self.rng.chance(self.loss) => {
-                            self.put(DELAY, to, Parcel::Datagram(from, buf.clone()));
+                        Some(to) if self.can_reach(host, to) && !self.rng.chance(self.loss) => {
+                            self.put(DELAY, to, Packet::Datagram(from, buf.clone()));
                         }
                         Some(_) => {}
                         None => self.stray.push((to, buf.clone())),
                     }
                 }
                 Output::Open { stream, to } => {
-                    match self.hosts.iter().position(|h| h.address == to).filter(|&to| self.passes(host, to))
+                    match self
+                        .hosts
+                        .iter()
+                        .position(|h| h.address == to)
+                        .filter(|&to| self.can_reach(host, to))
                     {
                         Some(to) => {
                             self.serial += 1;
                             let theirs = StreamId(2 * self.serial + 1);
                             self.hosts[host].streams.insert(stream, (to, theirs));
                             self.hosts[to].streams.insert(theirs, (host, stream));
-                            self.put(DELAY, host, Parcel::Opened(stream));
-                            self.put(DELAY, to, Parcel::Accepted(theirs, from));
+                            self.put(DELAY, host, Packet::Opened(stream));
+                            self.put(DELAY, to, Packet::Accepted(theirs, from));
                         }
-                        None => self.put(DELAY, host, Parcel::Closed(stream)),
+                        None => self.put(DELAY, host, Packet::Closed(stream)),
                     }
                 }
                 Output::Send { stream } => {
                     if let Some(&(to, theirs)) = self.hosts[host].streams.get(&stream) {
-                        self.put(self.frame_delay, to, Parcel::Frame(theirs, buf.clone()));
-                        self.put(DELAY, host, Parcel::Writable(stream));
+                        self.put(self.frame_delay, to, Packet::Frame(theirs, buf.clone()));
+                        self.put(DELAY, host, Packet::Writable(stream));
                     }
                 }
                 Output::RefreshLines | Output::CheckPorts(_) | Output::CheckSeed(_) => {}
@@ -215,7 +219,7 @@ impl World {
                 Output::Close { stream } => {
                     if let Some((to, theirs)) = self.hosts[host].streams.remove(&stream) {
                         self.hosts[to].streams.remove(&theirs);
-                        self.put(DELAY, to, Parcel::Closed(theirs));
+                        self.put(DELAY, to, Packet::Closed(theirs));
                     }
                 }
             }
@@ -253,8 +257,8 @@ impl World {
             let due = (0..self.hosts.len()).filter(|&h| self.hosts[h].up).min_by_key(|&h| self.hosts[h].wait);
             let deadline = due.map_or(Mono::FAR, |h| self.hosts[h].wait);
             match (self.network.step(&mut self.mono, deadline, end), due) {
-                (Some(Step::Deliver((host, parcel))), _) if self.hosts[host].up => {
-                    self.command(host, |g, now| deliver(g, now, parcel));
+                (Some(Step::Deliver((host, packet))), _) if self.hosts[host].up => {
+                    self.command(host, |g, now| deliver(g, now, packet));
                 }
                 (Some(Step::Timeout), Some(host)) => self.command(host, |g, now| g.handle_timeout(now)),
                 (Some(_), _) => {}
@@ -264,13 +268,13 @@ impl World {
     }
 }
 
-fn deliver(g: &mut Gossip, now: Now, parcel: Parcel) {
-    match parcel {
-        Parcel::Datagram(from, plain) => g.handle_datagram(now, from, &plain),
-        Parcel::Opened(stream) => g.handle_stream_opened(now, stream),
-        Parcel::Accepted(stream, from) => g.handle_stream_accepted(now, stream, from),
-        Parcel::Frame(stream, plain) => g.handle_frame(now, stream, &plain),
-        Parcel::Writable(stream) => g.handle_stream_writable(now, stream),
-        Parcel::Closed(stream) => g.handle_stream_closed(now, stream),
+fn deliver(g: &mut Gossip, now: Now, packet: Packet) {
+    match packet {
+        Packet::Datagram(from, plain) => g.handle_datagram(now, from, &plain),
+        Packet::Opened(stream) => g.handle_stream_opened(now, stream),
+        Packet::Accepted(stream, from) => g.handle_stream_accepted(now, stream, from),
+        Packet::Frame(stream, plain) => g.handle_frame(now, stream, &plain),
+        Packet::Writable(stream) => g.handle_stream_writable(now, stream),
+        Packet::Closed(stream) => g.handle_stream_closed(now, stream),
     }
 }
