@@ -1,3 +1,5 @@
+//! The engine's test harness: hosts that exchange datagrams and stream frames in virtual time.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -31,18 +33,20 @@ enum Packet {
 pub struct Host {
     pub gossip: Gossip,
     pub address: SocketAddr,
+    /// The engine's next deadline.
     wait: Mono,
     pub events: Vec<Event>,
     pub up: bool,
-    /// Own wall clock ahead of the others', ms.
+    /// How far this host's wall clock is ahead of the simulated time, in milliseconds.
     pub ahead_ms: u64,
-    /// Datagrams sent, and the longest of them.
+    /// The number of datagrams sent. `longest` is the size of the largest, in bytes.
     pub sent: usize,
     pub longest: usize,
+    /// The remote host and its stream ID, for each open stream.
     streams: BTreeMap<StreamId, (usize, StreamId)>,
 }
 
-/// Members of the whole protocol over a network in memory, with scripted time.
+/// A cluster of engines on a simulated network. Time advances only when the test runs it.
 pub struct World {
     pub mono: Mono,
     pub hosts: Vec<Host>,
@@ -50,20 +54,21 @@ pub struct World {
     network: Network<(usize, Packet)>,
     /// Counts packets and streams. Accepted streams derive their unique, odd IDs from it.
     serial: u64,
-    /// Pairs that hear nothing of each other.
+    /// Partitioned pairs of hosts, lower index first. They cannot exchange datagrams or open streams, but
+    /// streams that are already open keep working.
     pub cut: BTreeSet<(usize, usize)>,
     /// A host whose datagrams are all lost. It still receives.
     pub muted: Option<usize>,
-    /// Share of the datagrams that are lost.
+    /// The probability that a datagram is lost.
     pub loss: f64,
-    /// How long a frame takes, which includes the time that a slow receiver needs to read it.
+    /// The latency of a stream frame, including the time that a slow receiver needs to read it.
     pub frame_delay: Duration,
     pub rng: Rng,
-    /// What was sent to addresses of no host.
+    /// Datagrams sent to addresses that belong to no host.
     pub stray: Vec<(SocketAddr, Vec<u8>)>,
-    /// Datagrams sent by all, by kind of their first message.
+    /// The number of datagrams sent by all hosts, by the kind of their first message.
     pub kinds: BTreeMap<u8, u64>,
-    /// Most hashes and reads of the store in one input that sent or received something for anti-entropy.
+    /// The maximum number of hashes plus store reads for one input, among inputs with anti-entropy traffic.
     pub repair_work_max: usize,
 }
 
@@ -89,7 +94,7 @@ impl World {
         }
     }
 
-    /// Members named a, b, c... that joined by the first, and know each other.
+    /// Creates up to five members, named `a` to `e`, that have joined through the first and know each other.
     pub fn joined(count: usize) -> World {
         let mut world = World::new();
         for name in ["a", "b", "c", "d", "e"].iter().take(count) {
@@ -140,6 +145,7 @@ impl World {
         self.command(host, |g, now| g.join(now, seeds));
     }
 
+    /// Calls `f` on a host's engine, then handles all of the engine's outputs.
     pub fn command<R>(&mut self, host: usize, f: impl FnOnce(&mut Gossip, Now) -> R) -> R {
         let now = self.now_of(host);
         let work = || crate::merkle::HASHES.get() + crate::store::READS.get();
@@ -226,7 +232,7 @@ impl World {
         }
     }
 
-    /// Lets time pass, and looks whether all members are sound then.
+    /// Advances the clock by `time`, then checks each member's invariants.
     pub fn run(&mut self, time: Duration) {
         self.pass(time);
         for host in &self.hosts {
@@ -234,7 +240,7 @@ impl World {
         }
     }
 
-    /// Runs until this holds, which it must within this time; returns how long it took.
+    /// Runs until `done` holds, and returns the elapsed time. Panics if that takes longer than `at_most`.
     pub fn run_until(&mut self, at_most: Duration, done: impl Fn(&World) -> bool) -> Duration {
         let start = self.mono;
         while !done(self) {
@@ -244,13 +250,13 @@ impl World {
         self.mono.since(start)
     }
 
-    /// Cuts a member off from all others.
+    /// Partitions a host from all other hosts.
     pub fn isolate(&mut self, host: usize) {
         let others = (0..self.hosts.len()).filter(|&other| other != host);
         self.cut.extend(others.map(|other| (host.min(other), host.max(other))));
     }
 
-    /// Lets time pass without an audit.
+    /// Advances the clock by `time`, without checking invariants.
     pub fn pass(&mut self, time: Duration) {
         let end = self.mono + time;
         loop {
