@@ -197,12 +197,8 @@ impl World {
                     }
                 }
                 Output::Open { stream, to } => {
-                    match self
-                        .hosts
-                        .iter()
-                        .position(|h| h.address == to)
-                        .filter(|&to| self.can_reach(host, to))
-                    {
+                    let target = self.hosts.iter().position(|h| h.address == to);
+                    match target.filter(|&to| self.can_reach(host, to)) {
                         Some(to) => {
                             self.serial += 1;
                             let theirs = StreamId(2 * self.serial + 1);
