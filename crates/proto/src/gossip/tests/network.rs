@@ -1,6 +1,10 @@
+//! The engine's test harness: hosts that exchange datagrams and stream frames in virtual time.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
+
+use hearsay_base::testing::{Network, Step};
 
 use crate::gossip::{Gossip, Identity};
 use crate::member::Tags;
@@ -17,7 +21,7 @@ pub fn address(port: usize) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 7000 + port as u16))
 }
 
-enum Parcel {
+enum Packet {
     Datagram(SocketAddr, Vec<u8>),
     Opened(StreamId),
     Accepted(StreamId, SocketAddr),
@@ -29,37 +33,42 @@ enum Parcel {
 pub struct Host {
     pub gossip: Gossip,
     pub address: SocketAddr,
+    /// The engine's next deadline.
     wait: Mono,
     pub events: Vec<Event>,
     pub up: bool,
-    /// Own wall clock ahead of the others', ms.
+    /// How far this host's wall clock is ahead of the simulated time, in milliseconds.
     pub ahead_ms: u64,
-    /// Datagrams sent, and the longest of them.
+    /// The number of datagrams sent. `longest` is the size of the largest, in bytes.
     pub sent: usize,
     pub longest: usize,
+    /// The remote host and its stream ID, for each open stream.
     streams: BTreeMap<StreamId, (usize, StreamId)>,
 }
 
-/// Members of the whole protocol over a network in memory, with scripted time.
+/// A cluster of engines on a simulated network. Time advances only when the test runs it.
 pub struct World {
     pub mono: Mono,
     pub hosts: Vec<Host>,
-    queue: BTreeMap<(Mono, u64), (usize, Parcel)>,
-    order: u64,
-    /// Pairs that hear nothing of each other.
+    /// Each packet is paired with the index of the receiving host.
+    network: Network<(usize, Packet)>,
+    /// Counts packets and streams. Accepted streams derive their unique, odd IDs from it.
+    serial: u64,
+    /// Partitioned pairs of hosts, lower index first. They cannot exchange datagrams or open streams, but
+    /// streams that are already open keep working.
     pub cut: BTreeSet<(usize, usize)>,
     /// A host whose datagrams are all lost. It still receives.
     pub muted: Option<usize>,
-    /// Share of the datagrams that are lost.
+    /// The probability that a datagram is lost.
     pub loss: f64,
-    /// How long a frame takes, which includes the time that a slow receiver needs to read it.
+    /// The latency of a stream frame, including the time that a slow receiver needs to read it.
     pub frame_delay: Duration,
     pub rng: Rng,
-    /// What was sent to addresses of no host.
+    /// Datagrams sent to addresses that belong to no host.
     pub stray: Vec<(SocketAddr, Vec<u8>)>,
-    /// Datagrams sent by all, by kind of their first message.
+    /// The number of datagrams sent by all hosts, by the kind of their first message.
     pub kinds: BTreeMap<u8, u64>,
-    /// Most hashes and reads of the store in one input that sent or received something for anti-entropy.
+    /// The maximum number of hashes plus store reads for one input, among inputs with anti-entropy traffic.
     pub repair_work_max: usize,
 }
 
@@ -72,8 +81,8 @@ impl World {
         World {
             mono: Mono(1_000_000_000),
             hosts: Vec::new(),
-            queue: BTreeMap::new(),
-            order: 0,
+            network: Network::default(),
+            serial: 0,
             cut: BTreeSet::new(),
             muted: None,
             loss: 0.0,
@@ -85,7 +94,7 @@ impl World {
         }
     }
 
-    /// Members named a, b, c... that joined by the first, and know each other.
+    /// Creates up to five members, named `a` to `e`, that have joined through the first and know each other.
     pub fn joined(count: usize) -> World {
         let mut world = World::new();
         for name in ["a", "b", "c", "d", "e"].iter().take(count) {
@@ -136,6 +145,7 @@ impl World {
         self.command(host, |g, now| g.join(now, seeds));
     }
 
+    /// Calls `f` on a host's engine, then handles all of the engine's outputs.
     pub fn command<R>(&mut self, host: usize, f: impl FnOnce(&mut Gossip, Now) -> R) -> R {
         let now = self.now_of(host);
         let work = || crate::merkle::HASHES.get() + crate::store::READS.get();
@@ -152,12 +162,12 @@ impl World {
         result
     }
 
-    fn put(&mut self, after: Duration, host: usize, parcel: Parcel) {
-        self.order += 1;
-        self.queue.insert((self.mono + after, self.order), (host, parcel));
+    fn put(&mut self, after: Duration, host: usize, packet: Packet) {
+        self.serial += 1;
+        self.network.send(self.mono + after, (host, packet));
     }
 
-    fn passes(&self, from: usize, to: usize) -> bool {
+    fn can_reach(&self, from: usize, to: usize) -> bool {
         self.hosts[to].up && !self.cut.contains(&(from.min(to), from.max(to)))
     }
 
@@ -179,31 +189,31 @@ impl World {
                     self.hosts[host].longest = self.hosts[host].longest.max(buf.len());
                     match self.hosts.iter().position(|h| h.address == to) {
                         Some(_) if self.muted == Some(host) => {}
-                        Some(to) if self.passes(host, to) && !self.rng.chance(self.loss) => {
-                            self.put(DELAY, to, Parcel::Datagram(from, buf.clone()));
+                        Some(to) if self.can_reach(host, to) && !self.rng.chance(self.loss) => {
+                            self.put(DELAY, to, Packet::Datagram(from, buf.clone()));
                         }
                         Some(_) => {}
                         None => self.stray.push((to, buf.clone())),
                     }
                 }
                 Output::Open { stream, to } => {
-                    match self.hosts.iter().position(|h| h.address == to).filter(|&to| self.passes(host, to))
-                    {
+                    let target = self.hosts.iter().position(|h| h.address == to);
+                    match target.filter(|&to| self.can_reach(host, to)) {
                         Some(to) => {
-                            self.order += 1;
-                            let theirs = StreamId(2 * self.order + 1);
+                            self.serial += 1;
+                            let theirs = StreamId(2 * self.serial + 1);
                             self.hosts[host].streams.insert(stream, (to, theirs));
                             self.hosts[to].streams.insert(theirs, (host, stream));
-                            self.put(DELAY, host, Parcel::Opened(stream));
-                            self.put(DELAY, to, Parcel::Accepted(theirs, from));
+                            self.put(DELAY, host, Packet::Opened(stream));
+                            self.put(DELAY, to, Packet::Accepted(theirs, from));
                         }
-                        None => self.put(DELAY, host, Parcel::Closed(stream)),
+                        None => self.put(DELAY, host, Packet::Closed(stream)),
                     }
                 }
                 Output::Send { stream } => {
                     if let Some(&(to, theirs)) = self.hosts[host].streams.get(&stream) {
-                        self.put(self.frame_delay, to, Parcel::Frame(theirs, buf.clone()));
-                        self.put(DELAY, host, Parcel::Writable(stream));
+                        self.put(self.frame_delay, to, Packet::Frame(theirs, buf.clone()));
+                        self.put(DELAY, host, Packet::Writable(stream));
                     }
                 }
                 Output::RefreshLines | Output::CheckPorts(_) | Output::CheckSeed(_) => {}
@@ -211,14 +221,14 @@ impl World {
                 Output::Close { stream } => {
                     if let Some((to, theirs)) = self.hosts[host].streams.remove(&stream) {
                         self.hosts[to].streams.remove(&theirs);
-                        self.put(DELAY, to, Parcel::Closed(theirs));
+                        self.put(DELAY, to, Packet::Closed(theirs));
                     }
                 }
             }
         }
     }
 
-    /// Lets time pass, and looks whether all members are sound then.
+    /// Advances the clock by `time`, then checks each member's invariants.
     pub fn run(&mut self, time: Duration) {
         self.pass(time);
         for host in &self.hosts {
@@ -226,7 +236,7 @@ impl World {
         }
     }
 
-    /// Runs until this holds, which it must within this time; returns how long it took.
+    /// Runs until `done` holds, and returns the elapsed time. Panics if that takes longer than `at_most`.
     pub fn run_until(&mut self, at_most: Duration, done: impl Fn(&World) -> bool) -> Duration {
         let start = self.mono;
         while !done(self) {
@@ -236,43 +246,37 @@ impl World {
         self.mono.since(start)
     }
 
-    /// Cuts a member off from all others.
+    /// Partitions a host from all other hosts.
     pub fn isolate(&mut self, host: usize) {
         let others = (0..self.hosts.len()).filter(|&other| other != host);
         self.cut.extend(others.map(|other| (host.min(other), host.max(other))));
     }
 
-    /// Lets time pass without an audit.
+    /// Advances the clock by `time`, without checking invariants.
     pub fn pass(&mut self, time: Duration) {
         let end = self.mono + time;
         loop {
             let due = (0..self.hosts.len()).filter(|&h| self.hosts[h].up).min_by_key(|&h| self.hosts[h].wait);
-            let timer = due.map_or(Mono::FAR, |h| self.hosts[h].wait);
-            let parcel = self.queue.first_key_value().map_or(Mono::FAR, |(&(at, _), _)| at);
-            if timer.min(parcel) > end {
-                break;
-            }
-            self.mono = self.mono.max(timer.min(parcel));
-            if parcel <= timer {
-                let Some((_, (host, parcel))) = self.queue.pop_first() else { break };
-                if self.hosts[host].up {
-                    self.command(host, |g, now| deliver(g, now, parcel));
+            let deadline = due.map_or(Mono::FAR, |h| self.hosts[h].wait);
+            match (self.network.step(&mut self.mono, deadline, end), due) {
+                (Some(Step::Deliver((host, packet))), _) if self.hosts[host].up => {
+                    self.command(host, |g, now| deliver(g, now, packet));
                 }
-            } else if let Some(host) = due {
-                self.command(host, |g, now| g.handle_timeout(now));
+                (Some(Step::Timeout), Some(host)) => self.command(host, |g, now| g.handle_timeout(now)),
+                (Some(_), _) => {}
+                (None, _) => return,
             }
         }
-        self.mono = end;
     }
 }
 
-fn deliver(g: &mut Gossip, now: Now, parcel: Parcel) {
-    match parcel {
-        Parcel::Datagram(from, plain) => g.handle_datagram(now, from, &plain),
-        Parcel::Opened(stream) => g.handle_stream_opened(now, stream),
-        Parcel::Accepted(stream, from) => g.handle_stream_accepted(now, stream, from),
-        Parcel::Frame(stream, plain) => g.handle_frame(now, stream, &plain),
-        Parcel::Writable(stream) => g.handle_stream_writable(now, stream),
-        Parcel::Closed(stream) => g.handle_stream_closed(now, stream),
+fn deliver(g: &mut Gossip, now: Now, packet: Packet) {
+    match packet {
+        Packet::Datagram(from, plain) => g.handle_datagram(now, from, &plain),
+        Packet::Opened(stream) => g.handle_stream_opened(now, stream),
+        Packet::Accepted(stream, from) => g.handle_stream_accepted(now, stream, from),
+        Packet::Frame(stream, plain) => g.handle_frame(now, stream, &plain),
+        Packet::Writable(stream) => g.handle_stream_writable(now, stream),
+        Packet::Closed(stream) => g.handle_stream_closed(now, stream),
     }
 }
