@@ -1,5 +1,5 @@
-//! What connects [`ReplicationAcks`](crate::acks::ReplicationAcks) with the rest of a member: who holds which
-//! version of a key.
+//! Connects [`ReplicationAcks`](crate::acks::ReplicationAcks) to the engine. It tracks which members have a
+//! given version of a key.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,16 +14,17 @@ use crate::record::RumorId;
 use crate::time::Now;
 use crate::wire::{Message, PolledKey};
 
-/// A generous bound of the time until a silent member is suspected, which usually takes about 1.5 s.
+/// A generous upper bound on the time to suspect an unresponsive member, which usually takes about 1.5 s.
 const SUSPICION_DELAY_MAX: Duration = Duration::from_secs(10);
 
 impl Gossip {
-    /// Waits until `members` other members hold this version of a key or a newer one. Without a version it is
-    /// the newest known, even a delete. `Event::Confirmed` with the returned number follows, at the latest
-    /// after `timeout`.
+    /// Starts waiting until `members` peers have `version` of `key` or a newer one. `version` defaults to the
+    /// newest known version, which may be a delete.
+    ///
+    /// Returns a waiter ID. `Event::Confirmed` with that ID follows within `timeout`.
     ///
     /// # Errors
-    /// [`CallError`]: invalid or unknown key, too many waits, or this member has left.
+    /// [`CallError`] if the key is invalid or unknown, there are too many waiters, or this member has left.
     pub fn spread(
         &mut self,
         now: Now,
@@ -46,13 +47,13 @@ impl Gossip {
         self.acks.wait(now, target, members, age(now, latest), timeout, &self.roster)
     }
 
-    /// The time within which a member whose host has vanished is declared dead, with a margin.
+    /// The time needed to declare a member dead after its host vanishes, including a safety margin.
     pub fn detection_time(&self) -> Duration {
-        // With a single accuser the suspect has twice the patience to refute.
+        // A suspect with a single accuser gets twice the patience to refute the suspicion.
         self.config.detector.patience * 2 + SUSPICION_DELAY_MAX
     }
 
-    /// Ends a wait of [`Gossip::spread`] without an event.
+    /// Cancels a waiter created by [`Gossip::spread`]. No event is emitted.
     pub fn cancel_confirm(&mut self, waiter: u64) {
         self.acks.cancel(waiter);
     }
@@ -62,7 +63,8 @@ impl Gossip {
         hasher.version(hasher.key_hash(key), key, version).rumor()
     }
 
-    /// Tells the waits for confirmations that an entry was written or accepted.
+    /// Reports a written or merged entry to local waiters, and acknowledges it to peers that polled for it
+    /// before it arrived.
     pub(super) fn confirm_changed(&mut self, entry: &Entry) {
         if !self.acks.is_empty() {
             let hasher = self.roster.hasher();
@@ -95,8 +97,8 @@ impl Gossip {
         }
     }
 
-    /// POLL_KEYS: confirms the versions that this member holds or has replaced, and the others when they
-    /// arrive.
+    /// Handles POLL_KEYS. Acknowledges each version that this member has or has superseded, and remembers the
+    /// others to acknowledge them on arrival.
     pub(super) fn handle_poll_keys(&mut self, now: Now, from: MemberId, keys: &[PolledKey]) {
         let (held, missing): (Vec<PolledKey>, Vec<PolledKey>) =
             keys.iter().partition(|key| self.store.version_at(key.key_hash) >= Some(key.version));

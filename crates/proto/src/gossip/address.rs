@@ -1,5 +1,5 @@
-//! Connects `address` with the member (`J7`): sends questions and answers about addresses, and changes this
-//! member's address.
+//! Connects address discovery (`J7`) to the engine: exchanges REACH messages, and updates this member's
+//! advertised address.
 
 use std::net::SocketAddr;
 
@@ -12,9 +12,10 @@ use crate::time::{Mono, Now};
 use crate::wire::Message;
 
 impl Gossip {
-    /// The host reports this machine's addresses, first at the start and again when they change. From now on
-    /// other members' answers may change this member's address; without this call it stays the one that the
-    /// user gave. `Event::AddressChosen` tells the first choice and each change.
+    /// Handles the machine's interface addresses, which the host reports at startup and after each change.
+    ///
+    /// The first call enables address discovery; without it, the member keeps its configured address.
+    /// `Event::AddressChosen` reports the first choice and each change.
     pub fn handle_local(&mut self, now: Now, local: Local) {
         if self.check_open().is_ok() {
             let (me, alone) = (self.roster.me().address(), self.is_alone());
@@ -27,7 +28,7 @@ impl Gossip {
         self.roster.live_count() <= 1
     }
 
-    /// Takes a new address, if there is one, and tells the user.
+    /// Advertises the chosen address, if any, and notifies the user.
     fn take_choice(&mut self, now: Now, choice: Option<AddressChoice>) {
         if let Some(AddressChoice { address, why }) = choice {
             self.update_address(now, address);
@@ -35,16 +36,16 @@ impl Gossip {
         }
     }
 
-    /// Asks the receiver of the next datagram to `to` at which address it reaches this member.
+    /// Queues a REACH query, to learn at which address the process at `to` can reach this member.
     pub(super) fn query_address(&mut self, now: Now, to: SocketAddr) {
         if let Some(query) = self.own_address.next_query(now.mono, to, false, &mut self.rng) {
             self.post_to(to, query, Class::Detector);
         }
     }
 
-    /// Where the HELLO of a newcomer is answered: normally at the address in its record. Some systems deliver
-    /// nothing from loopback to another interface, so a member on loopback answers a local newcomer at its
-    /// source.
+    /// The address for the response to a HELLO, normally the joining member's advertised address. If both
+    /// members use loopback, it is the datagram's source, because some systems do not deliver from loopback
+    /// to other interfaces.
     pub(super) fn answer_address(&self, recorded: SocketAddr, source: SocketAddr) -> SocketAddr {
         let is_local = self.roster.me().address().ip().is_loopback() && source.ip().is_loopback();
         if is_local && !recorded.ip().is_loopback() && source.port() == recorded.port() {
@@ -54,9 +55,8 @@ impl Gossip {
         }
     }
 
-    /// Handles the questions and answers about addresses in a datagram. This comes before its other messages,
-    /// so that the WELCOME for a newcomer has the right address. `claimed` is the address in the datagram's
-    /// HELLO.
+    /// Handles the REACH queries and responses in a datagram. Call it before dispatching the other messages,
+    /// so that a WELCOME carries the updated address. `claimed` is the address in the datagram's HELLO.
     pub(super) fn handle_reach(
         &mut self,
         now: Now,
@@ -67,7 +67,7 @@ impl Gossip {
     ) {
         let is_unknown = self.roster.liveness(sender).is_none();
         if let Some(claimed) = claimed.filter(|_| self.is_alone()) {
-            // The answer comes with the newcomer's next HELLO, so that the WELCOME has the right address.
+            // The response arrives with the joining member's next HELLO, in time for the WELCOME.
             self.query_address(now, claimed);
         }
         for message in messages {
@@ -78,7 +78,7 @@ impl Gossip {
                 self.take_choice(now, choice);
             } else if !is_unknown || self.own_address.may_answer_unknown_sender(now.mono) {
                 let recorded = claimed.or_else(|| Some(self.roster.profile(sender)?.address));
-                // The recorded address comes first, so that it stays if both work.
+                // Respond to the advertised address first, so that the peer keeps it if both addresses work.
                 for to in recorded.into_iter().filter(|&r| r != from).chain([from]) {
                     self.post_to(to, Message::Reach { asks: false, nonce, to }, Class::Detector);
                 }

@@ -1,4 +1,4 @@
-//! The heartbeats of this member that have no answer yet.
+//! Tracks the heartbeats that this member has sent and that are not acknowledged yet.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,13 +8,14 @@ use crate::tables::remove_and_shrink;
 use crate::time::{Mono, Second};
 use crate::wire::Roots;
 
-/// When the roots of this many BEATs wait for an ACK, those older than [`ROOTS_TTL`] are forgotten.
+/// Table size at which heartbeats older than [`ROOTS_TTL`] are pruned.
 const ROOTS_PRUNE_AT: usize = 256;
 const ROOTS_TTL: Duration = Duration::from_secs(10);
-/// Most BEATs whose roots are remembered at all.
+/// Maximum number of tracked heartbeats.
 const ROOTS_MAX: usize = 4 * ROOTS_PRUNE_AT;
 
-/// Time, settled second and Merkle roots of each BEAT without an ACK, by receiver and sequence number.
+/// The send time, settled second and Merkle roots of each unacknowledged BEAT, by receiver and sequence
+/// number.
 #[derive(Default)]
 pub(super) struct Beats(BTreeMap<(MemberId, u32), (Mono, Second, Roots)>);
 
@@ -28,12 +29,12 @@ impl Beats {
         }
     }
 
-    /// An ACK has come. Returns the settled second and the roots of its BEAT.
+    /// Removes an acknowledged BEAT, and returns its settled second and Merkle roots.
     pub(super) fn take(&mut self, from: MemberId, seq: u32) -> Option<(Second, Roots)> {
         remove_and_shrink(&mut self.0, &(from, seq)).map(|(_, settled, roots)| (settled, roots))
     }
 
-    /// Forgets the BEATs to a member that is gone.
+    /// Removes the BEATs sent to a member that is gone.
     pub(super) fn forget(&mut self, id: MemberId) {
         self.0.retain(|(to, _), _| *to != id);
     }

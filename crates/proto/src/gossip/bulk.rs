@@ -1,4 +1,4 @@
-//! Connects bulk transfers with the streams: batches of the relay tree (`T15`) and lanes of anti-entropy
+//! Connects bulk transfers to the streams. They carry relay tree batches (`T15`) and anti-entropy sessions
 //! (`S9`).
 
 use std::sync::Arc;
@@ -39,7 +39,7 @@ impl BulkStreams for Streams<'_> {
     }
 }
 
-/// The bits of a revision that say which bulk transfers a member with this configuration takes part in.
+/// The capability bits for the bulk transfers that this configuration supports.
 pub(super) fn capabilities(config: &Config) -> u64 {
     match config.bulk_rate() {
         None => 0,
@@ -48,7 +48,7 @@ pub(super) fn capabilities(config: &Config) -> u64 {
     }
 }
 
-/// Whether a message may follow REPAIR in a frame.
+/// Whether this is an anti-entropy message. No others may follow REPAIR in a frame.
 pub(super) fn is_of_session(message: &Message) -> bool {
     matches!(
         message,
@@ -65,7 +65,7 @@ pub(super) fn is_of_session(message: &Message) -> bool {
 }
 
 impl Gossip {
-    /// Gives the streams their next frames of batches and repairs. Returns whether a component may have new
+    /// Queues the next batch and repair frames on their streams. Returns whether a component may have new
     /// actions.
     pub(super) fn send_bulk(&mut self, now: Now) -> bool {
         let own_records_from = self.own_records_from();
@@ -77,7 +77,7 @@ impl Gossip {
             || self.transfer.has_work()
     }
 
-    /// BATCH: merges its entries, forwards it, and acknowledges it.
+    /// Handles BATCH: forwards it, merges its entries, and acknowledges it.
     pub(super) fn handle_batch(
         &mut self,
         now: Now,
@@ -101,8 +101,8 @@ impl Gossip {
         self.transfer.reply(now, stream, Message::BatchAck { refused }, &self.roster);
     }
 
-    /// A batch without the entries that `S7` rejects, and how many are left. The next members trust this one,
-    /// and would accept them.
+    /// Returns the batch without entries that may have been deleted (`S7`), and the number of remaining
+    /// entries. Downstream members trust this member, so they would not reject those entries themselves.
     fn part_to_forward(
         &self,
         now: Now,
@@ -121,13 +121,13 @@ impl Gossip {
     }
 }
 
-/// Removes the messages that replicate entries from a datagram. Their senders repeat them, or anti-entropy
-/// finds the entries later. Returns whether there were any.
+/// Sheds load by removing the messages that replicate entries from a datagram. Their senders retry, or
+/// anti-entropy repairs the entries later. Returns whether any were removed.
 pub(super) fn shed_entries(messages: &mut Vec<Message>) -> bool {
     let has_entry = messages.iter().any(|m| matches!(m, Message::Record { record: Record::Entry(_), .. }));
     let before = messages.len();
     messages.retain(|message| match message {
-        // A RELAY describes all records of its datagram, so none of them can stay without the others.
+        // A RELAY describes all records in its datagram, so they must be dropped together.
         Message::Relay { .. } | Message::Record { .. } | Message::IHave { .. } if has_entry => false,
         Message::Walk { tree: Tree::Entries, .. } | Message::List { tree: Tree::Entries, .. } => false,
         Message::PartialList { .. } => false,

@@ -1,5 +1,5 @@
-//! Handles a full store: takes the host's reports about memory, pauses anti-entropy, and sends STORE_FULL to
-//! the writers of rejected entries.
+//! Handles a full store: receives the host's memory reports, pauses anti-entropy, and sends STORE_FULL to the
+//! writers of rejected entries.
 
 use super::Gossip;
 use crate::budget::Class;
@@ -10,24 +10,24 @@ use crate::time::Now;
 use crate::wire::Message;
 
 impl Gossip {
-    /// While memory is exhausted, the store rejects replicated entries that would make it grow, as it does at
-    /// `limits.storeBytesMax`.
+    /// Sets whether memory is exhausted. While it is, the store rejects replicated entries that would make it
+    /// grow, as it does at `limits.storeBytesMax`.
     pub fn set_memory_exhausted(&mut self, is_exhausted: bool) {
         self.health.capacity.set_memory_exhausted(is_exhausted);
         self.store.set_memory_exhausted(is_exhausted);
     }
 
-    /// The replicated entries that were stored since the previous call.
+    /// Returns the volume of replicated entries stored since the previous call.
     pub fn take_intake(&mut self) -> Intake {
         self.store.take_intake()
     }
 
-    /// How much memory the store takes, and has taken since the previous call.
+    /// Returns the store's current memory use, and its peak since the previous call.
     pub fn take_heap_use(&mut self) -> HeapUse {
         self.store.take_heap_use()
     }
 
-    /// Notifies the writers of rejected entries again, if that is due. The host calls this every second or
+    /// Resends STORE_FULL to the writers of rejected entries, where due. The host calls this every second or
     /// two while the store is full.
     pub fn repeat_refusals(&mut self, now: Now) {
         for writer in self.health.capacity.take_due_notices(now.mono, &self.roster) {
@@ -35,7 +35,8 @@ impl Gossip {
         }
     }
 
-    /// Forgets the rejected entries, because the store has space again and anti-entropy will fetch them.
+    /// Clears the record of rejected entries. Call it when the store has space again, so that anti-entropy
+    /// will fetch them.
     pub fn forget_refusals(&mut self) {
         self.health.capacity.forget_refusals();
     }
@@ -49,13 +50,14 @@ impl Gossip {
         self.health.capacity.skips_repair(now.mono, self.store_level(), &self.health.heal)
     }
 
-    /// Whether running anti-entropy sessions repair only the keys that this member holds.
+    /// Whether running anti-entropy sessions repair only existing keys, and skip those that this member
+    /// lacks.
     pub(super) fn skips_missing(&self, now: Now) -> bool {
         self.health.capacity.skips_missing(now.mono, self.store_level(), &self.health.heal)
     }
 
-    /// Whether the store rejects entries, or cannot fit the missing ones. The first test alone would miss the
-    /// moments after an overwrite, in which a full store accepts entries.
+    /// Whether the store rejects writes, or has no space for the entries that it lacks. The second check
+    /// covers the moments after an overwrite, when a full store briefly accepts entries.
     pub(super) fn is_store_full(&self, now: Now) -> bool {
         self.store.rejects_writes() || self.health.capacity.has_missing_entries(now.mono, self.store_level())
     }

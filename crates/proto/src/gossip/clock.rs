@@ -1,4 +1,4 @@
-//! Exchanges wall clocks with other members, and limits the damage of a clock that was ahead.
+//! Exchanges wall clock readings with peers, and recovers from a local clock that was ahead.
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use crate::time::{CLOCK_AHEAD_MAX, Now, Stamp};
 use crate::wire::Message;
 
 impl Gossip {
-    /// A member that started while its clock was far ahead has a generation that others refuse. If it is
-    /// alone when the clock is right, it takes a new one, by which it can join.
+    /// Replaces a generation that lies far in the future, if this member has no live peers. A member gets
+    /// such a generation by starting with a fast clock, and cannot join because peers reject it.
     pub(crate) fn reset_future_generation(&mut self, now: Now) {
         if self.roster.live_count() > 1 {
             return;
@@ -26,31 +26,31 @@ impl Gossip {
         }
     }
 
-    /// How long others will refuse what this member writes. While its clock was ahead it issued stamps that
-    /// now lie in the future, and those of later writes are greater still. Zero if the others take them.
+    /// How much longer peers will reject this member's writes, or zero if they accept them. Stamps never
+    /// decrease, so a clock that was ahead leaves them in the future even after it is corrected.
     pub(crate) fn stamps_ahead(&self, now: Now) -> Duration {
         let newest = self.store.clock.read(now.wall).wall().0;
         let refused_ms = newest.saturating_sub(now.wall.0).saturating_sub(CLOCK_AHEAD_MAX.as_millis() as u64);
         Duration::from_millis(refused_ms)
     }
 
-    /// The time that heartbeats tell others. Stamps that this member issued while its clock was ahead are
-    /// left out once others refuse them: they would compare no entries as of such a time.
+    /// The clock to send in heartbeats. It falls back to the wall clock if the hybrid clock is so far ahead
+    /// that peers would reject it, because they could not compare entries at that time.
     pub(crate) fn advertised_clock(&self, now: Now) -> Stamp {
         let clock = self.store.clock.read(now.wall);
         if clock.is_ahead(now.wall) { Stamp::at(now.wall) } else { clock }
     }
 
-    /// Tells another member this member's clock now and then, together with an ACK. Of two members that watch
-    /// each other only one sends heartbeats, which have its clock.
+    /// Occasionally adds this member's wall clock to an ACK. Heartbeats carry their sender's clock but flow
+    /// in only one direction, so the sender would not learn this member's clock otherwise.
     pub(crate) fn send_clock(&mut self, now: Now, to: MemberId) {
         if self.notice_limiter.is_due(now.mono, Notice::Clock, to) {
             self.post(to, Message::Noted { wall_ms: now.wall.0 }, Class::Detector);
         }
     }
 
-    /// Records the clock of another member, and emits [`Event::ClockOff`] if this member's own clock turns
-    /// out to be wrong.
+    /// Records a peer's wall clock, and emits [`Event::ClockOff`] if the readings show that the local clock
+    /// is wrong.
     pub(crate) fn record_clock(&mut self, now: Now, from: MemberId, wall_ms: u64) {
         let (clocks, beat_period) = (&mut self.health.clocks, self.config.detector.beat_period);
         clocks.check_pause(now.mono, self.waits_until);

@@ -1,5 +1,5 @@
-//! Connects [`ColdStart`](crate::cold_start::ColdStart) to the engine: sends its reports, and holds update
-//! rounds back while a voter of the newest saved term is missing (`U12`).
+//! Connects [`ColdStart`](crate::cold_start::ColdStart) to the engine: sends its reports, and blocks atomic
+//! updates while a voter of the newest saved term is missing (`U12`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,18 +13,19 @@ use crate::member::MemberId;
 use crate::time::{Mono, Now};
 use crate::wire::{Message, SavedVoters};
 
-/// Number of random members to which a waiting member reports at a time.
+/// Number of random peers that receive each round of reports from a waiting member.
 const REPORT_PEERS: usize = 3;
 
 impl Gossip {
-    /// The names of the voters that updates wait for after a restart of all members, and how long they have
-    /// waited. `None` if updates can run.
+    /// The names of the missing voters that block updates after a full cluster restart, and how long updates
+    /// have been blocked. `None` if updates can run.
     pub fn awaited_voters(&self, now: Now) -> Option<(Vec<Arc<str>>, Duration)> {
         let waited = self.cold_start.blocked_for(now.mono, &self.roster).filter(|_| self.awaits_voters())?;
         Some((self.cold_start.missing(&self.roster), waited))
     }
 
-    /// Which voters are missing, as text for the user, if updates cannot run without them.
+    /// Explains to the user why atomic updates cannot run, for example which voters are missing. `None` if
+    /// there is no known problem.
     pub fn updates_problem(&self, now: Now) -> Option<String> {
         if let Some((names, _)) = self.awaited_voters(now) {
             let names = names.join(", ");
@@ -39,7 +40,8 @@ impl Gossip {
         }
     }
 
-    /// Whether this member neither finishes nor answers the read of an update round.
+    /// Whether missing voters block updates. If so, this member neither completes its own reads for updates
+    /// nor responds to those of peers.
     pub(super) fn awaits_voters(&self) -> bool {
         self.cold_start.blocks_updates(&self.roster) && !self.config.locks.lacks(LockRule::SavedVoters)
     }
@@ -48,7 +50,7 @@ impl Gossip {
     fn report_saved_voters(&mut self, to: MemberId, is_request: bool) {
         if has_storage(to, &self.roster) || self.persistence.is_on() {
             let report = self.cold_start.report(is_request, &self.roster);
-            // The class of RESERVED, which must not overtake the report.
+            // Use the same traffic class as RESERVED, so that RESERVED cannot overtake the report.
             self.post(to, Message::SavedVoters(report), Class::Entries);
         }
     }
@@ -58,15 +60,16 @@ impl Gossip {
         others.collect::<Vec<_>>().into_iter().for_each(|to| self.report_saved_voters(to, false));
     }
 
-    /// A member that restarts in a running cluster learns with its WELCOME that it need not wait.
+    /// Adds this member's report to a WELCOME, so that a member restarting into a running cluster learns that
+    /// it need not wait.
     pub(super) fn piggyback_saved_voters(&mut self, to: MemberId) {
         if self.cold_start.is_current() {
             self.report_saved_voters(to, false);
         }
     }
 
-    /// Call before answering a RESERVE. Returns whether this member may answer. Its report makes a caller
-    /// without a directory wait too.
+    /// Returns whether this member may respond to a RESERVE. Unless it is known to have all confirmed
+    /// updates, it first sends its report, so that a requester without storage waits too.
     pub(super) fn admits_reserve(&mut self, from: MemberId) -> bool {
         if !self.cold_start.is_current() {
             self.report_saved_voters(from, true);
@@ -74,7 +77,7 @@ impl Gossip {
         !self.awaits_voters()
     }
 
-    /// All live members have answered the read of a round of this member.
+    /// Records that all live members have responded to the read phase of a local update.
     pub(super) fn record_update(&mut self) {
         let term = self.locking.locks.term();
         if term.is_some_and(|term| self.cold_start.record_update(term, &self.roster)) {
@@ -89,7 +92,7 @@ impl Gossip {
         }
     }
 
-    /// Stops waiting for the voter of this name on all members. Returns false if updates do not wait for it.
+    /// Makes all members stop waiting for the named voter. Returns false if updates were not waiting for it.
     pub(super) fn give_up_saved_voter(&mut self, now: Now, name: &str) -> bool {
         let was_awaited = self.cold_start.give_up(now.mono, name, &self.roster);
         if was_awaited {
@@ -109,7 +112,8 @@ impl Gossip {
         else {
             return;
         };
-        // Heartbeats compare the entries, but in a large cluster only those of a few partners.
+        // Request a comparison explicitly, because in a large cluster regular heartbeats reach only a few
+        // partners.
         for id in unmerged.into_iter().filter(|id| self.roster.is_live(*id)) {
             self.detector.confirm(now, id);
         }

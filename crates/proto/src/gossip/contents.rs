@@ -1,27 +1,27 @@
-//! Classifies the messages of a datagram in one pass, for the steps that come before their dispatch.
+//! Classifies a datagram's messages in one pass, for the checks that run before they are dispatched.
 
 use std::net::SocketAddr;
 
 use crate::join::HOP_REFUSED;
 use crate::wire::{Cluster, HOP_COLD, Message};
 
-/// What a datagram contains.
+/// A summary of a datagram's messages.
 #[derive(Default)]
 pub(super) struct Contents {
-    /// It has a message of the join, which is accepted from unknown senders too.
+    /// Whether it has a join message. Such datagrams are accepted from unknown senders too.
     pub has_join_message: bool,
-    /// It has an ACK that was not relayed.
+    /// Whether it has an ACK that was not relayed.
     pub has_direct_ack: bool,
-    /// It has a REACH, which is a request or response about an address (`J7`).
+    /// Whether it has a REACH, which is an address query or its response (`J7`).
     pub has_reach: bool,
     pub has_diff: bool,
-    /// It belongs to an anti-entropy session, so `S6` applies to its claims.
+    /// Whether it belongs to an anti-entropy session, in which case `S6` applies to its claims.
     pub is_in_session: bool,
-    /// It counts as anti-entropy traffic.
+    /// Whether it counts as anti-entropy traffic.
     pub is_repair: bool,
-    /// The address in the record of its first HELLO.
+    /// The advertised address in its first HELLO.
     pub hello_address: Option<SocketAddr>,
-    /// Its first CLUSTER.
+    /// Its first CLUSTER message.
     pub cluster: Option<Cluster>,
     /// The sender's wall clock, from its first NOTED.
     pub wall_ms: Option<u64>,

@@ -1,5 +1,5 @@
-//! Ephemeral values, which live as long as their writer (docs/protocol/ephemeral.md): which of them this
-//! member has to write again.
+//! Writes and renews ephemeral values, which exist only while their writer is live. See
+//! docs/protocol/ephemeral.md.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -12,34 +12,33 @@ use crate::member::MemberId;
 use crate::output::{CallError, Written};
 use crate::time::{Mono, Now};
 
-/// If the store was full, a value is written again after this time.
+/// Delay before retrying a value that did not fit in the store.
 const STORE_FULL_DELAY: Duration = Duration::from_secs(2);
 
-/// Least time between two such batches.
+/// Minimum time between two batches of renewals.
 const RENEW_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Most entries that are prolonged or written again at once. With [`RENEW_INTERVAL`] a hundred thousand take
-/// six minutes.
+/// Maximum entries renewed or rewritten per batch. At one batch per [`RENEW_INTERVAL`], 100,000 entries take
+/// about six minutes.
 const RENEWED_MAX: usize = 64;
 
-/// Which ephemeral values this member still has to write again.
+/// Tracks the ephemeral values that this member must rewrite after its ID has changed.
 #[derive(Default)]
 pub(super) struct Ephemerals {
-    /// The state of the roster ([`Roster::changes`](crate::roster::Roster::changes)) of which the store was
-    /// told last.
+    /// The value of [`Roster::changes`](crate::roster::Roster::changes) when the store's live writers were
+    /// last updated.
     roster_changes: Option<u64>,
-    /// Values that this member wrote under an earlier id, and has to write again.
+    /// Values that this member wrote under a previous ID and has not rewritten yet.
     orphans: BTreeMap<Key, Arc<Entry>>,
-    /// Such values for which the store had no room. All of them are tried again at `refused_until`.
+    /// Orphans that did not fit in the store. They are all retried at `refused_until`.
     refused: BTreeMap<Key, Arc<Entry>>,
-    /// When the next batch may be written.
+    /// The earliest time for the next batch.
     next_batch: Mono,
     refused_until: Mono,
 }
 
 impl Ephemerals {
-    /// Forgets the value that this member wrote under an earlier id, because the key was written or deleted
-    /// since.
+    /// Cancels the pending rewrite of a key that has since been written or deleted.
     pub(super) fn forget(&mut self, key: &[u8]) {
         self.orphans.remove(key);
         self.refused.remove(key);
@@ -47,11 +46,11 @@ impl Ephemerals {
 }
 
 impl Gossip {
-    /// Writes a key whose value lives as long as this member: when it leaves, dies or restarts, the value is
-    /// gone on all members.
+    /// Writes an ephemeral value, which disappears from all members when this member leaves, dies or
+    /// restarts.
     ///
     /// # Errors
-    /// As [`Gossip::set`].
+    /// Same as [`Gossip::set`].
     pub fn set_ephemeral(&mut self, now: Now, key: &[u8], value: Arc<[u8]>) -> Result<Written, CallError> {
         self.check_open()?;
         let me = self.roster.my_id();
@@ -61,14 +60,14 @@ impl Gossip {
         Ok(self.spread_written(now, entry, had))
     }
 
-    /// Tells the store whether this writer is living. To be called before an entry of it is written or
-    /// merged.
+    /// Passes a writer's liveness to the store. Call it before writing or merging an ephemeral entry of that
+    /// writer.
     pub(crate) fn expect_writer(&mut self, writer: MemberId) {
         self.store.expect_writer(writer, self.roster.is_live(writer));
     }
 
-    /// Tells watchers of an entry that has come. If it is ephemeral and its writer is not living, it has no
-    /// value, and the key's old value has ended.
+    /// Notifies watchers of a new entry. An ephemeral entry whose writer is not live has no visible value, so
+    /// it is reported as the removal of the previous value.
     pub(crate) fn emit_arrived(&mut self, entry: &Arc<Entry>, had: bool) {
         if entry.is_ephemeral() && !self.roster.is_live(entry.version.writer) {
             let ended = Entry { value: Arc::default(), tombstone: true, ..(**entry).clone() };
@@ -78,8 +77,7 @@ impl Gossip {
         }
     }
 
-    /// After any change of members, lets the store hide the values of writers that are gone and show those of
-    /// writers that are back.
+    /// Calls [`Gossip::update_live_writers`] if the member table has changed since the last call.
     pub(crate) fn update_writers(&mut self) {
         let changes = Some(self.roster.changes());
         if self.ephemerals.roster_changes != changes {
@@ -88,13 +86,14 @@ impl Gossip {
         }
     }
 
-    /// Tells the store which writers of ephemeral values are living.
+    /// Makes the store hide the ephemeral values of writers that are gone, and show those of writers that
+    /// have returned.
     pub(crate) fn update_live_writers(&mut self) {
         let roster = &self.roster;
         self.store.update_writers(&|id| roster.is_live(id));
     }
 
-    /// Called before this member takes a new id. Its ephemeral values will be written again under that id.
+    /// Queues this member's ephemeral values for rewriting under a new ID. Call it before the ID changes.
     pub(crate) fn keep_ephemerals(&mut self) {
         let own = self.store.ephemerals_of(self.roster.my_id());
         self.ephemerals.orphans.extend(own.into_iter().map(|entry| (entry.key.clone(), entry)));
@@ -114,7 +113,8 @@ impl Gossip {
         self.store.renewal_deadline().min(orphans).max(self.ephemerals.next_batch)
     }
 
-    /// Prolongs this member's ephemeral values, and writes those again that an earlier id has written.
+    /// Extends the TTL of a batch of this member's ephemeral values, and rewrites a batch of those written
+    /// under a previous ID.
     pub(crate) fn renew_ephemerals(&mut self, now: Now) {
         self.ephemerals.next_batch = now.mono + RENEW_INTERVAL;
         for entry in self.store.renew(now, RENEWED_MAX) {
@@ -130,7 +130,7 @@ impl Gossip {
         }
         for _ in 0..RENEWED_MAX {
             let Some((key, entry)) = self.ephemerals.orphans.pop_first() else { return };
-            // A later write of this key wins.
+            // Do not overwrite a newer write of the key.
             if self.store.version_of(&key).is_some_and(|version| version > entry.version) {
                 continue;
             }

@@ -1,4 +1,4 @@
-//! Decodes the frames of streams, and gives each message to its component.
+//! Decodes stream frames, and dispatches each message to its component.
 
 use super::Gossip;
 use super::bulk::is_of_session;
@@ -10,7 +10,7 @@ use crate::transfer::Delivered;
 use crate::wire::{self, Framing, HEADER_FEEDBACK, HEADER_UNREADY, Message};
 
 impl Gossip {
-    /// A frame has arrived on this stream; the host has decrypted and authenticated it.
+    /// Handles a frame from a stream. The host must have decrypted and authenticated it.
     pub fn handle_frame(&mut self, now: Now, stream: StreamId, plain: &[u8]) {
         if self.has_stopped() {
             return;
@@ -71,9 +71,10 @@ impl Gossip {
         }
     }
 
-    /// Handles the messages that follow REPAIR in a frame as those of a session's datagram (`S9`).
+    /// Handles the messages that follow REPAIR in a frame, as if they had arrived in an anti-entropy datagram
+    /// (`S9`).
     fn handle_repair(&mut self, now: Now, stream: StreamId, from: Sender<'_>, mut messages: Vec<Message>) {
-        // Without a rate for bulk transfers, nothing would limit the answers.
+        // Require a bulk rate limit, because nothing else would limit the responses.
         let is_allowed = self.config.bulk_rate().is_some() && messages.iter().all(is_of_session);
         if !is_allowed || !self.sync.handle_frame(now, from.id, stream) {
             return self.transfer.refuse(now, stream, &self.roster);

@@ -17,7 +17,7 @@ use crate::roster::Roster;
 use crate::store::{Retention, Store};
 use crate::time::{Now, Second, answer_wait};
 
-/// The store, with the member table that identifies the writers of its entries.
+/// The store, together with the member table that resolves the writers of its entries.
 struct Entries<'a>(&'a Store, &'a Roster);
 
 impl HandoverEntries for Entries<'_> {
@@ -43,7 +43,7 @@ impl HandoverEntries for Entries<'_> {
 }
 
 impl Gossip {
-    /// Begins the handover of a leave that may take `timeout`.
+    /// Starts handing this member's writes over to a peer. `timeout` is the time limit of the whole leave.
     pub(super) fn begin_handover(&mut self, now: Now, timeout: Duration) {
         if !self.config.anti_entropy.lacks(RepairRule::Handover) {
             self.handover.begin(now.mono, timeout, &self.roster);
@@ -73,13 +73,13 @@ impl Gossip {
         self.continue_leave(now);
     }
 
-    /// Records an entry that this member has written or accepted.
+    /// Reports a written or merged entry to the handover.
     pub(super) fn handover_changed(&mut self, now: Now, entry: &Entry, id: RumorId) {
         self.handover.handle_entry(now, entry, id, &self.roster, &Entries(&self.store, &self.roster));
     }
 
-    /// Handles a POLL that may belong to another member's handover. Returns whether this member has declined
-    /// it, because it is leaving too.
+    /// Handles a POLL that may be part of a peer's handover. Returns true if this member declined it because
+    /// it is leaving too.
     pub(super) fn handover_polled(&mut self, from: MemberId, ids: &[RumorId]) -> bool {
         let (entries, is_leaving) = (Entries(&self.store, &self.roster), self.leave.has_begun());
         let Some(busy) = self.handover.handle_poll(from, ids, is_leaving, &self.roster, &entries) else {
@@ -89,13 +89,13 @@ impl Gossip {
         true
     }
 
-    /// Sends the polls and offers that are due, as far as the bandwidth limit allows. They count as
-    /// membership traffic, because the entries themselves use up the other classes.
+    /// Sends the due polls and offers, within the bandwidth limit. They are charged as membership traffic,
+    /// because the entries themselves exhaust the other traffic classes.
     fn drive_handover(&mut self, now: Now) {
         let wait = answer_wait(self.detector.rtt_max_recent());
         let entries = Entries(&self.store, &self.roster);
         self.handover.review_target(now.mono, wait, &self.roster, &entries, &mut self.rng);
-        // Requiring twice the payload leaves enough for headers, and for other messages to the target.
+        // Require budget for twice the payload, to leave enough for headers and other messages to the target.
         let payload = self.config.base_room();
         while self.handover.has_target()
             && self.budget.allows(now.mono, Class::Members, payload, payload)

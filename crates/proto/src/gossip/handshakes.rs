@@ -1,4 +1,4 @@
-//! Finds the process to which a stream is opened (`H3`), and binds datagrams to their receiver (`H6`).
+//! Identifies the intended receiver of a stream (`H3`), and binds datagrams to their receiver (`H6`).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,16 +9,16 @@ use super::Gossip;
 use crate::member::{HAS_NOISE, MemberId};
 use crate::wire::{HEADER_BOUND, Message};
 
-/// This plain datagram, marked so that the host authenticates it for one process.
+/// Returns a copy of a plaintext datagram, marked so that the host authenticates it for the process `to`
+/// only.
 pub(crate) fn bind(plain: &[u8], to: MemberId) -> Option<Arc<[u8]>> {
     let [version, flags, rest @ ..] = plain else { return None };
     Some([&[*version, flags | HEADER_BOUND], rest, &to.0.to_le_bytes()].concat().into())
 }
 
 impl Gossip {
-    /// The process that a stream to this address should reach. Of several records, a live one comes first,
-    /// and then the newest.
-    /// Returns [`MemberId::NONE`] if no member is known there.
+    /// The member that a stream to this address is expected to reach, or [`MemberId::NONE`] if there is none.
+    /// If several members have the address, a live one is preferred, and then the newest generation.
     pub fn stream_receiver_at(&self, to: SocketAddr) -> MemberId {
         let records = self.roster.iter().map(|member| (member.id(), member.address()));
         let there = records.chain(self.pull_source).filter(|&(id, address)| {
@@ -30,9 +30,11 @@ impl Gossip {
         there.map(|(id, _)| id).max_by_key(rank).unwrap_or(MemberId::NONE)
     }
 
-    /// The process to which the datagram of this message is bound. Grants, acknowledgements and answers refer
-    /// to numbers that only their receiver has chosen, so a replay would mislead another member. Heartbeats
-    /// and the like stay unbound, because they also find the process that has replaced their receiver.
+    /// The receiver to which this message's datagram must be bound, if any.
+    ///
+    /// Lock grants, acknowledgements and responses refer to numbers that their receiver chose, so replaying
+    /// them to another member would mislead it. Heartbeats and similar messages stay unbound, because they
+    /// must also reach a process that has replaced their receiver.
     pub(crate) fn binding(&self, to: MemberId, message: &Message) -> Option<MemberId> {
         let is_personal = match message {
             Message::Locks(locks) => !matches!(locks.body, Body::Ask { .. } | Body::Term(_) | Body::Known),

@@ -14,57 +14,57 @@ use crate::store::{Filling, Quota, Usage};
 use crate::time::Now;
 use crate::wire::{self, Cluster, Framing, Header, Message};
 
-/// The current health signals. Fields are empty, None or zero if there is nothing to report.
+/// The current health signals. A field is empty, `None` or zero if it has nothing to report.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct HealthSignals {
-    /// How long no other member was heard or has answered, if that is too long and members are known that
-    /// have not left.
+    /// How long this member has been isolated, if that exceeds the threshold and some peer may still be
+    /// running.
     pub silence: Option<Duration>,
-    /// How many other members are living.
+    /// The number of live peers.
     pub others: usize,
-    /// How many dead members are remembered.
+    /// The number of dead members in the member table.
     pub dead: usize,
-    /// Dead members in whose place nobody runs, the latest first.
+    /// Dead members that have not been replaced, most recent first.
     pub lost: Vec<Lost>,
-    /// How long others will refuse what this member writes, because its clock was ahead. Zero if they take
-    /// it.
+    /// How much longer peers will reject this member's writes because its clock was ahead.
     pub stamps_ahead: Duration,
-    /// Whether the host may put this member into service; see [`Gossip::may_serve`].
+    /// Whether this member is ready for traffic; see [`Gossip::may_serve`].
     pub joined: bool,
-    /// How late the host is in calling [`Gossip::handle_timeout`].
+    /// How overdue the host's call of [`Gossip::handle_timeout`] is.
     pub late: Duration,
-    /// Clocks that differ, each with the name of its member.
+    /// Skewed clocks, each with its member's name.
     pub clocks: Vec<(ClockOff, Option<Arc<str>>)>,
-    /// Addresses of seeds that do not answer, if no other member is known.
+    /// The addresses of unresponsive seeds, if this member has no live peer or the seeds outnumber its
+    /// cluster.
     pub silent_seeds: Vec<SocketAddr>,
-    /// Seeds that do not resolve, each with the reason, if no other member is known.
+    /// Seeds that failed to resolve, each with the reason. Reported only while there is no live peer.
     pub unresolved_seeds: Vec<(String, String)>,
-    /// Whether this member waits for its seeds for as long as that takes.
+    /// Whether this member waits indefinitely for a seed to respond.
     pub waits: bool,
-    /// Live members that answer only through relays (`D18`), each with the time for which that has lasted.
+    /// Live members that respond only through relays (`D18`), each with the duration of that condition.
     pub unreachable: Vec<(Member, Duration)>,
     /// Members that cannot open a stream to this one.
     pub no_stream: Vec<Arc<str>>,
-    /// Name and address of processes whose datagrams do not arrive here, though their streams do.
+    /// The name and address of each process whose streams reach this member but whose datagrams do not.
     pub no_datagram: Vec<(Arc<str>, SocketAddr)>,
-    /// Processes that could not join here because as many members live as `limits.membersMax` allows, with
-    /// their names; or, without a name, seeds where this member could not join for the same reason.
+    /// Joins rejected because of `limits.membersMax`. An item with a name is a process that this member
+    /// rejected; one without is a seed that rejected this member.
     pub refused_as_full: Vec<(Option<Arc<str>>, SocketAddr)>,
-    /// Age of the oldest record that waits to be spread.
+    /// Age of the oldest record queued for replication.
     pub backlog: Duration,
-    /// Whether the store is full and takes no new keys.
+    /// Whether the store is full and rejects new keys.
     pub store_full: bool,
     /// The limit that the store is about to reach.
     pub filling: Option<Filling>,
-    /// The namespace that fills the store, if one does.
+    /// If the store is full, the namespace that is mainly responsible, if any.
     pub filled_by: Option<(String, Usage)>,
     /// The namespaces whose quotas reject writes.
     pub quotas_reached: Vec<(String, Usage, Quota)>,
-    /// Bytes of keys and values.
+    /// The total size of the stored keys and values, in bytes.
     pub store_bytes: usize,
-    /// How many entries of other members, or of the disk, were refused since the store is full.
+    /// The number of replicated or restored entries rejected since the store became full.
     pub entries_refused: u64,
-    /// Members that refuse entries of this one for lack of room.
+    /// Peers that reject this member's entries because their stores are full.
     pub full_members: Vec<Arc<str>>,
 }
 
@@ -73,7 +73,7 @@ impl Gossip {
     pub fn health_signals(&self, now: Now) -> HealthSignals {
         let others = live_peers(&self.roster);
         let dead = self.roster.dead();
-        // That nobody is heard says nothing about the network if all others have certainly ended.
+        // Silence does not indicate a network problem if all peers are known to have exited.
         let may_be_running =
             || others > 0 || self.roster.dead_ids().any(|id| !self.detector.is_exit_witnessed(id));
         let silence = self.detector.long_silence(now).filter(|_| may_be_running());
@@ -108,7 +108,7 @@ impl Gossip {
         }
     }
 
-    /// Records whether this member was partitioned or paused until now. Call it for each datagram of a live
+    /// Records whether this member has just been partitioned or paused. Call it for each datagram from a live
     /// member, before the failure detector sees that datagram.
     pub(super) fn check_cut_off(&mut self, now: Now) {
         let was_silent = self.detector.silence(now) >= self.config.detector.patience;
@@ -130,31 +130,32 @@ impl Gossip {
         }
     }
 
-    /// The time since this member learned that the member with this id is dead or has left.
+    /// The time since this member learned that the member `id` died or left.
     pub fn gone_for(&self, now: Now, id: MemberId) -> Option<Duration> {
         self.roster.gone_since(id).map(|since| now.mono.since(since))
     }
 
-    /// Age of the oldest record that waits to be spread.
+    /// Age of the oldest record queued for replication.
     pub(crate) fn backlog_age(&self, now: Now) -> Duration {
         self.rumors.backlog_age(now).max(self.relay.backlog_age(now.mono))
     }
 
-    /// The living member whose record has this address.
+    /// The live member that advertises this address.
     pub fn live_at(&self, address: SocketAddr) -> Option<Member> {
         let found =
             self.roster.live_ids().find(|id| self.roster.profile(*id).is_some_and(|p| p.address == address));
         found.and_then(|id| self.roster.get(id))
     }
 
-    /// Addresses of a few living members, which the host can ask over a stream while no datagram arrives.
+    /// The addresses of up to `count` random live peers. The host probes them over streams when no datagrams
+    /// arrive.
     pub fn pick_peer_addresses(&mut self, count: usize) -> Vec<SocketAddr> {
         let ids = self.roster.pick_live(&mut self.rng, count);
         ids.into_iter().filter_map(|id| self.roster.profile(id).map(|p| p.address)).collect()
     }
 
-    /// The frame by which the host asks, over a stream of its own, whether a member with the same keys is
-    /// there. It is answered by NOTED.
+    /// Encodes an INQUIRY frame. The host sends it over a separate stream to check whether a member with the
+    /// same encryption keys is listening. The response is NOTED.
     pub fn inquiry(&self) -> Vec<u8> {
         let me = self.roster.me();
         let message = Message::Inquiry { name: me.name().clone(), address: me.address() };
@@ -164,28 +165,28 @@ impl Gossip {
         bytes
     }
 
-    /// Whether this frame is the answer to an [`Gossip::inquiry`].
+    /// Whether this frame is the response to a [`Gossip::inquiry`].
     pub fn is_inquiry_ack(&self, plain: &[u8]) -> bool {
         let limits = wire::Limits { value_bytes_max: self.config.limits.value_bytes_max };
         wire::decode(plain, &limits, Framing::Frame)
             .is_ok_and(|frame| frame.messages.iter().any(|m| matches!(m, Message::Noted { .. })))
     }
 
-    /// Tells the member at this address that no stream can be opened to it.
+    /// Notifies the member at this address that this member cannot open a stream to it.
     pub fn report_no_stream(&mut self, address: SocketAddr) {
         if self.live_at(address).is_some() {
             self.post_to(address, Message::NoStream, Class::Members);
         }
     }
 
-    /// A newcomer that would fit this cluster finds no room in the list of members.
+    /// Rejects an otherwise acceptable joining member because the member table is full.
     pub(crate) fn refuse_as_full(&mut self, now: Now, member: &Member) {
         self.health.reports.record_refused_as_full(now.mono, member.address(), Some(member.name().clone()));
         let refusal = Cluster { refused: true, full: true, ..Cluster::default() };
         self.post_to(member.address(), Message::Cluster(refusal), Class::Detector);
     }
 
-    /// The members at this address have no room for this one.
+    /// Handles the rejection of this member's HELLO by a cluster that has reached its member limit.
     pub(crate) fn handle_full(&mut self, now: Now, from: SocketAddr) {
         if self.join.has_pending_hello(now, from) {
             self.join.record_unjoinable(now.mono);
@@ -193,9 +194,9 @@ impl Gossip {
         }
     }
 
-    /// INQUIRY, from a member or from a process that cannot become one: answers it.
+    /// Responds to an INQUIRY, which may come from a member or from a process that is unable to join.
     pub(crate) fn handle_inquiry(&mut self, now: Now, stream: StreamId, name: Arc<str>, address: SocketAddr) {
-        // The datagrams of a living member do arrive. It may ask because streams failed before.
+        // A live member's datagrams do arrive. It may send an INQUIRY because its streams failed earlier.
         if self.live_at(address).is_none() {
             self.health.reports.record_no_datagram(now.mono, address, name);
         }

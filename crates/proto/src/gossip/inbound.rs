@@ -1,4 +1,4 @@
-//! Decodes datagrams, and gives each message to its component.
+//! Decodes datagrams, and dispatches each message to its component.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -21,27 +21,27 @@ use crate::wire::{
     HOP_COLD, Message, Page, Roots,
 };
 
-/// A member contacts a newcomer this long after it has let it in.
+/// Delay between admitting a joining member and first contacting it.
 const FIRST_CONTACT_DELAY: Duration = Duration::from_secs(1);
-/// The sender of a message.
+
+/// The sender of a message, with context from the datagram or frame that carried it.
 #[derive(Clone, Copy)]
 pub(super) struct Sender<'a> {
     pub id: MemberId,
     pub address: SocketAddr,
-    /// Whether its datagram belongs to an anti-entropy session, so that `S6` applies to claims in it.
+    /// Whether the datagram belongs to an anti-entropy session, in which case `S6` applies to its claims.
     pub in_session: bool,
-    /// Whether it has the whole state (`J1`).
+    /// Whether the sender has the complete state (`J1`).
     pub is_ready: bool,
     /// The CLUSTER message in the same datagram.
     pub cluster: Option<&'a Cluster>,
-    /// The sender's wall clock, which comes with HELLO and WELCOME.
+    /// The sender's wall clock, which accompanies HELLO and WELCOME.
     pub wall_ms: Option<u64>,
 }
 
 impl Gossip {
-    /// A datagram has arrived from this address; the host has decrypted and authenticated it. Several that
-    /// arrived together may be handed in before the next [`Gossip::poll_output`], so that their answers share
-    /// datagrams.
+    /// Handles a datagram. The host must have decrypted and authenticated it. Pass in several datagrams
+    /// before the next [`Gossip::poll_output`] to let their responses share datagrams.
     pub fn handle_datagram(&mut self, now: Now, from: SocketAddr, plain: &[u8]) {
         if !self.has_stopped() {
             self.take_datagram(now, from, plain, false);
@@ -49,8 +49,9 @@ impl Gossip {
         }
     }
 
-    /// As [`Gossip::handle_datagram`], while the host cannot keep up with its socket (`D17`). Entries are
-    /// dropped, so that the heartbeats behind them are answered in time, and the sender's clock is ignored.
+    /// Like [`Gossip::handle_datagram`], for a host that cannot keep up with its socket (`D17`). Drops
+    /// entries, so that the heartbeats queued behind them are acknowledged in time, and ignores the sender's
+    /// clock.
     pub fn handle_late_datagram(&mut self, now: Now, from: SocketAddr, plain: &[u8]) {
         if !self.has_stopped() {
             self.health.clocks.ignore_stale(now.mono);
@@ -101,7 +102,7 @@ impl Gossip {
             self.relay.handle_header(sender, decoded.header.flags);
         }
         let is_known = self.record_synced(now, &decoded.header);
-        // A DIFF can end the session to which the rest of its datagram belongs, so it comes last.
+        // Handle DIFF last, because it can close the session that the other messages belong to.
         let mut messages = decoded.messages;
         if contents.has_diff {
             messages.sort_by_key(|m| matches!(m, Message::Diff { .. }));
@@ -117,7 +118,7 @@ impl Gossip {
         }
     }
 
-    /// Gives the direct ACKs of a datagram to the exit detector, whose pings an unknown sender may answer
+    /// Passes a datagram's direct ACKs to the exit detector. Its pings may be answered by an unknown sender
     /// too.
     fn pass_acks_to_exits(&mut self, now: Now, from: SocketAddr, sender: MemberId, messages: &[Message]) {
         for message in messages {
@@ -127,7 +128,7 @@ impl Gossip {
         }
     }
 
-    /// Records that a datagram of a known member has arrived, and from which address.
+    /// Records the arrival and source address of a datagram from a known member.
     fn record_sender(&mut self, now: Now, from: SocketAddr, sender: MemberId) {
         let Some(recorded) = self.roster.profile(sender).map(|p| p.address) else { return };
         if self.roster.is_live(sender) {
@@ -136,9 +137,9 @@ impl Gossip {
         self.detector.handle_sender_alive(now, sender);
         self.send_accusation(now, sender);
         self.observed_addresses.handle_source(now.mono, sender, recorded, from, false, &mut self.rng);
-        // The member may have moved, and its new record may have been lost. Then no response reaches it, so
-        // anti-entropy cannot repair that. A CHALLENGE to the source address makes it send its record in a
-        // HELLO.
+        // The sender may have changed its address, and its new record may have been lost. Anti-entropy cannot
+        // repair that, because responses go to the old address. A CHALLENGE to the source address makes the
+        // sender resend its record in a HELLO.
         if recorded != from
             && !self.observed_addresses.is_known(sender)
             && self.notice_limiter.is_due(now.mono, Notice::Moved, sender)
@@ -161,8 +162,8 @@ impl Gossip {
         None
     }
 
-    /// Answers an unknown sender by CHALLENGE (`J3`). A replaced run of a member gets the record of the newer
-    /// run instead.
+    /// Responds to an unknown sender with a CHALLENGE (`J3`). If the sender is an instance that has been
+    /// replaced, it gets its successor's record instead.
     fn handle_unknown_sender(&mut self, now: Now, from: SocketAddr, sender: MemberId) {
         if let Some(successor) = self.roster.successor(sender) {
             self.traffic.dropped_stale_generation += 1;
@@ -199,7 +200,7 @@ impl Gossip {
                 self.handle_full(now, from.address)
             }
             Message::Cluster(Cluster { refused: true, .. }) => self.join.handle_refused(now, from.address),
-            // Everything else is for members only.
+            // All remaining messages are accepted only from known members.
             _ if self.roster.liveness(from.id).is_none() => {}
             Message::Beat(beat) => self.handle_beat(now, from, &beat),
             Message::Ack { seq, flags, origin } => self.handle_ack(now, from, seq, &flags, origin),
@@ -289,7 +290,7 @@ impl Gossip {
             Message::SavedVoters(report) => self.handle_saved_voters(now, from.id, &report),
             Message::GroupsMerged { confirmed } => self.handle_groups_merged(now, confirmed),
             Message::Locks(message) => self.handle_locks(now, from.id, *message),
-            // These come on streams only, where `transfer` and `handle_frame` handle them.
+            // These messages arrive only on streams, where `transfer` and `handle_frame` handle them.
             Message::Part { .. }
             | Message::Inquiry { .. }
             | Message::Batch { .. }
@@ -306,7 +307,7 @@ impl Gossip {
         }
     }
 
-    /// Handles a claim. If it came with an anti-entropy session and this member knows better, that is told to
+    /// Handles a claim. If an anti-entropy session claims that a dead or departed member is alive, corrects
     /// the sender (`S6`).
     fn handle_claim_from(&mut self, now: Now, from: Sender<'_>, claim: &Claim) {
         if !from.in_session {
@@ -328,7 +329,7 @@ impl Gossip {
         }
     }
 
-    /// The Merkle roots for a BEAT that is sent now. None while this member joins.
+    /// The Merkle roots to send in a BEAT. `None` while this member is joining.
     pub(super) fn roots(&mut self, now: Now, clock: Stamp) -> Option<Roots> {
         if self.join.is_joining() {
             return None;
@@ -341,8 +342,8 @@ impl Gossip {
         })
     }
 
-    /// BEAT: records it for the failure detector, compares its roots, and answers by ACK at once (`D2`, `D3`,
-    /// `S1`).
+    /// Handles BEAT: passes it to the failure detector, compares its Merkle roots, and immediately responds
+    /// with an ACK (`D2`, `D3`, `S1`).
     fn handle_beat(&mut self, now: Now, sender: Sender<'_>, beat: &Beat) {
         let from = sender.id;
         if !self.store.clock.observe(now.wall, beat.clock) {
@@ -359,8 +360,8 @@ impl Gossip {
         let (members, mut entries) = sync::compare(beat.roots.as_ref(), mine.as_ref());
         if entries != Compared::Not {
             self.join.record_comparable();
-            // A member with a slow clock cannot compare the second of a heartbeat, which must not hide that
-            // it is behind.
+            // Record only actual comparisons. A member with a slow clock cannot compare at the heartbeat's
+            // second, and recording that would hide its replication lag.
             self.record_compared(now, from, entries);
         }
         if entries == Compared::Differ && self.skips_repair(now) {
@@ -442,7 +443,7 @@ impl Gossip {
         self.sync.handle_comparison(now, &comparison, &mut self.rng);
     }
 
-    /// Sends a BEAT with this member's clock and roots, and remembers the roots until its ACK.
+    /// Sends a BEAT with this member's clock and Merkle roots, and keeps the roots until the ACK arrives.
     pub(super) fn beat(&mut self, now: Now, to: MemberId, seq: u32, once: bool, deaf: bool) {
         let clock = self.advertised_clock(now);
         let settle_secs = self.settle_secs(now, clock);
@@ -464,16 +465,17 @@ impl Gossip {
         let verdict = self.join.handle_hello(now, cookie, spread, member, from.cluster, roster, rng);
         let at = self.answer_address(member.address(), from.address);
         match verdict {
-            // The newcomer's clock is so far off that it could take over neither records nor entries. The
-            // WELCOME tells it the time.
+            // The joining member's clock is too skewed to exchange records or entries. Do not admit it, but
+            // send a WELCOME so that it learns this member's time.
             HelloVerdict::Accept { .. } if self.health.clocks.check_far(now, member, from.wall_ms) => {
                 if let Some(welcome) = self.join.welcome(now, member.id(), 0, &self.roster, &mut self.rng) {
                     self.send_join_message(now, member.address(), at, welcome);
                 }
             }
             HelloVerdict::Accept { spread } => {
-                // A member that was alone is found by a cluster that ran without it, as the only seed is
-                // after a restart. One that is still joining will copy the state anyway.
+                // This member was alone and is found by a cluster that ran without it, as happens when the
+                // only seed restarts. It may therefore have missed writes, unless it is still joining and
+                // will pull the state anyway.
                 let has_cluster =
                     from.is_ready && from.cluster.is_some_and(|cluster| !cluster.ids.is_empty());
                 if has_cluster && self.roster.live_count() == 1 && !self.join.is_joining() {
@@ -490,9 +492,10 @@ impl Gossip {
         }
     }
 
-    /// Lets a newcomer in that has proved its address (`J2`). If no WELCOME may leave yet, the newcomer is
-    /// not added to the members either: others would send heartbeats to a member that does not know them, and
-    /// declare it dead. It will ask again. `at` is where it is answered.
+    /// Admits a joining member that has proved its address (`J2`), and responds to it at the address `at`.
+    ///
+    /// If a WELCOME cannot be sent yet, an unknown member is not added either, and will retry. Otherwise
+    /// peers would send heartbeats to a member that does not know them, and would declare it dead.
     pub(super) fn admit(&mut self, now: Now, member: &Member, at: SocketAddr, spread: bool) {
         let is_unknown = self.roster.liveness(member.id()).is_none();
         let bytes = self.store.bytes();
@@ -521,8 +524,8 @@ impl Gossip {
             let id = self.roster.hasher().member_rumor(&known.profile);
             self.spread_member(now, known, id, false);
         }
-        // A newcomer that crashes before it has sent heartbeats is watched by nobody, so the member that let
-        // it in contacts it once.
+        // Contact the new member once. No peer monitors it before its first heartbeats, so an early crash
+        // would go unnoticed.
         self.detector.contact_at(now.mono + FIRST_CONTACT_DELAY, member.id());
         if let Some(welcome) = welcome {
             self.send_join_message(now, member.address(), at, welcome);
@@ -575,18 +578,19 @@ impl Gossip {
 
     fn handle_ihave(&mut self, now: Now, from: MemberId, repair: bool, large: bool, ids: &[RumorId]) {
         self.roster.index_rumors();
-        // A session looks up the ids of small records itself, and a frame has thousands of them.
+        // Skip the small records of an anti-entropy session: it looks them up itself, and a frame can have
+        // thousands.
         let (known, unknown): (Vec<RumorId>, Vec<RumorId>) =
             ids.iter().filter(|_| large || !repair).partition(|&&id| self.knows(id, large));
-        // A member that hands its entries over would take bandwidth from handover targets, and then have more
-        // to hand over.
+        // Do not fetch gossiped large records during a handover. That would take bandwidth from the handover
+        // targets, and add to the entries to hand over.
         if large && (repair || !self.handover.is_pending()) {
             for &id in &unknown {
                 self.transfer.handle_announced(now, from, id, repair, &self.roster);
             }
         }
-        // The record here may be another one with the same id (`S8`). It probably is not, so no repair counts
-        // as under way.
+        // A known ID may collide with that of a different record (`S8`), so fetch it anyway. Collisions are
+        // unlikely, so this does not count as a repair in progress.
         if large && repair && self.sync.is_full_with(from) {
             for &id in &known {
                 self.transfer.handle_announced(now, from, id, false, &self.roster);
@@ -631,7 +635,8 @@ impl Gossip {
     pub(super) fn handle_page(&mut self, now: Now, sender: Sender<'_>, page: &Page) {
         let from = sender.id;
         self.record_ready(from, sender.is_ready);
-        // The last page makes this member ready before its records are merged.
+        // Inspect the stamps first, because the last page makes this member ready before its records are
+        // merged.
         for record in &page.records {
             match record {
                 Record::Entry(entry) if entry.version.stamp.is_ahead(now.wall) => {

@@ -1,5 +1,5 @@
-//! Graceful leave (`J5`). All members are notified first, so that they send nothing new, while this member
-//! finishes the work that it has accepted.
+//! Graceful leave (`J5`). The member announces its leave so that peers send it no new work, and finishes the
+//! work that it has already accepted.
 
 use std::time::Duration;
 
@@ -9,27 +9,27 @@ use crate::output::{CallError, Event};
 use crate::record::Record;
 use crate::time::{Mono, Now};
 
-/// If the end of the spreading is noticed later than this, the host was paused, and some more rounds are
-/// needed.
+/// A leave timer that fires later than this indicates that the process was paused, so gossip needs extra
+/// rounds.
 const PAUSE_THRESHOLD: Duration = Duration::from_millis(50);
 
-/// How far a leave has come.
+/// The phase of a graceful leave.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Leave {
     No,
-    /// Locks and the role of their keeper are given back first, broadcasts reach the others, and writes are
-    /// handed over.
+    /// Before the announcement: the member releases its locks and its coordinator role, finishes replicating
+    /// its broadcasts, and hands over its writes.
     Preparing {
         until: Mono,
         has_locks: bool,
     },
-    /// All members are being told, and answers and the hand-over are finished.
+    /// The member announces its leave, while it finishes pending responses and the handover.
     Running {
-        /// When the leave ends at the earliest, if all that this member has told is acknowledged.
+        /// The earliest time to finish, which applies if the announcement and last writes are acknowledged.
         earliest_end: Mono,
-        /// When the leave and the last writes will have spread. None if they have.
+        /// When the announcement and the last writes will have propagated. `None` once they have.
         spread: Option<Mono>,
-        /// When the leave ends, whatever is still under way.
+        /// The deadline for the leave, even if work is still pending.
         until: Mono,
     },
     Done,
@@ -47,11 +47,15 @@ impl Gossip {
         self.leave == Leave::Done
     }
 
-    /// Leaves the cluster. The others are told when they have this member's broadcasts and one of them has
-    /// its writes, at the latest after half of `timeout`. [`Event::LeaveEnded`] follows when all members have
-    /// been told, queries that were accepted before are answered, and this member's messages and writes are
-    /// acknowledged, at the latest after `timeout`; [`Event::WritesUnconfirmed`] may come before it. Until
-    /// the last answer is given, this member may still write and send, because an answer may need that.
+    /// Starts a graceful leave.
+    ///
+    /// The leave is announced once the peers have this member's broadcasts and one peer has its writes, or
+    /// after half of `timeout`. This member can still write and send until its last response, because a
+    /// handler may need to.
+    ///
+    /// [`Event::LeaveEnded`] is emitted within `timeout`, as soon as all members are notified, accepted
+    /// queries are answered, and this member's messages and writes are acknowledged.
+    /// [`Event::WritesUnconfirmed`] may precede it.
     pub fn leave(&mut self, now: Now, timeout: Duration) {
         if self.leave.has_begun() || self.conflicted {
             return;
@@ -63,7 +67,7 @@ impl Gossip {
         }
     }
 
-    /// The locks of this member are released, so the others may hear of its leave.
+    /// Continues the leave after this member has released its locks.
     pub(crate) fn announce_leave(&mut self, now: Now) {
         if let Leave::Preparing { has_locks, .. } = &mut self.leave {
             *has_locks = false;
@@ -71,7 +75,7 @@ impl Gossip {
         }
     }
 
-    /// Tells all members that this one leaves, if nothing has to happen before.
+    /// Announces the leave to all members, unless locks, broadcasts or the handover still delay it.
     pub(crate) fn continue_leave(&mut self, now: Now) {
         let Leave::Preparing { until, has_locks: false } = self.leave else { return };
         if self.for_messages.is_draining || self.handover.delays_leave() {
@@ -90,7 +94,8 @@ impl Gossip {
         }
         let claim = self.alive_claim();
         self.rumors.put_claim(now, claim, &mut self.rng);
-        // The relay tree tells all members within milliseconds. The claim reaches those that it misses.
+        // The relay tree reaches all members within milliseconds. The gossiped claim covers any that it
+        // misses.
         let me = self.roster.me();
         let id = self.roster.hasher().member_rumor(&me.profile);
         let me = Record::Member(me);
@@ -107,7 +112,7 @@ impl Gossip {
         self.emit(Event::LeaveEnded);
     }
 
-    /// Whether answers, messages or the hand-over keep the leave from ending.
+    /// Whether pending responses, messages or the handover prevent the leave from finishing.
     fn has_unfinished(&self) -> bool {
         self.for_messages.are_busy || self.handover.is_pending()
     }
@@ -117,19 +122,19 @@ impl Gossip {
         Leave::Running { earliest_end: now.mono + time / 4, spread: Some(now.mono + time), until }
     }
 
-    /// Whether the others have heard of the leave and the last writes. Then only those further down the relay
-    /// tree may still lack them for a moment.
+    /// Whether the announcement and the last writes have been delivered. Members further down the relay tree
+    /// may still lack them briefly.
     fn has_announced(&self) -> bool {
         self.relay.is_done() && !self.rumors.is_spreading_entries()
     }
 
-    /// How long a rumor is told until all members know it.
+    /// The estimated time for a rumor to reach all members.
     fn spread_time(&self) -> Duration {
         let rounds = ((self.roster.live_count() as f64 + 1.0).ln() / 3.0).ceil() as u32 + 1;
         self.config.gossip.interval * rounds + Duration::from_millis(50)
     }
 
-    /// Prolongs a leave after a write, so that the write can spread.
+    /// Extends a running leave after a write, to give the write time to replicate.
     pub(crate) fn prolong_leave(&mut self, now: Now) {
         if let Leave::Running { until, .. } = self.leave {
             self.leave = self.running_leave(now, until);
@@ -141,13 +146,13 @@ impl Gossip {
         if self.leave.has_begun() || self.conflicted { Err(CallError::Left) } else { Ok(()) }
     }
 
-    /// Whether this member is leaving, and still answers others or waits for acknowledgements.
+    /// Whether this member is leaving but still owes responses or awaits acknowledgements.
     pub fn is_answering(&self) -> bool {
         matches!(self.leave, Leave::Preparing { .. } | Leave::Running { .. }) && self.for_messages.are_busy
     }
 
-    /// Returns an error if the user may no longer write and send. Both are allowed while a leave finishes
-    /// answers.
+    /// Returns an error if the user can no longer write or send. Unlike [`Gossip::check_member`], it allows
+    /// both while a leaving member finishes its responses.
     pub(crate) fn check_open(&self) -> Result<(), CallError> {
         if self.is_answering() { Ok(()) } else { self.check_member() }
     }
@@ -173,8 +178,8 @@ impl Gossip {
             if earliest_end <= now.mono && self.has_announced() {
                 self.leave = Leave::Running { earliest_end, spread: None, until };
             } else if spread <= now.mono {
-                // If the host was paused meanwhile, the leave and the last writes were sent less often than
-                // necessary.
+                // If the process was paused, the announcement and the last writes missed gossip rounds, so
+                // restart the wait.
                 let late = now.mono.since(spread) > PAUSE_THRESHOLD && until > now.mono;
                 let again = Leave::Running { earliest_end, spread: None, until };
                 self.leave = if late { self.running_leave(now, until) } else { again };
@@ -186,7 +191,8 @@ impl Gossip {
         }
     }
 
-    /// Ends calls that wait for a member which left, died, was replaced or forgotten.
+    /// Stops messages, acknowledgements and the handover from waiting for a member that left, died, was
+    /// replaced or was forgotten.
     pub(crate) fn end_waits(&mut self, id: MemberId) {
         self.end_messages(id, self.roster.liveness(id) == Some(Liveness::Left));
         self.acks.handle_gone(id);

@@ -1,5 +1,5 @@
-//! Lines (`D16`): idle connections that the host keeps to some members, to notice at once when their
-//! processes are killed.
+//! Liveness connections (`D16`): idle TCP connections that the host keeps to a few peers, to detect a killed
+//! process immediately.
 
 use std::net::SocketAddr;
 
@@ -10,32 +10,34 @@ use crate::output::Output;
 use crate::time::Now;
 use crate::wire::{self, HEADER_BYTES, Header, Message};
 
-/// The member at the other end of a line.
+/// The member at the other end of a liveness connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ConnectionPeer {
     pub id: MemberId,
-    /// Whether that member's system resets the connections of a killed process instead of closing them.
+    /// Whether the peer's operating system resets a killed process's connections instead of closing them.
     pub resets: bool,
 }
 
 impl Gossip {
-    /// The members to which the host is to keep a line. They change slowly, so it need not ask more than once
-    /// a second.
+    /// The members to which the host should keep a liveness connection. The list changes slowly, so polling
+    /// it once a second is enough.
     pub fn connection_partners(&mut self) -> Vec<MemberId> {
-        // Voters of locks go on without others only if they know for certain that these have ended (`L14`).
+        // Voters connect to each other, because continuing without other voters requires proof that they have
+        // exited (`L14`).
         let me = self.roster.my_id();
         let voters = self.locking.locks.term().map_or(&[][..], |term| &term.voters);
         let close = if voters.contains(&me) { voters } else { &[] };
         self.detector.connection_partners(&self.roster, close)
     }
 
-    /// The address to which a line to this member is opened.
+    /// The address for a liveness connection to this member.
     pub fn connection_address(&self, id: MemberId) -> Option<SocketAddr> {
         let address = self.roster.profile(id).map(|p| p.address).or(self.exits.address_of(id))?;
         Some(self.observed_addresses.stream_to(address))
     }
 
-    /// The packet by which this member names itself on a line. The host is to encrypt it like a datagram.
+    /// Encodes the packet that identifies this member on a liveness connection. The host must encrypt it like
+    /// a datagram.
     pub fn connection_greeting(&self, resets: bool) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(HEADER_BYTES + 1);
         wire::begin(&Header::new(self.label, self.roster.my_id()), &mut bytes);
@@ -43,8 +45,8 @@ impl Gossip {
         bytes
     }
 
-    /// The member that has sent this [`Gossip::connection_greeting`]. None if it belongs to another cluster
-    /// or the packet is malformed.
+    /// Decodes a peer's [`Gossip::connection_greeting`]. Returns `None` if the packet is malformed or from
+    /// another cluster.
     pub fn connection_peer(&self, plain: &[u8]) -> Option<ConnectionPeer> {
         let header = wire::peek_header(plain).ok()?;
         let flags = plain.get(HEADER_BYTES..)?.first()?;
@@ -52,14 +54,14 @@ impl Gossip {
         fits.then_some(ConnectionPeer { id: header.sender, resets: flags & 1 != 0 })
     }
 
-    /// A line to this member was opened or has ended.
+    /// Records that the liveness connection to a member has opened or closed.
     pub fn handle_connection(&mut self, now: Now, id: MemberId, is_open: bool) {
         self.detector.handle_connection(now, id, is_open);
         self.update_unwatched(id);
     }
 
-    /// Tells the locks whether this member still lacks the line by which it would witness the exit of another
-    /// one (`L12`).
+    /// Reports to the locks whether this member still lacks the liveness connection that it needs to witness
+    /// the exit of `id` (`L12`).
     pub(crate) fn update_unwatched(&mut self, id: MemberId) {
         let can_witness =
             self.roster.profile(self.roster.my_id()).is_some_and(|p| p.has_liveness_connections())
@@ -68,15 +70,16 @@ impl Gossip {
         self.locking.locks.set_unwatched(id, is_unwatched);
     }
 
-    /// A line has ended, and the member's ports do not show whether its process has ended, too. The failure
-    /// detector will ask the member.
+    /// Probes a member whose liveness connection has closed, when a check of its ports could not show whether
+    /// its process exited.
     pub fn handle_connection_broken(&mut self, now: Now, id: MemberId) {
         if !self.has_stopped() {
             self.detector.probe_if_live(now.mono, id, &self.roster);
         }
     }
 
-    /// Queues the connections that the host must try. Returns whether there are any.
+    /// Queues the host's pending connection work: partner changes, port checks and seed checks. Returns
+    /// whether any output is queued.
     pub(super) fn queue_checks(&mut self, now: Now) -> bool {
         if self.detector.take_new_partners() {
             self.output(Output::RefreshLines);
@@ -90,7 +93,8 @@ impl Gossip {
         !self.ready.is_empty()
     }
 
-    /// The host has found that the process of a member has ended. This member becomes a witness of that.
+    /// Handles the host's finding that a peer's process has exited. This member accuses the peer as a witness
+    /// of the exit.
     pub fn handle_process_exited(&mut self, now: Now, id: MemberId) {
         if self.has_stopped() {
             return;
@@ -102,16 +106,16 @@ impl Gossip {
         }
     }
 
-    /// Handles the claim that a member is dead because witnesses have seen its process end. It counts as an
-    /// accusation by these witnesses.
+    /// Handles a claim that a member is dead because witnesses saw its process exit. The claim counts as an
+    /// accusation by those witnesses.
     pub(crate) fn handle_exit_reported(&mut self, now: Now, claim: &Claim) {
         let suspect = Claim { liveness: Liveness::Suspect, ..claim.clone() };
         self.handle_suspicion(now, &suspect);
         self.detector.handle_exit_reported(now, claim.id);
     }
 
-    /// The claim that a member is dead has the mark of witnesses, and the member already counts as dead here
-    /// without it. Locks need it.
+    /// Handles a witnessed exit of a member that this member already considers dead. The locks need to know
+    /// that its process has exited, and is not just unreachable.
     pub(crate) fn handle_exit_confirmed(&mut self, now: Now, claim: &Claim) {
         if self.detector.confirm_exit(claim.id) {
             self.rumors.put_claim(now, claim.clone(), &mut self.rng);
@@ -119,8 +123,8 @@ impl Gossip {
         }
     }
 
-    /// Accuses a member: spreads that, and tells the member itself (`D7`). `accuser` is this member, with its
-    /// phi or as a witness.
+    /// Marks a member as suspect, gossips the claim, and sends it to the suspect directly (`D7`). `accuser`
+    /// is this member, either with its phi or as a witness.
     pub(crate) fn accuse_as(&mut self, now: Now, id: MemberId, accuser: Accuser) {
         let Some((incarnation, liveness)) = self.roster.status(id) else { return };
         if !liveness.is_live() {

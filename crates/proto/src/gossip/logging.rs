@@ -1,4 +1,4 @@
-//! Emits the log records of [`logging`] with the evidence of the failure detector and the store.
+//! Builds and emits [`logging`] records from the evidence of the failure detector and the store.
 
 use super::Gossip;
 use crate::detector::VerdictInfo;
@@ -18,14 +18,14 @@ impl Gossip {
         }
     }
 
-    /// Logs that this member suspects another one after a failed probe.
+    /// Logs that this member suspects a peer after a failed probe.
     pub(super) fn log_accusation(&mut self, id: MemberId) {
         if let Some(VerdictInfo::Probe { phi, pings, relays, relayed }) = self.detector.take_verdict(id) {
             self.emit(Event::Logged(logging::failed_probe(&self.roster, id, phi, pings, relays, relayed)));
         }
     }
 
-    /// Logs that this member suspects another one because it has seen its process exit.
+    /// Logs that this member suspects a peer because it saw the peer's process exit.
     pub(super) fn log_process_exit(&mut self, id: MemberId) {
         if self.health.logger.is_on() {
             self.emit(Event::Logged(logging::process_exit(&self.roster, id)));

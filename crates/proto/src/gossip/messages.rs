@@ -1,4 +1,5 @@
-//! The engine's side of the border with the messenger. `border.rs` says why there are two state machines.
+//! The engine's side of the interface to the messenger. `border.rs` explains why they are separate state
+//! machines.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,23 +12,24 @@ use crate::output::CallError;
 use crate::time::{Now, Wall, answer_wait};
 use crate::wire::{Message, message_bytes};
 
-/// The topic of `keys install`; `ts/messages/topic.ts` has the same one. Its direct messages contain an
-/// encryption key, so they never travel in datagrams, which have no forward secrecy (`H4`).
+/// The topic of `keys install`, also defined in `ts/messages/topic.ts`. Its direct messages contain an
+/// encryption key, so they are never sent in datagrams, which lack forward secrecy (`H4`).
 const OPERATOR_TOPIC: &str = "\0hearsay/operator";
 
+/// What the engine knows about the messenger, and the notifications queued for it.
 #[derive(Default)]
 pub(super) struct ForMessages {
     waiting: Vec<FromEngine>,
-    /// Whether this member has read the view, because it sends or receives messages.
+    /// Whether the messenger has read the view, which it does only to send or receive messages.
     are_used: bool,
-    /// Whether this member leaves and answers others, or waits for acknowledgements.
+    /// Whether this member is leaving and still owes responses or awaits acknowledgements.
     pub(super) are_busy: bool,
-    /// Whether this member leaves, and others may lack what it has broadcast.
+    /// Whether this member is leaving and peers may still lack some of its broadcasts.
     pub(super) is_draining: bool,
 }
 
 impl Gossip {
-    /// What `Messenger::set_view` needs.
+    /// The current view of the cluster, for `Messenger::set_view`.
     pub fn view(&mut self, now: Now) -> View {
         self.for_messages.are_used = true;
         View {
@@ -39,7 +41,7 @@ impl Gossip {
         }
     }
 
-    /// The other living members.
+    /// All live members except this one.
     pub fn peers(&self) -> Vec<Peer> {
         let live = self.members_not_left(false).into_iter().filter(|member| member.liveness.is_live());
         live.filter(|member| member.id() != self.id())
@@ -52,26 +54,26 @@ impl Gossip {
             .collect()
     }
 
-    /// The member of this name, to which a message or a request can go.
+    /// Looks up the recipient of a direct message or request by name.
     ///
     /// # Errors
-    /// [`CallError::UnknownMember`], [`CallError::Gone`]; [`CallError::Left`]: this member has left.
+    /// [`CallError::UnknownMember`], [`CallError::Gone`], or [`CallError::Left`] if this member has left.
     pub fn request_target(&self, name: &str) -> Result<Member, CallError> {
         self.check_open()?;
         let member = self.member(name).ok_or(CallError::UnknownMember)?;
         match member.liveness {
             Liveness::Alive | Liveness::Suspect => Ok(member),
-            // A member that leaves still gives answers, and these may send messages.
+            // A leaving member may still send to itself, because its running handlers may send messages.
             _ if member.id() == self.id() => Ok(member),
             Liveness::Left => Err(CallError::Gone("has left")),
             Liveness::Dead => Err(CallError::Gone("is dead")),
         }
     }
 
-    /// The living members that have these tags, with their names.
+    /// The IDs and names of the live members that have all these tags.
     ///
     /// # Errors
-    /// [`CallError::Tags`]; [`CallError::Left`]: this member has left.
+    /// [`CallError::Tags`], or [`CallError::Left`] if this member has left.
     pub fn query_targets(&self, tags: &Tags) -> Result<BTreeMap<MemberId, Arc<str>>, CallError> {
         self.check_open()?;
         check_tags(tags)?;
@@ -80,12 +82,12 @@ impl Gossip {
         Ok(asked.map(|member| (member.id(), Arc::clone(member.name()))).collect())
     }
 
-    /// Takes what is for `Messenger::handle_engine`.
+    /// Takes the notifications queued for `Messenger::handle_engine`.
     pub fn take_for_messages(&mut self) -> Vec<FromEngine> {
         std::mem::take(&mut self.for_messages.waiting)
     }
 
-    /// Handles what messages have for the engine, from `Messenger::take_for_engine`.
+    /// Handles one output of `Messenger::take_for_engine`.
     pub fn handle_messages(&mut self, now: Now, wanted: ToEngine) {
         match wanted {
             _ if self.has_stopped() => {}
@@ -98,7 +100,7 @@ impl Gossip {
                 self.post(to, message, Class::Detector);
             }
             ToEngine::Send { to, mut message } => {
-                // A later run at this address must not take it.
+                // Name the recipient, so that a later instance at the same address ignores the message.
                 if let Message::Direct { seq, topic, payload } = message {
                     message = Message::DirectTo { to, seq, topic, payload };
                 }
@@ -113,7 +115,7 @@ impl Gossip {
         }
     }
 
-    /// A message has come that the messenger handles.
+    /// Queues a received message for the messenger.
     pub(crate) fn forward_to_messenger(&mut self, from: MemberId, message: Message) {
         if let Some(name) = self.name_of(from) {
             self.for_messages.waiting.push(FromEngine::Received { from, name, message });
@@ -124,7 +126,7 @@ impl Gossip {
         self.for_messages.waiting.push(FromEngine::Failed { to, message });
     }
 
-    /// Tells messages that a run of a member has left, or is gone.
+    /// Notifies the messenger that a member instance is gone. `left` is whether it left gracefully.
     pub(crate) fn end_messages(&mut self, id: MemberId, left: bool) {
         if self.for_messages.are_used {
             self.for_messages.waiting.push(FromEngine::Gone { id, left });

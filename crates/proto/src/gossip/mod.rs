@@ -1,8 +1,8 @@
-//! The engine, [`Gossip`]: the only module that knows all components. Every input enters and every output
-//! leaves here.
+//! The engine, [`Gossip`], which owns all protocol components and is their only connection to the host (the
+//! runtime or a simulator).
 //!
-//! The engine dispatches messages and timers to the components, executes the actions that they return, and
-//! packs the outputs. It also has the commands for users.
+//! The engine dispatches messages, timers and user commands to the components, executes the actions that they
+//! return, and packs outgoing messages into datagrams.
 
 mod acks;
 mod actions;
@@ -97,22 +97,22 @@ pub use voters::{QuorumRisk, Voter};
 pub struct Identity {
     /// 1..=128 bytes of printable UTF-8.
     pub name: String,
-    /// The generation that an earlier run of this member has saved. The new one is larger. Ignored if it is
-    /// more than a day ahead of the wall clock.
+    /// The generation saved by this member's previous instance. The new generation will be higher. Ignored if
+    /// it is more than a day ahead of the wall clock.
     pub generation_stored: Option<Generation>,
-    /// The address that other members are to use.
+    /// The address to advertise to other members.
     pub address: SocketAddr,
     pub tags: Tags,
 }
 
-/// How many outputs the queue keeps room for while it is empty.
+/// Capacity to which the output queue shrinks when it is empty.
 const READY_CAPACITY: usize = 4;
 
-/// Makes `handle_timeout` and `deadline` of a list that has each timer once: when it is due, and what is done
-/// then, in this order.
+/// Generates `handle_timeout` and `deadline` from one list of `deadline => handler` pairs. Due handlers run
+/// in the order of the list.
 macro_rules! timers {
     ($self:ident, $now:ident; $($due:expr => $act:expr,)*) => {
-        /// To be called at the time of the last [`Output::Wait`] or later.
+        /// Runs all timers that are due. Call it once the time in the last [`Output::Wait`] is reached.
         pub fn handle_timeout(&mut $self, $now: Now) {
             if !$self.has_stopped() {
                 $self.reset_future_generation($now);
@@ -122,7 +122,7 @@ macro_rules! timers {
             }
         }
 
-        /// The earliest time at which anything is due.
+        /// The earliest deadline of all timers.
         fn deadline(&$self) -> Mono {
             if $self.has_stopped() {
                 return Mono::FAR;
@@ -132,8 +132,8 @@ macro_rules! timers {
     };
 }
 
-/// The protocol of one member. After each input (`handle_*`) or command, call [`Gossip::poll_output`] until
-/// it returns [`Output::Wait`].
+/// The protocol state machine of one member. It performs no I/O: after each input (`handle_*`) or command,
+/// call [`Gossip::poll_output`] until it returns [`Output::Wait`].
 pub struct Gossip {
     config: Config,
     label: u16,
@@ -146,7 +146,8 @@ pub struct Gossip {
     sync: Sync,
     index: MemberIndex,
     staleness: Staleness,
-    /// Users' keys whose old entries were dropped by `S7` and have not come back yet.
+    /// User keys whose old entries were dropped after a long absence (`S7`) and have not been pulled again
+    /// yet.
     dropped: BTreeMap<Key, Version>,
     join: Join,
     own_address: OwnAddress,
@@ -161,18 +162,18 @@ pub struct Gossip {
     ephemerals: ephemeral::Ephemerals,
     budget: Budget,
     outbox: Outbox,
-    /// A buffer for encoding datagrams, kept so that it is not allocated each time.
+    /// Reusable buffer for encoding datagrams.
     encoding: Vec<u8>,
     /// Outputs that [`Gossip::poll_output`] returns next.
     ready: VecDeque<ReadyOutput>,
-    /// Until when the host was last told to wait.
+    /// The deadline in the most recent [`Output::Wait`].
     waits_until: Mono,
     traffic: Traffic,
     messages: MessageCounts,
-    /// What the engine itself counts for the metrics of these components.
+    /// Events that the engine counts on behalf of the detector and the rumors, and adds to their metrics.
     detector_counts: DetectorMetrics,
     rumor_counts: RumorMetrics,
-    /// How many changes of users' keys there were.
+    /// Total number of changes to user keys.
     changes: u64,
     is_watched: bool,
     notice_limiter: NoticeLimiter,
@@ -180,26 +181,27 @@ pub struct Gossip {
     health: Health,
     leave: Leave,
     handover: Handover,
-    /// The source of the latest pull. A seed may be reached at another address than its record has.
+    /// The member and address of the latest state pull. A seed may be reached at an address other than the
+    /// one it advertises.
     pull_source: Option<(MemberId, SocketAddr)>,
     locking: locks::Locking,
     exits: ExitDetector,
     voters: voters::Voters,
-    /// Whether this member has stopped because another one has its name.
+    /// Whether this member has stopped because of a name conflict.
     conflicted: bool,
 }
 
 impl Gossip {
-    /// A member that knows no others yet. `seed` is 32 bytes of the host's entropy.
+    /// Creates a member that has no peers yet. `seed` initialises its random number generator.
     ///
     /// # Errors
-    /// [`CallError`] for a wrong configuration, name or tags.
+    /// [`CallError`] if the configuration, name or tags are invalid.
     pub fn new(config: Config, identity: Identity, seed: [u8; 32], now: Now) -> Result<Gossip, CallError> {
         config.check().map_err(CallError::Config)?;
         check_name(&identity.name)?;
         check_tags(&identity.tags)?;
         let mut rng = Rng::from_seed(seed);
-        // Others would refuse a generation that was saved while the clock was far ahead.
+        // Ignore a generation that was saved while the clock was far ahead, because peers would reject it.
         let ahead = now.wall.0.saturating_add(GENERATION_AHEAD_MAX.as_millis() as u64);
         let next = identity.generation_stored.map(|g| g.0.saturating_add(1));
         let stored = next.filter(|next| *next <= ahead).unwrap_or(0);
@@ -269,8 +271,8 @@ impl Gossip {
         })
     }
 
-    /// Whether this member has left for good or was stopped by a name conflict. Then it sends and accepts
-    /// nothing.
+    /// Whether this member has finished leaving or was stopped by a name conflict. A stopped member neither
+    /// sends nor accepts messages.
     fn has_stopped(&self) -> bool {
         self.conflicted || self.leave == Leave::Done
     }
@@ -296,7 +298,8 @@ impl Gossip {
         self.cold_start_deadline() => self.cold_start_timeout(now),
         self.handover.deadline() => self.handover_timeout(now),
         self.leave_deadline() => self.leave_timeout(now),
-        // `poll_output` sends what is due of the relay tree, and saves what is due.
+        // These timers only wake the host: `poll_output` itself sends relay datagrams and emits storage
+        // batches.
         self.relay.deadline(self.own_records_from()) => {},
         self.persistence.deadline(self.store.unsaved_counts().1) => {},
     }
@@ -306,7 +309,7 @@ impl Gossip {
         self.rumors.handle_timeout(now, &self.roster, &mut self.rng);
     }
 
-    /// Forgets members that have been dead or away for long.
+    /// Removes members that died or left long ago.
     fn forget_members(&mut self, now: Now) {
         for member in self.roster.handle_timeout(now.mono) {
             self.retire(now, member.id());
@@ -315,13 +318,13 @@ impl Gossip {
         }
     }
 
-    /// The next thing that the host has to do. The bytes for `Transmit` and `Send` are put into `buf`, which
-    /// is cleared first.
+    /// Returns the next action for the host. Clears `buf`, and fills it with the bytes of a `Transmit` or
+    /// `Send`.
     pub fn poll_output(&mut self, now: Now, buf: &mut Vec<u8>) -> Output {
         buf.clear();
         self.health.clocks.check_pause(now.mono, self.waits_until);
-        // A component whose deadline stays in the past must not keep the host busy: after a few passes it
-        // waits for a millisecond.
+        // Limit the passes, so that a deadline stuck in the past cannot make the host spin. At the limit, the
+        // host waits for a millisecond.
         let mut passes = 0;
         loop {
             if let Some(ready) = self.ready.pop_front() {
@@ -353,8 +356,8 @@ impl Gossip {
         }
     }
 
-    /// How many records this member sends in a second, or receives if those are more, smoothed over 250 ms.
-    /// The host sees from it how busy the member is.
+    /// The higher of this member's send and receive rates in records per second, smoothed over 250 ms. The
+    /// host uses it as a measure of load.
     pub fn records_per_second(&self, now: Now) -> f64 {
         self.relay.records_per_second(now.mono)
     }
@@ -369,17 +372,17 @@ impl Gossip {
         self.output(Output::Event(event));
     }
 
-    /// Queues an output without bytes.
+    /// Queues an output that carries no bytes.
     fn output(&mut self, output: Output) {
         self.ready.push_back(ReadyOutput::Other(output));
     }
 
-    /// A stream opened by [`Output::Open`] is connected.
+    /// Handles the successful connection of a stream requested by [`Output::Open`].
     pub fn handle_stream_opened(&mut self, now: Now, stream: StreamId) {
         self.transfer.handle_opened(now, stream);
     }
 
-    /// The host accepted a stream and named it with an odd id.
+    /// Handles an incoming stream, to which the host has assigned an odd ID.
     pub fn handle_stream_accepted(&mut self, now: Now, stream: StreamId, from: SocketAddr) {
         if self.has_stopped() {
             self.output(Output::Close { stream });
@@ -388,17 +391,17 @@ impl Gossip {
         }
     }
 
-    /// The last frame of this stream was written, so it can take the next one.
+    /// Signals that the previous frame was written, so the stream can take another.
     pub fn handle_stream_writable(&mut self, now: Now, stream: StreamId) {
         self.transfer.handle_writable(now, stream);
     }
 
-    /// The stream failed to open, broke, or was closed by the peer.
+    /// Handles a stream that failed to open, broke, or was closed by the peer.
     pub fn handle_stream_closed(&mut self, now: Now, stream: StreamId) {
         self.transfer.handle_closed(now, stream, &self.roster);
     }
 
-    /// The counters of anti-entropy, including the records that its sessions moved over streams.
+    /// The anti-entropy counters, including the records that sessions transferred over streams.
     fn sync_metrics(&self) -> SyncMetrics {
         let (metrics, streams) = (self.sync.metrics(), self.transfer.metrics);
         SyncMetrics {
@@ -412,7 +415,7 @@ impl Gossip {
 }
 
 impl Gossip {
-    /// Checks for tests that the tables that other members can fill keep their limits.
+    /// Checks that every table that peers can grow is within its size limit. For tests.
     fn audit_tables(&self) -> Result<(), String> {
         let tables = [
             ("observed addresses", self.observed_addresses.len(), OBSERVED_MAX),

@@ -1,4 +1,4 @@
-//! Keeps datagrams within the length that the path to their address carries.
+//! Keeps each datagram within the MTU of the path to its destination.
 
 use std::net::SocketAddr;
 
@@ -9,26 +9,26 @@ use crate::record::RumorId;
 use crate::time::Now;
 use crate::wire::{CLAIMS_MAX, HEADER_BYTES, HOP_COLD, Message};
 
-/// Bytes of a PING, plus those of a PADDING without zeros.
+/// The encoded size of a PING plus an empty PADDING.
 const PROBE_BYTES: usize = 7 + 3;
 
 impl Gossip {
-    /// Most bytes of messages in a datagram to this address. To be called only if
-    /// [`Config::base_room`](crate::Config::base_room) is too little, because the first call for an address
-    /// lets its path be probed.
+    /// The maximum payload of a datagram to this address, in bytes. Call it only if
+    /// [`Config::base_room`](crate::Config::base_room) is too small, because the first call for an address
+    /// starts MTU discovery.
     pub(super) fn max_payload_to(&mut self, to: SocketAddr) -> usize {
         let bytes = self.mtu.bytes_max_to(to, &mut self.rng);
         bytes.saturating_sub(self.config.seal_bytes + HEADER_BYTES)
     }
 
-    /// Whether a datagram to this member can carry a message of this length.
+    /// Whether a message of `bytes` fits in a datagram to this member.
     pub(super) fn datagram_carries(&mut self, to: MemberId, bytes: usize) -> bool {
         bytes <= self.config.base_room()
             || self.address_of(to).is_some_and(|address| bytes <= self.max_payload_to(address))
     }
 
-    /// Splits a message into ones that fit any datagram. A record is only announced, and its receiver asks
-    /// for it over a stream.
+    /// Splits a message into parts that fit any path. A record is replaced by an announcement, so that the
+    /// receiver fetches it over a stream. A message that cannot be split is dropped and counted.
     pub(super) fn split(&mut self, message: Message) -> Vec<Message> {
         let max_payload = self.config.base_room();
         let ids_max = max_payload.saturating_sub(4) / 6;
@@ -50,7 +50,7 @@ impl Gossip {
             Message::Want { repair, large, ids } => of_ids(ids, &|ids| Message::Want { repair, large, ids }),
             Message::Poll(ids) => of_ids(ids, &Message::Poll),
             Message::Seen(ids) => of_ids(ids, &Message::Seen),
-            // A claim has at most 39 bytes, so a sixteenth of the most claims fits any datagram.
+            // A claim takes up to 39 bytes, so `CLAIMS_MAX / 16` claims fit in any datagram.
             Message::Claims(claims) if claims.len() > CLAIMS_MAX / 16 => {
                 claims.chunks(CLAIMS_MAX / 16).map(|claims| Message::Claims(claims.to_vec())).collect()
             }
@@ -62,8 +62,8 @@ impl Gossip {
         parts
     }
 
-    /// Records requests for records. If a member asks twice for the same one, it did not arrive, and the path
-    /// may carry less than before.
+    /// Records a peer's requests for records. A repeated request means that the response was lost, which may
+    /// indicate that the path MTU has shrunk.
     pub(super) fn record_wants(&mut self, from: MemberId, ids: &[RumorId]) {
         let Some(address) = self.address_of(from) else { return };
         for &id in ids {
@@ -71,7 +71,7 @@ impl Gossip {
         }
     }
 
-    /// Sends the next probe of a path, if one is due.
+    /// Sends the next MTU probe, if one is due.
     pub(super) fn probe_size(&mut self, now: Now) {
         let Some((seq, to, bytes)) = self.mtu.handle_timeout(now.mono) else { return };
         let zeros = bytes.saturating_sub(self.config.seal_bytes + HEADER_BYTES + PROBE_BYTES);

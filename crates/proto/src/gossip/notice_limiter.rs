@@ -7,23 +7,23 @@ use crate::member::MemberId;
 use crate::tables::Recent;
 use crate::time::Mono;
 
-/// Most members of each kind that are remembered.
+/// Maximum number of peers tracked per kind of notice.
 const MEMBERS_MAX: usize = 1_024;
 
 /// The kinds of notice, in the order of [`INTERVALS`].
 #[derive(Clone, Copy)]
 pub(super) enum Notice {
-    /// The peer is considered suspect, dead or left (`D13`).
+    /// A claim that the peer is suspect, dead or has left (`D13`).
     Accusation,
-    /// To a replaced run: the record of the newer one.
+    /// The record of the instance that has replaced the peer.
     Successor,
-    /// A CHALLENGE, because it sends from another address than its record says.
+    /// A CHALLENGE to a peer that sends from an address other than its advertised one.
     Moved,
-    /// This member's clock.
+    /// This member's wall clock.
     Clock,
 }
 
-/// For each notice: its name in audits, and the least interval between two to the same peer.
+/// For each kind of notice: its name in audits, and the minimum interval between two to the same peer.
 const INTERVALS: [(&str, Duration); 4] = [
     ("notices", Duration::from_millis(200)),
     ("successors", Duration::from_secs(1)),
@@ -43,7 +43,7 @@ impl NoticeLimiter {
         self.0.get_mut(notice as usize).is_some_and(|sent| sent.insert_new(now, id))
     }
 
-    /// Name, length and limit of all tables.
+    /// The name, size and limit of each table, for audits.
     pub(super) fn tables(&self) -> impl Iterator<Item = (&'static str, usize, usize)> {
         self.0.iter().zip(INTERVALS).map(|(sent, (name, _))| sent.size(name))
     }

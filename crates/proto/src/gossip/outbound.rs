@@ -1,5 +1,5 @@
-//! The send queue. Messages for the same address share datagrams; datagrams of rumors are encoded once and
-//! sent to several members.
+//! The send queue. Messages to the same address are packed into shared datagrams. A rumor datagram is encoded
+//! once and sent to several members.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
@@ -18,33 +18,33 @@ use crate::wire::{
     Header, Message,
 };
 
-/// Most messages that wait for a datagram. Further ones are dropped and counted as overload.
+/// Maximum number of queued messages. Further messages are dropped and counted as overload.
 pub(super) const OUTBOX_MAX: usize = 16_384;
 
-/// Most empty queues that are kept for later use.
+/// Maximum number of empty queues kept for reuse.
 const SPARE_MAX: usize = 16;
 
-/// A queue with room for more messages than this is not kept.
+/// Maximum capacity of a queue kept for reuse, in messages.
 const SPARE_POSTS_MAX: usize = 8;
 
-/// A message that waits to be sent.
+/// A message in the send queue.
 struct QueuedMessage {
     message: Message,
     bytes: usize,
     class: Class,
-    /// The only process that may accept it (`H6`).
+    /// The only process that may accept the message, if it is bound to one (`H6`).
     bound_to: Option<MemberId>,
 }
 
-/// Messages that wait to be sent, in one queue for each address. The addresses take turns.
+/// Outgoing messages, in one queue per address. The queues are served round-robin.
 #[derive(Default)]
 pub(super) struct Outbox {
     waiting: BTreeMap<SocketAddr, VecDeque<QueuedMessage>>,
-    /// The addresses in the order of their turns. One without waiting messages is skipped.
+    /// The round-robin order. Addresses without queued messages are skipped.
     turns: VecDeque<SocketAddr>,
-    /// How many messages wait.
+    /// The total number of queued messages.
     pub(super) len: usize,
-    /// Empty queues, kept so that the next address needs no allocation.
+    /// Empty queues, kept to avoid an allocation for the next address.
     spare: Vec<VecDeque<QueuedMessage>>,
 }
 
@@ -52,7 +52,7 @@ pub(super) struct Outbox {
 struct Batch {
     messages: Vec<Message>,
     bytes: usize,
-    /// The class of the message that may be held back the least, to which the whole datagram is charged.
+    /// The highest-priority traffic class among the messages. The whole datagram is charged to it.
     class: Class,
     bound_to: Option<MemberId>,
 }
@@ -85,7 +85,7 @@ impl Outbox {
         self.waiting.get(&to).map_or(0, |posts| posts.iter().map(|post| post.bytes).sum())
     }
 
-    /// The address whose turn it is.
+    /// Takes the next address that has queued messages.
     fn next(&mut self) -> Option<SocketAddr> {
         while let Some(to) = self.turns.pop_front() {
             if self.has(to) {
@@ -95,8 +95,8 @@ impl Outbox {
         None
     }
 
-    /// Takes the oldest messages for `to` that fit into one datagram. If there are more, the address gets
-    /// another turn.
+    /// Takes as many of the oldest messages for `to` as fit in one datagram. If any remain, the address is
+    /// scheduled again.
     fn take(&mut self, to: SocketAddr, max_payload: usize) -> Option<Batch> {
         let posts = self.waiting.get_mut(&to)?;
         let first = posts.pop_front()?;
@@ -129,16 +129,16 @@ impl Outbox {
     }
 }
 
-/// An output that waits to be given to the host.
+/// An output queued for the host.
 pub(super) enum ReadyOutput {
     Datagram(SocketAddr, Arc<[u8]>),
     Frame(StreamId, Vec<u8>),
-    /// Any other output: it has no bytes to put into the host's buffer.
+    /// An output that carries no bytes.
     Other(Output),
 }
 
 impl ReadyOutput {
-    /// The output for the host. Bytes to be sent are appended to `buf`.
+    /// Converts this into the host's output, and appends any bytes to send to `buf`.
     pub(super) fn into_output(self, buf: &mut Vec<u8>) -> Output {
         match self {
             ReadyOutput::Datagram(to, bytes) => {
@@ -162,9 +162,8 @@ impl Gossip {
         Header { flags: flags | HEADER_CLUSTER, ..Header::new(self.label, self.roster.my_id()) }
     }
 
-    /// Queues a message for an address. If it is too long for the path, it is split, or a record is only
-    /// announced and then asked for over a stream. Messages that cannot be split and those beyond
-    /// [`OUTBOX_MAX`] are dropped and counted.
+    /// Queues a message for an address. A message that exceeds the path MTU goes through [`Gossip::split`].
+    /// If it cannot be split, or [`OUTBOX_MAX`] messages are already queued, it is dropped and counted.
     pub(crate) fn post_to(&mut self, to: SocketAddr, message: Message, class: Class) {
         self.queue_message(to, None, message, class);
     }
@@ -184,7 +183,7 @@ impl Gossip {
         self.outbox.push(to, QueuedMessage { message, bytes, class, bound_to });
     }
 
-    /// The address to which datagrams for a member go: that in its record, unless it answers only at another
+    /// The destination for datagrams to a member: its advertised address, unless it responds only at another
     /// one.
     pub(crate) fn address_of(&self, id: MemberId) -> Option<SocketAddr> {
         self.roster.profile(id).map(|p| self.observed_addresses.address_of(id, p.address))
@@ -199,11 +198,11 @@ impl Gossip {
         }
     }
 
-    /// Sends messages that must share one datagram. Together they fit [`crate::Config::room`].
+    /// Sends messages in a single datagram. Together they must fit in [`crate::Config::room`].
     pub(crate) fn post_together(&mut self, now: Now, to: MemberId, messages: Vec<Message>, class: Class) {
         let Some(address) = self.address_of(to) else { return };
-        // What waits for this address leaves first. Otherwise it could fill the datagram, and `messages`
-        // would be split over two.
+        // Flush the queue for this address first. Otherwise older messages could fill the datagram and split
+        // `messages` across two.
         while self.outbox.has(address) {
             self.pack_for(now, address);
         }
@@ -213,13 +212,13 @@ impl Gossip {
         self.pack_for(now, address);
     }
 
-    /// Queues a claim for one member (`D7`, `D13`). The budget does not hold it back.
+    /// Queues a claim for one member (`D7`, `D13`). The bandwidth limit never delays it.
     pub(crate) fn post_claim(&mut self, to: MemberId, claim: Claim) {
         self.post(to, Message::Claims(vec![claim]), Class::Detector);
     }
 
-    /// Makes the next datagrams of queued messages, of the relay tree or of rumors. Returns false if there is
-    /// nothing to send.
+    /// Builds the next datagrams from the send queue, the relay tree or the rumors, in that order of
+    /// priority. Returns false if there is nothing to send.
     pub(crate) fn pack(&mut self, now: Now) -> bool {
         if let Some(to) = self.outbox.next() {
             self.pack_for(now, to);
@@ -247,13 +246,13 @@ impl Gossip {
         true
     }
 
-    /// When this member may send its own records: a joining one waits for the list of members, but not if it
-    /// is already leaving.
+    /// The time from which this member may send its own records. A joining member first waits for the member
+    /// list, unless it is already leaving.
     pub(crate) fn own_records_from(&self) -> Mono {
         if self.leave.has_begun() { Mono(0) } else { self.join.own_records_from() }
     }
 
-    /// Makes the next datagram of the relay tree. Returns false if there is none.
+    /// Builds the next relay tree datagram. Returns false if there is none.
     fn pack_relay(&mut self, now: Now) -> bool {
         self.roster.index_rumors();
         let (store, roster) = (&self.store, &self.roster);
@@ -278,8 +277,8 @@ impl Gossip {
         true
     }
 
-    /// Encodes a datagram with these messages. Those that break a rule of the wire format are left out and
-    /// counted. None if no message is left.
+    /// Encodes messages into a datagram. Messages that violate the wire format are dropped and counted.
+    /// Returns `None` if no message remains.
     pub(crate) fn encode(&mut self, mut messages: Vec<Message>) -> Option<Arc<[u8]>> {
         merge_claims(&mut messages);
         let mut bytes = take(&mut self.encoding);
@@ -307,7 +306,7 @@ impl Gossip {
         self.ready.push_back(ReadyOutput::Datagram(to, plain));
     }
 
-    /// Makes a datagram of the messages that wait for `to`. Those that do not fit stay queued.
+    /// Builds one datagram from the messages queued for `to`. Messages that do not fit stay queued.
     fn pack_for(&mut self, now: Now, to: SocketAddr) {
         let base = self.config.base_room();
         let may_be_long = self.config.room() > base && self.outbox.bytes(to) > base;
@@ -326,8 +325,8 @@ impl Gossip {
         }
     }
 
-    /// Encodes a frame for a stream. If a message breaks a rule of the wire format, the stream is closed,
-    /// because the other end would wait for the message.
+    /// Encodes and queues a stream frame. If a message violates the wire format, closes the stream instead,
+    /// because the peer would otherwise keep waiting for that message.
     pub(crate) fn send_frame(&mut self, now: Now, stream: StreamId, messages: &[Message]) {
         let mut bytes = Vec::new();
         wire::begin(&self.header(), &mut bytes);
@@ -343,8 +342,8 @@ impl Gossip {
     }
 }
 
-/// The order of messages within a datagram: those that need an answer at once, then records, ids, claims and
-/// requests for records.
+/// The sort key of a message within a datagram. Messages that need an immediate response come first, followed
+/// by records, announcements, claims and record requests.
 fn order_in_datagram(message: &Message) -> u8 {
     match message {
         Message::Beat(_) | Message::Ack { .. } | Message::Ping { .. } | Message::PingVia { .. } => 0,
@@ -356,7 +355,7 @@ fn order_in_datagram(message: &Message) -> u8 {
     }
 }
 
-/// Merges the CLAIMS messages of a datagram into one, without duplicates.
+/// Merges adjacent CLAIMS messages, and removes duplicate claims.
 fn merge_claims(messages: &mut Vec<Message>) {
     messages.dedup_by(|message, before| match (before, message) {
         (Message::Claims(known), Message::Claims(more)) if known.len() + more.len() <= CLAIMS_MAX => {

@@ -1,4 +1,4 @@
-//! Saves this member's state to disk, and restores it at a start.
+//! Produces the batches that the host saves to disk, and restores saved state at startup.
 
 use super::Gossip;
 use super::outbound::ReadyOutput;
@@ -11,19 +11,19 @@ use crate::persistence::votes;
 use crate::record::{EntryHash, RecordHasher};
 use crate::time::Now;
 
-/// A member that has at least this many entries from its disk pulls none when it joins, and anti-entropy
-/// brings those that differ (`J1`). With fewer it pulls all, because a stream is quicker and costs little.
+/// A member that has restored at least this many entries skips the pull when it joins, and lets anti-entropy
+/// fetch the differences (`J1`). With fewer it pulls all entries, which is faster and costs little.
 const ENTRIES_TO_SKIP_PULL: usize = 1_024;
 
-/// The index slots of this many restored entries are prefetched together.
+/// Number of restored entries whose index slots are prefetched together.
 const PREFETCHED_ROWS: usize = 16;
 
-/// Rows from the disk, with the hashes of their entries. Another thread can prepare them for
+/// Restored rows with the hashes of their entries, which another thread can compute for
 /// [`Gossip::restore_hashed`].
 pub struct HashedRows(Vec<(Write, Option<EntryHash>)>);
 
 impl HashedRows {
-    /// `hasher` is [`Gossip::hasher`].
+    /// Hashes the entries in `rows`. `hasher` must be [`Gossip::hasher`].
     pub fn new(hasher: &RecordHasher, rows: &[Write]) -> HashedRows {
         let hash = |row: &Write| match row {
             Write::Entry { entry, .. } => Some(hasher.entry(entry)),
@@ -34,27 +34,27 @@ impl HashedRows {
 }
 
 impl Gossip {
-    /// Lets this member save its changes from now on, by [`crate::Output::Persist`]. To be called before any
-    /// other input or command. Then [`Gossip::restore`] takes the rows from the disk.
+    /// Makes this member emit its changes as [`crate::Output::Persist`]. Call it before any other input or
+    /// command, and then pass the saved rows to [`Gossip::restore`].
     pub fn enable_persistence(&mut self, now: Now) {
         self.store.track_unsaved();
         self.persistence.start(now);
         self.add_abilities(HAS_STORAGE);
     }
 
-    /// Takes rows that were read from the disk, in any order and any number of calls, before
-    /// [`Gossip::join`]. The generation of this member's row belongs into [`crate::Identity`]. No events
-    /// follow, because nothing has changed.
+    /// Loads rows read from disk, without emitting events. Call it any number of times before
+    /// [`Gossip::join`], with rows in any order. The saved generation is not restored here: pass it in
+    /// [`crate::Identity`].
     pub fn restore(&mut self, now: Now, rows: &[Write]) {
         self.restore_hashed(now, &HashedRows::new(self.hasher(), rows));
     }
 
-    /// Computes the hashes of this cluster's records.
+    /// The hasher for this cluster's records.
     pub fn hasher(&self) -> &RecordHasher {
         self.roster.hasher()
     }
 
-    /// As [`Gossip::restore`].
+    /// Like [`Gossip::restore`], with precomputed hashes.
     pub fn restore_hashed(&mut self, now: Now, rows: &HashedRows) {
         for rows in rows.0.chunks(PREFETCHED_ROWS) {
             rows.iter().flat_map(|(_, hash)| hash).for_each(|hash| self.store.prefetch(hash.key_hash));
@@ -91,32 +91,32 @@ impl Gossip {
         }
     }
 
-    /// Asks for all writes so far to be saved without delay. They are saved once [`Gossip::persisted`] has
-    /// reached the returned number.
+    /// Requests that all writes so far be saved immediately. They are durable once [`Gossip::persisted`]
+    /// reaches the returned number.
     pub fn flush(&mut self) -> u64 {
         let (noted, _) = self.store.unsaved_counts();
         self.persistence.await_saved(noted);
         noted
     }
 
-    /// How many changes of entries are saved; see [`Gossip::flush`].
+    /// The number of entry changes that are durable; see [`Gossip::flush`].
     pub fn persisted(&self) -> u64 {
         self.persistence.saved()
     }
 
-    /// The batch with this number is on the disk and would survive a loss of power.
+    /// Records that the batch `seq` is durable, so it would survive a power loss.
     pub fn handle_persisted(&mut self, seq: u64) {
         if self.persistence.handle_persisted(seq) {
             self.locks_saved();
         }
     }
 
-    /// A batch with the row of this member and all changes that are not saved yet. The host saves it at the
-    /// start, before any other member hears of this run, and then calls [`Gossip::handle_persisted`].
+    /// Builds a batch with this member's own row and unsaved changes. At startup the host must save one
+    /// before any peer learns of this instance, and then call [`Gossip::handle_persisted`].
     pub fn persist_own(&mut self, now: Now) -> Batch {
         let history =
             || self.staleness.summary(now, &self.roster).table.iter().map(|(id, t)| (*id, *t)).collect();
-        // The wall clock may be wrong, so it is not saved.
+        // Save the newest stamp instead of the wall clock, which may be wrong.
         let mut writes = self.persistence.begin_batch(now, &self.roster, self.store.clock.newest(), history);
         self.persistence.save_clusters(self.join.cluster_ids(), self.roster.me().address(), &mut writes);
         self.locks_save(&mut writes);
@@ -126,8 +126,8 @@ impl Gossip {
         self.persistence.finish_batch(writes, noted, taken)
     }
 
-    /// The next batch of changes that are not saved yet, for the end of a member; None if all are saved.
-    /// [`Gossip::handle_persisted`] must be called for each batch before the next call.
+    /// Returns the next batch of unsaved changes during shutdown, or `None` if all are saved. Call
+    /// [`Gossip::handle_persisted`] for each batch before requesting the next.
     pub fn persist_rest(&mut self, now: Now) -> Option<Batch> {
         let waiting =
             self.ready.iter().position(|ready| matches!(ready, ReadyOutput::Other(Output::Persist(_))));
@@ -139,30 +139,31 @@ impl Gossip {
         (self.persistence.is_on() && noted > taken).then(|| self.persist_own(now))
     }
 
-    /// One page of the changes that wait for a batch, after the first `from`, so that a full disk can save
-    /// them early. They still come in their batches. Empty after the last page.
+    /// Returns a page of the unsaved changes, skipping the first `from`, so that a host with a full disk can
+    /// save them early. They still appear in later batches. Empty after the last page.
     pub fn peek_unsaved(&self, from: usize) -> Vec<Write> {
         self.store.peek_unsaved(from, persistence::ROWS_MAX, persistence::BYTES_MAX)
     }
 
-    /// The rows of the votes that have changed since the last batch, for a host that cannot save that batch.
-    /// It must save them after the votes in the batch, and either with the batch or before
+    /// Takes the vote rows that changed since the last batch, for a host that cannot save that batch. The
+    /// host must write them after the batch's own votes, either together with the batch or before it calls
     /// [`Gossip::handle_votes_persisted`].
     pub fn take_votes(&mut self) -> Vec<Write> {
         let mut writes = Vec::new();
         self.locks_save(&mut writes);
-        // Otherwise a full disk would keep an outdated list, although this member has voted for other voters.
+        // Include the voter list. Otherwise a full disk would keep an outdated list after this member voted
+        // for a new one.
         self.cold_start.save(&self.roster, &mut writes);
         writes
     }
 
-    /// The votes of the batch under way and of [`Gossip::take_votes`] are on the disk, although the rest of
-    /// the batch is not.
+    /// Records that the votes of the pending batch and of [`Gossip::take_votes`] are durable, although the
+    /// rest of the batch is not.
     pub fn handle_votes_persisted(&mut self) {
         self.locks_saved();
     }
 
-    /// Makes a batch if one is due. Returns whether there was one.
+    /// Queues a storage batch if one is due. Returns whether it did.
     pub(super) fn pack_batch(&mut self, now: Now) -> bool {
         let (noted, taken) = self.store.unsaved_counts();
         self.persistence.record_changes(now.mono, noted, taken, &self.roster, self.join.cluster_ids());

@@ -1,5 +1,5 @@
-//! Lets a member that has joined without the whole state compare its entries with those of others, until it
-//! is ready (`J1`).
+//! Makes a member that joined without the complete state compare its entries with its peers until it is ready
+//! (`J1`).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -26,8 +26,8 @@ impl Gossip {
         }
     }
 
-    /// Dead members that may be running and may have more state than this one, at most [`AWAITS_MAX`]. Empty
-    /// once this member is ready.
+    /// Up to [`AWAITS_MAX`] dead members that may still be running and may have state that this member lacks.
+    /// Empty once this member is ready.
     pub(super) fn awaited_members(&self, now: Now) -> Vec<MemberId> {
         if self.config.anti_entropy.lacks(RepairRule::Interrupted) {
             return Vec::new();
@@ -41,14 +41,14 @@ impl Gossip {
         self.join.dead_sources(&self.roster).filter(may_run).take(AWAITS_MAX).collect()
     }
 
-    /// Name and address of the dead members whose state this member waits for.
+    /// The names and addresses of the dead members whose state this member is waiting for.
     pub fn awaited_sources(&self, now: Now) -> Vec<(Arc<str>, SocketAddr)> {
         let profiles = self.awaited_members(now).into_iter().filter_map(|id| self.roster.profile(id));
         profiles.map(|profile| (profile.name.clone(), profile.address)).collect()
     }
 
-    /// Names the awaited members to one that compares its entries with this member's. It may have joined
-    /// after they died.
+    /// Sends the list of awaited members to a peer that compares entries with this member. The peer may not
+    /// know them, if it joined after they died.
     pub(super) fn send_awaits(&mut self, now: Now, to: MemberId) {
         let awaited = self.awaited_members(now);
         if !awaited.is_empty() {
@@ -56,12 +56,13 @@ impl Gossip {
         }
     }
 
-    /// Whether equal entries as of the second `settled` must make nobody ready, although this member is.
+    /// Whether this member is ready, but may have skipped versions that belong to the second `settled`. A
+    /// match for that second must not make a peer ready.
     pub(super) fn is_too_new(&self, now: Now, settled: Second) -> bool {
         self.join.is_too_new(now, settled) && !self.config.anti_entropy.lacks(RepairRule::Skipped)
     }
 
-    /// Records whether a member is ready that has compared its entries, or gives them.
+    /// Records whether a peer was ready when it compared or sent its entries.
     pub(super) fn record_ready(&mut self, id: MemberId, is_ready: bool) {
         let is_believed = is_ready || self.config.anti_entropy.lacks(RepairRule::Vouched);
         self.join.record_peer_synced(id, is_believed);

@@ -1,4 +1,4 @@
-//! Merges member records and entries, tells users and components of changes, and spreads them.
+//! Merges member records and entries, reports changes to the components and the user, and replicates them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,26 +17,25 @@ use crate::sync::{Arrived, Divergence, Found, MergeOutcome};
 use crate::time::{CLOCK_AHEAD_MAX, Now, Second, Stamp};
 use crate::wire::{Compared, HOP_COLD, Message, Span};
 
-/// The way by which a record arrived. It decides how the record is spread further.
+/// How a record arrived, which determines how it is forwarded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Source {
-    /// A rumor with this hop count. The record becomes a rumor here, with the next hop count.
+    /// A rumor with this hop count. This member gossips the record with the next hop count.
     Rumor(u8),
-    /// A large record that an anti-entropy session announced, over a stream. It spreads like a rumor with
-    /// this hop count.
+    /// A large record that an anti-entropy session announced and a stream delivered. It is gossiped like a
+    /// rumor with this hop count.
     Repair(u8),
-    /// The relay tree. The record is to be passed on to this span.
+    /// The relay tree. This member must forward the record to this span.
     Relay(Option<Span>),
-    /// HELLO without `spread`, WELCOME of a join, a batch, or an anti-entropy session. The record is not
-    /// spread.
+    /// A HELLO without `spread`, the WELCOME of a join, a batch, or an anti-entropy session. The record is
+    /// not forwarded.
     Quiet,
-    /// A PAGE that this member asked for. The record is not spread, and broadcasts from before this member's
-    /// start are not delivered.
+    /// A PAGE that this member requested. The record is not forwarded.
     Page,
 }
 
 impl Source {
-    /// The hop count with which the record is told to others as a rumor. None if it is not.
+    /// The hop count with which to gossip the record, or `None` if it is not gossiped.
     fn next_hop(self) -> Option<u8> {
         match self {
             Source::Rumor(hop) | Source::Repair(hop) => Some(hop.saturating_add(1)),
@@ -45,20 +44,20 @@ impl Source {
     }
 }
 
-/// A member's record as it is sent. A dead member is sent as suspect, because only claims may say that a
-/// member is dead.
+/// Prepares a member record for sending. A dead member is sent as suspect, because only claims may declare a
+/// member dead.
 pub(super) fn for_sending(member: Member) -> Member {
     let liveness = if member.liveness == Liveness::Dead { Liveness::Suspect } else { member.liveness };
     Member { liveness, ..member }
 }
 
-/// The record with this id, or the newer version that has replaced it.
+/// The record with this ID, or the newer version that has replaced it.
 pub(super) fn find_record(store: &Store, roster: &Roster, id: RumorId) -> Option<Record> {
     let member = || roster.find_rumor(id).map(for_sending).map(Record::Member);
     store.find(id).map(Record::Entry).or_else(member)
 }
 
-/// The records that anti-entropy sends to a peer that asks for this id.
+/// The records that anti-entropy sends when a peer requests this ID.
 pub(super) fn find_for_repair(
     store: &Store,
     roster: &Roster,
@@ -125,9 +124,8 @@ impl Gossip {
         }
     }
 
-    /// If an anti-entropy session brought the record of an old run whose newer run has died or left, tells
-    /// the sender of the newer one (`S6`). Sessions compare living members only, so nothing else would tell
-    /// it.
+    /// If `old` is an instance whose successor has since died or left, sends the successor's record to the
+    /// peer (`S6`). Anti-entropy compares only live members, so the peer would never learn of it otherwise.
     fn send_successor(&mut self, to: MemberId, old: &Member) {
         let newer = self.roster.by_name(old.name()).filter(|known| {
             let is_newer = (known.profile.generation, known.id()) > (old.profile.generation, old.id());
@@ -138,8 +136,8 @@ impl Gossip {
         }
     }
 
-    /// Tells components that a record has arrived, so that they stop asking for it. Returns whether
-    /// anti-entropy had asked for it (`S5`).
+    /// Reports a record's arrival to the components, so that they stop requesting it. Returns whether
+    /// anti-entropy had requested it (`S5`).
     fn record_arrived(&mut self, now: Now, id: RumorId, outcome: MergeOutcome) -> Arrived {
         let is_new = outcome == MergeOutcome::Stored;
         self.rumors.handle_arrived(now, id);
@@ -149,9 +147,9 @@ impl Gossip {
         self.sync.handle_arrived(now, id, outcome)
     }
 
-    /// Merges a member record.
+    /// Merges a member record. Returns whether it changed the member table.
     pub(super) fn merge_member(&mut self, now: Now, record: &Member, source: Source) -> bool {
-        // A suspicion needs accusers, which only a claim has.
+        // Treat a suspect record as alive. A suspicion needs accusers, which only claims carry.
         let mut record = record.clone();
         if record.liveness == Liveness::Suspect {
             record.liveness = Liveness::Alive;
@@ -194,7 +192,7 @@ impl Gossip {
         };
         self.record_arrived(now, rumor, MergeOutcome::of(is_new));
         if is_new {
-            // The replaced record need not be spread any more.
+            // Stop gossiping the superseded record.
             self.rumors.drop_member(record.name(), rumor);
         }
         if let Source::Relay(span) = source
@@ -203,8 +201,8 @@ impl Gossip {
             self.relay.handle_record(now.mono, Record::Member(record), rumor, span, is_new && spread);
         }
         let hop = match source {
-            // The tree brings the record to all members. If one of them is missed, the record's id does not
-            // show the new incarnation, but a claim does.
+            // Also gossip a claim, for members that the relay tree misses. A record's ID does not cover its
+            // incarnation, so announcing the ID would not reveal the change.
             Source::Relay(_) if !spread => Some(0),
             _ => source.next_hop(),
         };
@@ -219,8 +217,7 @@ impl Gossip {
         is_new
     }
 
-    /// Forgets everything about the id of a run that was replaced by a newer one, or of a member that was
-    /// forgotten.
+    /// Removes all state for a member ID, after the instance was replaced or the member was forgotten.
     pub(super) fn retire(&mut self, now: Now, old: MemberId) {
         self.detector.handle_member(now, old, &self.roster, &mut self.rng);
         self.forget(now, old);
@@ -232,8 +229,8 @@ impl Gossip {
         self.observed_addresses.forget(old);
     }
 
-    /// Whether an entry only prolongs an ephemeral value that this member has. Its stamp then looks old, even
-    /// if it was written just now.
+    /// Whether an entry only renews an ephemeral value that this member has. A renewal's stamp looks old even
+    /// if it was just written.
     fn prolongs_held(&self, now: Now, entry: &Entry) -> bool {
         entry.is_ephemeral()
             && self.store.get(now, &entry.key).is_some_and(|held| {
@@ -243,15 +240,15 @@ impl Gossip {
             })
     }
 
-    /// Whether an entry is so old that its tombstone may be gone, and its sender may have missed the delete
-    /// (`S7`).
+    /// Whether an entry may resurrect a deleted value (`S7`): it is so old that its tombstone may have
+    /// expired, and its sender may have missed the delete.
     pub(super) fn may_be_deleted(&self, now: Now, from: MemberId, entry: &Entry, source: Source) -> bool {
         self.staleness.is_old(now, entry.version.stamp)
             && !self.staleness.accepts_old(now, from, source == Source::Page, &self.roster)
             && !self.prolongs_held(now, entry)
     }
 
-    /// Merges an entry. The larger version wins. Returns whether the entry was stored.
+    /// Merges an entry; the higher version wins. Returns whether the entry was stored.
     fn merge_entry(&mut self, now: Now, from: MemberId, entry: &Arc<Entry>, source: Source) -> bool {
         let hash = self.roster.hasher().entry(entry);
         let rumor = hash.rumor();
@@ -317,8 +314,8 @@ impl Gossip {
                 self.inherit_retention(now, key, version);
             }
             MergedEntry::Known => {}
-            // Short entries often end while a member is paused or partitioned, so a late one is no sign of
-            // trouble.
+            // Entries with short retention (`S10`) often expire while a member is paused or partitioned, so a
+            // late one is not counted as rejected.
             MergedEntry::Refused(RefusedEntry::Old) if Retention::is_marked(version.writer) => {}
             MergedEntry::Refused(why) => {
                 self.traffic.dropped_records_refused += 1;
@@ -335,7 +332,7 @@ impl Gossip {
         is_new
     }
 
-    /// Tells watchers of a change of a user's key. `had`: they knew a value before.
+    /// Notifies watchers of a change to a user key. `had` is whether they knew a previous value.
     pub(super) fn emit_change(&mut self, entry: &Arc<Entry>, had: bool) {
         let kind = match (entry.tombstone, entry.ttl_ms.is_some()) {
             (false, _) => ChangeKind::Set,
@@ -358,26 +355,25 @@ impl Gossip {
         self.emit(Event::StateChanged(Change { number: self.changes, kind, entry, origin }));
     }
 
-    /// Whether writes and merges become [`Event::StateChanged`]. They do by default; a host without watchers
-    /// saves the events.
+    /// Turns [`Event::StateChanged`] on or off. It is on by default; a host without watchers can turn it off
+    /// to save work.
     pub fn set_watched(&mut self, is_watched: bool) {
         self.is_watched = is_watched;
     }
 
-    /// Number of the latest [`Change`], whether or not the user was told of it.
+    /// The sequence number of the latest [`Change`], whether or not it was emitted.
     pub fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// Tells watchers of entries whose lifetime has ended, and of ephemeral values whose writers have gone or
-    /// come back.
+    /// Notifies watchers of expired entries, and of ephemeral values whose writers have gone or returned.
     pub(super) fn expire(&mut self, now: Now) {
         let ended = self.store.handle_timeout(now);
         if self.store.take_revived_ephemerals() {
             self.update_live_writers();
         }
         for entry in ended.into_iter().chain(self.store.take_announcements()) {
-            // A newer value has come since, and watchers know it.
+            // Skip an outdated notification: the key has changed since, and watchers already know that.
             if entry.tombstone == self.store.has_value(now, &entry.key) {
                 continue;
             }
@@ -385,8 +381,8 @@ impl Gossip {
         }
     }
 
-    /// Spreads an entry that this member has written. Returns true if so many wait already that it may be
-    /// left to anti-entropy.
+    /// Starts replicating an entry that this member wrote. Returns true if the backlog is so large that the
+    /// entry may be left to anti-entropy.
     pub(super) fn spread_own(&mut self, now: Now, entry: Arc<Entry>) -> bool {
         let id = self.store.rumor_of(&entry);
         self.prolong_leave(now);
@@ -408,8 +404,8 @@ impl Gossip {
             || self.transfer.is_backlogged(now.mono)
     }
 
-    /// Spreads a member record to all members: this member's own (`own`), or that of a newcomer that it has
-    /// let in.
+    /// Replicates a member record to the cluster: either this member's own (`own`), or that of a member it
+    /// has just admitted.
     pub(super) fn spread_member(&mut self, now: Now, member: Member, id: RumorId, own: bool) {
         let record = Record::Member(member.clone());
         match self.relay.carries(&record) {
@@ -419,25 +415,26 @@ impl Gossip {
         }
     }
 
-    /// Spreads this member's own record after a change.
+    /// Replicates this member's own record after a change.
     pub(super) fn spread_me(&mut self, now: Now) {
         let me = self.roster.me();
         let id = self.roster.hasher().member_rumor(&me.profile);
         self.spread_member(now, me, id, true);
     }
 
-    /// How many seconds before `clock`, the time of a BEAT, the entries are compared. A clock that is ahead
-    /// of this member's own one follows another member, and what is still to come here cannot be compared.
+    /// How many seconds before a BEAT's `clock` the entries are compared. If a peer has pushed `clock` ahead
+    /// of the local wall clock, the difference is added, because this member cannot compare a time that is
+    /// still in its future.
     pub(super) fn settle_secs(&self, now: Now, clock: Stamp) -> u8 {
         let ahead = clock.second().0.saturating_sub(now.wall.second().0);
         let ahead = ahead.min(CLOCK_AHEAD_MAX.as_secs() as u32) as u8;
         self.join.settle_secs(now).saturating_add(ahead)
     }
 
-    /// Whether this member has this version of a record or a newer one. `large`: of one that does not fit a
-    /// datagram.
+    /// Whether this member has this version of a record or a newer one. `large` is whether the record is too
+    /// large for a datagram.
     pub(super) fn knows(&self, id: RumorId, large: bool) -> bool {
-        // No member's record is large, so a member with the id of a large entry says nothing about it.
+        // Member records are never large, so a member record with the same ID would only be a collision.
         if large {
             self.store.knows_large(id)
         } else {
@@ -445,25 +442,25 @@ impl Gossip {
         }
     }
 
-    /// The newest version of a key that this member knows, even if it has no value.
+    /// The newest known version of a key, even if the key has no value.
     pub fn version_of(&self, key: &[u8]) -> Option<Version> {
         self.store.version_of(key)
     }
 
-    /// Members that have held something else than this one for a minute or more, although both have exchanged
-    /// all that differs (`S8`): the name of each, whether members or entries differ, and for how long.
+    /// Peers that have differed from this member for at least a minute despite complete repairs (`S8`). Each
+    /// item has the peer's name, the tree that differs, and the duration.
     pub fn divergences(&self, now: Now) -> Vec<(Arc<str>, Tree, Duration)> {
         let named = |unequal: Divergence| Some((self.name_of(unequal.peer)?, unequal.tree, unequal.lasting));
         self.sync.divergences(now).into_iter().filter_map(named).collect()
     }
 
-    /// For how long this member's entries have differed from those of most of its peers without being
-    /// repaired completely (`S11`).
+    /// The replication lag: how long this member's entries have differed from those of most peers without a
+    /// complete repair (`S11`).
     pub fn behind(&self, now: Now) -> Duration {
         self.sync.lag.behind(now.mono)
     }
 
-    /// Records the result of comparing the entries with those of `peer`, whether or not a session may follow.
+    /// Records the result of comparing entries with `peer`, whether or not an anti-entropy session follows.
     pub(super) fn record_compared(&mut self, now: Now, peer: MemberId, entries: Compared) {
         match entries {
             Compared::Equal => self.sync.lag.record_match(now.mono, peer),

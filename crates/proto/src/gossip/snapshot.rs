@@ -1,16 +1,17 @@
-//! The calls for point-in-time snapshots of the store.
+//! Commands for point-in-time snapshots of the store.
 
 use super::Gossip;
 use crate::store::SnapshotPage;
 use crate::time::Now;
 
 impl Gossip {
-    /// Opens a snapshot of all values except ephemeral ones. Returns its ID, or None if too many are open.
+    /// Opens a snapshot of all values except ephemeral ones. Returns its ID, or `None` if too many are open.
     pub fn open_snapshot(&mut self, now: Now) -> Option<u32> {
         self.store.open_snapshot(now)
     }
 
-    /// The next page of a snapshot. None if it was closed, or abandoned because too much has changed.
+    /// Reads the next page of a snapshot. Returns `None` if it was closed, or abandoned after too many
+    /// changes.
     pub fn read_snapshot(&mut self, id: u32) -> Option<SnapshotPage> {
         self.store.read_snapshot(id)
     }

@@ -1,5 +1,5 @@
-//! Handles long absences (`S7`): finds out with which members old entries may be exchanged, and drops them if
-//! this member was away for too long.
+//! Handles long absences (`S7`): determines which peers may exchange old entries with this member, and drops
+//! its old entries if it was away for too long.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::staleness::{HistorySummary, Reconciliation};
 use crate::time::{CLOCK_AHEAD_MAX, Now, Second};
 
 impl Gossip {
-    /// Records that this member's entries equalled those of `peer` as of the second `settled`.
+    /// Records that this member's entries matched those of `peer` at the second `settled`.
     pub(super) fn record_match(&mut self, now: Now, peer: MemberId, settled: Second, how: Matched) {
         self.staleness.handle_match(now, peer, settled, &self.roster);
         self.health.heal.record_match(now.mono, peer, settled);
@@ -21,15 +21,15 @@ impl Gossip {
         }
         self.cold_start.record_match(peer, settled);
         self.health.capacity.end_pause(peer);
-        // If this member's clock is far behind, it refuses newer entries, so a match for such a second does
-        // not show that it has all.
+        // A member whose clock is far behind rejects newer entries, so a match for a second far in its future
+        // does not prove that it has them all.
         if settled <= now.wall.second().plus(CLOCK_AHEAD_MAX.as_secs() as u32) {
             self.join.handle_match(now, peer, settled, how);
         }
     }
 
-    /// Whether entries of any age may move between this member and `peer`. If not, the two compare their
-    /// histories first.
+    /// Whether this member and `peer` may exchange entries of any age. If not, starts a comparison of their
+    /// histories.
     pub(super) fn may_exchange_old(&mut self, now: Now, peer: MemberId) -> bool {
         let near = self.staleness.may_exchange_old(now, peer, &self.roster);
         if !near {
@@ -38,7 +38,7 @@ impl Gossip {
         near
     }
 
-    /// Sends HISTORY to `peer`, or to the member whose state this one is taking over.
+    /// Sends HISTORY to `peer`, or to the source of the state pull if one is running.
     pub(super) fn request_history(&mut self, now: Now, peer: MemberId) {
         let peer = self.staleness.history_partner(peer);
         if let Some(message) = self.staleness.next_request(now, peer, &self.roster) {
@@ -46,8 +46,8 @@ impl Gossip {
         }
     }
 
-    /// HISTORY: if the histories do not conflict, entries of any age may move at once. Otherwise one side
-    /// drops its old entries.
+    /// Handles HISTORY. If the two histories are compatible, the members can immediately exchange entries of
+    /// any age. Otherwise one side drops its old entries.
     pub(super) fn handle_history(
         &mut self,
         now: Now,
@@ -77,8 +77,8 @@ impl Gossip {
         }
     }
 
-    /// Called if this member was away for too long. It drops old entries, takes a new generation, and pulls
-    /// all entries from the member `winner`.
+    /// Recovers from too long an absence: drops old entries, takes a new generation, and pulls all entries
+    /// from `winner`.
     pub(super) fn rejoin(&mut self, now: Now, winner: MemberId) {
         let until = self.staleness.old_until(now);
         self.keep_ephemerals();
@@ -88,7 +88,7 @@ impl Gossip {
         let dropped = gone.len() as u64;
         self.dropped.extend(gone);
         self.staleness.handle_pull(now, winner, false, &self.roster);
-        // Comparisons and sessions under way refer to the dropped entries.
+        // Cancel pending comparisons and sessions, because they refer to the dropped entries.
         self.beats.clear();
         let live: Vec<MemberId> = self.roster.live_ids().collect();
         live.into_iter().for_each(|id| self.sync.handle_gone(now, id));
@@ -100,8 +100,8 @@ impl Gossip {
         self.join.pull_again(now, &member, &self.roster);
     }
 
-    /// Called when all entries were pulled. Watchers are told that the keys of dropped entries that did not
-    /// come back are deleted.
+    /// Finishes a rejoin after the pull. Dropped keys that the pull did not restore are reported to watchers
+    /// as deleted.
     pub(super) fn end_rejoin(&mut self) {
         self.staleness.handle_joined();
         for (key, version) in std::mem::take(&mut self.dropped) {

@@ -56,39 +56,39 @@ impl PeerProbes for Detector {
 
     fn probe(&mut self, now: Mono, id: MemberId, roster: &Roster) {
         self.probe_if_live(now, id, roster);
-        // Any datagram from the member completes the probe, which would hide a link that fails only towards
-        // it.
+        // Also check the link. Any datagram from the member completes the probe, which would hide a link that
+        // fails only in the outgoing direction.
         self.check_link(now, id);
     }
 }
 
 impl Gossip {
-    /// Checks a key and the length of a value against the limits, without writing.
+    /// Checks a key and a value length against the limits, without writing.
     ///
     /// # Errors
-    /// [`CallError`]: key, value.
+    /// [`CallError`] if the key is invalid or the value is too large.
     pub fn check_write(&self, key: &[u8], bytes: usize) -> Result<(), CallError> {
         self.store.check_user_key(key)?;
         let bytes_max = self.config.limits.value_bytes_max;
         if bytes > bytes_max { Err(CallError::Value { bytes, bytes_max }) } else { Ok(()) }
     }
 
-    /// As [`Gossip::lock`], for the lock of a state key (`U1`). [`Event::LockLost`] also follows if its round
-    /// makes no progress (`U9`).
+    /// Like [`Gossip::lock`], for the lock that guards a state key (`U1`). [`Event::LockLost`] is also
+    /// emitted if the update round stalls (`U9`).
     ///
     /// # Errors
-    /// [`CallError`]: too many requests, left.
+    /// [`CallError`] if there are too many lock requests or this member has left.
     pub fn lock_for_update(&mut self, now: Now, key: LockKey, timeout: Duration) -> Result<u64, CallError> {
         let request = self.lock(now, key, timeout)?;
         self.updates.track_lock(request);
         Ok(request)
     }
 
-    /// Begins a round under the lock `request`, which must be the same lock for all rounds of this key
-    /// (`U1`). [`Event::UpdateAdvanced`] follows when the value can be read, unless the lock is lost first.
+    /// Starts an update round under the lock `request`. All rounds for a key must use the same lock (`U1`).
+    /// [`Event::UpdateAdvanced`] is emitted when the value can be read, unless the lock is lost first.
     ///
     /// # Errors
-    /// [`CallError`]: key, left.
+    /// [`CallError`] if the key is invalid or this member has left.
     pub fn begin_update(&mut self, now: Now, request: u64, key: &[u8]) -> Result<(), CallError> {
         self.check_open()?;
         self.store.check_user_key(key)?;
@@ -96,15 +96,15 @@ impl Gossip {
         Ok(())
     }
 
-    /// The value that a prepared round is to change.
+    /// Reads the value that a prepared round will update.
     pub fn read_update(&mut self, now: Now, request: u64, key: &[u8]) -> Option<Arc<[u8]>> {
         self.with_updates(now, |updates, cx| updates.read(cx.view(), request, key))
     }
 
-    /// Checks the locks and writes the result of a prepared round, in one step (`U3`).
+    /// Atomically checks the locks and writes the result of a prepared round (`U3`).
     ///
     /// # Errors
-    /// [`CallError`]: value, full store, left.
+    /// [`CallError`] if the value is too large, the store is full, or this member has left.
     pub fn write_update(
         &mut self,
         now: Now,
@@ -133,10 +133,11 @@ impl Gossip {
         Ok(UpdateWritten::Yes)
     }
 
-    /// Continues the round that was suspended under the lock `before`, under the new lock `request` (`U10`).
-    /// It reserves a new stamp, and [`Event::UpdateAdvanced`] follows when the caller can write, or write the
-    /// same value again. If another round has written the key, [`Event::LockLost`] follows instead, and the
-    /// round is gone.
+    /// Resumes a round that was suspended under the lock `before`, using the new lock `request` (`U10`).
+    ///
+    /// The round reserves a new stamp, and [`Event::UpdateAdvanced`] is emitted when the caller can write or
+    /// repeat its write. If another round has written the key, this round is discarded and
+    /// [`Event::LockLost`] is emitted instead.
     pub fn resume_update(&mut self, now: Now, before: u64, request: u64, key: &[u8]) {
         self.with_updates(now, |updates, cx| updates.resume(cx, before, request, key));
     }
@@ -148,12 +149,12 @@ impl Gossip {
         self.updates.status(view, request, key)
     }
 
-    /// Forgets a round, finished or not. Anti-entropy replicates what it has written.
+    /// Discards a round, whether or not it has finished. Anti-entropy replicates anything that it wrote.
     pub fn end_update(&mut self, request: u64, key: &[u8]) {
         self.updates.remove(request, self.roster.hasher().key_hash(key));
     }
 
-    /// Disables a rule. It has an effect only in the simulator's build.
+    /// Disables a protocol rule. Has an effect only in the simulator's build.
     #[doc(hidden)]
     pub fn update_without(&mut self, rule: Option<UpdateRule>) {
         self.updates.disable(rule);
@@ -166,7 +167,7 @@ impl Gossip {
         self.with_updates(now, |updates, _| updates.finish_timeout(now.mono));
     }
 
-    /// Gives an input to [`Updates`], and executes the actions that it queues.
+    /// Runs `input` on [`Updates`], and then executes the actions that it queued.
     pub(super) fn with_updates<T>(
         &mut self,
         now: Now,

@@ -1,4 +1,4 @@
-//! Tells the locks which members may vote and where they run (`L12`), and reports the voters to the user.
+//! Supplies the locks with each possible voter's zone and host (`L12`), and reports the voters to the user.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::{IpAddr, SocketAddr};
@@ -17,29 +17,30 @@ use crate::time::{Mono, Now};
 use crate::updates::UpdateRule;
 use crate::wire::{HEADER_CLUSTER, HEADER_UNREADY, Header};
 
-/// The bits of a member ID that name its host. The lower 32 bits are its place on the ring and the highest
-/// ones order the IDs, so both stay random.
+/// Position of the host hash within a member ID. The lower 32 bits set the ring position and the top bits
+/// order the IDs, so both must stay random.
 const HOST_SHIFT: u32 = 32;
 const HOST_MASK: u64 = (1 << 20) - 1;
 
-/// A risk is reported once it has lasted this long. It is normal for a moment while members start or are
+/// How long a quorum risk must last before it is reported. Brief risks are normal while members start or are
 /// replaced.
 const RISK_DELAY: Duration = Duration::from_secs(10);
 
-/// Draws a member ID, which includes the hash of the host if that is known. Older releases forward the ID
-/// unchanged, whereas they would reject a new field in the member record and show a new tag to the user.
+/// Generates a member ID that embeds the host hash, if it is known. The ID carries the hash because older
+/// releases forward IDs unchanged, whereas they would reject a new record field and expose a new tag to the
+/// user.
 pub(super) fn draw_id_on_host(config: &Config, rng: &mut Rng) -> MemberId {
     let id = draw_id(rng);
     let Some(host) = config.host_hash else { return id };
     MemberId((id.0 & !(HOST_MASK << HOST_SHIFT) | (host & HOST_MASK) << HOST_SHIFT).max(1))
 }
 
-/// The bits of a revision that concern voters.
+/// The capability bits that concern voters.
 pub(super) fn capabilities(config: &Config) -> u64 {
     CAN_RETIRE | if config.host_hash.is_some() { ID_NAMES_HOST } else { 0 }
 }
 
-/// The machine of a member.
+/// Identifies the machine on which a member runs.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Host {
     Hash(u64),
@@ -80,31 +81,31 @@ pub struct Voter {
     pub name: Option<Arc<str>>,
     pub address: Option<SocketAddr>,
     pub zone: Option<String>,
-    /// Equal for the members on one machine: a hash, or else the IP address.
+    /// Identifies the voter's machine: its host hash, or else its IP address.
     pub host: Option<String>,
     pub is_coordinator: bool,
     pub presence: Presence,
 }
 
-/// A zone or host without which the other voters would have no quorum.
+/// A zone or host whose loss would leave the remaining voters without a quorum.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct QuorumRisk {
-    /// Names the zone or host, and the voters there, as text for the user.
+    /// Describes the zone or host and its voters, for the user.
     pub detail: String,
-    /// Number of live voters there.
+    /// The number of live voters in that zone or host.
     pub voters_there: usize,
-    /// Number of all voters.
+    /// The total number of voters.
     pub voters: usize,
 }
 
 #[derive(Default)]
 pub(super) struct Voters {
-    /// Since when a [`QuorumRisk`] has existed.
+    /// When the current [`QuorumRisk`] was first seen.
     risk_since: Option<Mono>,
 }
 
 impl Gossip {
-    /// Tells the locks where a member runs. It may be this one.
+    /// Passes a member's zone, host and address to the locks. `id` may be this member.
     pub(super) fn update_placement(&mut self, id: MemberId) {
         let Some(profile) = self.roster.profile(id).filter(|p| p.revision & HAS_LOCKS != 0) else { return };
         let domains = Domains {
@@ -116,11 +117,11 @@ impl Gossip {
         self.locking.locks.set_placement(id, Placement { domains, can_retire });
     }
 
-    /// Records what the header of a datagram says about its sender's state. Returns whether the sender is a
+    /// Records from a datagram's header whether its sender is synced. Returns whether the sender is a known
     /// member.
     pub(super) fn record_synced(&mut self, now: Now, header: &Header) -> bool {
         let is_member = self.roster.liveness(header.sender).is_some();
-        // Some probes have a header without any flags.
+        // Some probes set no header flags, and so carry no information about this.
         if is_member && header.flags & HEADER_CLUSTER != 0 {
             let (at, is_synced) = (self.locking.clock(now), header.flags & HEADER_UNREADY == 0);
             self.join.record_source(header.sender, is_synced, &self.roster);
@@ -129,8 +130,8 @@ impl Gossip {
         is_member
     }
 
-    /// Whether this is the keeper's invitation to become a voter, and this member must ignore it (`U8`). It
-    /// has missed writes, so a quorum of such voters would read outdated values. The keeper repeats the
+    /// Whether `message` invites this member to become a voter, and must be ignored because this member has
+    /// missed writes (`U8`). A quorum of such voters would read stale values. The coordinator repeats the
     /// invitation.
     pub(crate) fn defers_invitation(&self, message: &LockMessage) -> bool {
         matches!(message.body, Body::Renew { .. })
@@ -139,13 +140,13 @@ impl Gossip {
             && !self.updates.lacks(UpdateRule::CaughtUp)
     }
 
-    /// The group of locks in which this member is a voter.
+    /// The ID of the voter group that this member belongs to, if it is a voter.
     pub(crate) fn group_voted_in(&self) -> Option<u64> {
         self.locks_term().filter(|term| term.voters.contains(&self.roster.my_id())).map(|term| term.group)
     }
 
-    /// A voter of the group `before` that has been dropped was out of reach, so rounds were confirmed without
-    /// it (`U8`).
+    /// Records missed writes if this member has just been removed from the voters of the group `before`. It
+    /// was removed for being unreachable, so updates were confirmed without it (`U8`).
     pub(crate) fn notice_dropped_vote(&mut self, now: Now, before: Option<u64>) {
         let is_in_group = before.is_some() && self.locks_term().map(|term| term.group) == before;
         if is_in_group && self.group_voted_in().is_none() {
@@ -153,22 +154,22 @@ impl Gossip {
         }
     }
 
-    /// Compares the state with the keeper's if this member ignores its invitation. In a large cluster, the
-    /// heartbeats may go to no voter.
+    /// Compares entries with the coordinator whose invitation this member has deferred. In a large cluster,
+    /// regular heartbeats may reach no voter.
     pub(super) fn compare_with_inviter(&mut self, now: Now, from: MemberId) {
         if self.join.is_ready() {
             self.detector.confirm(now, from);
         }
     }
 
-    /// Whether equal entries with this member show that this one has the confirmed updates (`U8`). A
-    /// non-voter may have missed them too.
+    /// Whether matching this peer's entries proves that this member has all confirmed updates (`U8`). Only a
+    /// voter qualifies, because a non-voter may have missed them too.
     pub(super) fn vouches_for_updates(&self, id: MemberId) -> bool {
         self.locks_term().is_none_or(|term| term.voters.contains(&id))
     }
 
-    /// The voters of the newest term that this member knows, the keeper first and then by name. Empty before
-    /// the first lock.
+    /// The voters of the newest known term: the coordinator first, then the others by name. Empty before the
+    /// first lock.
     pub fn voters(&self) -> Vec<Voter> {
         let Some(state) = self.locks_state() else { return Vec::new() };
         let describe = |voter: &hearsay_locks::VoterState| {
@@ -188,8 +189,8 @@ impl Gossip {
         voters
     }
 
-    /// A zone or host whose loss would stop the locks, if that has been so for [`RISK_DELAY`]. Call it every
-    /// few seconds.
+    /// A zone or host whose loss would make locks unavailable, once that risk has lasted for [`RISK_DELAY`].
+    /// Call it every few seconds.
     pub fn quorum_risk(&mut self, now: Now) -> Option<QuorumRisk> {
         let risk = self.zone_at_risk().or_else(|| self.host_at_risk());
         let since = self.voters.risk_since.unwrap_or(now.mono);
@@ -204,7 +205,8 @@ impl Gossip {
     fn host_at_risk(&self) -> Option<QuorumRisk> {
         let me = self.roster.me();
         let host_of = |profile: &Profile| {
-            // A member of an older release does not name its host, and one machine can have many addresses.
+            // Skip members of older releases: they do not identify their host, and one machine can have many
+            // addresses.
             let is_known = profile.revision & CAN_RETIRE != 0;
             is_known.then(|| match Host::of(profile) {
                 Host::Address(address) if address.is_loopback() => Host::of(&me.profile),
@@ -214,7 +216,7 @@ impl Gossip {
         self.domain_at_risk(host_of, |host| format!("the host {}", host.label()))
     }
 
-    /// A domain whose loss breaks the quorum, although live members in another domain would remain to need
+    /// Finds a failure domain whose loss would break the quorum while live members elsewhere still need
     /// locks.
     fn domain_at_risk<'a, D: PartialEq>(
         &'a self,
