@@ -36,14 +36,14 @@ impl Gossip {
         self.check_open()?;
         self.store.check_user_key(key)?;
         let newest = self.store.version_of(key);
-        let asked = version.or(newest).ok_or(CallError::UnknownKey)?;
+        let requested = version.or(newest).ok_or(CallError::UnknownKey)?;
         let key_hash = self.roster.hasher().key_hash(key);
         let target = Target {
             key: Arc::from(key),
-            asked: PolledKey { key_hash, version: asked, tag: self.rumor_of(key, asked).tag },
-            newer: newest.filter(|newest| *newest > asked).map(|newest| self.rumor_of(key, newest)),
+            asked: PolledKey { key_hash, version: requested, tag: self.rumor_of(key, requested).tag },
+            newer: newest.filter(|newest| *newest > requested).map(|newest| self.rumor_of(key, newest)),
         };
-        let latest = newest.unwrap_or(asked).max(asked);
+        let latest = newest.unwrap_or(requested).max(requested);
         self.acks.wait(now, target, members, age(now, latest), timeout, &self.roster)
     }
 
@@ -65,15 +65,15 @@ impl Gossip {
 
     /// Reports a written or merged entry to local waiters, and acknowledges it to peers that polled for it
     /// before it arrived.
-    pub(super) fn confirm_changed(&mut self, entry: &Entry) {
+    pub(super) fn acknowledge_entry(&mut self, entry: &Entry) {
         if !self.acks.is_empty() {
             let hasher = self.roster.hasher();
             self.acks.handle_changed(entry, || hasher.entry_rumor(entry));
         }
         if self.acks.has_open_questions() {
             let hash = self.roster.hasher().entry(entry);
-            for (to, asked) in self.acks.take_key_requesters(hash.key_hash, entry.version) {
-                self.post(to, Message::Seen(vec![asked]), Class::Entries);
+            for (to, polled) in self.acks.take_key_requesters(hash.key_hash, entry.version) {
+                self.post(to, Message::Seen(vec![polled]), Class::Entries);
             }
             let id = hash.rumor();
             for to in self.acks.take_requesters(id) {

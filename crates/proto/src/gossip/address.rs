@@ -20,7 +20,7 @@ impl Gossip {
         if self.check_open().is_ok() {
             let (me, alone) = (self.roster.me().address(), self.is_alone());
             let choice = self.own_address.handle_local(now.mono, local, me, alone);
-            self.take_choice(now, choice);
+            self.apply_address_choice(now, choice);
         }
     }
 
@@ -29,7 +29,7 @@ impl Gossip {
     }
 
     /// Advertises the chosen address, if any, and notifies the user.
-    fn take_choice(&mut self, now: Now, choice: Option<AddressChoice>) {
+    fn apply_address_choice(&mut self, now: Now, choice: Option<AddressChoice>) {
         if let Some(AddressChoice { address, why }) = choice {
             self.update_address(now, address);
             self.emit(Event::AddressChosen { address, why });
@@ -46,7 +46,7 @@ impl Gossip {
     /// The address for the response to a HELLO, normally the joining member's advertised address. If both
     /// members use loopback, it is the datagram's source, because some systems do not deliver from loopback
     /// to other interfaces.
-    pub(super) fn answer_address(&self, recorded: SocketAddr, source: SocketAddr) -> SocketAddr {
+    pub(super) fn response_address(&self, recorded: SocketAddr, source: SocketAddr) -> SocketAddr {
         let is_local = self.roster.me().address().ip().is_loopback() && source.ip().is_loopback();
         if is_local && !recorded.ip().is_loopback() && source.port() == recorded.port() {
             source
@@ -75,14 +75,14 @@ impl Gossip {
             if !asks {
                 let (me, alone) = (self.roster.me().address(), self.is_alone());
                 let choice = self.own_address.handle_answer(now.mono, nonce, to, me, alone);
-                self.take_choice(now, choice);
+                self.apply_address_choice(now, choice);
             } else if !is_unknown || self.own_address.may_answer_unknown_sender(now.mono) {
                 let recorded = claimed.or_else(|| Some(self.roster.profile(sender)?.address));
                 // Respond to the advertised address first, so that the peer keeps it if both addresses work.
                 for to in recorded.into_iter().filter(|&r| r != from).chain([from]) {
                     self.post_to(to, Message::Reach { asks: false, nonce, to }, Class::Detector);
                 }
-                if is_unknown && claimed.is_some_and(|claimed| self.answer_address(claimed, from) != from) {
+                if is_unknown && claimed.is_some_and(|claimed| self.response_address(claimed, from) != from) {
                     self.send_challenge(now, from, sender);
                 }
             }
@@ -95,7 +95,7 @@ impl Gossip {
 
     pub(super) fn address_timeout(&mut self, now: Now) {
         let choice = self.own_address.end_round(now.mono, self.roster.me().address());
-        self.take_choice(now, choice);
+        self.apply_address_choice(now, choice);
         if self.own_address.is_round_due(now.mono, self.is_alone()) {
             for id in self.roster.pick_live(&mut self.rng, VOTERS) {
                 let Some(to) = self.address_of(id) else { continue };
@@ -107,6 +107,6 @@ impl Gossip {
         for (to, query) in self.observed_addresses.handle_timeout(now.mono, &mut self.rng) {
             self.post_to(to, query, Class::Detector);
         }
-        self.probe_size(now);
+        self.send_mtu_probe(now);
     }
 }

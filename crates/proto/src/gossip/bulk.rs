@@ -49,7 +49,7 @@ pub(super) fn capabilities(config: &Config) -> u64 {
 }
 
 /// Whether this is an anti-entropy message. No others may follow REPAIR in a frame.
-pub(super) fn is_of_session(message: &Message) -> bool {
+pub(super) fn is_session_message(message: &Message) -> bool {
     matches!(
         message,
         Message::Walk { .. }
@@ -92,7 +92,7 @@ impl Gossip {
         };
         let refused = self.join.is_joining();
         if let Some(span) = span.filter(|_| !refused) {
-            let (encoded, count) = self.part_to_forward(now, from, encoded, &entries);
+            let (encoded, count) = self.filter_batch(now, from, encoded, &entries);
             self.relay.forward_batch(now.mono, encoded, count, span);
         }
         for entry in entries {
@@ -103,7 +103,7 @@ impl Gossip {
 
     /// Returns the batch without entries that may have been deleted (`S7`), and the number of remaining
     /// entries. Downstream members trust this member, so they would not reject those entries themselves.
-    fn part_to_forward(
+    fn filter_batch(
         &self,
         now: Now,
         from: MemberId,

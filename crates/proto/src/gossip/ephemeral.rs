@@ -20,7 +20,7 @@ const RENEW_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Maximum entries renewed or rewritten per batch. At one batch per [`RENEW_INTERVAL`], 100,000 entries take
 /// about six minutes.
-const RENEWED_MAX: usize = 64;
+const RENEW_BATCH_MAX: usize = 64;
 
 /// Tracks the ephemeral values that this member must rewrite after its ID has changed.
 #[derive(Default)]
@@ -30,11 +30,11 @@ pub(super) struct Ephemerals {
     roster_changes: Option<u64>,
     /// Values that this member wrote under a previous ID and has not rewritten yet.
     orphans: BTreeMap<Key, Arc<Entry>>,
-    /// Orphans that did not fit in the store. They are all retried at `refused_until`.
+    /// Orphans that did not fit in the store. They are all retried at `retry_at`.
     refused: BTreeMap<Key, Arc<Entry>>,
     /// The earliest time for the next batch.
     next_batch: Mono,
-    refused_until: Mono,
+    retry_at: Mono,
 }
 
 impl Ephemerals {
@@ -55,9 +55,9 @@ impl Gossip {
         self.check_open()?;
         let me = self.roster.my_id();
         self.expect_writer(me);
-        let had = self.store.is_known_to_watchers(key);
+        let had_value = self.store.is_known_to_watchers(key);
         let entry = self.store.set_ephemeral(now, key, value, me)?;
-        Ok(self.spread_written(now, entry, had))
+        Ok(self.spread_written(now, entry, had_value))
     }
 
     /// Passes a writer's liveness to the store. Call it before writing or merging an ephemeral entry of that
@@ -68,12 +68,12 @@ impl Gossip {
 
     /// Notifies watchers of a new entry. An ephemeral entry whose writer is not live has no visible value, so
     /// it is reported as the removal of the previous value.
-    pub(crate) fn emit_arrived(&mut self, entry: &Arc<Entry>, had: bool) {
+    pub(crate) fn emit_stored_entry(&mut self, entry: &Arc<Entry>, had_value: bool) {
         if entry.is_ephemeral() && !self.roster.is_live(entry.version.writer) {
-            let ended = Entry { value: Arc::default(), tombstone: true, ..(**entry).clone() };
-            self.emit_change(&Arc::new(ended), had);
+            let tombstone_entry = Entry { value: Arc::default(), tombstone: true, ..(**entry).clone() };
+            self.emit_change(&Arc::new(tombstone_entry), had_value);
         } else {
-            self.emit_change(entry, had);
+            self.emit_change(entry, had_value);
         }
     }
 
@@ -107,7 +107,7 @@ impl Gossip {
         let orphans = match &self.ephemerals {
             _ if self.join.is_joining() => Mono::FAR,
             ephemerals if !ephemerals.orphans.is_empty() => Mono(0),
-            ephemerals if !ephemerals.refused.is_empty() => ephemerals.refused_until,
+            ephemerals if !ephemerals.refused.is_empty() => ephemerals.retry_at,
             _ => Mono::FAR,
         };
         self.store.renewal_deadline().min(orphans).max(self.ephemerals.next_batch)
@@ -117,18 +117,18 @@ impl Gossip {
     /// under a previous ID.
     pub(crate) fn renew_ephemerals(&mut self, now: Now) {
         self.ephemerals.next_batch = now.mono + RENEW_INTERVAL;
-        for entry in self.store.renew(now, RENEWED_MAX) {
-            self.confirm_changed(&entry);
+        for entry in self.store.renew(now, RENEW_BATCH_MAX) {
+            self.acknowledge_entry(&entry);
             self.spread_own(now, entry);
         }
         if self.join.is_joining() {
             return;
         }
-        if self.ephemerals.refused_until <= now.mono {
-            let again = take(&mut self.ephemerals.refused);
-            self.ephemerals.orphans.extend(again);
+        if self.ephemerals.retry_at <= now.mono {
+            let to_retry = take(&mut self.ephemerals.refused);
+            self.ephemerals.orphans.extend(to_retry);
         }
-        for _ in 0..RENEWED_MAX {
+        for _ in 0..RENEW_BATCH_MAX {
             let Some((key, entry)) = self.ephemerals.orphans.pop_first() else { return };
             // Do not overwrite a newer write of the key.
             if self.store.version_of(&key).is_some_and(|version| version > entry.version) {
@@ -138,7 +138,7 @@ impl Gossip {
                 || self.set_ephemeral(now, &key, entry.value.clone()).is_err()
             {
                 if self.ephemerals.refused.is_empty() {
-                    self.ephemerals.refused_until = now.mono + STORE_FULL_DELAY;
+                    self.ephemerals.retry_at = now.mono + STORE_FULL_DELAY;
                 }
                 self.ephemerals.refused.insert(key, entry);
             }

@@ -1,7 +1,7 @@
 //! Decodes stream frames, and dispatches each message to its component.
 
 use super::Gossip;
-use super::bulk::is_of_session;
+use super::bulk::is_session_message;
 use super::inbound::Sender;
 use super::records::Source;
 use crate::output::StreamId;
@@ -75,7 +75,7 @@ impl Gossip {
     /// (`S9`).
     fn handle_repair(&mut self, now: Now, stream: StreamId, from: Sender<'_>, mut messages: Vec<Message>) {
         // Require a bulk rate limit, because nothing else would limit the responses.
-        let is_allowed = self.config.bulk_rate().is_some() && messages.iter().all(is_of_session);
+        let is_allowed = self.config.bulk_rate().is_some() && messages.iter().all(is_session_message);
         if !is_allowed || !self.sync.handle_frame(now, from.id, stream) {
             return self.transfer.refuse(now, stream, &self.roster);
         }

@@ -21,13 +21,13 @@ impl Gossip {
     /// If several members have the address, a live one is preferred, and then the newest generation.
     pub fn stream_receiver_at(&self, to: SocketAddr) -> MemberId {
         let records = self.roster.iter().map(|member| (member.id(), member.address()));
-        let there = records.chain(self.pull_source).filter(|&(id, address)| {
+        let candidates = records.chain(self.pull_source).filter(|&(id, address)| {
             id != self.roster.my_id()
                 && address.port() == to.port()
                 && self.observed_addresses.stream_to(address) == to
         });
         let rank = |id: &MemberId| (self.roster.is_live(*id), self.roster.profile(*id).map(|p| p.generation));
-        there.map(|(id, _)| id).max_by_key(rank).unwrap_or(MemberId::NONE)
+        candidates.map(|(id, _)| id).max_by_key(rank).unwrap_or(MemberId::NONE)
     }
 
     /// The receiver to which this message's datagram must be bound, if any.
@@ -36,12 +36,12 @@ impl Gossip {
     /// them to another member would mislead it. Heartbeats and similar messages stay unbound, because they
     /// must also reach a process that has replaced their receiver.
     pub(crate) fn binding(&self, to: MemberId, message: &Message) -> Option<MemberId> {
-        let is_personal = match message {
+        let needs_binding = match message {
             Message::Locks(locks) => !matches!(locks.body, Body::Ask { .. } | Body::Term(_) | Body::Known),
             Message::Done { .. } | Message::Answer { .. } | Message::Leaving(_) | Message::Seen(_) => true,
             _ => false,
         };
         let has_noise = |id| self.roster.profile(id).is_some_and(|p| p.revision & HAS_NOISE != 0);
-        (is_personal && has_noise(to) && has_noise(self.roster.my_id())).then_some(to)
+        (needs_binding && has_noise(to) && has_noise(self.roster.my_id())).then_some(to)
     }
 }

@@ -180,14 +180,14 @@ impl Gossip {
     }
 
     /// Rejects an otherwise acceptable joining member because the member table is full.
-    pub(crate) fn refuse_as_full(&mut self, now: Now, member: &Member) {
+    pub(crate) fn reject_join_as_full(&mut self, now: Now, member: &Member) {
         self.health.reports.record_refused_as_full(now.mono, member.address(), Some(member.name().clone()));
         let refusal = Cluster { refused: true, full: true, ..Cluster::default() };
         self.post_to(member.address(), Message::Cluster(refusal), Class::Detector);
     }
 
     /// Handles the rejection of this member's HELLO by a cluster that has reached its member limit.
-    pub(crate) fn handle_full(&mut self, now: Now, from: SocketAddr) {
+    pub(crate) fn handle_cluster_full(&mut self, now: Now, from: SocketAddr) {
         if self.join.has_pending_hello(now, from) {
             self.join.record_unjoinable(now.mono);
             self.health.reports.record_refused_as_full(now.mono, from, None);

@@ -44,7 +44,7 @@ impl Gossip {
     /// before the next [`Gossip::poll_output`] to let their responses share datagrams.
     pub fn handle_datagram(&mut self, now: Now, from: SocketAddr, plain: &[u8]) {
         if !self.has_stopped() {
-            self.take_datagram(now, from, plain, false);
+            self.process_datagram(now, from, plain, false);
             self.run_actions(now);
         }
     }
@@ -55,12 +55,12 @@ impl Gossip {
     pub fn handle_late_datagram(&mut self, now: Now, from: SocketAddr, plain: &[u8]) {
         if !self.has_stopped() {
             self.health.clocks.ignore_stale(now.mono);
-            self.take_datagram(now, from, plain, true);
+            self.process_datagram(now, from, plain, true);
             self.run_actions(now);
         }
     }
 
-    fn take_datagram(&mut self, now: Now, from: SocketAddr, plain: &[u8], is_late: bool) {
+    fn process_datagram(&mut self, now: Now, from: SocketAddr, plain: &[u8], is_late: bool) {
         let Some(mut decoded) = self.decode(plain, Framing::Datagram) else { return };
         self.traffic.dropped_late += u64::from(is_late && shed_entries(&mut decoded.messages));
         self.traffic.datagrams_received += 1;
@@ -197,7 +197,7 @@ impl Gossip {
                 self.join.handle_refusal(now, from.address, &member, &self.roster);
             }
             Message::Cluster(Cluster { refused: true, full: true, .. }) => {
-                self.handle_full(now, from.address)
+                self.handle_cluster_full(now, from.address)
             }
             Message::Cluster(Cluster { refused: true, .. }) => self.join.handle_refused(now, from.address),
             // All remaining messages are accepted only from known members.
@@ -316,10 +316,10 @@ impl Gossip {
         }
         let before = self.roster.status(claim.id);
         self.handle_claim(now, from.id, claim);
-        let held_against = before.is_some_and(|(incarnation, liveness)| {
+        let is_outdated = before.is_some_and(|(incarnation, liveness)| {
             claim.liveness == Liveness::Alive && !liveness.is_live() && incarnation >= claim.incarnation
         });
-        if held_against {
+        if is_outdated {
             if let Some(mine) = self.accusation_of(claim.id) {
                 self.post_claim(from.id, mine);
             }
@@ -463,7 +463,7 @@ impl Gossip {
         }
         let (roster, rng) = (&self.roster, &mut self.rng);
         let verdict = self.join.handle_hello(now, cookie, spread, member, from.cluster, roster, rng);
-        let at = self.answer_address(member.address(), from.address);
+        let at = self.response_address(member.address(), from.address);
         match verdict {
             // The joining member's clock is too skewed to exchange records or entries. Do not admit it, but
             // send a WELCOME so that it learns this member's time.
@@ -506,7 +506,7 @@ impl Gossip {
         self.merge_member(now, member, Source::Quiet);
         let Some(known) = self.roster.get(member.id()) else {
             if self.roster.is_full() {
-                self.refuse_as_full(now, member);
+                self.reject_join_as_full(now, member);
             }
             return;
         };

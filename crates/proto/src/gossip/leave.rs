@@ -113,7 +113,7 @@ impl Gossip {
     }
 
     /// Whether pending responses, messages or the handover prevent the leave from finishing.
-    fn has_unfinished(&self) -> bool {
+    fn has_pending_work(&self) -> bool {
         self.for_messages.are_busy || self.handover.is_pending()
     }
 
@@ -135,7 +135,7 @@ impl Gossip {
     }
 
     /// Extends a running leave after a write, to give the write time to replicate.
-    pub(crate) fn prolong_leave(&mut self, now: Now) {
+    pub(crate) fn extend_leave(&mut self, now: Now) {
         if let Leave::Running { until, .. } = self.leave {
             self.leave = self.running_leave(now, until);
         }
@@ -165,7 +165,7 @@ impl Gossip {
             Leave::Preparing { until, has_locks: false } => return until,
             _ => return Mono::FAR,
         };
-        let finished = if self.has_unfinished() { Mono::FAR } else { Mono(0) };
+        let finished = if self.has_pending_work() { Mono::FAR } else { Mono(0) };
         until.min(spread.unwrap_or(finished))
     }
 
@@ -181,20 +181,20 @@ impl Gossip {
                 // If the process was paused, the announcement and the last writes missed gossip rounds, so
                 // restart the wait.
                 let late = now.mono.since(spread) > PAUSE_THRESHOLD && until > now.mono;
-                let again = Leave::Running { earliest_end, spread: None, until };
-                self.leave = if late { self.running_leave(now, until) } else { again };
+                let propagated = Leave::Running { earliest_end, spread: None, until };
+                self.leave = if late { self.running_leave(now, until) } else { propagated };
             }
         }
         let Leave::Running { spread, until, .. } = self.leave else { return };
-        if until <= now.mono || spread.is_none() && !self.has_unfinished() {
+        if until <= now.mono || spread.is_none() && !self.has_pending_work() {
             self.end_leave(now);
         }
     }
 
     /// Stops messages, acknowledgements and the handover from waiting for a member that left, died, was
     /// replaced or was forgotten.
-    pub(crate) fn end_waits(&mut self, id: MemberId) {
-        self.end_messages(id, self.roster.liveness(id) == Some(Liveness::Left));
+    pub(crate) fn cancel_waits_for(&mut self, id: MemberId) {
+        self.notify_messenger_gone(id, self.roster.liveness(id) == Some(Liveness::Left));
         self.acks.handle_gone(id);
         self.handover.handle_gone(id);
     }

@@ -26,8 +26,8 @@ impl Gossip {
         // exited (`L14`).
         let me = self.roster.my_id();
         let voters = self.locking.locks.term().map_or(&[][..], |term| &term.voters);
-        let close = if voters.contains(&me) { voters } else { &[] };
-        self.detector.connection_partners(&self.roster, close)
+        let fellow_voters = if voters.contains(&me) { voters } else { &[] };
+        self.detector.connection_partners(&self.roster, fellow_voters)
     }
 
     /// The address for a liveness connection to this member.
@@ -50,8 +50,8 @@ impl Gossip {
     pub fn connection_peer(&self, plain: &[u8]) -> Option<ConnectionPeer> {
         let header = wire::peek_header(plain).ok()?;
         let flags = plain.get(HEADER_BYTES..)?.first()?;
-        let fits = header.label == self.label && header.sender != MemberId::NONE;
-        fits.then_some(ConnectionPeer { id: header.sender, resets: flags & 1 != 0 })
+        let is_valid = header.label == self.label && header.sender != MemberId::NONE;
+        is_valid.then_some(ConnectionPeer { id: header.sender, resets: flags & 1 != 0 })
     }
 
     /// Records that the liveness connection to a member has opened or closed.

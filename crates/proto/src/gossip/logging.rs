@@ -43,8 +43,8 @@ impl Gossip {
     /// Logs that a member was declared dead.
     pub(super) fn log_death(&mut self, id: MemberId) {
         let record = match self.detector.take_verdict(id) {
-            Some(VerdictInfo::Death { accusers, suspected_for, final_pings: questions, reported }) => {
-                logging::death(&self.roster, id, &accusers, suspected_for, questions, reported)
+            Some(VerdictInfo::Death { accusers, suspected_for, final_pings, reported }) => {
+                logging::death(&self.roster, id, &accusers, suspected_for, final_pings, reported)
             }
             Some(VerdictInfo::Isolated) => logging::death_in_isolation(&self.roster, id),
             _ => return,
@@ -53,7 +53,13 @@ impl Gossip {
     }
 
     /// Logs that the store has rejected an entry from another member.
-    pub(super) fn log_refusal(&mut self, now: Now, from: MemberId, entry: &Entry, refused: RefusedEntry) {
+    pub(super) fn log_rejected_entry(
+        &mut self,
+        now: Now,
+        from: MemberId,
+        entry: &Entry,
+        refused: RefusedEntry,
+    ) {
         if !self.health.logger.is_on() {
             return;
         }

@@ -18,10 +18,10 @@ const OPERATOR_TOPIC: &str = "\0hearsay/operator";
 
 /// What the engine knows about the messenger, and the notifications queued for it.
 #[derive(Default)]
-pub(super) struct ForMessages {
-    waiting: Vec<FromEngine>,
+pub(super) struct MessengerLink {
+    queued: Vec<FromEngine>,
     /// Whether the messenger has read the view, which it does only to send or receive messages.
-    are_used: bool,
+    has_read_view: bool,
     /// Whether this member is leaving and still owes responses or awaits acknowledgements.
     pub(super) are_busy: bool,
     /// Whether this member is leaving and peers may still lack some of its broadcasts.
@@ -31,7 +31,7 @@ pub(super) struct ForMessages {
 impl Gossip {
     /// The current view of the cluster, for `Messenger::set_view`.
     pub fn view(&mut self, now: Now) -> View {
-        self.for_messages.are_used = true;
+        self.for_messages.has_read_view = true;
         View {
             now,
             me: self.id(),
@@ -77,19 +77,19 @@ impl Gossip {
     pub fn query_targets(&self, tags: &Tags) -> Result<BTreeMap<MemberId, Arc<str>>, CallError> {
         self.check_open()?;
         check_tags(tags)?;
-        let is_asked = |member: &Member| member.liveness.is_live() && has_tags(&member.profile.tags, tags);
-        let asked = self.members_not_left(false).into_iter().filter(is_asked);
-        Ok(asked.map(|member| (member.id(), Arc::clone(member.name()))).collect())
+        let is_target = |member: &Member| member.liveness.is_live() && has_tags(&member.profile.tags, tags);
+        let targets = self.members_not_left(false).into_iter().filter(is_target);
+        Ok(targets.map(|member| (member.id(), Arc::clone(member.name()))).collect())
     }
 
     /// Takes the notifications queued for `Messenger::handle_engine`.
     pub fn take_for_messages(&mut self) -> Vec<FromEngine> {
-        std::mem::take(&mut self.for_messages.waiting)
+        std::mem::take(&mut self.for_messages.queued)
     }
 
     /// Handles one output of `Messenger::take_for_engine`.
-    pub fn handle_messages(&mut self, now: Now, wanted: ToEngine) {
-        match wanted {
+    pub fn handle_messages(&mut self, now: Now, input: ToEngine) {
+        match input {
             _ if self.has_stopped() => {}
             ToEngine::Busy(are_busy) => self.for_messages.are_busy = are_busy,
             ToEngine::Draining(is_draining) => {
@@ -118,18 +118,18 @@ impl Gossip {
     /// Queues a received message for the messenger.
     pub(crate) fn forward_to_messenger(&mut self, from: MemberId, message: Message) {
         if let Some(name) = self.name_of(from) {
-            self.for_messages.waiting.push(FromEngine::Received { from, name, message });
+            self.for_messages.queued.push(FromEngine::Received { from, name, message });
         }
     }
 
-    pub(crate) fn message_failed(&mut self, to: MemberId, message: Message) {
-        self.for_messages.waiting.push(FromEngine::Failed { to, message });
+    pub(crate) fn notify_messenger_failed(&mut self, to: MemberId, message: Message) {
+        self.for_messages.queued.push(FromEngine::Failed { to, message });
     }
 
     /// Notifies the messenger that a member instance is gone. `left` is whether it left gracefully.
-    pub(crate) fn end_messages(&mut self, id: MemberId, left: bool) {
-        if self.for_messages.are_used {
-            self.for_messages.waiting.push(FromEngine::Gone { id, left });
+    pub(crate) fn notify_messenger_gone(&mut self, id: MemberId, left: bool) {
+        if self.for_messages.has_read_view {
+            self.for_messages.queued.push(FromEngine::Gone { id, left });
         }
     }
 }

@@ -72,7 +72,7 @@ impl Gossip {
     }
 
     /// Sends the next MTU probe, if one is due.
-    pub(super) fn probe_size(&mut self, now: Now) {
+    pub(super) fn send_mtu_probe(&mut self, now: Now) {
         let Some((seq, to, bytes)) = self.mtu.handle_timeout(now.mono) else { return };
         let zeros = bytes.saturating_sub(self.config.seal_bytes + HEADER_BYTES + PROBE_BYTES);
         let messages = vec![Message::Ping { seq, origin: None }, Message::Padding { bytes: zeros }];

@@ -25,7 +25,7 @@ pub(super) const OUTBOX_MAX: usize = 16_384;
 const SPARE_MAX: usize = 16;
 
 /// Maximum capacity of a queue kept for reuse, in messages.
-const SPARE_POSTS_MAX: usize = 8;
+const SPARE_CAPACITY_MAX: usize = 8;
 
 /// A message in the send queue.
 struct QueuedMessage {
@@ -58,18 +58,18 @@ struct Batch {
 }
 
 impl Outbox {
-    fn push(&mut self, to: SocketAddr, post: QueuedMessage) {
-        let posts = self.waiting.entry(to).or_insert_with(|| self.spare.pop().unwrap_or_default());
-        if posts.is_empty() {
+    fn push(&mut self, to: SocketAddr, queued: QueuedMessage) {
+        let queue = self.waiting.entry(to).or_insert_with(|| self.spare.pop().unwrap_or_default());
+        if queue.is_empty() {
             self.turns.push_back(to);
         }
-        posts.push_back(post);
+        queue.push_back(queued);
         self.len += 1;
     }
 
     pub(super) fn audit(&self) -> Result<(), String> {
         let len: usize = self.waiting.values().map(VecDeque::len).sum();
-        let turns = self.waiting.iter().all(|(to, posts)| !posts.is_empty() && self.turns.contains(to));
+        let turns = self.waiting.iter().all(|(to, queue)| !queue.is_empty() && self.turns.contains(to));
         if len == self.len && turns {
             Ok(())
         } else {
@@ -82,7 +82,7 @@ impl Outbox {
     }
 
     fn bytes(&self, to: SocketAddr) -> usize {
-        self.waiting.get(&to).map_or(0, |posts| posts.iter().map(|post| post.bytes).sum())
+        self.waiting.get(&to).map_or(0, |queue| queue.iter().map(|queued| queued.bytes).sum())
     }
 
     /// Takes the next address that has queued messages.
@@ -98,32 +98,32 @@ impl Outbox {
     /// Takes as many of the oldest messages for `to` as fit in one datagram. If any remain, the address is
     /// scheduled again.
     fn take(&mut self, to: SocketAddr, max_payload: usize) -> Option<Batch> {
-        let posts = self.waiting.get_mut(&to)?;
-        let first = posts.pop_front()?;
+        let queue = self.waiting.get_mut(&to)?;
+        let first = queue.pop_front()?;
         let mut taken = Batch {
             messages: vec![first.message],
             bytes: first.bytes,
             class: first.class,
             bound_to: first.bound_to,
         };
-        while posts.front().is_some_and(|post| {
-            taken.bytes + post.bytes <= max_payload
-                && post.bound_to.zip(taken.bound_to).is_none_or(|(a, b)| a == b)
-        }) && let Some(post) = posts.pop_front()
+        while queue.front().is_some_and(|queued| {
+            taken.bytes + queued.bytes <= max_payload
+                && queued.bound_to.zip(taken.bound_to).is_none_or(|(a, b)| a == b)
+        }) && let Some(queued) = queue.pop_front()
         {
-            taken.messages.push(post.message);
-            taken.bytes += post.bytes;
-            taken.bound_to = taken.bound_to.or(post.bound_to);
-            taken.class = taken.class.min(post.class);
+            taken.messages.push(queued.message);
+            taken.bytes += queued.bytes;
+            taken.bound_to = taken.bound_to.or(queued.bound_to);
+            taken.class = taken.class.min(queued.class);
         }
         self.len -= taken.messages.len();
-        if !posts.is_empty() {
+        if !queue.is_empty() {
             self.turns.push_back(to);
-        } else if let Some(posts) = self.waiting.remove(&to)
-            && posts.capacity() <= SPARE_POSTS_MAX
+        } else if let Some(queue) = self.waiting.remove(&to)
+            && queue.capacity() <= SPARE_CAPACITY_MAX
             && self.spare.len() < SPARE_MAX
         {
-            self.spare.push(posts);
+            self.spare.push(queue);
         }
         Some(taken)
     }

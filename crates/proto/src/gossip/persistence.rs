@@ -94,9 +94,9 @@ impl Gossip {
     /// Requests that all writes so far be saved immediately. They are durable once [`Gossip::persisted`]
     /// reaches the returned number.
     pub fn flush(&mut self) -> u64 {
-        let (noted, _) = self.store.unsaved_counts();
-        self.persistence.await_saved(noted);
-        noted
+        let (recorded, _) = self.store.unsaved_counts();
+        self.persistence.await_saved(recorded);
+        recorded
     }
 
     /// The number of entry changes that are durable; see [`Gossip::flush`].
@@ -122,8 +122,8 @@ impl Gossip {
         self.locks_save(&mut writes);
         self.cold_start.save(&self.roster, &mut writes);
         self.store.take_unsaved(&mut writes, persistence::ROWS_MAX, persistence::BYTES_MAX);
-        let (noted, taken) = self.store.unsaved_counts();
-        self.persistence.finish_batch(writes, noted, taken)
+        let (recorded, taken) = self.store.unsaved_counts();
+        self.persistence.finish_batch(writes, recorded, taken)
     }
 
     /// Returns the next batch of unsaved changes during shutdown, or `None` if all are saved. Call
@@ -135,8 +135,8 @@ impl Gossip {
         {
             return Some(batch);
         }
-        let (noted, taken) = self.store.unsaved_counts();
-        (self.persistence.is_on() && noted > taken).then(|| self.persist_own(now))
+        let (recorded, taken) = self.store.unsaved_counts();
+        (self.persistence.is_on() && recorded > taken).then(|| self.persist_own(now))
     }
 
     /// Returns a page of the unsaved changes, skipping the first `from`, so that a host with a full disk can
@@ -165,8 +165,8 @@ impl Gossip {
 
     /// Queues a storage batch if one is due. Returns whether it did.
     pub(super) fn pack_batch(&mut self, now: Now) -> bool {
-        let (noted, taken) = self.store.unsaved_counts();
-        self.persistence.record_changes(now.mono, noted, taken, &self.roster, self.join.cluster_ids());
+        let (recorded, taken) = self.store.unsaved_counts();
+        self.persistence.record_changes(now.mono, recorded, taken, &self.roster, self.join.cluster_ids());
         let has_voters = self.persistence.is_on() && self.cold_start.has_unsaved(&self.roster);
         self.persistence.await_votes(self.locking.locks.unsaved_votes().0 || has_voters);
         let due = self.persistence.deadline(taken) <= now.mono;

@@ -64,7 +64,7 @@ impl Gossip {
 
     /// Records whether a peer was ready when it compared or sent its entries.
     pub(super) fn record_ready(&mut self, id: MemberId, is_ready: bool) {
-        let is_believed = is_ready || self.config.anti_entropy.lacks(RepairRule::Vouched);
-        self.join.record_peer_synced(id, is_believed);
+        let counts_as_ready = is_ready || self.config.anti_entropy.lacks(RepairRule::Vouched);
+        self.join.record_peer_synced(id, counts_as_ready);
     }
 }

@@ -65,8 +65,8 @@ pub(super) fn find_for_repair(
     id: RumorId,
 ) -> Vec<Found> {
     let is_held = store.versions_of(id).next().is_some();
-    let answer = if is_held { Found::Record } else { Found::Successor };
-    let mut found: Vec<Found> = store.find_all(id).into_iter().map(Record::Entry).map(answer).collect();
+    let wrap = if is_held { Found::Record } else { Found::Successor };
+    let mut found: Vec<Found> = store.find_all(id).into_iter().map(Record::Entry).map(wrap).collect();
     if found.is_empty() || index.is_used {
         found.extend(index.find(roster, id));
     }
@@ -231,7 +231,7 @@ impl Gossip {
 
     /// Whether an entry only renews an ephemeral value that this member has. A renewal's stamp looks old even
     /// if it was just written.
-    fn prolongs_held(&self, now: Now, entry: &Entry) -> bool {
+    fn is_ephemeral_renewal(&self, now: Now, entry: &Entry) -> bool {
         entry.is_ephemeral()
             && self.store.get(now, &entry.key).is_some_and(|held| {
                 held.is_ephemeral()
@@ -245,7 +245,7 @@ impl Gossip {
     pub(super) fn may_be_deleted(&self, now: Now, from: MemberId, entry: &Entry, source: Source) -> bool {
         self.staleness.is_old(now, entry.version.stamp)
             && !self.staleness.accepts_old(now, from, source == Source::Page, &self.roster)
-            && !self.prolongs_held(now, entry)
+            && !self.is_ephemeral_renewal(now, entry)
     }
 
     /// Merges an entry; the higher version wins. Returns whether the entry was stored.
@@ -285,13 +285,16 @@ impl Gossip {
         match merged {
             MergedEntry::Accepted { entry, before } => {
                 self.staleness.handle_accepted(entry.version.stamp);
-                let back = self.dropped.remove(&entry.key);
+                let dropped_version = self.dropped.remove(&entry.key);
                 let renewed = before.is_some_and(|b| b.live && b.renewed);
-                if !renewed && (back != Some(entry.version) || entry.tombstone) {
-                    self.emit_arrived(&entry, back.is_some() || before.is_some_and(|b| b.live));
+                if !renewed && (dropped_version != Some(entry.version) || entry.tombstone) {
+                    self.emit_stored_entry(
+                        &entry,
+                        dropped_version.is_some() || before.is_some_and(|b| b.live),
+                    );
                 }
                 self.join.record_entry(entry.version.stamp);
-                self.confirm_changed(&entry);
+                self.acknowledge_entry(&entry);
                 self.handover_changed(now, &entry, rumor);
                 let hop = match source {
                     Source::Relay(_) => None,
@@ -323,7 +326,7 @@ impl Gossip {
                 if why == RefusedEntry::Full {
                     self.record_rejected_write(now, writer);
                 }
-                self.log_refusal(now, from, entry, why);
+                self.log_rejected_entry(now, from, entry, why);
                 if matches!(why, RefusedEntry::Full | RefusedEntry::Size) {
                     self.with_updates(now, |updates, cx| updates.handle_rejected(cx.view(), entry, writer));
                 }
@@ -332,14 +335,14 @@ impl Gossip {
         is_new
     }
 
-    /// Notifies watchers of a change to a user key. `had` is whether they knew a previous value.
-    pub(super) fn emit_change(&mut self, entry: &Arc<Entry>, had: bool) {
+    /// Notifies watchers of a change to a user key. `had_value` is whether they knew a previous value.
+    pub(super) fn emit_change(&mut self, entry: &Arc<Entry>, had_value: bool) {
         let kind = match (entry.tombstone, entry.ttl_ms.is_some()) {
             (false, _) => ChangeKind::Set,
             (true, true) => ChangeKind::Expire,
             (true, false) => ChangeKind::Delete,
         };
-        if kind != ChangeKind::Set && !had {
+        if kind != ChangeKind::Set && !had_value {
             return;
         }
         if !self.is_watched {
@@ -368,11 +371,11 @@ impl Gossip {
 
     /// Notifies watchers of expired entries, and of ephemeral values whose writers have gone or returned.
     pub(super) fn expire(&mut self, now: Now) {
-        let ended = self.store.handle_timeout(now);
+        let expired = self.store.handle_timeout(now);
         if self.store.take_revived_ephemerals() {
             self.update_live_writers();
         }
-        for entry in ended.into_iter().chain(self.store.take_announcements()) {
+        for entry in expired.into_iter().chain(self.store.take_announcements()) {
             // Skip an outdated notification: the key has changed since, and watchers already know that.
             if entry.tombstone == self.store.has_value(now, &entry.key) {
                 continue;
@@ -385,7 +388,7 @@ impl Gossip {
     /// entry may be left to anti-entropy.
     pub(super) fn spread_own(&mut self, now: Now, entry: Arc<Entry>) -> bool {
         let id = self.store.rumor_of(&entry);
-        self.prolong_leave(now);
+        self.extend_leave(now);
         self.handover_changed(now, &entry, id);
         let record = Record::Entry(entry.clone());
         if self.relay.carries(&record) || self.relay.batches_large(now.mono, &record, &self.roster) {
@@ -450,7 +453,9 @@ impl Gossip {
     /// Peers that have differed from this member for at least a minute despite complete repairs (`S8`). Each
     /// item has the peer's name, the tree that differs, and the duration.
     pub fn divergences(&self, now: Now) -> Vec<(Arc<str>, Tree, Duration)> {
-        let named = |unequal: Divergence| Some((self.name_of(unequal.peer)?, unequal.tree, unequal.lasting));
+        let named = |divergence: Divergence| {
+            Some((self.name_of(divergence.peer)?, divergence.tree, divergence.lasting))
+        };
         self.sync.divergences(now).into_iter().filter_map(named).collect()
     }
 

@@ -37,7 +37,7 @@ impl Gossip {
     /// replicates the result.
     pub(super) fn inherit_retention(&mut self, now: Now, key: &[u8], loser: Version) {
         if let Some(entry) = self.store.inherit_retention(now, key, loser) {
-            self.confirm_changed(&entry);
+            self.acknowledge_entry(&entry);
             self.spread_own(now, entry);
         }
     }

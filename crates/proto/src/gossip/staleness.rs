@@ -31,11 +31,11 @@ impl Gossip {
     /// Whether this member and `peer` may exchange entries of any age. If not, starts a comparison of their
     /// histories.
     pub(super) fn may_exchange_old(&mut self, now: Now, peer: MemberId) -> bool {
-        let near = self.staleness.may_exchange_old(now, peer, &self.roster);
-        if !near {
+        let is_allowed = self.staleness.may_exchange_old(now, peer, &self.roster);
+        if !is_allowed {
             self.request_history(now, peer);
         }
-        near
+        is_allowed
     }
 
     /// Sends HISTORY to `peer`, or to the source of the state pull if one is running.
@@ -63,12 +63,12 @@ impl Gossip {
 
     pub(super) fn compare_history(&mut self, now: Now, from: MemberId, theirs: HistorySummary) {
         let (verdict, reply) = self.staleness.handle_history(now, from, theirs, &self.roster);
-        let asked = reply.is_none();
+        let was_requested = reply.is_none();
         if let Some(message) = reply {
             self.transfer.answer(now, from, message, &self.roster);
         }
         match verdict {
-            Reconciliation::Agree if asked && !self.join.is_joining() => {
+            Reconciliation::Agree if was_requested && !self.join.is_joining() => {
                 self.health.heal.record_contact(now.mono, from, self.config.detector.patience);
                 self.detector.confirm(now, from);
             }
