@@ -1,10 +1,10 @@
 //! Decides what is evidence that a process instance has exited (`L14`). `docs/protocol/exit-evidence.md` has
 //! the assumption behind each rule.
 //!
-//! Evidence frees the locks of an instance before its lease expires, so it must be about that very instance.
-//! Records, names and addresses are never evidence: they may be outdated, and they pass from one process to
-//! another. Two more kinds of evidence need no fact from the gossip, so the locks apply them: a storage
-//! directory that was taken over (`L22`), and `locks.presumeDeadAfterMs`.
+//! Evidence frees the locks of an instance before its lease expires, so it must identify that exact instance.
+//! Member records, names and addresses are never evidence: they may be outdated, and another process can
+//! reuse them. The locks crate itself applies two more kinds of evidence, which need no input from gossip: a
+//! storage directory that was taken over (`L22`), and `locks.presumeDeadAfterMs`.
 
 mod seeds;
 
@@ -26,12 +26,12 @@ use crate::roster::Roster;
 use crate::tables::Recent;
 use crate::time::Mono;
 
-/// Most entries of `checks` and of `refuted`. When full, the oldest makes room.
+/// Maximum entries of `checks` and of `refuted`. A full table evicts its oldest entry.
 const RECENT_MAX: usize = 64;
-/// Time in which a member that counts as exited must answer. Its next message after that starts another
-/// check.
+/// How long an instance that counts as exited has to answer a ping. After that, its next message starts
+/// another check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
-/// Time for which health reports name a member that counted as exited while it ran.
+/// How long health reports name a member that wrongly counted as exited.
 const REFUTED_TTL: Duration = Duration::from_secs(600);
 
 /// The delays after which an unanswered ping to a contested address is repeated.
@@ -50,7 +50,8 @@ pub enum ExitAction {
     GiveUp(MemberId),
     /// Call [`ExitDetector::contest`], after the locks have received the earlier actions.
     Contest { address: SocketAddr, new_id: Option<MemberId> },
-    /// Another instance has answered at the address of this one. Its leases still have to expire.
+    /// Another instance has answered at this instance's address. The displaced instance's leases must still
+    /// expire.
     Displaced(MemberId),
     /// This instance has proved that it runs, so the failure detector and the locks must drop their evidence
     /// of its exit.
@@ -82,11 +83,12 @@ pub struct Witnesses {
 struct Facts {
     /// `None` if a newer instance has taken its name.
     liveness: Option<Liveness>,
-    /// Its liveness connection closed and its ports then refused, as seen here or relayed (`D16`).
+    /// This member or a witness saw its liveness connection close, and its ports then refuse traffic (`D16`).
     is_witnessed: bool,
-    /// A proxy or gateway is in front of it, so witnesses may have seen that exit instead.
+    /// A proxy or gateway is in front of it, so witnesses may have seen the proxy exit instead.
     is_forwarded: bool,
-    /// When another instance answered a ping to its address, if all leases from that time have expired.
+    /// When another instance answered a ping to its address. `None` until all leases from that time have
+    /// expired.
     displaced_at: Option<Time>,
 }
 
@@ -94,22 +96,23 @@ struct Facts {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
     Running,
-    /// It may still run. That can start an election, but its leases run out first.
+    /// It is unreachable but may still run. This can start an election, but its leases must expire first.
     Silent,
-    /// It has lost its address at this time. That counts for revival (`L15`), and shortens no lease.
+    /// It lost its address at this time. This counts for reviving a group of voters (`L15`), but shortens no
+    /// lease.
     Displaced(Time),
-    /// Its leases are over.
+    /// It has exited, so its leases are void.
     Exited,
 }
 
 impl Facts {
     fn verdict(self) -> Verdict {
         match (self.liveness, self.displaced_at) {
-            // The instance said so after it had released its locks (`L16`), or an operator called
+            // The instance announced its leave after releasing its locks (`L16`), or an operator called
             // `forceLeave`.
             (Some(Liveness::Left), _) => Verdict::Exited,
             (Some(Liveness::Dead) | None, _) if self.is_witnessed && !self.is_forwarded => Verdict::Exited,
-            // Other members reach it, whatever answers here.
+            // Other members still reach it, regardless of which process answered this member's ping.
             (Some(Liveness::Alive), _) | (Some(Liveness::Suspect), None) => Verdict::Running,
             (_, Some(at)) => Verdict::Displaced(at),
             (Some(Liveness::Dead) | None, None) => Verdict::Silent,
@@ -117,36 +120,36 @@ impl Facts {
     }
 }
 
-/// Whether refused ports show that no process runs at a seed (`L17`). A firewall that rejects gives the same
-/// answers, so they count only on this member's own machine. `is_interface`: a network interface of this
-/// machine has the seed's IP address.
+/// Whether refused ports prove that no process runs at a seed (`L17`). A firewall can send the same refusals,
+/// so they count only on this member's own machine. `is_interface` is true if a local network interface has
+/// the seed's IP address.
 pub fn refusal_counts(seed: SocketAddr, me: &Profile, is_interface: bool) -> bool {
     is_interface || seed.ip().is_loopback() || seed.ip() == me.address.ip() && !me.is_forwarded()
 }
 
-/// Another process instance that has locks.
+/// Another process instance that supports locks.
 struct Instance {
     /// The address in its latest record.
     address: SocketAddr,
-    /// Its newest incarnation; `None` once it has left. A member that leaves raises it, and `forceLeave` does
-    /// not.
+    /// Its newest incarnation; `None` once it has left. A graceful leave raises the incarnation, and
+    /// `forceLeave` does not.
     incarnation: Option<Incarnation>,
     is_live: bool,
     is_forwarded: bool,
-    /// Whether a witness has accused this incarnation. The failure detector forgets that when a restarted
-    /// process takes the name.
+    /// Whether a witness has reported the exit of this incarnation. The failure detector forgets its own copy
+    /// when a restarted process takes the name.
     has_witness: bool,
-    /// Whether it has left by its own statement. It then still sends messages for a moment, which refute
-    /// nothing.
+    /// Whether it has announced its own leave. It keeps sending for a moment afterwards, which must not
+    /// refute its exit.
     has_announced_leave: bool,
     /// Whether another instance may have its address. Lock messages do not name their receiver, so none is
-    /// sent there.
+    /// sent to a contested address.
     is_contested: bool,
     /// When another instance answered a ping to its address.
     displaced_at: Option<Time>,
 }
 
-/// A ping that finds out which instance is at the address of a member. It is repeated until one answers.
+/// A ping that identifies the instance at a contested address. It is repeated until any instance answers.
 struct AddressPing {
     seq: u32,
     tries: u32,
@@ -159,11 +162,11 @@ pub struct ExitDetector {
     lease_max: Time,
     instances: BTreeMap<MemberId, Instance>,
     pings: BTreeMap<MemberId, AddressPing>,
-    /// Displaced instances whose leases may still run, with the time at which all have expired.
+    /// Displaced instances whose leases may still be valid, with the time at which all have expired.
     expiring: BTreeMap<MemberId, Time>,
-    /// Pings to instances that were heard from although they count as exited or displaced. A message may be
-    /// old, but the answer is fresh. Each has its sequence number, and whether the instance counted as
-    /// exited.
+    /// Pending pings to instances that sent a message although they count as exited or displaced. That
+    /// message may be old, so only an answer is proof. Each value is the ping's sequence number, and whether
+    /// the instance counted as exited.
     checks: Recent<MemberId, (u32, bool)>,
     /// Instances that counted as exited and then answered, with name and address.
     refuted: Recent<MemberId, (Arc<str>, SocketAddr)>,
@@ -181,7 +184,8 @@ impl ExitDetector {
         }
     }
 
-    /// Whether this member has locks, and lock messages to its address would reach no other instance.
+    /// Whether the member `id` supports locks, and lock messages to its address would reach no other
+    /// instance.
     pub fn is_addressable(&self, id: MemberId) -> bool {
         self.instances.get(&id).is_some_and(|instance| !instance.is_contested)
     }
@@ -206,7 +210,7 @@ impl ExitDetector {
         pings.chain(self.expiring.values().copied()).min().unwrap_or(Time::MAX)
     }
 
-    /// Drops every doubt about the address of this instance.
+    /// Marks the address of this instance as uncontested, and cancels its ping and its displacement.
     fn settle(&mut self, id: MemberId) {
         self.pings.remove(&id);
         self.expiring.remove(&id);
@@ -220,7 +224,7 @@ impl ExitDetector {
         self.instances.remove(&id);
     }
 
-    /// Whether the record of another living instance has the address of this one.
+    /// Whether the record of another live instance has the same address.
     fn has_rival(&self, id: MemberId) -> bool {
         let Some(address) = self.address_of(id) else { return false };
         self.instances.iter().any(|(other, i)| *other != id && i.is_live && i.address == address)
@@ -230,7 +234,8 @@ impl ExitDetector {
     pub fn verdict(&self, id: MemberId, roster: &Roster, witnesses: Witnesses) -> Verdict {
         let (instance, liveness) = (self.instances.get(&id), roster.liveness(id));
         let displaced_at = instance.and_then(|instance| instance.displaced_at);
-        // An instance that has lost its name cannot be suspected any more, so no second witness can come.
+        // An instance that has lost its name cannot be suspected any more, so a second witness can never
+        // report.
         let is_one_enough = liveness.is_none() && !witnesses.is_connected;
         let facts = Facts {
             liveness,
@@ -257,8 +262,7 @@ impl ExitDetector {
         let is_new = before.is_none();
         let known = before.and_then(|instance| instance.incarnation);
         let is_given_up = has_left && known == Some(incarnation);
-        // An instance that has moved, or has refuted a suspicion, ran later than what is known of its
-        // address.
+        // A new address or a refuted suspicion shows that the instance ran after its address was contested.
         let has_run = before.is_some_and(|instance| {
             instance.address != address || instance.displaced_at.is_some() && known < Some(incarnation)
         });
@@ -317,8 +321,9 @@ impl ExitDetector {
             .collect()
     }
 
-    /// Finds out which instance is at this address, if several records name it. The order in which the
-    /// records arrived does not show that. `new_id` is the instance whose first record has just arrived.
+    /// Starts pings that identify the instance at this address, if several records name it. The order in
+    /// which the records arrived proves nothing. `new_id` is the instance whose first record has just
+    /// arrived.
     pub fn contest(
         &mut self,
         cx: &mut ExitContext<'_>,
@@ -334,8 +339,8 @@ impl ExitDetector {
             }
             let Some(instance) = self.instances.get_mut(&id) else { continue };
             let has_ended = cx.locks.counts_as_exited(id);
-            // A new instance has no lock session yet, so no other instance could take its answers for its
-            // own.
+            // A new instance has no lock session yet, so another instance at its address could not misread
+            // the replies to it.
             instance.is_contested |= new_id != Some(id) || has_ended;
             if has_ended || instance.displaced_at.is_some() {
                 continue;
@@ -448,8 +453,8 @@ impl ExitDetector {
         Some(ExitAction::Displaced(id))
     }
 
-    /// Drops all evidence against an instance that has proved that it runs. `was_marked`: the locks counted
-    /// it as exited.
+    /// Drops all evidence against an instance that has proved that it runs. `was_marked` is true if the locks
+    /// counted it as exited.
     fn handle_running(
         &mut self,
         cx: &ExitContext<'_>,
@@ -470,7 +475,7 @@ impl ExitDetector {
         if cx.roster.is_live(id) {
             actions.push(ExitAction::Report(id));
         }
-        // The instance may run at another address than that of its record.
+        // The instance may have answered from a different address than the one in its record.
         actions.extend(self.address_of(id).map(|address| ExitAction::Contest { address, new_id: None }));
         actions
     }

@@ -1,5 +1,5 @@
-//! Seeds that are no living members. A process out of sight may run there and hold a lock, unless the seed is
-//! on this machine and both ports refuse (`L17`).
+//! Checks the ports of seeds that are not live members. An unreachable process may run at such a seed and
+//! hold a lock, unless the seed is on this machine and both its ports refuse traffic (`L17`).
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -9,39 +9,40 @@ use hearsay_locks::types::{MS, Time};
 use crate::member::MemberId;
 use crate::output::SeedCheck;
 
-/// With more addresses than this, no ports are checked.
+/// Maximum addresses to check. With more seeds, no ports are checked at all.
 const ADDRESSES_MAX: usize = 64;
 
-/// How long a port refusal counts for a member that only waits to become ready. Kernels rate-limit refusals,
-/// so many checks get none, and a member that has started there answers the next HELLO.
+/// How long a port refusal counts for readiness. Kernels rate-limit refusals, so many checks get none, and a
+/// member that has started there since answers the next HELLO.
 const VACANT_TTL: Time = 10_000 * MS;
 
-/// After this many further checks without a refusal, a process may be running there and may hold a lock.
+/// Number of check intervals for which a refusal counts for the locks. After that, a process may be running
+/// there and may hold a lock.
 const INCONCLUSIVE_CHECKS_MAX: Time = 4;
 
-/// Time between two port checks while this member only waits for its seeds (`J1`).
+/// Interval between port checks while only the join waits for the seeds (`J1`).
 const IDLE_CHECK_INTERVAL: Time = 1_500 * MS;
 
-/// Time that a port has to refuse, within which most do.
+/// How long a check waits for a refusal. Most refusals arrive within this time.
 const REFUSAL_TIMEOUT: Time = 100 * MS;
 
-/// Time between two port checks of all these seeds while a lock waits for them.
+/// Interval between port checks while a lock waits for the seeds.
 const CHECK_INTERVAL: Time = 300 * MS;
 
-/// The seeds that were no living members when this member last knew no group of locks.
+/// The seeds that were not live members when this member last had no group of voters, and the results of
+/// their port checks.
 #[derive(Default)]
 pub struct SeedChecks {
     /// Each address, and when both of its ports last refused; 0 if they never did.
     addresses: BTreeMap<SocketAddr, Time>,
-    /// When a proxy at one of these addresses last closed a connection unasked. That counts for readiness
-    /// only.
+    /// When a proxy at each address last accepted a connection and closed it. This counts only for readiness.
     closed: BTreeMap<SocketAddr, Time>,
-    /// Whether one of these seeds was a name without an address, where this member has never met another.
+    /// Whether a seed name did not resolve, and this member has never met a member there.
     has_unresolved: bool,
     requested_at: Time,
-    /// Time between the last two checks.
+    /// The interval that applied to the latest check.
     every: Time,
-    /// The last check after which HELLO was sent to the seeds whose ports had not refused.
+    /// The time of the last check after which HELLO was sent to the seeds that had not refused.
     hello_sent_for: Time,
 }
 
@@ -87,7 +88,8 @@ impl SeedChecks {
             || self.closed.get(&at).is_some_and(|closed| closed + VACANT_TTL >= self.requested_at)
     }
 
-    /// The time after which each seed that is no live member has refused, on any machine; 0 if one has not.
+    /// The time of the oldest refusal among the seeds that are not live members, local or remote; 0 if any of
+    /// them has not refused.
     pub fn all_refused_at(&self, is_member: impl Fn(SocketAddr) -> bool) -> Time {
         if self.addresses.len() > ADDRESSES_MAX {
             return 0;
@@ -131,8 +133,8 @@ impl SeedChecks {
         self.addresses.keys().map(|&at| SeedCheck { at, requested_at: now }).collect()
     }
 
-    /// Returns the seeds whose ports did not refuse the latest check in time, once for each check. A process
-    /// may run there.
+    /// Returns the seeds whose ports did not refuse the latest check in time, because a process may run
+    /// there. Each check is reported once.
     pub fn take_unrefused(&mut self, now: Time) -> Vec<SocketAddr> {
         let is_due = self.hello_sent_for < self.requested_at && now >= self.requested_at + REFUSAL_TIMEOUT;
         if !is_due || self.addresses.len() > ADDRESSES_MAX {

@@ -1,5 +1,5 @@
-//! Hands the entries of a leaving member over to one that stays, the *target* (`J5`). These are the entries
-//! that no live writer would replicate any more.
+//! Hands the entries of a leaving member over to a member that stays, the *target* (`J5`). It covers the
+//! entries that no live writer would replicate after the leave.
 //!
 //! At each [deadline](Handover::deadline) the engine calls [`Handover::review_target`], sends what
 //! [`Handover::poll_request`] returns while it has bandwidth, and then calls [`Handover::schedule`].
@@ -27,7 +27,7 @@ const MATCHES_MAX: usize = 8;
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// An offer is repeated after this multiple of the response timeout.
 const OFFER_WAITS: u32 = 4;
-/// A target is replaced if it stays silent for this much longer than an offer waits.
+/// A target is replaced if it stays silent for the offer interval plus this time.
 const TARGET_TIMEOUT: Duration = Duration::from_millis(250);
 /// Once this many targets turn out to be leaving too, the leave is announced immediately. Otherwise, when all
 /// members leave, each would have to try every other one.
@@ -38,14 +38,15 @@ const BYTES_PER_OFFER: u64 = 4_000;
 /// Minimum and maximum number of entries on offer. The target remembers as many polled entries as the
 /// maximum, and confirms each when it arrives.
 const OFFERS: (u64, u64) = (16, 1_000);
-/// Size of an ID, and of a POLL and an IHAVE that contain only the mark.
+/// Encoded size of one ID.
 const ID_BYTES: usize = 6;
+/// Encoded size of a POLL and an IHAVE that contain only the mark.
 const EXTRA_BYTES: usize = 16;
 
 /// The entries of this member, as a handover reads them. The engine implements it.
 pub trait HandoverEntries {
-    /// The entries whose version passes `filter`, among those written from the second `from` on and all
-    /// defaults.
+    /// The IDs of the entries that pass `filter`. It searches all default values, and the entries written in
+    /// or after the second `from`.
     fn ids_from(&self, from: Second, filter: impl Fn(Version) -> bool) -> impl Iterator<Item = RumorId>;
     /// The stored versions that have this ID.
     fn versions_of(&self, id: RumorId) -> impl Iterator<Item = Version>;
@@ -58,7 +59,7 @@ pub trait HandoverEntries {
     fn is_written_by(&self, version: Version, id: MemberId) -> bool;
 }
 
-/// The handover of this member, and the knowledge that it collects before it leaves.
+/// The handover of this member, and what it tracks before a leave to prepare one.
 pub struct Handover {
     matches: Matches,
     inherited: Inherited,
@@ -73,9 +74,10 @@ pub struct Handover {
 /// The peers that had the same entries as this member.
 #[derive(Default)]
 struct Matches {
-    /// Each peer has all local entries that were written before its second. The latest match comes last.
+    /// Each peer has all local entries that were written before the paired second. The latest match comes
+    /// last.
     peers: Vec<(MemberId, Second)>,
-    /// When an entry last arrived that was old enough to be part of comparisons.
+    /// When an entry last arrived whose stamp was old enough to be covered by comparisons.
     old_received_at: Mono,
 }
 
@@ -93,15 +95,15 @@ impl Matches {
         }
     }
 
-    /// The second from which on all the selected members may lack entries.
+    /// The first second whose entries may be missing on all the selected `members`.
     fn lack_from(&self, members: impl Fn(MemberId) -> bool) -> Second {
         let matches = self.peers.iter().filter(|(id, _)| members(*id));
         matches.map(|(_, before)| *before).max().unwrap_or(Second(0))
     }
 }
 
-/// For each live writer, the newest stamp of its entries that this member has confirmed as a target. The news
-/// that the writer has left may arrive after this member's own leave.
+/// For each live writer, the newest stamp that this member has confirmed as a handover target. This member
+/// may begin its own leave before it learns that the writer has left.
 #[derive(Default)]
 struct Inherited(BTreeMap<MemberId, Stamp>);
 
@@ -133,10 +135,11 @@ struct ActiveHandover {
     leaving: BTreeSet<MemberId>,
     /// Earlier targets that did not answer.
     silent: BTreeSet<MemberId>,
-    /// Writers that have gone since the last review. The target has not been polled for their entries yet.
+    /// Writers that have died or left since the last review. The target has not been polled for their entries
+    /// yet.
     gone: BTreeSet<MemberId>,
     check_at: Mono,
-    /// Until this time the leave is not announced while the target lacks entries. `None` once it has passed.
+    /// Until this time, the leave is not announced while the target lacks entries. `None` once it has passed.
     holds_until: Option<Mono>,
     until: Mono,
 }
@@ -220,18 +223,18 @@ impl Handover {
                 let from = self.matches.lack_from(|id| roster.is_live(id) && !active.leaving.contains(&id));
                 entries.ids_from(from, |_| true).filter(|id| target.is_unconfirmed(id)).count()
             }
-            // A cluster that this member cannot reach may continue without its writes.
+            // An unreachable cluster may keep running without this member's writes.
             None if roster.dead() > 0 || is_joining => {
                 let is_own = |version| entries.is_written_by(version, roster.my_id());
                 entries.ids_from(self.matches.lack_from(|_| true), is_own).count()
             }
-            // The last member takes the state with it.
+            // This is the last member, so no cluster remains that could miss the writes.
             None => 0,
         })
     }
 
-    /// Records that a heartbeat showed `peer` to have the entries that this member had at `compared`, as of
-    /// the second `settled`.
+    /// Records a heartbeat that showed equal entries with `peer` as of the second `settled`. `compared` is
+    /// when this member computed its side of the comparison.
     pub fn record_match(&mut self, peer: MemberId, settled: Second, compared: Mono) {
         if self.matches.old_received_at >= compared {
             return;
@@ -263,7 +266,8 @@ impl Handover {
         }
     }
 
-    /// Records that a member is gone. It may be the target, or may have chosen this member as its own target.
+    /// Records that a member has died or left. It may be the target, or may have chosen this member as its
+    /// own target.
     pub fn handle_gone(&mut self, id: MemberId) {
         self.inherited.0.remove(&id);
         if let Some(active) = &mut self.active {

@@ -12,13 +12,13 @@ use crate::time::Mono;
 /// `unpolled` through `polled` to `offered`.
 pub(super) struct HandoverTarget {
     pub id: MemberId,
-    /// When the target last answered, or had nothing to answer.
+    /// When the target last answered, or last had no entries to confirm.
     pub answered_at: Mono,
     unconfirmed: BTreeSet<RumorId>,
     unpolled: VecDeque<RumorId>,
-    /// Each entry has the time from which it counts as missing on the target.
+    /// Polled entries, each with the time after which it counts as missing on the target.
     polled: VecDeque<(Mono, RumorId)>,
-    /// Each entry is due when it must be offered again.
+    /// Offered entries, each due when its offer must be repeated.
     offered: Timed<RumorId, ()>,
 }
 

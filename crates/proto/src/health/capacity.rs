@@ -1,5 +1,5 @@
-//! A member that has no room for entries of others: what the host says about memory, and how the writers
-//! learn of it (STORE_FULL).
+//! Tracks the replicated entries that a full store rejects: when anti-entropy pauses, and which writers must
+//! be sent STORE_FULL.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,37 +13,37 @@ use crate::roster::Roster;
 use crate::tables::Recent;
 use crate::time::Mono;
 
-/// Most members in each table. When full, the oldest makes room.
+/// Maximum members in each table. A full table evicts its oldest member.
 const MEMBERS_MAX: usize = 256;
-/// A writer is notified at most this often.
+/// Minimum interval between two STORE_FULL notices to one writer.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
-/// A notice counts for this long, so it outlasts the loss of the next one.
+/// How long a received notice stays valid. It outlasts the loss of the next notice.
 const NOTICE_TTL: Duration = Duration::from_secs(15);
-/// A writer is notified for this long after its last entry was refused, unless the store has room again.
+/// How long notices to a writer continue after its last rejected entry, unless the store has space again.
 const WRITER_TTL: Duration = Duration::from_secs(24 * 3600);
-/// A member without room pauses anti-entropy for this long after a session, because each session fetches
-/// refused entries again. The pause doubles up to [`PAUSE_MAX`].
+/// How long a full member pauses anti-entropy after a session. Without a pause, each session would fetch the
+/// rejected entries again. The pause doubles up to [`PAUSE_MAX`].
 const PAUSE: Backoff = Backoff::new(Duration::from_secs(5), PAUSE_MAX);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// A member still reports a full store for this long after a pause, until the next session finds that it has
-/// no room.
+/// How long the store is still reported as full after a pause, which gives the next session time to check
+/// again.
 const REPORT_GRACE: Duration = Duration::from_secs(10);
-/// After this many refused entries, running sessions fetch no more missing keys. Fewer may just be values
-/// that are too large.
+/// Number of rejected entries after which running sessions stop fetching missing keys. A lower count may only
+/// mean that some values are too large.
 const REFUSED_MAX: usize = 512;
 
-/// A pause of anti-entropy.
+/// A pause of anti-entropy, caused by a full store.
 #[derive(Clone, Copy)]
 struct Pause {
-    /// When this member last had no room for an entry that a session found.
+    /// When the store last rejected an entry that a session had found.
     since: Mono,
     length: Duration,
-    /// The store has room again below this many bytes. Any overwrite makes a store accept entries for a
-    /// moment, which does not count.
+    /// The store counts as full until it is smaller than this number of bytes. Any overwrite makes it accept
+    /// entries for a moment, which must not cancel the pause.
     free_below: usize,
-    /// How many entries were refused during this pause.
+    /// Number of entries that were rejected during this pause.
     refused: usize,
-    /// The member that sent the last refused entry.
+    /// The member that sent the last rejected entry.
     peer: MemberId,
 }
 
@@ -73,7 +73,7 @@ pub struct Capacity {
     entries_refused: u64,
     pause: Option<Pause>,
     is_memory_exhausted: bool,
-    /// From this size on, the store cannot take a value of the maximum size.
+    /// The store size at which a value of the maximum size does not fit.
     limit_bytes: usize,
 }
 
@@ -94,13 +94,13 @@ impl Capacity {
         self.is_memory_exhausted = is_exhausted;
     }
 
-    /// The last pause, unless a member has come back since: this member may have missed deletes during the
-    /// partition.
+    /// The last pause, unless a partition has healed since: this member may have missed deletes, which it
+    /// must fetch.
     fn last_pause(&self, heal: &Heal) -> Option<Pause> {
         self.pause.filter(|pause| !heal.has_returned_since(pause.since))
     }
 
-    /// Whether this member takes part in no new anti-entropy session for entries. A full member only pauses,
+    /// Whether new anti-entropy sessions for entries are paused. A full member never stops them for good,
     /// because it needs the deletes and overwrites of the keys that it holds, and these may free space.
     pub fn skips_repair(&self, now: Mono, store: StoreLevel, heal: &Heal) -> bool {
         self.last_pause(heal)

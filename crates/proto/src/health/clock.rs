@@ -1,4 +1,5 @@
-//! Compares this member's wall clock with those of other members, and finds out which ones are wrong.
+//! Compares this member's wall clock with those of other members, and decides by majority which clocks are
+//! wrong.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,57 +11,55 @@ use crate::roster::{GENERATION_AHEAD_MAX, Roster};
 use crate::tables::{Recent, make_room};
 use crate::time::{Mono, Now, millis};
 
-/// A clock that is off by more than this is wrong, and users are told.
+/// A clock whose offset exceeds this is reported as wrong.
 const WRONG_MS: u64 = 10_000;
 
-/// Clocks that differ by no more than this agree. Users are told again of a wrong clock only after it was
-/// this right.
+/// Maximum difference between clocks that agree. A wrong clock is reported again only after its offset has
+/// dropped below this.
 const AGREE_MS: u64 = 5_000;
 
-/// Most members whose clocks are compared. When full, the one that was not heard for longest makes room.
+/// Maximum peers whose clocks are compared. A full table evicts the peer with the oldest reading.
 const DRIFTS_MAX: usize = 64;
 
-/// If a member's clock has moved by less than this, the clocks are not compared anew.
+/// Minimum change of an offset that triggers a new comparison.
 const DRIFT_STEP_MS: u64 = 50;
 
-/// A member that gets heartbeats from another one and sends it none tells it its clock this often.
+/// Interval at which a member sends its clock to a peer from which it only receives heartbeats.
 pub const CLOCK_SEND_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Clocks that differ without a majority are reported after this time, because at a start not all clocks have
-/// been heard yet.
+/// Delay before clocks that disagree without a majority are reported. Just after a start, some readings are
+/// still missing.
 const NO_MAJORITY_DELAY: Duration = Duration::from_secs(10);
 
-/// A member whose clock was not heard for this many periods no longer counts.
+/// Number of send intervals after which a clock reading expires.
 const PERIODS_MAX: u32 = 3;
 
-/// A process that is this late for a deadline was paused.
+/// If this process misses a deadline by at least this much, it counts as having been paused.
 const PAUSE_THRESHOLD: Duration = Duration::from_secs(1);
 
-/// It has read the datagrams that waited for it after this time.
+/// Time that a resumed process needs to read the datagrams that were queued during its pause.
 const CATCH_UP_DELAY: Duration = Duration::from_secs(2);
 
-/// The clock of another member.
+/// The latest reading of a peer's clock.
 struct Drift {
-    /// When it was last heard.
     received_at: Mono,
-    /// How far this member's clock is ahead of it.
+    /// How far this member's clock is ahead of the peer's, in milliseconds.
     off_ms: i64,
 }
 
-/// What comparing the clocks has shown.
+/// The result of comparing all clocks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum ClockState {
-    /// Most clocks agree with this member's.
+    /// The majority agrees with this member's clock.
     #[default]
     Right,
-    /// Most clocks agree with each other, and not with this member's.
+    /// A majority of the clocks agree with each other, but not with this member's.
     Wrong,
-    /// Since this time there is no majority of clocks that agree.
+    /// There has been no majority since this time.
     Unclear(Mono),
 }
 
-/// Most processes that are remembered because their clock is so far off that they and this member cannot join
-/// each other.
+/// Maximum entries of `far_clocks`: processes that cannot join this member because of their clock offset.
 const FAR_CLOCKS_MAX: usize = 16;
 
 /// How long a process in `far_clocks` is remembered.
@@ -73,11 +72,11 @@ pub enum ClockOff {
     Mine(i64),
     /// The clock of another member is wrong. It is ahead of the majority's by this many milliseconds.
     Member(MemberId, i64),
-    /// This member's clock is ahead of that of another member by this many milliseconds, and there is no
-    /// majority to tell which is right.
+    /// This member's clock is ahead of another member's by this many milliseconds, and no majority decides
+    /// which one is right.
     Unclear(MemberId, i64),
-    /// This member's clock is ahead of that of the process with this name and address by so many milliseconds
-    /// that the two cannot join each other.
+    /// The process with this name and address cannot join this member, because their clocks are too far
+    /// apart. This member's clock is ahead by the given milliseconds.
     Far(Arc<str>, SocketAddr, i64),
 }
 
@@ -93,18 +92,18 @@ pub struct OwnOffset {
 /// The clocks of other members in comparison with this member's.
 pub struct Clocks {
     drifts: BTreeMap<MemberId, Drift>,
-    /// Until then datagrams may arrive that have waited for this process, because it stood still. Their
-    /// clocks are those of before.
+    /// Readings are ignored until this time, because they may have been queued in the socket while this
+    /// process was paused.
     stale_until: Mono,
-    /// A time since which this member's clock has not jumped.
+    /// The reference point for detecting a jump of this member's wall clock.
     steady_since: Option<Now>,
-    /// Processes whose clock is too far off to join: name, and by how many milliseconds this member's clock
-    /// is ahead.
+    /// Processes whose clock is too far off to join. Each has its name, and the milliseconds by which this
+    /// member's clock is ahead.
     far_clocks: Recent<SocketAddr, (Arc<str>, i64)>,
-    /// How far this member's clock is ahead of the right time.
+    /// See [`Clocks::off_ms`].
     off_ms: i64,
     state: ClockState,
-    /// Whether the user was told that this member's clock is wrong.
+    /// Whether the user has been notified that this member's clock is wrong.
     is_reported: bool,
 }
 
@@ -123,7 +122,7 @@ impl Default for Clocks {
     }
 }
 
-/// The largest group of sorted values that lie within [`AGREE_MS`] of each other.
+/// Returns the longest range of `sorted` whose values lie within [`AGREE_MS`] of each other.
 fn agreeing(sorted: &[i64]) -> &[i64] {
     let mut best: &[i64] = &[];
     for (start, &first) in sorted.iter().enumerate() {
@@ -141,8 +140,8 @@ fn median(sorted: &[i64]) -> i64 {
 }
 
 impl Clocks {
-    /// How far this member's clock is ahead of that of the majority, in milliseconds. Without a majority it
-    /// is compared with the median of the others; without others the result is 0.
+    /// How far this member's clock is ahead of the majority's, in milliseconds. Without a majority, the
+    /// reference is the median of the peers. Without peers, the result is 0.
     pub fn off_ms(&self) -> i64 {
         self.off_ms
     }
@@ -181,7 +180,8 @@ impl Clocks {
         };
     }
 
-    /// If this member's clock has jumped, it has jumped away from all others.
+    /// Detects a jump of this member's wall clock, and shifts all peer offsets by it without waiting for new
+    /// readings.
     fn follow_jump(&mut self, now: Now) {
         let since = self.steady_since.get_or_insert(now);
         let expected = since.wall.0.saturating_add(millis(now.mono.since(since.mono)));
@@ -193,8 +193,8 @@ impl Clocks {
         }
     }
 
-    /// Records how far this member's clock is ahead of that of `from`. Forgets clocks that were not heard for
-    /// `keep`.
+    /// Records how far this member's clock is ahead of the clock of `from`, and drops readings that are older
+    /// than `keep`.
     fn record(&mut self, now: Mono, from: MemberId, off_ms: i64, keep: Duration) {
         let known = self.drifts.len();
         self.drifts.retain(|id, drift| *id == from || drift.received_at + keep > now);
@@ -212,7 +212,7 @@ impl Clocks {
         self.compare(now);
     }
 
-    /// Clocks that are over 10 s off.
+    /// The clocks that are over 10 s off, including those of processes that cannot join.
     fn wrong_clocks(&self, now: Mono) -> Vec<ClockOff> {
         let mut wrong = self.wrong_members(now);
         wrong.extend(
@@ -221,8 +221,7 @@ impl Clocks {
         wrong
     }
 
-    /// Whether only its clock keeps the process at this address from joining this member. Its datagrams
-    /// arrive.
+    /// Whether the process at this address is reachable, but cannot join because of its clock offset.
     pub(super) fn is_far(&self, now: Mono, address: &SocketAddr) -> bool {
         self.far_clocks.contains(now, address)
     }

@@ -1,5 +1,7 @@
-//! Measures how a partition heals: what anti-entropy exchanges from the return of the first member until the
-//! roots are equal, but for 30 s at most.
+//! Tracks the recovery from a partition, and whether this member may have missed writes during it.
+//!
+//! A *heal* starts when the first dead member returns, and finishes when the Merkle roots are equal, or after
+//! 30 s. Its summary counts what anti-entropy exchanged in that time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,54 +14,56 @@ use crate::roster::Roster;
 use crate::tables::Recent;
 use crate::time::{Mono, Second};
 
-/// The event comes after this time at the latest.
+/// Maximum duration of a heal.
 const HEAL_MAX: Duration = Duration::from_secs(30);
 
-/// Equal roots end a heal only after this time if they are those of a member that has not itself come back,
-/// because two members of one side can be equal while they lack the same entries.
+/// Replaces [`QUIET_DELAY`] for a peer that was on this member's side of the partition. Two members of one
+/// side can have equal roots while both lack the same entries.
 const OTHERS_QUIET_DELAY: Duration = Duration::from_secs(5);
 
-/// For this long after a dead member came back, anti-entropy sessions start at the first difference (`S2`).
+/// How long after a dead member's return anti-entropy sessions start at the first difference (`S2`).
 const REVIVAL_FAST_SYNC_TTL: Duration = Duration::from_secs(60);
-/// The same for this long after this member has joined, because then many members lack the same entries.
+/// The same period after this member's join, when many members lack the same entries.
 const JOIN_FAST_SYNC_TTL: Duration = Duration::from_secs(10);
-/// A member that was cut off declares the others dead. For this long after its return, such a verdict is
-/// taken to be from its own absence.
+/// A partitioned member declares the others dead. Its verdicts that arrive within this time of its return are
+/// treated as outdated.
 const STALE_VERDICT_TTL: Duration = Duration::from_secs(5);
-/// An accusation that arrives within this time after this member was cut off dates from then.
+/// An accusation that arrives within this time after this member was partitioned is attributed to the
+/// partition.
 const CUT_OFF_TTL: Duration = Duration::from_secs(5);
-/// Most members that are remembered because they came back.
+/// Maximum entries of `revived`.
 const REVIVED_MAX: usize = 1_024;
 
-/// Equal roots end the heal only if no member has come back for this long.
+/// Minimum time since the last member's return before equal Merkle roots complete a heal.
 const QUIET_DELAY: Duration = Duration::from_secs(1);
 
-/// Members that came back, and the current heal, if there is one.
+/// The members that have returned from a partition, and the heal in progress.
 pub struct Heal {
     current: Option<CurrentHeal>,
     /// Members from the other side of a recent partition, each with the time until which its verdicts are
     /// outdated.
     revived: Recent<MemberId, Mono>,
-    /// When a member that counted as dead last came back, or this member refuted that it is dead.
+    /// When a dead member last returned, or this member last refuted its own death.
     back_at: Option<Mono>,
     joined_at: Option<Mono>,
-    /// When this member last seemed cut off from most others, which may have declared it dead.
+    /// When this member last seemed partitioned from the majority, which may have declared it dead.
     cut_off_at: Option<Mono>,
-    /// What this member may lack, because those who could hold locks did not see it.
+    /// Set while this member may lack writes, because lock holders could not reach it.
     missed: Option<Missed>,
-    /// As [`Missed::until`], but only equal entries with a voter clear it, however long that takes (`U8`).
+    /// Like [`Missed::until`], but it never expires, and only a match with a voter's entries clears it
+    /// (`U8`).
     missed_updates_until: Option<Second>,
 }
 
 struct Missed {
     since: Mono,
-    /// Whose entries equal those of another member as of this second lacks nothing.
+    /// This member has caught up once its entries match a peer's as of this second or later.
     until: Second,
 }
 
 struct CurrentHeal {
     since: Mono,
-    /// When the latest member came back.
+    /// When a member last returned.
     last_return_at: Mono,
     members: BTreeSet<Arc<str>>,
     /// The counters of anti-entropy when the heal began.
@@ -80,14 +84,14 @@ impl Heal {
         }
     }
 
-    /// A member that counted as dead came back.
+    /// Records that a dead member has returned.
     pub fn record_back(&mut self, now: Mono, id: MemberId) {
         self.back_at = Some(now);
         self.revived.insert(now, id, now + STALE_VERDICT_TTL);
     }
 
-    /// A seed has answered, or old entries may be exchanged with a member again. It needs at least `patience`
-    /// for a new verdict.
+    /// Records that a seed has answered, or that old entries may be exchanged with a member again. That
+    /// member needs at least `patience` to reach a new verdict.
     pub fn record_contact(&mut self, now: Mono, id: MemberId, patience: Duration) {
         self.back_at = Some(now);
         let until = self.verdicts_outdated_until(now, id).max(now + patience.min(STALE_VERDICT_TTL));
@@ -98,29 +102,30 @@ impl Heal {
         self.revived.iter(now).find(|(known, _)| **known == id).map_or(now, |(_, until)| *until)
     }
 
-    /// Whether this member was cut off or paused just now, so that others may have declared it dead.
+    /// Whether this member was recently partitioned or paused, so that others may have declared it dead.
     pub fn was_cut_off(&self, now: Mono) -> bool {
         self.cut_off_at.is_some_and(|at| at + CUT_OFF_TTL > now)
     }
 
-    /// This member has refuted that it is dead.
+    /// Records that this member has refuted its own death.
     pub fn record_refuted(&mut self, now: Mono) {
         self.back_at = Some(now);
     }
 
-    /// Whether a partition has ended after this time.
+    /// Whether a partition has healed after `time`.
     pub(super) fn has_returned_since(&self, time: Mono) -> bool {
         self.back_at.is_some_and(|at| at > time)
     }
 
-    /// Others who could hold locks did not see this member until now, the second `clock`.
+    /// Records that lock holders may have written without reaching this member, up to the current second
+    /// `clock`.
     pub fn record_missed(&mut self, now: Mono, clock: Second) {
         self.missed = Some(Missed { since: now, until: clock.plus(1) });
         self.missed_updates_until = Some(clock.plus(1));
     }
 
     /// Records that `id` has declared this member dead or did not know it. Ignored if `id` has only just
-    /// returned and this member was not cut off itself, because a member that was cut off declares all others
+    /// returned and this member was not partitioned itself, because a partitioned member declares all others
     /// dead.
     pub fn record_unseen_by(&mut self, now: Mono, clock: Second, id: MemberId) {
         if self.verdicts_outdated_until(now, id) <= now || self.was_cut_off(now) {
@@ -129,19 +134,19 @@ impl Heal {
         }
     }
 
-    /// This member's entries equal those of `peer` as of the second `settled`.
+    /// Records that this member's entries equal those of `peer` as of the second `settled`.
     pub fn record_match(&mut self, now: Mono, peer: MemberId, settled: Second) {
         let quiet = |missed: &Missed| missed.since + OTHERS_QUIET_DELAY <= now;
         let is_from_others = self.revived.contains(now, &peer);
         self.missed.take_if(|missed| settled >= missed.until && (is_from_others || quiet(missed)));
     }
 
-    /// Whether this member may lack what holders of locks wrote while they did not see it.
+    /// Whether this member may lack writes that lock holders made while they could not reach it.
     pub fn lacks_missed(&self, now: Mono) -> bool {
         self.missed.as_ref().is_some_and(|missed| missed.since + HEAL_MAX > now)
     }
 
-    /// This member's entries equal those of a voter as of the second `settled`.
+    /// Records that this member's entries equal those of a voter as of the second `settled`.
     pub fn record_voter_match(&mut self, settled: Second) {
         self.missed_updates_until.take_if(|until| settled >= *until);
     }
@@ -159,7 +164,7 @@ impl Heal {
         self.revived.remove(&id);
     }
 
-    /// Name, length and limit of the table of members that came back.
+    /// The name, length and limit of the table `revived`.
     pub(super) fn size(&self) -> (&'static str, usize, usize) {
         self.revived.size("revived")
     }
@@ -170,7 +175,7 @@ impl Heal {
         within(self.back_at, REVIVAL_FAST_SYNC_TTL) || within(self.joined_at, JOIN_FAST_SYNC_TTL)
     }
 
-    /// Records that a dead member came back, which begins a heal if there is none.
+    /// Adds a returned member to the current heal, and begins a heal if there is none.
     pub fn begin(&mut self, now: Mono, name: Arc<str>, before: SyncMetrics) {
         let running = self.current.get_or_insert_with(|| CurrentHeal {
             since: now,
@@ -182,12 +187,12 @@ impl Heal {
         running.members.insert(name);
     }
 
-    /// When the heal ends at the latest.
+    /// When the current heal times out.
     pub fn deadline(&self) -> Mono {
         self.current.as_ref().map_or(Mono::FAR, |r| r.since + HEAL_MAX)
     }
 
-    /// Records whether this member is cut off: it is in a minority, or all peers have been silent for the
+    /// Records whether this member is partitioned: it is in a minority, or all peers have been silent for the
     /// failure detector's patience (`was_silent`).
     pub fn check_cut_off(&mut self, now: Mono, roster: &Roster, was_silent: bool) {
         let (alive, live) = (roster.alive(), roster.live_count());

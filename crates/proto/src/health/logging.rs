@@ -23,11 +23,11 @@ pub struct Rejection<'a> {
     pub from: MemberId,
 }
 
-/// Knows whether logging is on, and rate-limits the records of rejected entries.
+/// Holds the logging switch, and rate-limits the records of rejected entries.
 #[derive(Default)]
 pub struct Logger {
     is_on: bool,
-    /// By reason: when a rejection was last logged, and how many followed.
+    /// For each reason: when a rejection was last logged, and the number of rejections since.
     refusals: BTreeMap<&'static str, (Mono, u64)>,
 }
 
@@ -65,8 +65,8 @@ impl Logger {
     }
 }
 
-/// This member suspects `id`, because `pings` direct pings and the pings of `relays` other members got no
-/// reply.
+/// Logs that this member suspects `id`, because `pings` direct pings and the pings of `relays` other members
+/// got no reply.
 pub fn failed_probe(
     roster: &Roster,
     id: MemberId,
@@ -86,19 +86,19 @@ pub fn failed_probe(
     LogRecord { level: LogLevel::Info, text, facts }
 }
 
-/// This member suspects `id`, because it has seen that process exit.
+/// Logs that this member suspects `id`, because it has seen the process exit.
 pub fn process_exit(roster: &Roster, id: MemberId) -> LogRecord {
     let text = "suspecting a member: its connection and its ports are closed";
     LogRecord { level: LogLevel::Info, text, facts: vec![("member", name(roster, id))] }
 }
 
-/// The member `id` has become a suspect.
+/// Logs that `id` has become a suspect.
 pub fn suspicion(roster: &Roster, id: MemberId, accusers: &[Accuser]) -> LogRecord {
     let facts = vec![("member", name(roster, id)), ("accusers", accuser_list(roster, accusers))];
     LogRecord { level: LogLevel::Info, text: "memberSuspected", facts }
 }
 
-/// The member `id` was declared dead after a suspicion and `unanswered` final checks.
+/// Logs that `id` was declared dead after a suspicion and `unanswered` final checks.
 pub fn death(
     roster: &Roster,
     id: MemberId,
@@ -117,13 +117,13 @@ pub fn death(
     LogRecord { level: LogLevel::Warn, text: "memberDied", facts }
 }
 
-/// This member treats `id` as dead, because no peer answers at all.
+/// Logs that this member treats `id` as dead, because no peer answers at all.
 pub fn death_in_isolation(roster: &Roster, id: MemberId) -> LogRecord {
     let facts = vec![("member", name(roster, id)), ("nobodyAnswersThisMember", Fact::Flag(true))];
     LogRecord { level: LogLevel::Warn, text: "memberDied", facts }
 }
 
-/// Two clusters have merged, perhaps by accident. The member at `from` has reported it.
+/// Logs that two clusters have merged, perhaps by accident, as reported by the member at `from`.
 pub fn merge(from: Option<SocketAddr>) -> LogRecord {
     let from = from.map(|at| ("address", Fact::Text(Arc::from(at.to_string()))));
     let text = "this cluster merged with another cluster, including its state";
@@ -143,8 +143,8 @@ fn accuser_list(roster: &Roster, accusers: &[Accuser]) -> Fact {
     Fact::List(accusers.iter().map(describe).collect())
 }
 
-/// A key for the log. Of a key in a namespace only the namespace is named, because the rest can be a secret
-/// such as a session ID.
+/// Formats a key for the log. For a namespaced key it returns only the namespace, because the rest can be a
+/// secret such as a session ID.
 fn key_fact(key: &[u8]) -> (&'static str, Fact) {
     let (name, shown) = match key.strip_prefix(NAMESPACED) {
         Some(rest) => ("namespace", rest.split(|byte| *byte == 0).next().unwrap_or_default()),

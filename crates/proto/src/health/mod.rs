@@ -41,13 +41,13 @@ impl Health {
         }
     }
 
-    /// Whether datagrams from this address arrive, although the process there and this member cannot join
-    /// each other.
+    /// Whether the process at this address is reachable, but a clock offset or `limits.membersMax` prevents
+    /// the join.
     pub fn is_unjoinable(&self, now: Mono, address: &SocketAddr) -> bool {
         self.clocks.is_far(now, address) || self.reports.was_refused_as_full(now, address)
     }
 
-    /// Selects the unresponsive `seeds` that point to a problem of this member.
+    /// Filters the unresponsive `seeds` down to those that suggest that this member is misconfigured.
     pub fn silent_seeds(&self, now: Mono, mut seeds: Vec<SocketAddr>, roster: &Roster) -> Vec<SocketAddr> {
         let others = live_peers(roster);
         seeds.retain(|address| !self.is_unjoinable(now, address));

@@ -1,5 +1,7 @@
-//! Dead members whose work another one does now. A platform that replaces processes gives the new ones other
-//! names and addresses, and old ones that do not leave in order count as dead.
+//! Guesses which dead members have been replaced, so that health reports do not list them as lost.
+//!
+//! An orchestrator gives replacement processes new names and addresses, and an old process that exits without
+//! a graceful leave counts as dead.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,11 +10,11 @@ use crate::member::{Liveness, MemberId, Profile};
 use crate::roster::Roster;
 use crate::time::Now;
 
-/// A platform may start the new process this long before it ends the old one, in milliseconds. Members that
-/// started together, within this time of each other, do not replace each other so.
+/// Maximum time by which a replacement may start before the old process dies, in milliseconds. A process that
+/// started within this time of the old one's start counts as its sibling instead.
 const OVERLAP_MS: u64 = 300_000;
 
-/// A member that has died, and when, in milliseconds of the wall clock.
+/// A dead member and the time of its death, in milliseconds of the wall clock.
 struct Death<'a> {
     of: &'a Profile,
     at: u64,
@@ -31,7 +33,7 @@ fn first_word(name: &str) -> &str {
     word.trim_end_matches(|c: char| c.is_ascii_digit())
 }
 
-/// Whether two members probably do the same work.
+/// Whether two members probably do the same work, judging by their names and tags.
 fn are_alike(a: &Profile, b: &Profile) -> bool {
     let word = first_word(&a.name);
     let same = a.tags.iter().filter(|(key, value)| b.tags.get(*key) == Some(value)).count();
@@ -40,11 +42,12 @@ fn are_alike(a: &Profile, b: &Profile) -> bool {
         || a.tags.is_empty() && b.tags.is_empty()
 }
 
-/// The dead members that were replaced, each by another one of `all`. `deaths` come in their order.
+/// Returns the dead members that have a replacement in `all`. Each candidate replaces at most one member.
+/// `deaths` must be sorted by time.
 fn replaced(deaths: &[Death<'_>], mut all: Vec<&Profile>) -> BTreeSet<MemberId> {
     all.sort_unstable_by_key(|p| (p.generation, p.id));
     let mut found = BTreeSet::new();
-    // Whoever runs where a dead member ran has replaced that one, and no other.
+    // Match by address first: a process at a dead member's address has replaced that member and no other.
     let same_place =
         |death: &Death<'_>, p: &Profile| p.address == death.of.address && p.generation > death.of.generation;
     let alike = |death: &Death<'_>, p: &Profile| death.is_followed_by(p) && are_alike(death.of, p);
@@ -83,7 +86,7 @@ mod tests {
 
     const MINUTE: u64 = 60_000;
 
-    /// A member that started in this minute.
+    /// A member that started at the given minute.
     fn member(id: u64, name: &str, role: &str, minute: u64) -> Profile {
         let tags = Tags::from([("role".to_owned(), role.to_owned())]);
         let address = std::net::SocketAddr::from(([10, 0, 0, id as u8], 7946));
@@ -91,8 +94,8 @@ mod tests {
         Profile { name: name.into(), generation, id: MemberId(id), revision: 0, address, tags }
     }
 
-    /// Ids of the dead members that nobody has replaced. Each comes with the minute of its death; 0 means
-    /// that it lives.
+    /// Returns the IDs of the dead members without a replacement. Each input has the minute of its death, or
+    /// 0 if it is live.
     fn missing(members: &[(Profile, u64)]) -> Vec<u64> {
         let mut deaths: Vec<Death<'_>> = members
             .iter()
@@ -106,7 +109,7 @@ mod tests {
 
     #[test]
     fn a_deployment_leaves_nobody_missing_and_a_crash_does() {
-        // Three pods, replaced twice one after the other; each new one starts a minute before the old one is
+        // Three pods go through two rolling updates. Each new pod starts a minute before the old one is
         // killed.
         let mut members: Vec<(Profile, u64)> = (0..9)
             .map(|n| {

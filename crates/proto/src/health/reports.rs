@@ -12,16 +12,16 @@ use crate::roster::Roster;
 use crate::tables::Recent;
 use crate::time::{Mono, Now};
 
-/// Most reports of each kind that are remembered. When full, the oldest makes room.
+/// Maximum reports of each kind. A full table evicts its oldest report.
 const REPORTS_MAX: usize = 64;
 
-/// A report is remembered for this long. Its sender repeats it each 30 s while the cause lasts.
+/// How long a report stays valid. Its sender repeats it every 30 s while the cause lasts.
 const REPORT_TTL: Duration = Duration::from_secs(90);
 
-/// Most dead members that are named.
+/// Maximum dead members that a health report names.
 const LOST_MAX: usize = 64;
 
-/// A member that is dead and has no successor.
+/// A dead member that has no replacement.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Lost {
     pub name: Arc<str>,
@@ -94,8 +94,8 @@ impl Reports {
         self.full.iter(now).any(|(at, _)| at == address)
     }
 
-    /// Leaves out the reports about processes that have joined since. `is_unjoinable` identifies addresses
-    /// whose datagrams do arrive.
+    /// Returns the current reports, except those about processes that have joined since. `is_unjoinable`
+    /// identifies addresses whose datagrams do arrive.
     pub fn findings(
         &self,
         now: Now,

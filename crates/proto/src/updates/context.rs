@@ -55,7 +55,7 @@ pub trait PeerProbes {
     fn probe(&mut self, now: Mono, id: MemberId, roster: &Roster);
 }
 
-/// The state from which a round's progress is judged.
+/// The read-only engine state that decides whether a round can advance.
 #[derive(Clone, Copy)]
 pub struct UpdateView<'a> {
     pub now: Now,
@@ -72,7 +72,7 @@ impl UpdateView<'_> {
     }
 }
 
-/// What an input needs: an [`UpdateView`], and access to the store's clock and to probes.
+/// An [`UpdateView`] plus mutable access to the store's clock and the failure detector.
 pub struct UpdateContext<'a> {
     pub now: Now,
     pub roster: &'a Roster,
@@ -83,7 +83,7 @@ pub struct UpdateContext<'a> {
     pub peers: &'a mut dyn PeerProbes,
     /// Whether reads must wait for a voter that is missing after a restart of all members (`U12`).
     pub awaits_voters: bool,
-    /// The number of messages that wait in the send queue.
+    /// The number of messages in the send queue.
     pub queued_messages: usize,
 }
 

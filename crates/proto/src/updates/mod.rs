@@ -1,6 +1,6 @@
-//! The rounds of `state.update`: under the lock of a key, reserve a stamp and read the newest version from
-//! all live members, then write and wait for their acknowledgements. `docs/protocol/updates.md` has the
-//! rules.
+//! Implements `state.update` in *rounds*. Under the lock of a key, a round reserves a stamp and reads the
+//! newest version from all live members. It then writes, and waits for their acknowledgements.
+//! `docs/protocol/updates.md` has the rules.
 //!
 //! [`Updates`] neither sends nor writes anything itself. It queues [`UpdateAction`]s, and returns the entry
 //! to write.
@@ -30,11 +30,11 @@ use crate::record::{RecordHasher, RumorId};
 use crate::time::{Mono, Now, Stamp};
 use crate::wire::{HOP_COLD, Message, message_bytes};
 
-/// Longest time between two retries of a round. It also notices deaths and changes of the voters at this
-/// interval.
+/// Maximum interval between the retries of a round. Retries are also when a round notices dead members and
+/// changed voters.
 const RETRY_MAX: Duration = Duration::from_millis(250);
-/// Rounds do not retry while the bandwidth limit holds back this many messages, which may include their
-/// earlier ones.
+/// Length of the send queue at which rounds stop retrying. The bandwidth limit may still be holding back
+/// their earlier requests.
 const BACKLOG_MIN: usize = 256;
 
 /// Rules that experiments switch off, to show that the simulator's checker notices.
@@ -56,18 +56,18 @@ pub enum UpdateRule {
     Reserve,
     /// `U7`: a round writes even an unchanged value.
     WriteBack,
-    /// `U8`: a member that has missed writes becomes no voter until it has caught up.
+    /// `U8`: a member that has missed writes does not become a voter until it has caught up.
     CaughtUp,
-    /// `U10`: a suspended round resumes only if no other round came between.
+    /// `U10`: a suspended round resumes only if no other round has written the key meanwhile.
     Resume,
 }
 
 /// The TTL of the value that a round writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum UpdateTtl {
-    /// It expires when the value that the round read would have.
+    /// Keep the expiry time of the value that the round read.
     Unchanged,
-    /// It expires after this many milliseconds, or never.
+    /// Expire after this many milliseconds; `None` never expires.
     New(Option<u64>),
 }
 
@@ -77,11 +77,11 @@ pub struct UpdateWrite {
     /// `None` deletes the key.
     pub value: Option<Arc<[u8]>>,
     pub ttl: UpdateTtl,
-    /// The request of another lock that must be held too.
+    /// The request number of a second lock that must be held at the time of the write.
     pub fence: Option<u64>,
 }
 
-/// Whether a round has written.
+/// The outcome of a round's write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum UpdateWritten {
     /// `Event::UpdateAdvanced` follows once the write is confirmed.
@@ -96,7 +96,7 @@ pub enum UpdateWritten {
 pub enum WritePlan {
     /// Write nothing, and return this outcome to the caller.
     Done(UpdateWritten),
-    /// Store this entry, then call [`Updates::confirm_write`]. `had_value`: the round read a value.
+    /// Store this entry, then call [`Updates::confirm_write`]. `had_value` is true if the round read a value.
     Store { entry: Entry, had_value: bool },
 }
 
@@ -108,7 +108,7 @@ pub struct Updates {
     rejected: Rejected,
     stalls: Stalls,
     actions: VecDeque<UpdateAction>,
-    /// No round or idle lock is due before this time.
+    /// No retry or idle lock is due before this time.
     due: Option<Mono>,
     without: Option<UpdateRule>,
     /// The payload size that every datagram can carry.
@@ -241,7 +241,7 @@ impl Updates {
         self.rounds.get(&key_hash).filter(|round| round.request == request)
     }
 
-    /// Issues a stamp above all that this member has seen, and requests its reservation on the other members
+    /// Issues a stamp that is higher than any that this member has seen, and reserves it on the other members
     /// (`U6`).
     fn reserve(&mut self, cx: &mut UpdateContext<'_>, key_hash: u64) {
         let version = Version { stamp: cx.store.clock().issue(cx.now.wall), writer: cx.roster.my_id() };
@@ -303,7 +303,8 @@ impl Updates {
         message_bytes(&Message::entry(HOP_COLD, entry.clone())) <= self.max_payload
     }
 
-    /// The message that gives an entry to one member, or makes it fetch a large one.
+    /// The message that delivers an entry to one member: the entry itself, or an IHAVE if it is too large for
+    /// a datagram.
     fn offer_of(&self, entry: &Arc<Entry>, hasher: &RecordHasher) -> Message {
         if self.fits_datagram(entry) {
             return Message::entry(HOP_COLD, entry.clone());
@@ -433,8 +434,8 @@ impl Updates {
         if newest == reserved || self.lacks(UpdateRule::Reserve) {
             self.record_answer(cx, key_hash, from, held);
         } else if cx.store.clock().observe(cx.now.wall, newest.stamp) {
-            // Without its lock, a round only waits for signs of life. A higher stamp would disturb the round
-            // that has the lock.
+            // A suspended round only waits for silent members to answer. Reserving a higher stamp would
+            // disturb the round that holds the lock.
             if is_suspended {
                 self.record_answer(cx, key_hash, from, held);
             } else {

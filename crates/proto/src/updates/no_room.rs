@@ -1,5 +1,5 @@
-//! A member that has no room for the entry of a round remembers its version instead, and answers NO_ROOM
-//! (`U11`).
+//! Lets rounds finish although a member's store rejects their entry. That member remembers the version
+//! instead, and answers NO_ROOM (`U11`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,16 +11,16 @@ use crate::member::MemberId;
 use crate::time::{Mono, Now, Wall};
 use crate::wire::Message;
 
-/// Most keys with a rejected version. Beyond that the member sends no NO_ROOM, so rounds are not confirmed
-/// without it.
+/// Maximum keys with a rejected version. Beyond that, the member sends no NO_ROOM, so rounds keep waiting for
+/// it.
 const KEYS_MAX: usize = 65_536;
-/// A full table is searched for outdated versions at most this often.
+/// Minimum interval between two sweeps of a full table for outdated versions.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The newest version of each key that this member had no room for.
+/// The newest version of each key that this member's store has rejected.
 #[derive(Default)]
 pub(super) struct Rejected {
-    /// Each version with the time from which other members may have no trace of it.
+    /// Each version, with the time after which other members may have removed it.
     by_key_hash: BTreeMap<u64, (Version, Wall)>,
     sweep_at: Mono,
 }
@@ -74,7 +74,7 @@ impl Updates {
         if !is_of_round && self.rejected_version(view, key_hash).is_none() {
             return;
         }
-        // A delete of a key that this member does not have leaves nothing to miss.
+        // Rejecting the delete of a key that this member does not have loses nothing.
         let is_void = entry.tombstone && store.version_at(key_hash).is_none();
         let lifetime_ms = u64::try_from(self.tombstone_lifetime.as_millis()).unwrap_or(u64::MAX);
         let ttl_ms = entry.ttl_ms.map_or(lifetime_ms, |ttl_ms| ttl_ms.min(lifetime_ms));

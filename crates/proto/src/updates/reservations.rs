@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::entry::Version;
 use crate::time::Wall;
 
-/// Most keys with a reservation of their own. Beyond that, the lowest reservation becomes the floor of all
-/// keys.
+/// Maximum keys with their own reservation. Beyond that, the lowest reservation is evicted and becomes the
+/// floor for all keys.
 const KEYS_MAX: usize = 16_384;
 
 #[derive(Default)]
@@ -25,8 +25,8 @@ impl Reservations {
 
     /// Reserves `version` unless a higher one is reserved, and returns the highest reservation of the key.
     pub(super) fn reserve(&mut self, wall: Wall, key_hash: u64, version: Version) -> Version {
-        // What was reserved while this member's clock was far ahead would block the key until that time. No
-        // member accepts such a write.
+        // Ignore reservations made while this member's clock was far ahead. They would block the key until
+        // that time, and no member accepts such a write.
         let is_valid = |version: &Version| !version.stamp.is_ahead(wall);
         let before = self.by_key_hash.get(&key_hash).copied();
         let highest = before.into_iter().chain([self.floor]).filter(is_valid).fold(version, Version::max);

@@ -22,28 +22,28 @@ pub(super) enum Stage {
 
 /// One attempt to read, change and write a key.
 pub(super) struct Round {
-    /// The request for the lock of the key.
+    /// The request number of the key's lock.
     pub request: u64,
     pub key: Key,
     pub stage: Stage,
     pub reserved: Version,
     /// The members that have answered in this stage, each with the version that it reported.
     pub answers: BTreeMap<MemberId, Option<Version>>,
-    /// The members that were asked last and have not answered. It saves a pass over the roster for each
-    /// answer.
+    /// The recipients of the last request that have not answered. Tracking them avoids a scan of the roster
+    /// for each answer.
     pub awaited: BTreeSet<MemberId>,
-    /// The members that have reported in this stage that they had no room for the key (`U11`).
+    /// The members that have sent NO_ROOM in this stage (`U11`).
     pub full_members: BTreeSet<MemberId>,
     pub retry_at: Mono,
     pub retry_after: Duration,
     pub progress: Progress,
-    /// Whether the round has released its lock (`U9`). It keeps asking the silent members, but finishes no
+    /// Whether the round has released its lock (`U9`). It keeps retrying the silent members, but finishes no
     /// stage.
     pub is_suspended: bool,
     /// How often the round has resumed (`U10`).
     pub resumptions: u32,
-    /// What the caller has read, or written since. A resumed round continues only if that is still the newest
-    /// version.
+    /// The version that the caller has read, or written since. A resumed round continues only if this is
+    /// still the newest version.
     pub basis: Option<Basis>,
 }
 
@@ -74,7 +74,8 @@ impl Round {
 }
 
 impl Updates {
-    /// Whether a member has done its part of the current stage. `held` is this member's version of the key.
+    /// Whether a member's answer satisfies the current stage. `held` is this member's version of the key: a
+    /// member that has reported a newer one counts only once that version has arrived.
     fn has_answered(&self, view: UpdateView<'_>, round: &Round, held: Option<Version>, id: MemberId) -> bool {
         if id == view.roster.my_id() {
             return true;
@@ -88,7 +89,7 @@ impl Updates {
         }
     }
 
-    /// The live members that have not done their part of the current stage.
+    /// The live members that the current stage still waits for.
     pub(super) fn unanswered(&self, view: UpdateView<'_>, round: &Round) -> Vec<MemberId> {
         let held = view.store.version_of(&round.key);
         view.roster.live_ids().filter(|id| !self.has_answered(view, round, held, *id)).collect()

@@ -1,5 +1,5 @@
-//! A round that makes no progress releases the lock of its key (`U9`), and can resume under a new lock if no
-//! other round came between (`U10`).
+//! Detects stalled rounds. A round that makes no progress releases the lock of its key (`U9`). It can resume
+//! under a new lock if no other round has written the key meanwhile (`U10`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,14 +17,14 @@ use crate::time::Mono;
 const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// On a slow network, the timeout is at least this many round trips.
 const STALL_ROUND_TRIPS: u32 = 3;
-/// A large entry gets the time for a transfer at this rate in addition.
+/// The assumed transfer rate, by which a large entry extends the timeout.
 const TRANSFER_BYTES_PER_SECOND: u64 = 256 << 10;
-/// How often the timeout doubles for a resumed round, or an event loop that is blocked repeatedly. A slow
-/// caller would otherwise never finish a round.
+/// Maximum doublings of the timeout for a resumed round, or for an event loop that blocks repeatedly. Without
+/// doubling, a slow caller would never finish a round.
 const DOUBLINGS_MAX: u32 = 2;
 /// The doublings are forgotten after this time without a blocked event loop.
 const DOUBLINGS_TTL: Duration = Duration::from_secs(60);
-/// Most silent members that a stalled round has probed.
+/// Maximum silent members that a stalled round probes.
 const PROBED_MAX: usize = 8;
 
 /// Why a round cannot finish its stage.
@@ -32,12 +32,12 @@ const PROBED_MAX: usize = 8;
 pub enum UpdateObstacle {
     /// Live members have not answered.
     Silent,
-    /// The members that have answered are no quorum.
+    /// The members that have answered do not form a quorum.
     FewVoters,
-    /// The caller, or too many voters for a quorum, have no room for the value (`U11`). Waiting does not
-    /// help.
+    /// The caller's store is full, or the stores of too many voters to leave a quorum (`U11`). Waiting does
+    /// not help.
     NoRoom,
-    /// Members know of a newer version for which they had no room, and no live member has it (`U11`).
+    /// Full members have rejected a newer version, and no live member has it (`U11`).
     MissingValue,
 }
 
@@ -64,7 +64,7 @@ impl Progress {
         Progress { stage_began_at: now, at: now, has_probed: false }
     }
 
-    /// Records progress at this time, unless there was some later.
+    /// Records progress at this time, unless later progress is already recorded.
     fn record(&mut self, at: Mono) {
         if at > self.at {
             (self.at, self.has_probed) = (at, false);
@@ -72,17 +72,17 @@ impl Progress {
     }
 }
 
-/// What shows whether the holders of key locks make progress. The limit on lock requests bounds the tables.
+/// Tracks whether the holders of key locks make progress. The limit on lock requests bounds the tables.
 #[derive(Default)]
 pub(super) struct Stalls {
     /// Requests for key locks that are not granted yet.
     requested: BTreeSet<u64>,
-    /// Held key locks whose round has not begun or has finished, each with the time since when.
+    /// Held key locks without a running round, each with the time at which it became idle.
     idle: BTreeMap<u64, Mono>,
     /// The progress of the round that got the latest answer.
     last_answered: Progress,
     doublings: u32,
-    /// When a key lock was last taken from a blocked event loop.
+    /// When a key lock was last revoked because the event loop was blocked.
     blocked_at: Mono,
 }
 
@@ -91,7 +91,7 @@ impl Stalls {
         !self.idle.is_empty()
     }
 
-    /// Stops tracking a lock that has ended or has a round now.
+    /// Stops tracking a lock that is no longer held, or whose round has begun.
     pub(super) fn forget(&mut self, request: u64) {
         self.requested.remove(&request);
         self.idle.remove(&request);
@@ -112,8 +112,8 @@ impl Stalls {
         })
     }
 
-    /// Records that the event loop has not taken a step that was due at `since`. All locks that one block
-    /// stalls count once.
+    /// Records that the event loop has not taken a step that was due at `since`. One blocked period counts
+    /// once, however many locks it stalls.
     fn record_blocked(&mut self, now: Mono, since: Mono) {
         if since >= self.blocked_at {
             let before = if since < self.blocked_at + DOUBLINGS_TTL { self.doublings } else { 0 };
@@ -121,14 +121,14 @@ impl Stalls {
         }
     }
 
-    /// When the first idle lock is due.
+    /// When the first idle lock must be revoked.
     pub(super) fn deadline(&self) -> Option<Mono> {
         self.idle.values().map(|since| *since + self.caller_timeout(*since)).min()
     }
 }
 
 impl Updates {
-    /// Marks a lock request as that of a key lock, which is revoked if its round makes no progress.
+    /// Marks a lock request as a key lock, which is revoked if its round makes no progress.
     pub fn track_lock(&mut self, request: u64) {
         self.stalls.requested.insert(request);
     }
@@ -138,7 +138,7 @@ impl Updates {
         self.stalls.forget(request);
     }
 
-    /// Follows the key locks among the events of the locks.
+    /// Updates the tracking of key locks when a lock is granted, lost or refused.
     pub fn handle_lock_event(&mut self, now: Mono, event: &LockEvent) {
         match *event {
             LockEvent::Granted { request, .. } if self.stalls.requested.remove(&request) => {
@@ -191,7 +191,7 @@ impl Updates {
         }
     }
 
-    /// Starts the time in which the caller must begin a round under this key lock, or release it.
+    /// Starts the timeout within which the caller must begin a round under this key lock, or release it.
     pub(super) fn await_caller(&mut self, now: Mono, request: u64) {
         self.stalls.idle.insert(request, now);
         self.wake_at(now + STALL_TIMEOUT);
@@ -211,7 +211,8 @@ impl Updates {
     pub(super) fn suspend_if_stalled(&mut self, cx: &mut UpdateContext<'_>, key_hash: u64) {
         let Some(round) = self.rounds.get(&key_hash) else { return };
         if round.is_suspended {
-            // The caller need not wait for the silent members to learn that its round cannot resume.
+            // Fail early: the caller need not wait for the silent members to learn that its round cannot
+            // resume.
             if self.is_superseded(cx.view(), round) {
                 self.abandon_round(key_hash);
             }
@@ -232,7 +233,8 @@ impl Updates {
         self.revoke_lock(request);
     }
 
-    /// Whether a round has waited too long for members that other callers may well reach.
+    /// Whether a round has waited too long for members that other callers may be able to reach. Probes those
+    /// members first.
     fn is_stalled(&mut self, cx: &mut UpdateContext<'_>, key_hash: u64) -> bool {
         let Some(round) = self.rounds.get(&key_hash) else { return false };
         let Some((obstacle, members)) = self.obstacle_of(cx.view(), round) else { return false };
@@ -268,7 +270,7 @@ impl Updates {
         is_due && !may_become_suspect
     }
 
-    /// Drops a round that cannot resume, because another round came between (`U10`).
+    /// Drops a round that cannot resume, because another round has written the key (`U10`).
     pub(super) fn abandon_round(&mut self, key_hash: u64) {
         if let Some(round) = self.rounds.remove(&key_hash).filter(|round| !round.is_suspended) {
             self.revoke_lock(round.request);

@@ -1,6 +1,6 @@
-//! Keeps restarted members from bootstrapping a second group of voters (`L17`): running members call their
-//! seeds, a founder waits for those calls, and with `locks.bootstrap: 'manual'` only an operator's request
-//! bootstraps.
+//! Keeps restarted members from bootstrapping a second group of voters (`L17`). Running members periodically
+//! contact ("call") their lost seeds, and a member waits for such calls before it bootstraps. With
+//! `locks.bootstrap: 'manual'`, only an operator's request bootstraps.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use crate::member::MemberId;
 use crate::output::CallError;
 use crate::time::{Mono, Now};
 
-/// Number of call intervals that a founder waits. Some calls may be lost, or come before the process listens.
+/// Number of call intervals that a member waits before it bootstraps. Some calls may be lost, or arrive
+/// before the process listens.
 const CALLS_AWAITED: u32 = 4;
 
 /// Why a member that needs a lock has no group of voters.
@@ -31,35 +32,37 @@ impl Gossip {
         self.locking.skips_bootstrap_wait = true;
     }
 
-    /// Whether running members may not have had the time to call this one yet.
+    /// Whether the bootstrap must still wait, because running members may not have had time to call this
+    /// member.
     pub(in crate::gossip) fn awaits_calls(&self, at: Time) -> bool {
         if self.locking.skips_bootstrap_wait || self.config.locks.lacks(LockRule::AwaitCalls) {
             return false;
         }
         let detector = &self.config.detector;
-        // Without liveness connections, the members still take this address for its former process, and send
-        // only heartbeats.
+        // Without liveness connections, running members do not notice that the previous process at this
+        // address has exited. They send it heartbeats instead of calls.
         let is_unnoticed = !detector.lines || self.roster.me().profile.is_forwarded();
         let heartbeat =
             if is_unnoticed { detector.beat_period.min(Duration::from_secs(2)) } else { Duration::ZERO };
         let wait = CALL_INTERVAL * CALLS_AWAITED + self.config.rtt_initial * 2 + heartbeat;
-        // A paused process has answered no call.
+        // A paused process answers no calls, so the wait starts again when it resumes.
         let resumed_at = self.locking.pause.map_or(0, |(resumed, _)| self.locking.clock_at(resumed));
         at < self.locking.joined_at.max(resumed_at) + wait.as_micros() as Time
     }
 
-    /// Call after a message from which this member may have learned its first term.
+    /// Resumes calls and checks for missed writes. Call it after a message from which this member may have
+    /// learned its first term.
     pub(super) fn handle_first_term(&mut self, now: Now, from: MemberId) {
         let Some(bootstrapped_at_ms) = self.locks_term().map(Term::bootstrapped_at_ms) else { return };
         self.resume_calls(now);
-        // A joining member gets the term with its WELCOME. One that is synced before it hears of an older
-        // group has synced only with other restarted seeds, and lacks what the holders of locks wrote.
+        // A joining member gets the term with its WELCOME. If it was synced before it learned of an older
+        // group, it has synced only with other restarted seeds, and lacks the writes of lock holders.
         if self.join.is_ready() && bootstrapped_at_ms < self.roster.me().profile.generation.0 {
             self.health.heal.record_unseen_by(now.mono, self.advertised_clock(now).second(), from);
         }
     }
 
-    /// Schedules calls, because a seed may have lost its member.
+    /// Schedules calls to the seeds, because the member at one of them may be gone.
     pub(in crate::gossip) fn resume_calls(&mut self, now: Now) {
         if self.locks_term().is_some() {
             self.join.resume_calls(now.mono, &self.roster, &mut self.rng);

@@ -19,7 +19,8 @@ impl Gossip {
         self.exit_verdict(id) == Verdict::Exited || self.locking.locks.has_exited(id)
     }
 
-    /// The members that count as exited for the locks: by evidence, or only for revival (`L15`).
+    /// The members that the locks count as exited: by evidence, or only for reviving a group of voters
+    /// (`L15`).
     pub fn locks_exited(&self) -> impl Iterator<Item = MemberId> + '_ {
         self.locking.locks.exited()
     }

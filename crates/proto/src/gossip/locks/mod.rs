@@ -29,29 +29,29 @@ use split_brain::SplitBrain;
 /// above zero.
 const ORIGIN: Time = 3_600_000_000;
 
-/// Most dead members that a health report names.
+/// Maximum dead members that a health report names.
 const NAMED_MAX: usize = 20;
 
-/// Time after a join in which a member meets the others, if it ever does.
+/// Maximum time after the join for which [`Gossip::has_met`] waits for the remaining seeds, in microseconds.
 const MEET_MAX: Time = 5_250_000;
 
-/// Shortest pause of this process that can explain why a lock was not granted, and for how long after the
-/// pause it can.
+/// Shortest pause of this process that is reported as the reason why a lock was not granted.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
+/// How long after a pause that reason is reported.
 const PAUSE_EXPLAINS: Duration = Duration::from_secs(2);
 
-/// Time after which locks do not go on by themselves any more, once the missing voters are dead or have
-/// ended.
+/// Once the missing voters have been dead or exited for this time, the locks are not expected to recover
+/// without an operator.
 const STUCK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The locks of this member, and what they need to know of seeds, storage and sleep.
+/// The locks of this member, and the state of seeds, storage and system sleep on which they depend.
 pub(super) struct Locking {
     pub(super) locks: Locks,
     /// How long the machine has slept since the host's clock began, in microseconds (`L20`).
     slept: Time,
     /// When this process last resumed, and how long it had been paused or asleep.
     pause: Option<(Mono, Duration)>,
-    /// When this member first had asked all its seeds.
+    /// When this member first finished contacting its seeds; 0 until then.
     joined_at: Time,
     seed_checks: SeedChecks,
     /// Whether this member has ever seen more than half of its seeds (`L17`).
@@ -61,11 +61,11 @@ pub(super) struct Locking {
     split_brain: SplitBrain,
     /// The directory in which this member saves its votes (`L22`).
     directory: Option<u64>,
-    /// The votes of earlier runs, until all rows are restored.
+    /// The votes saved by earlier instances, buffered until all rows are restored.
     restored: Restored,
-    /// The member that used the directory last.
+    /// The instance that last used the directory.
     pub(super) previous_instance: Option<MemberId>,
-    /// How many changes of votes are on the disk once the batch under way is.
+    /// The number of vote changes that will be on disk when the current batch is saved.
     saving: u64,
 }
 
@@ -101,7 +101,7 @@ impl Locking {
         ORIGIN + self.slept + at.0 / 1_000
     }
 
-    /// When the locks are due, or the exit detector, whose deadline is on the same clock.
+    /// The earlier of the deadline of the locks and `exits_due`, which is on the same clock.
     pub(super) fn deadline(&self, exits_due: Time) -> Mono {
         match self.locks.deadline().min(exits_due) {
             Time::MAX => Mono::FAR,
@@ -125,7 +125,8 @@ impl Gossip {
         }
     }
 
-    /// Adds the votes that have changed to a batch. As the first one is made, all rows have been restored.
+    /// Adds the changed votes to a storage batch. The first call also finishes the restore, because all rows
+    /// have been read by then.
     pub(crate) fn locks_save(&mut self, writes: &mut Vec<Write>) {
         let Some(directory) = self.locking.directory else { return };
         self.locking.restored.take().into_iter().for_each(|vote| self.locking.locks.restore_vote(vote));
@@ -138,12 +139,12 @@ impl Gossip {
         self.locking.saving = self.locking.locks.unsaved_votes().1;
     }
 
-    /// The batch under way is on the disk.
+    /// Notifies the locks that the current batch is on disk.
     pub(crate) fn locks_saved(&mut self) {
         self.locking.locks.handle_saved(self.locking.saving);
     }
 
-    /// Sets how long the machine has slept in total, as [`Now::mono`] stands still meanwhile. Call it before
+    /// Sets the total time that the machine has slept, which [`Now::mono`] does not include. Call it before
     /// each input.
     pub fn set_slept(&mut self, slept: Duration) {
         let slept = Time::try_from(slept.as_micros()).unwrap_or(0);
@@ -154,9 +155,9 @@ impl Gossip {
         self.locking.slept = self.locking.slept.max(slept);
     }
 
-    /// Asks for the lock of a key, and returns the number of the request. [`Event::LockGranted`] or
-    /// [`Event::LockRefused`] follows, at the latest after `timeout`. With a timeout of zero it is refused as
-    /// soon as somebody else has the lock.
+    /// Requests the lock of a key, and returns the request number. [`Event::LockGranted`] or
+    /// [`Event::LockRefused`] follows within `timeout`. With a timeout of zero, the request is refused as
+    /// soon as the lock turns out to be held.
     ///
     /// # Errors
     /// [`CallError`]: too many requests, or this member has left.
@@ -170,7 +171,7 @@ impl Gossip {
     }
 
     fn update_locks_joined(&mut self, at: Time) {
-        // A member that is alone may found a group in the very call that asks for its first lock.
+        // A lone member may bootstrap a group within the call that requests its first lock.
         let counts = self.locking.locks.needs_unknown_seeds_at(at) && !self.presumes_dead(at);
         let unknown_seeds = if counts { self.unknown_seeds().len() } else { 0 };
         let joined = self.check_unseen_seeds(at);
@@ -178,13 +179,14 @@ impl Gossip {
         self.update_placement(self.roster.my_id());
     }
 
-    /// Whether those who were never met at the seeds count as dead by now (`L14`).
+    /// Whether `locks.presumeDeadAfterMs` has passed since the join, so that unknown processes at the seeds
+    /// count as dead (`L14`).
     pub(crate) fn presumes_dead(&self, at: Time) -> bool {
         let after = self.config.locks.presume_dead_after;
         after.is_some_and(|after| at >= self.locking.joined_at.saturating_add(after))
     }
 
-    /// Seeds at which somebody may run whom this member has never met.
+    /// The seeds at which a process may run that this member has never met.
     pub(crate) fn unknown_seeds(&self) -> Vec<String> {
         let mut unknown_seeds = self.seed_census().1;
         if !unknown_seeds.is_empty() {
@@ -194,37 +196,38 @@ impl Gossip {
         unknown_seeds
     }
 
-    /// The join has ended, so this member has asked all its seeds.
+    /// Records that the join has finished, so this member has contacted all its seeds.
     pub(crate) fn locks_joined(&mut self, now: Now) {
         if self.locking.joined_at == 0 {
             self.locking.joined_at = self.locking.clock(now);
         }
     }
 
-    /// Gives a lock back, or gives up waiting for it.
+    /// Releases a lock, or cancels a pending request.
     pub fn unlock(&mut self, now: Now, request: u64) {
         let at = self.locking.time(now);
         self.locking.locks.release(at, request);
         self.updates.forget_lock(request);
     }
 
-    /// Whether this lock is held at this moment. The answer is right even if the process has just paused and
-    /// no other input has come since.
+    /// Whether this lock is held at this moment. The result is correct even if the process has just resumed
+    /// from a pause and has handled no input since.
     pub fn holds_lock(&self, now: Now, request: u64) -> bool {
         self.locking.locks.holds(self.locking.clock(now), request)
     }
 
-    /// Says that the event loop of the user's process turns, and returns after which time it must be said
-    /// again. If no call comes for `locks.blocked_max` more, all locks are given back (`L21`).
+    /// Reports that the user's event loop is responsive, and returns the time until the next report is due.
+    /// If that report is late by `locks.blocked_max`, all locks are released (`L21`).
     pub fn attend_locks(&mut self, now: Now) -> Duration {
         let at = self.locking.time(now);
         Duration::from_micros(self.locking.locks.report_event_loop(at))
     }
 
-    /// Whether this member has met the rest of the cluster: after it had asked its seeds, each was a living
-    /// member or refused. Members that start together may see a part of the others first. True at the latest
-    /// some seconds after the join, as a seed may never come back. So this is no guarantee, and refusals of
-    /// other machines may shorten the wait, unlike that of the locks.
+    /// Whether this member has met the rest of the cluster: since the join, each seed has been a live member
+    /// or has refused a port check. Members that start together may at first see only some of the others.
+    ///
+    /// This is a heuristic. It becomes true after [`MEET_MAX`] in any case, because a seed may never return.
+    /// Unlike the locks, it also trusts refusals from other machines.
     pub fn has_met(&mut self, now: Now) -> bool {
         if !self.locking.has_met {
             let at = self.locking.time(now);
@@ -236,8 +239,8 @@ impl Gossip {
         self.locking.has_met
     }
 
-    /// The keeper and the voters; `None` if nobody has ever asked for a lock, or if too few members live for
-    /// the first one (`L23`).
+    /// The lock coordinator and the voters. `None` if no member has ever requested a lock, or if too few
+    /// members are live to grant the first one (`L23`).
     pub fn locks_state(&self) -> Option<LocksState> {
         self.locking.locks.state()
     }
@@ -291,7 +294,7 @@ impl Gossip {
         Some(format!("{answer} of {all} {answers}; missing: {}", missing.join(", ")))
     }
 
-    /// Which voters have not been heard lately, as text for the user. They count as living for some time.
+    /// Which voters have been silent recently but still count as live, as text for the user.
     fn locks_silent(&self, now: Now) -> String {
         // After a pause of this process, all others look silent.
         if let Some((_, pause)) = self.locking.pause.filter(|(at, _)| now.mono.since(*at) < PAUSE_EXPLAINS) {
@@ -310,8 +313,8 @@ impl Gossip {
         format!("{count} of {all} voters do not answer: {names}; restart them if they are down")
     }
 
-    /// Why no lock can be granted, and what frees the locks if that lasts, as text for the user. `None` if
-    /// locks can be granted, or if nobody has ever asked for one.
+    /// Why no lock can be granted, and how an operator can recover, as text for the user. `None` if locks can
+    /// be granted, or if no member has ever requested one.
     pub fn locks_problem(&self) -> Option<String> {
         let state = self.locks_state().filter(|state| !state.can_decide)?;
         let missing = self.locks_missing()?;
@@ -334,7 +337,8 @@ impl Gossip {
             let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
             return Some(format!("if all dead members have exited, call forceLeave for each: {dead}{more}"));
         }
-        // Nobody can give up a member whose name another one has taken, or one that has ended already.
+        // `forceLeave` does not work for a member whose name was taken over, or for one that has already
+        // exited.
         let lasts = missing.iter().all(|v| v.since >= STUCK_TIMEOUT || v.since.is_zero());
         let live = list(&mut live.iter().map(|v| v.id)).filter(|_| lasts)?;
         Some(format!("if they have exited, restart the remaining voters: {live}"))
@@ -374,14 +378,14 @@ impl Gossip {
         self.locking.locks.forget(id);
     }
 
-    /// Gives up all locks, because this process goes on under another id.
+    /// Gives up all locks, because this process continues under a new ID.
     pub(crate) fn locks_renew(&mut self, now: Now, id: MemberId) {
         let at = self.locking.time(now);
         self.locking.locks.renew(at, id);
     }
 
-    /// Gives locks and the role of the keeper back before the leave spreads (`L16`). False if there is
-    /// nothing to give back.
+    /// Releases all locks and the coordinator role before the leave is announced (`L16`). Returns false if
+    /// there is nothing to release.
     pub(crate) fn locks_leave(&mut self, now: Now) -> bool {
         if self.locking.locks.is_idle() {
             return false;
@@ -391,7 +395,7 @@ impl Gossip {
         true
     }
 
-    /// This member stops without a leave, and gives its locks back. False if there was nothing to give back.
+    /// Releases all locks, because this member stops without a graceful leave. Returns false if it held none.
     pub fn abandon_locks(&mut self, now: Now) -> bool {
         let held = !self.has_stopped() && self.locking.locks.holds_any();
         if held {
@@ -401,7 +405,7 @@ impl Gossip {
         held
     }
 
-    /// Sends the term that this member knows beside a heartbeat, if that is due.
+    /// Adds the newest known term to a heartbeat, if that is due.
     pub(crate) fn piggyback_term(&mut self, now: Now, to: MemberId) {
         if self.exits.is_addressable(to) {
             let at = self.locking.time(now);
@@ -425,7 +429,7 @@ impl Gossip {
         }
     }
 
-    /// Sends a message of the locks, or tells the user one event. False if there is none.
+    /// Sends one message or emits one event of the locks. Returns false if none is pending.
     pub(crate) fn run_locks(&mut self, now: Now) -> bool {
         self.notice_pause(now);
         if let Some((to, message)) = self.locking.locks.poll_message() {

@@ -25,7 +25,8 @@ impl Gossip {
             || self.config.locks.lacks(LockRule::LocalRefusal)
     }
 
-    /// The time after which each seed that is no live member has refused, on any machine; 0 if one has not.
+    /// The time of the oldest refusal among the seeds that are not live members, local or remote; 0 if any of
+    /// them has not refused.
     pub(super) fn seeds_refused_at(&self) -> Time {
         self.locking.seed_checks.all_refused_at(|at| self.join.live_at(at, &self.roster).is_some())
     }
@@ -50,7 +51,8 @@ impl Gossip {
         self.locking.has_seen_majority || self.join.is_ready() && self.presumes_dead(at)
     }
 
-    /// What this member knows of the seeds that were no live members when it last had no group of voters.
+    /// Updates the seed checks, and returns what the locks must know about the join and the seeds that were
+    /// not live members.
     pub(super) fn check_unseen_seeds(&mut self, at: Time) -> Joined {
         if self.locking.locks.lacks_group_at(at) {
             self.locking.seed_checks.set(self.join.addresses_to_find(&self.roster));
@@ -71,8 +73,8 @@ impl Gossip {
             && self.join.knows_seeds()
             && (1..Time::MAX).contains(&vacant_at)
             && vacant_at > self.locking.joined_at;
-        // Unlike readiness, `ready` does not wait for a silent seed either: the bootstrap waits for that seed
-        // itself.
+        // Unlike this member's readiness, `ready` does not wait for a silent seed, because the bootstrap has
+        // its own wait for that seed.
         Joined {
             ready: (self.join.has_compared() || is_alone) && self.may_bootstrap(at),
             at: self.locking.joined_at,
@@ -83,7 +85,7 @@ impl Gossip {
         }
     }
 
-    /// Whether the host may put this member into service: it is ready, or it waits for seeds at which no
+    /// Whether the host may route traffic to this member: it is ready, or it only waits for seeds at which no
     /// process runs (`J1`).
     pub fn may_serve(&self) -> bool {
         self.join.may_serve() && !self.leave.has_begun()
@@ -118,21 +120,21 @@ impl Gossip {
         }
     }
 
-    /// Sends HELLO to all seeds that are no live members. A member that has joined through another seed would
-    /// otherwise do so only after many seconds (`J4`).
+    /// Sends HELLO to all seeds that are not live members. A member that has joined through another seed
+    /// would otherwise contact them only after many seconds (`J4`).
     pub(super) fn send_hello_to_unseen_seeds(&mut self, now: Now) {
         for seed in self.locking.seed_checks.addresses() {
             self.join.send_hello_if_unseen(now, seed, &self.roster);
         }
     }
 
-    /// The host has found that this address accepts connections and closes them, as a proxy does that has no
-    /// member behind it.
+    /// Handles a port check that found an address that accepts connections and closes them, like a proxy
+    /// without a backend.
     pub fn handle_empty_proxy(&mut self, check: SeedCheck) {
         self.locking.seed_checks.handle_closed(check);
     }
 
-    /// The host has found that both ports of this address refuse connections.
+    /// Handles a port check that both ports of the address have refused.
     pub fn handle_seed_refused(&mut self, now: Now, check: SeedCheck) {
         if self.locking.seed_checks.handle_refused(check) {
             self.locks_timeout(now);

@@ -22,7 +22,7 @@ const GRANTING_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct SplitBrain {
-    /// The group that this member knows to have granted locks, and since when it knows that.
+    /// The group that is known to have granted locks, and when this member learned that.
     granting: Option<(u64, Mono)>,
     /// The notice being sent: when it is due next, how many copies are left, and whether it confirms the
     /// split brain.
@@ -46,8 +46,9 @@ impl Gossip {
         }
     }
 
-    /// Call after each message of the locks. `was_working`: before it, this member had a group whose voters
-    /// had not all exited.
+    /// Starts a notice if this member has left a granting group. Call it after each lock message.
+    /// `was_working` is true if, before that message, this member had a group whose voters had not all
+    /// exited.
     pub(super) fn watch_group(&mut self, now: Now, was_working: bool) {
         let group = self.locks_term().map(|term| term.group);
         let split_brain = &mut self.locking.split_brain;

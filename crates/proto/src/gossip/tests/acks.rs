@@ -1,4 +1,5 @@
-//! Acknowledgements of versions, and the end of a leave, of two or three members over a small lossy network.
+//! Tests `spread` acknowledgements and the completion of a leave, with two or three members on a lossy
+//! network.
 
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ fn secs(n: u64) -> Duration {
     Duration::from_secs(n)
 }
 
-/// Members m0, m1, ... with full views.
+/// A cluster of members named m0, m1, ..., which all know each other.
 fn members(count: usize, seed: u64) -> World {
     let mut net = World::new();
     net.rng = crate::rng::Rng::from_number(seed);
@@ -70,21 +71,21 @@ fn spread_asks_only_when_somebody_waits() {
     net.run(secs(5));
     assert_eq!(net.kinds[&poll], polls, "and nothing after that");
 
-    // Any member may ask, of an older version too; a delete counts.
+    // Any member can wait for a version, even a replaced one. A delete counts as a version.
     net.command(1, |g, now| g.delete(now, b"k").unwrap().unwrap());
     let old = net.command(1, |g, now| g.spread(now, b"k", Some(first.version), 2, secs(5)).unwrap());
     let newest = net.command(1, |g, now| g.spread(now, b"k", None, 2, secs(5)).unwrap());
     net.run(secs(1));
     assert_eq!((net.confirmed(1, old), net.confirmed(1, newest)), (Some((2, 2)), Some((2, 2))));
 
-    // Two at once: nobody else ever has the first of them, yet it is spread by the second.
+    // Two writes in a row: no peer ever receives the first, but the second confirms it.
     let lost = net.command(0, |g, now| g.set(now, b"k", b"2"[..].into(), None).unwrap());
     let lost = net.command(0, |g, now| g.spread(now, b"k", Some(lost.version), 2, secs(5)).unwrap());
     net.command(0, |g, now| g.set(now, b"k", b"3"[..].into(), None).unwrap());
     net.run(secs(1));
     assert_eq!(net.confirmed(0, lost), Some((2, 2)));
 
-    // One is cut off.
+    // One member is partitioned.
     net.isolate(2);
     net.command(0, |g, now| g.set(now, b"k", b"4"[..].into(), None).unwrap());
     let one = net.command(0, |g, now| g.spread(now, b"k", None, 1, secs(2)).unwrap());
@@ -97,7 +98,7 @@ fn spread_asks_only_when_somebody_waits() {
     assert_eq!((net.confirmed(0, two), net.confirmed(0, gone)), (Some((1, 2)), None));
 }
 
-/// The question is quicker than the version, so who was asked answers when that comes.
+/// The poll overtakes the write, so the polled member must answer when the write arrives.
 #[test]
 fn who_waits_is_told_when_a_version_arrives() {
     let mut net = members(3, 9);
@@ -119,8 +120,7 @@ fn confirmations_survive_loss() {
     }
 }
 
-/// While one member is replaced by another, as in a deployment, the call must not fail before its time is
-/// over.
+/// While a rolling update replaces a member, `spread` must not fail before its timeout.
 #[test]
 fn who_takes_the_place_of_a_dead_member_counts() {
     let mut net = members(3, 3);
@@ -147,7 +147,7 @@ fn a_leave_lasts_until_messages_have_finished_or_its_time_is_over() {
             g.leave(now, secs(3));
         });
         net.run(ms(2_000));
-        // An answer may need writes.
+        // Writes still work, because a request handler may need them.
         assert!(!left(&net, 1) && net.command(1, |g, now| g.set(now, b"k", b"1"[..].into(), None)).is_ok());
         if finishes {
             net.command(1, |g, now| g.handle_messages(now, ToEngine::Busy(false)));
@@ -161,7 +161,7 @@ fn a_leave_lasts_until_messages_have_finished_or_its_time_is_over() {
         assert!(net.hosts[0].gossip.get(net.now_of(0), b"k").is_some());
         assert_eq!(net.command(1, |g, now| g.delete(now, b"k")), Err(CallError::Left));
     }
-    // Nothing to finish: it takes no longer than its claim needs.
+    // Without messages in flight, the leave only waits until it has been announced.
     let mut net = members(2, 6);
     net.command(1, |g, now| g.leave(now, secs(30)));
     assert!(net.run_until(secs(2), |net| left(net, 1)) < secs(1));

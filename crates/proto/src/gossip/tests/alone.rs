@@ -1,4 +1,4 @@
-//! When a member that hears nobody any more takes its network for the cause.
+//! Tests when a member whose peers are all silent reports that it is isolated.
 
 use std::time::Duration;
 
@@ -8,8 +8,7 @@ fn secs(n: u64) -> Duration {
     Duration::from_secs(n)
 }
 
-/// For how long the survivor of two members reports that it hears nobody, two minutes after the other one has
-/// ended so.
+/// The silence that the survivor of two members reports, two minutes after `end` has stopped its peer.
 fn silence_after(end: impl FnOnce(&mut World)) -> Option<Duration> {
     let mut world = World::joined(2);
     world.run(secs(10));

@@ -1,4 +1,4 @@
-//! Batches (`T15`-`T18`) follow the rules that guard entries in datagrams.
+//! Tests that batches (`T15`-`T18`) follow the same rules as entries in datagrams.
 
 use super::*;
 use crate::roster::ring_position;

@@ -1,4 +1,4 @@
-//! Datagrams that have waited in the socket (`D17`), malformed batches, and slow streams.
+//! Tests datagrams that were queued in the socket (`D17`), malformed batches, and slow streams.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! A member that has no room for the entries of others.
+//! Tests a member whose full store rejects replicated entries.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ fn value(world: &World, host: usize, key: &str) -> Option<String> {
     Some(String::from_utf8(bytes.to_vec()).unwrap())
 }
 
-/// How many members have reported to this one that they refuse its entries.
+/// The number of members that have reported to `host` that they reject its entries.
 fn refusers(world: &World, host: usize) -> usize {
     world.hosts[host].gossip.health_signals(world.now_of(host)).full_members.len()
 }

@@ -1,4 +1,4 @@
-//! Members whose clock was wrong and has been set right.
+//! Tests the comparison of clocks after a wrong clock was corrected, and after a pause.
 
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ fn who_stood_still_takes_no_clock_for_wrong_by_datagrams_that_waited() {
     let mut buf = Vec::new();
     while !matches!(gossip.poll_output(later(60), &mut buf), Output::Wait(_)) {}
     assert_eq!(wrong(gossip, later(61)), [], "some are read after the first deadline has been kept");
-    // From then on the clocks of others count again.
+    // After the catch-up delay, clock readings count again.
     for s in 61..64 {
         while !matches!(gossip.poll_output(later(s), &mut buf), Output::Wait(_)) {}
     }

@@ -1,4 +1,4 @@
-//! What health reports are made of: it must be there while the cause lasts, and not longer.
+//! Tests that each health signal is reported while its cause lasts, and no longer.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Members that come while a datagram is lost, or leave before they have joined.
+//! Tests joins that overlap with a lost datagram, a leave, a delete or a merge of clusters.
 
 use std::time::Duration;
 
@@ -91,7 +91,7 @@ fn who_joins_two_old_clusters_is_named_in_the_log_of_their_members() {
         world.hosts[host].events.iter().filter_map(text).collect::<Vec<_>>()
     };
     assert!((0..4).all(|host| merged(&world, host).is_empty()));
-    // As if its seeds had been mixed up.
+    // Simulate a member that is configured with the other cluster's seed.
     world.join(1, 2);
     world.run_until(secs(10), |w| w.hosts.iter().all(|h| h.gossip.live_count() == 4));
     world.run(secs(5));

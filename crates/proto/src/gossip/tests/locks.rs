@@ -14,7 +14,8 @@ fn secs(n: u64) -> Duration {
     Duration::from_secs(n)
 }
 
-/// The seeds of all members: one name for each host. `found` says what the name service answers for it.
+/// The seeds of all members: one name for each host. `found` returns whether DNS resolves that name, or its
+/// error.
 fn seeds(hosts: usize, found: impl Fn(usize) -> Result<bool, String>) -> Vec<Seed> {
     let addresses = |host| Ok(if found(host)? { vec![address(host)] } else { Vec::new() });
     (0..hosts).map(|host| Seed { name: format!("host-{host}:7946"), addresses: addresses(host) }).collect()
@@ -79,14 +80,13 @@ fn a_member_that_was_ready_before_the_others_came_has_seen_them_too() {
     world.add("b", 0);
     start(&mut world, 1, 2);
     world.run(secs(5));
-    // The host looks the names up again now and then.
+    // The host resolves the seed names again periodically.
     world.command(0, |g, now| g.refresh_seeds(now, seeds(2, |_| Ok(true))));
     end(&mut world, 1);
     assert!(gets_a_lock(&mut world, 0));
 }
 
-/// Of three seeds, the second has left, and somebody may run at the third who was never met. Such a member
-/// might hold the lock.
+/// Of three seeds, the second has left. An unknown process may run at the third, and might hold the lock.
 #[test]
 fn who_is_alone_waits_for_somebody_at_a_seed_that_was_never_met() {
     let mut world = World::new();
@@ -101,12 +101,12 @@ fn who_is_alone_waits_for_somebody_at_a_seed_that_was_never_met() {
     assert!(missing.ends_with(&format!("not seen yet: {}", address(2))), "{missing}");
 }
 
-/// Whoever gets a lock reads what earlier holders have spread to all whom they saw. So a member that they did
-/// not see must know when it may lack something, and those on their side must not take themselves for such a
-/// member.
+/// A lock holder must see what earlier holders have replicated to all members that they could reach. So a
+/// partitioned member must know that it may lack writes, and the members on the holders' side must not assume
+/// that they do.
 #[test]
 fn slow_who_was_out_of_sight_of_lock_holders_is_whole_once_it_has_what_they_wrote() {
-    // One that is alone for a short time does not hold the others dead.
+    // A member that is isolated only briefly does not declare the others dead.
     for (away, time) in [(1, 20), (1, 100), (2, 20), (2, 100)] {
         let mut world = World::new();
         for name in ["a", "b", "c", "d", "e"] {
@@ -122,7 +122,7 @@ fn slow_who_was_out_of_sight_of_lock_holders_is_whole_once_it_has_what_they_wrot
             world.run(secs(time));
             world.command(4, |g, now| g.set(now, key, b"v".as_slice().into(), None)).unwrap();
             world.cut.clear();
-            // Nobody gives a lock to a member that counts as dead.
+            // A member that counts as dead gets no lock, so check only the members that are visible again.
             let sees = |world: &World, host: usize| world.hosts[host].gossip.live_count() == 5;
             let mut lacked = false;
             for _ in 0..30_000 {
@@ -144,7 +144,7 @@ fn slow_who_was_out_of_sight_of_lock_holders_is_whole_once_it_has_what_they_wrot
     }
 }
 
-/// Five members with a group of voters. `patience` gives that of each host, in seconds.
+/// Five members with a group of voters. `patience` has each host's failure detector patience, in seconds.
 fn voters(patience: [u64; 5]) -> World {
     let mut world = World::new();
     for (name, patience) in ["a", "b", "c", "d", "e"].into_iter().zip(patience) {
@@ -158,7 +158,7 @@ fn voters(patience: [u64; 5]) -> World {
     world
 }
 
-/// Waits until host 1 has declared host 0 dead, and then writes a key there.
+/// Waits until host 1 has declared host 0 dead, and then writes a key on host 1.
 fn write_without_first(world: &mut World) {
     world.run_until(secs(30), |world| {
         world.hosts[1].gossip.member("a").is_some_and(|a| !a.liveness.is_live())
@@ -167,7 +167,7 @@ fn write_without_first(world: &mut World) {
     world.run(Duration::from_millis(10));
 }
 
-/// Once the writer sees host 0 again, that may lock only when it has the key.
+/// Asserts that host 0, once the writer sees it again, may not lock until it has the key.
 fn assert_catches_up_first(world: &mut World) {
     let may_lock = |world: &World| world.hosts[0].gossip.may_lock(world.now_of(0));
     let has_key = |world: &World| world.hosts[0].gossip.get(world.now_of(0), b"k").is_some();

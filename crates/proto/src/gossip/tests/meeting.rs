@@ -1,4 +1,4 @@
-//! Two members meet that each have a state: one has waited for its seed, which has just started.
+//! Tests a member that has written entries while waiting for its seed, and then meets the newly started seed.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ fn secs(n: u64) -> Duration {
     Duration::from_secs(n)
 }
 
-/// How long after they have met the seed has what the other one wrote before.
+/// Returns how long the seed takes, after the two have met, to receive the other member's earlier write.
 fn seed_has_it_after(wait: Duration, seed: u64, write_default: bool) -> Duration {
     let mut net = World::new();
     net.rng = Rng::from_number(seed);

@@ -1,4 +1,4 @@
-//! A few members over a network in memory: what users are told, and when.
+//! Tests the engine with a few members on an in-memory network: which events users get, and when.
 
 mod acks;
 mod alone;
@@ -40,7 +40,7 @@ impl World {
         self.hosts[host].gossip.id()
     }
 
-    /// A datagram with these messages, as if it came from this member.
+    /// Delivers a datagram with these messages to the host `to`, as if `sender` had sent it from `from`.
     fn inject(&mut self, to: usize, sender: MemberId, from: SocketAddr, messages: &[Message]) {
         let mut plain = Vec::new();
         wire::begin(&Header::new(wire::label_hash("engine"), sender), &mut plain);
@@ -54,7 +54,7 @@ impl World {
         self.hosts.iter_mut().for_each(|h| h.events.clear());
     }
 
-    /// Names of events about members, in order.
+    /// The host's membership events in order, such as `joined b`.
     fn told(&self, host: usize) -> Vec<String> {
         self.hosts[host].events.iter().filter_map(member_event).collect()
     }
@@ -151,7 +151,7 @@ fn the_end_of_a_value_is_not_told_after_a_newer_one() {
     let mut world = World::new();
     world.add("a", 0);
     world.command(0, |g, now| g.set(now, b"k", value("1"), Some(1_000))).unwrap();
-    // The process was paused. A root that another member asks for ends the value before the timer does.
+    // The process was paused. Computing a Merkle root for a peer expires the value before the timer does.
     world.mono = world.mono + secs(5);
     let set_again = |g: &mut Gossip, now: Now| {
         g.store.settled_root(now, now.wall.second().minus(3));
@@ -250,7 +250,8 @@ fn leaving_alone_or_while_joining_ends_at_once_and_nothing_begins_after() {
     world.run(secs(20));
     assert_eq!(world.hosts[0].sent, sent);
 
-    // Members are known, entries are not: the leave spreads, and what the join would begin does not.
+    // The member knows its peers but has no entries yet. The leave is announced, and pending join actions are
+    // ignored.
     let mut world = World::new();
     world.add("a", 0);
     world.add("b", 0);
@@ -291,7 +292,7 @@ fn a_false_accusation_is_refuted_with_a_higher_incarnation() {
     for host in &world.hosts[..3] {
         assert_eq!(host.gossip.roster.status(b), Some((Incarnation(1), Liveness::Alive)));
     }
-    // An old claim changes nothing; one from far beyond is refused and counted.
+    // An outdated claim changes nothing. A claim whose incarnation is far too high is rejected and counted.
     world.forget_events();
     let refused = world.hosts[0].gossip.traffic.dropped_records_refused;
     world.inject(0, c, address(2), &[Message::Claims(vec![claim(Liveness::Suspect, 0)])]);
@@ -359,8 +360,8 @@ fn the_account_of_a_heal_counts_large_records_and_streams() {
     let heals: Vec<Healed> = (0..4).flat_map(|host| world.heals(host)).collect();
     assert_eq!(heals.len(), 4);
     let total = |of: fn(&Healed) -> u64| heals.iter().map(of).sum::<u64>();
-    // Each value crosses once by a session at least; a session that announced it to one whom a rumor served
-    // gives nothing.
+    // Sessions transfer each value at least once. An announcement to a member that already got the value by
+    // rumor transfers nothing.
     let (received, sent) = (total(|h| h.keys_received), total(|h| h.keys_sent));
     assert!((2..=4).contains(&received) && sent >= received, "{heals:?}");
     let bytes = total(|h| h.bytes) as usize;
@@ -411,7 +412,7 @@ fn a_retired_id_gets_its_successors_record_once_a_second_and_never_as_dead() {
     };
     assert_eq!((record.id(), record.liveness), (new, Liveness::Alive));
     assert_eq!(world.hosts[0].gossip.traffic.dropped_stale_generation, 2);
-    // The successor dies: its record still travels, but not as dead.
+    // After the successor dies, its record is still sent, but not marked as dead.
     world.hosts[again].up = false;
     world.run(secs(30));
     assert_eq!(world.liveness(0, "c"), Some(Liveness::Dead));
@@ -630,7 +631,7 @@ fn a_clock_a_day_off_is_named_on_both_sides_and_the_member_joins_once_it_is_righ
         }
         assert!(!signs(&world, c).joined);
         assert_eq!(world.hosts[0].gossip.live_count(), 2);
-        // It asked over a stream before it was heard.
+        // The member sent an INQUIRY over a stream before its first datagram arrived.
         world.command(0, |g, now| g.handle_inquiry(now, StreamId(1), "c".into(), address(c)));
         assert_eq!(signs(&world, 0).no_datagram, []);
 

@@ -1,4 +1,4 @@
-//! Large repairs under load: their order, and the work that one input causes under the engine's mutex.
+//! Tests large repairs under load: their order, and the work that one input causes under the engine's mutex.
 
 use super::*;
 
@@ -25,7 +25,7 @@ fn with_missed_deletes(writer: usize) -> World {
     world
 }
 
-/// Writes new keys, from the number `written` on.
+/// Writes `count` new keys, numbered from `written`, and advances that number.
 fn write(world: &mut World, host: usize, written: &mut usize, count: usize, ttl_ms: Option<u64>) {
     world.command(host, |g, now| {
         for number in *written..*written + count {

@@ -1,10 +1,10 @@
-//! Keys that are written many times a second.
+//! Tests keys that are overwritten many times a second.
 
 use std::time::Duration;
 
 use super::{World, value};
 
-/// Kind of WANT, see `wire/message.rs`.
+/// The message kind of WANT in `wire/message.rs`.
 const WANT: u8 = 9;
 
 #[test]

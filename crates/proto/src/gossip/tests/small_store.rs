@@ -1,4 +1,4 @@
-//! A member whose store is too small for the state.
+//! Tests a member whose store is too small for the state.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ fn held(world: &World, host: usize) -> usize {
 
 #[test]
 fn a_member_whose_store_was_too_small_is_ready_once_it_has_the_whole_state() {
-    // With S7 it would soon pull everything again.
+    // With the staleness check (`S7`), the member would soon pull the whole state again.
     let mut usual = config();
     usual.anti_entropy.stale_check = false;
     let mut small = usual.clone();
@@ -33,12 +33,13 @@ fn a_member_whose_store_was_too_small_is_ready_once_it_has_the_whole_state() {
     for n in 0..KEYS {
         world.command(0, |g, now| g.set(now, &key(n), b"v".as_slice().into(), None)).unwrap();
     }
-    // It joins at once, while an earlier state, which was empty, still equals its own as of then.
+    // Join immediately, while the seed's snapshot at the settled second is still empty, like the new
+    // member's.
     let b = world.add_with(small, "b", Tags::new(), 0);
     world.join(b, 0);
     world.run(secs(30));
     assert!(!world.hosts[b].gossip.is_ready(), "it has half of the state");
-    // The older half is forgotten, so the state becomes as large as the store.
+    // Drop the older half of the keys, so that the state fits in the small store.
     let last = world.hosts[0].gossip.get(world.now_of(0), &key(KEYS / 2 - 1)).unwrap().version.stamp;
     for host in [0, b] {
         world.command(host, |g, now| g.store.drop_until(now, last));

@@ -1,4 +1,4 @@
-//! The work that one write causes.
+//! Tests the work that one write causes.
 
 use std::time::Duration;
 
