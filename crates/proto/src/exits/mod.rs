@@ -487,7 +487,7 @@ mod tests {
     use crate::member::{Generation, IS_FORWARDED, Tags};
 
     #[test]
-    fn only_a_leave_and_witnesses_of_the_instance_itself_are_evidence() {
+    fn verdict_is_exited_only_after_a_leave_or_a_witnessed_exit_without_a_proxy() {
         use Liveness::*;
         let verdict = |liveness, is_witnessed, is_forwarded, displaced_at| {
             Facts { liveness, is_witnessed, is_forwarded, displaced_at }.verdict()
@@ -505,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_count_only_on_the_own_machine() {
+    fn port_refusals_count_only_on_the_local_machine() {
         let counts = |seed: &str, revision, is_interface| {
             let (address, generation) = ("10.0.0.1:7946".parse().unwrap(), Generation(1));
             let me = Profile {

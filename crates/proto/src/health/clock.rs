@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn the_majority_is_right_in_whatever_order_it_is_heard() {
+    fn majority_decides_regardless_of_the_order_of_readings() {
         let off = MemberId(2);
         assert_eq!(wrong_clocks(&[20, 60_000]), [ClockOff::Member(off, -59_980)]);
         assert_eq!(wrong_clocks(&[60_000, 20]), [ClockOff::Member(MemberId(1), -59_980)]);
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_jump_of_the_own_clock_shows_at_once_whoever_is_heard_first() {
+    fn local_clock_jump_is_reported_without_new_readings() {
         let mut clock = clock(&[20, 0, -10]);
         let at = |mono_ms: u64, wall: u64| Now { mono: Mono(mono_ms * 1_000_000), wall: Wall(wall) };
         clock.follow_jump(at(1_000, 500_000));
@@ -353,14 +353,14 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_not_heard_any_more_does_not_count() {
+    fn expired_readings_are_dropped() {
         let mut clock = clock(&[60_000, 60_000, 0]);
         clock.record(Mono(2) + KEEP, MemberId(3), 0, KEEP);
         assert_eq!((clock.drifts.len(), clock.wrong_clocks(Mono(2) + KEEP)), (1, vec![]));
     }
 
     #[test]
-    fn without_a_majority_nobody_is_blamed_and_not_at_once() {
+    fn offset_without_a_majority_is_reported_as_unclear_after_a_delay() {
         let two = clock(&[60_000]);
         assert_eq!(two.wrong_clocks(Mono(2)), [], "others may be heard yet");
         assert_eq!(wrong_clocks(&[60_000]), [ClockOff::Unclear(MemberId(1), 60_000)]);

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deployment_leaves_nobody_missing_and_a_crash_does() {
+    fn dead_member_is_missing_after_a_crash_but_not_after_a_rolling_update() {
         // Three pods go through two rolling updates. Each new pod starts a minute before the old one is
         // killed.
         let mut members: Vec<(Profile, u64)> = (0..9)
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_runs_at_an_address_has_replaced_the_member_there_and_no_other() {
+    fn process_at_a_dead_members_address_replaces_only_that_member() {
         let successor = Profile { address: member(2, "", "", 0).address, ..member(9, "a9", "api", 30) };
         let members = [(member(1, "a1", "api", 0), 20), (member(2, "a2", "api", 0), 21), (successor, 0)];
         assert_eq!(missing(&members), [1]);

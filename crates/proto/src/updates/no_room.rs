@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_version_counts_until_it_expires() {
+    fn newest_rejected_version_is_kept_until_it_expires() {
         let mut table = Rejected::default();
         assert!(table.insert(at(1), 7, (version(20), Wall(5_000)), |_| None));
         assert!(table.insert(at(1), 7, (version(10), Wall(9_000)), |_| None));

@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reservation_refuses_lower_ones_of_its_key_only() {
+    fn reservation_overrides_lower_ones_of_the_same_key_only() {
         let mut table = Reservations::default();
         assert_eq!(table.reserve(NOW, 1, at(50)), at(50));
         assert_eq!(table.reserve(NOW, 1, at(40)), at(50));
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn an_evicted_reservation_still_refuses_lower_ones() {
+    fn evicted_reservation_still_overrides_lower_ones() {
         let mut table = Reservations::default();
         for key_hash in 0..=KEYS_MAX as u64 {
             table.reserve(NOW, key_hash, at(1_000 + key_hash));

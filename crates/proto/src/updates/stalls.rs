@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn the_timeout_doubles_once_for_each_block_up_to_its_limit_and_recovers() {
+    fn caller_timeout_doubles_per_event_loop_block_up_to_its_limit_and_then_resets() {
         let mut stalls = Stalls::default();
         let timeout = |stalls: &Stalls, since| stalls.caller_timeout(at(since)).as_secs();
         assert_eq!(timeout(&stalls, 0), 2);

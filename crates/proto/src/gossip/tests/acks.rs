@@ -48,7 +48,7 @@ fn left(net: &World, n: usize) -> bool {
 }
 
 #[test]
-fn only_keys_that_are_known_can_spread() {
+fn spread_rejects_unknown_and_reserved_keys() {
     let mut net = members(2, 1);
     net.command(0, |g, now| {
         assert_eq!(g.spread(now, b"no", None, 1, secs(1)), Err(CallError::UnknownKey));
@@ -57,7 +57,7 @@ fn only_keys_that_are_known_can_spread() {
 }
 
 #[test]
-fn spread_asks_only_when_somebody_waits() {
+fn spread_polls_only_while_a_caller_waits() {
     let poll = 19;
     let mut net = members(3, 7);
     let first = net.command(0, |g, now| g.set(now, b"k", b"1"[..].into(), None).unwrap());
@@ -100,7 +100,7 @@ fn spread_asks_only_when_somebody_waits() {
 
 /// The poll overtakes the write, so the polled member must answer when the write arrives.
 #[test]
-fn who_waits_is_told_when_a_version_arrives() {
+fn spread_is_confirmed_when_the_write_arrives_after_the_poll() {
     let mut net = members(3, 9);
     net.command(0, |g, now| g.set(now, b"k", b"1"[..].into(), None).unwrap());
     let both = net.command(0, |g, now| g.spread(now, b"k", None, 2, secs(5)).unwrap());
@@ -109,7 +109,7 @@ fn who_waits_is_told_when_a_version_arrives() {
 }
 
 #[test]
-fn confirmations_survive_loss() {
+fn spread_is_confirmed_despite_packet_loss() {
     for seed in 0..8 {
         let mut net = members(3, seed);
         net.loss = 0.2;
@@ -122,7 +122,7 @@ fn confirmations_survive_loss() {
 
 /// While a rolling update replaces a member, `spread` must not fail before its timeout.
 #[test]
-fn who_takes_the_place_of_a_dead_member_counts() {
+fn spread_counts_the_replacement_of_a_dead_member() {
     let mut net = members(3, 3);
     net.isolate(2);
     net.command(0, |g, now| g.set(now, b"k", b"1"[..].into(), None).unwrap());
@@ -139,7 +139,7 @@ fn who_takes_the_place_of_a_dead_member_counts() {
 }
 
 #[test]
-fn a_leave_lasts_until_messages_have_finished_or_its_time_is_over() {
+fn leave_waits_for_messages_in_flight_until_its_timeout() {
     for finishes in [true, false] {
         let mut net = members(2, 5);
         net.command(1, |g, now| {
@@ -168,7 +168,7 @@ fn a_leave_lasts_until_messages_have_finished_or_its_time_is_over() {
 }
 
 #[test]
-fn a_member_that_is_asked_too_early_confirms_when_a_newer_version_arrives() {
+fn early_poll_is_confirmed_when_a_newer_version_arrives() {
     let mut net = World::joined(2);
     let [asked, newer] = [0, 1].map(|later| {
         let stamp = Stamp(Stamp::at(net.now_of(0).wall).0 + later);

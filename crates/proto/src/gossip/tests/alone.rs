@@ -18,7 +18,7 @@ fn silence_after(end: impl FnOnce(&mut World)) -> Option<Duration> {
 }
 
 #[test]
-fn a_survivor_is_isolated_only_if_nobody_knows_whether_the_other_one_has_ended() {
+fn survivor_reports_isolation_only_if_its_peer_may_still_be_running() {
     let vanishes = silence_after(|w| w.hosts[1].up = false);
     assert!(vanishes.is_some_and(|time| time > secs(100)), "{vanishes:?}");
     let is_killed = silence_after(|w| {

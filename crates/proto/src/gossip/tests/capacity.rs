@@ -25,7 +25,7 @@ fn refusers(world: &World, host: usize) -> usize {
 }
 
 #[test]
-fn a_member_without_memory_refuses_growth_notifies_the_writer_and_catches_up_later() {
+fn member_without_memory_rejects_growth_notifies_the_writer_and_catches_up_later() {
     let mut world = World::joined(3);
     ["same", "longer", "deleted"].into_iter().for_each(|key| write(&mut world, key, "1"));
     world.run(secs(5));
@@ -73,7 +73,7 @@ fn a_member_without_memory_repairs_a_delete_that_it_missed() {
 }
 
 #[test]
-fn the_writer_is_also_notified_by_a_member_with_lower_limits() {
+fn member_with_lower_limits_notifies_the_writer_once() {
     let mut small = config();
     small.limits.entries_max = 1;
     let mut world = World::new();
@@ -88,7 +88,7 @@ fn the_writer_is_also_notified_by_a_member_with_lower_limits() {
 }
 
 #[test]
-fn the_writer_of_a_refused_session_is_notified() {
+fn writer_of_a_rejected_short_entry_is_notified() {
     let mut world = World::joined(2);
     world.command(1, |g, _| g.set_memory_exhausted(true));
     world.command(0, |g, _| g.shorten_tombstones(b"sessions"));
@@ -99,7 +99,7 @@ fn the_writer_of_a_refused_session_is_notified() {
 }
 
 #[test]
-fn an_overwrite_does_not_hide_that_a_member_has_no_room_for_a_missing_key() {
+fn store_stays_reported_as_full_after_an_overwrite_while_a_key_is_missing() {
     let mut small = config();
     small.limits.store_bytes_max = 1_024;
     let mut world = World::new();

@@ -7,7 +7,7 @@ use super::{ClockOff, Gossip, Now, Output, Wall, World, secs, value};
 const HOUR_MS: u64 = 3_600_000;
 
 #[test]
-fn a_member_whose_clock_was_ahead_finds_what_it_lacks_as_soon_as_the_clock_is_right() {
+fn member_repairs_missed_writes_once_its_fast_clock_is_corrected() {
     let mut world = World::new();
     let (right, ahead) = (world.add("right", 0), world.add("ahead", HOUR_MS));
     world.join(ahead, right);
@@ -27,7 +27,7 @@ fn a_member_whose_clock_was_ahead_finds_what_it_lacks_as_soon_as_the_clock_is_ri
 }
 
 #[test]
-fn who_stood_still_takes_no_clock_for_wrong_by_datagrams_that_waited() {
+fn resumed_member_ignores_clock_readings_queued_during_its_pause() {
     let mut world = World::joined(3);
     world.run(secs(30));
     let others = [world.id(1), world.id(2)];

@@ -20,7 +20,7 @@ fn signs(world: &World, host: usize) -> HealthSignals {
 }
 
 #[test]
-fn the_report_that_no_datagram_arrives_ends_when_its_sender_has_joined() {
+fn no_datagram_report_clears_when_its_sender_joins() {
     let mut world = World::new();
     let seed = world.add("seed", 0);
     let early = world.add("early", 0);
@@ -33,7 +33,7 @@ fn the_report_that_no_datagram_arrives_ends_when_its_sender_has_joined() {
 }
 
 #[test]
-fn a_clock_that_was_ahead_is_a_sign_until_others_take_what_its_member_writes() {
+fn stamps_ahead_is_reported_until_peers_accept_the_members_writes() {
     let mut world = World::new();
     let right = world.add("right", 0);
     let ahead = world.add("ahead", HOUR_MS);
@@ -60,7 +60,7 @@ fn a_clock_that_was_ahead_is_a_sign_until_others_take_what_its_member_writes() {
 }
 
 #[test]
-fn the_dead_are_named_until_they_or_their_successors_live() {
+fn dead_member_is_reported_as_lost_until_it_returns() {
     let mut world = World::joined(3);
     world.hosts[1].up = false;
     world.run_until(secs(60), |w| w.hosts[0].gossip.live_count() == 2);
@@ -77,7 +77,7 @@ fn the_dead_are_named_until_they_or_their_successors_live() {
 }
 
 #[test]
-fn a_value_over_the_limit_of_one_member_keeps_no_other_from_it() {
+fn value_over_a_members_limit_does_not_block_other_values() {
     let mut world = World::new();
     let large = world.add("large", 0);
     let limits = Limits { value_bytes_max: 100, ..config().limits };
@@ -92,7 +92,7 @@ fn a_value_over_the_limit_of_one_member_keeps_no_other_from_it() {
 }
 
 #[test]
-fn a_full_store_says_whether_it_lacks_entries_of_others() {
+fn full_store_reports_the_number_of_rejected_entries() {
     let mut world = World::new();
     let large = world.add("large", 0);
     for n in 0..20u8 {

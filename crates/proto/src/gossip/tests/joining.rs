@@ -12,7 +12,7 @@ fn secs(n: u64) -> Duration {
 }
 
 #[test]
-fn who_leaves_while_a_seed_lets_it_in_counts_as_left_and_not_as_dead() {
+fn member_that_leaves_during_its_admission_counts_as_left_not_dead() {
     let has_proved_its_address = |world: &World| world.hosts[1].sent == 2;
     let was_let_in = |world: &World| world.hosts[0].gossip.live_count() == 2;
     for moment in [has_proved_its_address, was_let_in] {
@@ -32,7 +32,7 @@ fn who_leaves_while_a_seed_lets_it_in_counts_as_left_and_not_as_dead() {
 }
 
 #[test]
-fn who_missed_a_welcome_is_no_stranger_to_a_cluster_without_an_identity() {
+fn member_that_missed_its_welcome_still_joins_a_cluster_without_an_id() {
     let mut world = World::new();
     let members = ["a", "b"].map(|name| world.add(name, 0));
     members.into_iter().for_each(|host| world.join(host, 1 - host));
@@ -51,7 +51,7 @@ fn who_missed_a_welcome_is_no_stranger_to_a_cluster_without_an_identity() {
 }
 
 #[test]
-fn who_joins_deletes_keys_that_have_not_come_yet() {
+fn delete_during_a_join_applies_to_a_key_that_has_not_arrived_yet() {
     let mut world = World::new();
     world.add("a", 0);
     for key in [b"gone", b"kept"] {
@@ -72,7 +72,7 @@ fn who_joins_deletes_keys_that_have_not_come_yet() {
 }
 
 #[test]
-fn who_joins_two_old_clusters_is_named_in_the_log_of_their_members() {
+fn merge_of_two_clusters_is_logged_once_with_the_address_that_caused_it() {
     let mut world = World::new();
     for (name, seed) in [("a", 0), ("b", 0), ("c", 2), ("d", 2)] {
         let host = world.add(name, 0);

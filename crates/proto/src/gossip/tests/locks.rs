@@ -42,7 +42,7 @@ fn gets_a_lock(world: &mut World, host: usize) -> bool {
 }
 
 #[test]
-fn a_member_that_has_left_is_not_awaited_at_its_former_name() {
+fn first_lock_does_not_wait_for_a_seed_that_has_left() {
     let mut world = World::new();
     for name in ["a", "b"] {
         let host = world.add(name, 0);
@@ -55,7 +55,7 @@ fn a_member_that_has_left_is_not_awaited_at_its_former_name() {
 }
 
 #[test]
-fn living_members_are_no_strangers_while_the_name_service_fails() {
+fn first_lock_is_granted_while_dns_fails_for_live_seeds() {
     let mut world = World::new();
     for name in ["a", "b", "c"] {
         let host = world.add(name, 0);
@@ -71,7 +71,7 @@ fn living_members_are_no_strangers_while_the_name_service_fails() {
 }
 
 #[test]
-fn a_member_that_was_ready_before_the_others_came_has_seen_them_too() {
+fn first_lock_counts_a_seed_that_joined_after_the_member_was_ready() {
     let mut world = World::new();
     world.add("a", 0);
     start(&mut world, 0, 2);
@@ -88,7 +88,7 @@ fn a_member_that_was_ready_before_the_others_came_has_seen_them_too() {
 
 /// Of three seeds, the second has left. An unknown process may run at the third, and might hold the lock.
 #[test]
-fn who_is_alone_waits_for_somebody_at_a_seed_that_was_never_met() {
+fn lone_member_gets_no_lock_while_a_seed_has_never_been_seen() {
     let mut world = World::new();
     for name in ["a", "b"] {
         let host = world.add(name, 0);
@@ -105,7 +105,7 @@ fn who_is_alone_waits_for_somebody_at_a_seed_that_was_never_met() {
 /// partitioned member must know that it may lack writes, and the members on the holders' side must not assume
 /// that they do.
 #[test]
-fn slow_who_was_out_of_sight_of_lock_holders_is_whole_once_it_has_what_they_wrote() {
+fn slow_partitioned_member_may_lock_only_once_it_has_the_writes_of_lock_holders() {
     // A member that is isolated only briefly does not declare the others dead.
     for (away, time) in [(1, 20), (1, 100), (2, 20), (2, 100)] {
         let mut world = World::new();

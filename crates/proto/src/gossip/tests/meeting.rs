@@ -27,7 +27,7 @@ fn seed_has_it_after(wait: Duration, seed: u64, write_default: bool) -> Duration
 }
 
 #[test]
-fn a_default_does_not_make_a_history_old() {
+fn default_value_does_not_delay_the_sync_with_a_new_seed() {
     for seed in 0..20 {
         for write_default in [false, true] {
             let after = seed_has_it_after(secs(4), seed, write_default);
@@ -37,7 +37,7 @@ fn a_default_does_not_make_a_history_old() {
 }
 
 #[test]
-fn slow_a_seed_that_has_just_started_soon_has_the_old_entries_of_who_has_waited_for_it() {
+fn slow_new_seed_soon_gets_the_old_entries_of_a_member_that_waited_for_it() {
     for seed in 0..40 {
         let after = seed_has_it_after(secs(13 * 3_600), seed, false);
         assert!(after < secs(6), "{after:?}");

@@ -103,7 +103,7 @@ fn decoded(plain: &[u8]) -> Vec<Message> {
 }
 
 #[test]
-fn a_join_is_told_once_per_member_and_ends_once() {
+fn join_emits_one_event_per_member_and_one_join_ended() {
     let world = World::joined(3);
     for (host, others) in [(0, ["b", "c"]), (1, ["a", "c"]), (2, ["a", "b"])] {
         let mut told = world.told(host);
@@ -147,7 +147,7 @@ fn watchers_see_set_delete_and_expiry_once_with_the_writers_name() {
 }
 
 #[test]
-fn the_end_of_a_value_is_not_told_after_a_newer_one() {
+fn expiry_is_not_emitted_after_a_newer_write() {
     let mut world = World::new();
     world.add("a", 0);
     world.command(0, |g, now| g.set(now, b"k", value("1"), Some(1_000))).unwrap();
@@ -163,7 +163,7 @@ fn the_end_of_a_value_is_not_told_after_a_newer_one() {
 }
 
 #[test]
-fn a_lifetime_ends_everywhere_at_the_stamps_time_whenever_the_entry_came() {
+fn ttl_counts_from_the_stamp_on_every_member() {
     let mut world = World::joined(3);
     let written = world.command(0, |g, now| g.set(now, b"t", value("1"), Some(2_500))).unwrap();
     let end_ms = written.version.stamp.wall().0 + 2_500;
@@ -187,7 +187,7 @@ fn a_lifetime_ends_everywhere_at_the_stamps_time_whenever_the_entry_came() {
 }
 
 #[test]
-fn a_leave_ends_soon_if_the_others_confirm_it_and_later_if_they_do_not() {
+fn leave_finishes_sooner_if_all_peers_confirm_it() {
     for (hears, longest) in [(true, 120), (false, 460)] {
         let mut world = World::joined(3);
         if !hears {
@@ -202,7 +202,7 @@ fn a_leave_ends_soon_if_the_others_confirm_it_and_later_if_they_do_not() {
 }
 
 #[test]
-fn who_leaves_is_told_as_left_and_takes_no_commands_after() {
+fn member_that_leaves_is_reported_as_left_and_rejects_commands() {
     let mut world = World::joined(3);
     world.forget_events();
     world.command(2, |g, now| g.leave(now, secs(2)));
@@ -232,7 +232,7 @@ fn who_leaves_is_told_as_left_and_takes_no_commands_after() {
 }
 
 #[test]
-fn leaving_alone_or_while_joining_ends_at_once_and_nothing_begins_after() {
+fn leave_while_alone_or_joining_finishes_immediately_and_stops_the_join() {
     let mut world = World::new();
     world.add("a", 0);
     world.run(secs(3));
@@ -304,7 +304,7 @@ fn a_false_accusation_is_refuted_with_a_higher_incarnation() {
 }
 
 #[test]
-fn death_revival_and_heal_are_told_in_order_once_on_both_sides() {
+fn partition_emits_death_revival_and_heal_once_and_in_order_on_both_sides() {
     let mut world = World::joined(4);
     world.cut = [(0, 2), (0, 3), (1, 2), (1, 3)].into();
     world.forget_events();
@@ -345,7 +345,7 @@ fn death_revival_and_heal_are_told_in_order_once_on_both_sides() {
 }
 
 #[test]
-fn the_account_of_a_heal_counts_large_records_and_streams() {
+fn heal_summary_counts_large_records_and_stream_bytes() {
     const LARGE: usize = 50_000;
     let mut world = World::joined(4);
     world.cut = [(0, 2), (0, 3), (1, 2), (1, 3)].into();
@@ -370,7 +370,7 @@ fn the_account_of_a_heal_counts_large_records_and_streams() {
 }
 
 #[test]
-fn one_that_left_and_lives_again_is_told_as_revived_and_a_late_verdict_does_not_bring_it_back() {
+fn left_member_is_revived_by_a_newer_incarnation_but_not_by_a_late_verdict() {
     let mut world = World::joined(3);
     let c = world.id(2);
     world.hosts[2].up = false;
@@ -387,7 +387,7 @@ fn one_that_left_and_lives_again_is_told_as_revived_and_a_late_verdict_does_not_
 }
 
 #[test]
-fn a_retired_id_gets_its_successors_record_once_a_second_and_never_as_dead() {
+fn replaced_instance_is_sent_its_successors_record_once_a_second_and_never_as_dead() {
     let mut world = World::joined(3);
     let (old, clock) = (world.id(2), Stamp::at(world.now_of(0).wall));
     world.hosts[2].up = false;
@@ -426,7 +426,7 @@ fn a_retired_id_gets_its_successors_record_once_a_second_and_never_as_dead() {
 }
 
 #[test]
-fn other_labels_and_malformed_datagrams_are_counted_and_change_nothing() {
+fn malformed_datagrams_and_other_cluster_labels_are_counted_and_ignored() {
     let mut world = World::joined(2);
     world.forget_events();
     let (members, root, sent) =
@@ -461,7 +461,7 @@ fn other_labels_and_malformed_datagrams_are_counted_and_change_nothing() {
 }
 
 #[test]
-fn a_second_member_of_a_living_name_is_told_of_the_conflict_and_stops() {
+fn member_with_a_duplicate_name_emits_name_conflict_and_stops() {
     let mut world = World::joined(2);
     world.forget_events();
     let other = world.add("a", 0);
@@ -485,7 +485,7 @@ fn a_second_member_of_a_living_name_is_told_of_the_conflict_and_stops() {
 }
 
 #[test]
-fn new_tags_and_a_new_address_are_told_once_everywhere() {
+fn new_tags_or_address_emit_one_update_on_every_member() {
     let mut world = World::joined(3);
     world.forget_events();
     let tags: Tags = [("role".to_string(), "db".to_string())].into();
@@ -509,7 +509,7 @@ fn new_tags_and_a_new_address_are_told_once_everywhere() {
 }
 
 #[test]
-fn a_large_value_comes_over_a_stream_and_no_datagram_is_too_long() {
+fn large_value_is_sent_over_a_stream_and_no_datagram_exceeds_the_mtu() {
     let mut world = World::joined(3);
     let large: Arc<[u8]> = vec![7u8; 200_000].into();
     world.command(0, |g, now| g.set(now, b"large", large.clone(), None)).unwrap();
@@ -526,7 +526,7 @@ fn a_large_value_comes_over_a_stream_and_no_datagram_is_too_long() {
 }
 
 #[test]
-fn an_old_ephemeral_value_that_is_held_is_prolonged_whoever_brings_the_new_version() {
+fn renewal_of_a_stored_old_ephemeral_value_is_accepted_from_any_sender() {
     const HOUR_MS: u64 = 3_600_000;
     let mut world = World::joined(2);
     let (writer, stranger) = (world.id(1), MemberId(99));
@@ -546,7 +546,7 @@ fn an_old_ephemeral_value_that_is_held_is_prolonged_whoever_brings_the_new_versi
 }
 
 #[test]
-fn own_ephemeral_values_come_back_after_a_new_id_as_soon_as_the_store_has_room_for_them() {
+fn own_ephemeral_values_are_restored_after_a_new_id_as_soon_as_they_fit() {
     let mut config = network::config();
     config.limits.store_bytes_max = 1_024;
     let mut world = World::new();
@@ -573,7 +573,7 @@ fn own_ephemeral_values_come_back_after_a_new_id_as_soon_as_the_store_has_room_f
 }
 
 #[test]
-fn a_clock_far_off_the_others_is_told_once() {
+fn wrong_clock_emits_clock_off_once_and_is_named_by_all_members() {
     let mut world = World::new();
     world.add("a", 0);
     for (name, ahead_ms) in [("b", 0), ("c", 20_000)] {
@@ -594,7 +594,7 @@ fn a_clock_far_off_the_others_is_told_once() {
 }
 
 #[test]
-fn a_host_is_late_when_it_does_not_call_and_not_while_a_write_waits_for_it() {
+fn host_is_late_after_a_missed_deadline_but_not_for_a_pending_write() {
     let mut world = World::joined(2);
     world.run(secs(30));
     let now = world.now_of(0);
@@ -605,7 +605,7 @@ fn a_host_is_late_when_it_does_not_call_and_not_while_a_write_waits_for_it() {
 }
 
 #[test]
-fn a_clock_a_day_off_is_named_on_both_sides_and_the_member_joins_once_it_is_right() {
+fn clock_a_day_off_is_reported_on_both_sides_and_blocks_the_join_until_corrected() {
     const DAY_MS: u64 = 25 * 3_600_000;
     for (right, wrong) in [(0, DAY_MS), (DAY_MS, 0)] {
         let mut world = World::new();
@@ -648,7 +648,7 @@ fn a_clock_a_day_off_is_named_on_both_sides_and_the_member_joins_once_it_is_righ
 }
 
 #[test]
-fn members_that_start_together_get_ready_whatever_their_clocks_say() {
+fn members_that_start_together_become_ready_despite_clock_offsets() {
     for ahead in [secs(0), secs(60), secs(600), secs(7_200)] {
         let mut world = World::new();
         let ms = ahead.as_millis() as u64;
@@ -661,7 +661,7 @@ fn members_that_start_together_get_ready_whatever_their_clocks_say() {
 }
 
 #[test]
-fn whoever_finds_no_room_in_the_list_of_members_learns_why_and_joins_once_there_is_room() {
+fn join_at_members_max_is_reported_and_succeeds_after_a_member_leaves() {
     let mut world = World::new();
     let mut config = network::config();
     config.limits.members_max = 2;
@@ -684,7 +684,7 @@ fn whoever_finds_no_room_in_the_list_of_members_learns_why_and_joins_once_there_
 }
 
 #[test]
-fn messages_share_datagrams_by_address_in_order_and_what_cannot_travel_is_counted() {
+fn outbox_packs_messages_by_address_in_order_and_counts_unsendable_ones() {
     let mut world = World::joined(2);
     let now = world.now_of(0);
     let g = &mut world.hosts[0].gossip;

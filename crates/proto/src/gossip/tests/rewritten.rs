@@ -8,7 +8,7 @@ use super::{World, value};
 const WANT: u8 = 9;
 
 #[test]
-fn nobody_asks_for_versions_that_were_replaced_at_once() {
+fn no_want_is_sent_for_versions_that_were_overwritten_immediately() {
     let mut world = World::joined(5);
     let asked = |world: &World| world.kinds.get(&WANT).copied().unwrap_or(0);
     let before = asked(&world);

@@ -49,7 +49,7 @@ fn a_member_whose_store_was_too_small_is_ready_once_it_has_the_whole_state() {
 }
 
 #[test]
-fn entries_that_a_smaller_store_leaves_on_the_disk_count_as_missing() {
+fn restore_counts_entries_that_do_not_fit_as_rejected() {
     let mut small = config();
     small.limits.entries_max = KEYS / 2;
     let mut world = World::new();

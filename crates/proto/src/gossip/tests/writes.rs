@@ -52,7 +52,7 @@ fn each_member_computes_four_hashes_for_a_new_key_and_five_for_an_overwrite() {
 }
 
 #[test]
-fn changes_become_events_only_while_they_are_watched_and_are_always_numbered() {
+fn changes_are_always_numbered_but_emitted_only_while_watched() {
     let mut world = World::joined(2);
     for (key, is_watched) in [("a", true), ("b", false), ("c", true)] {
         (0..2).for_each(|host| world.command(host, |g, _| g.set_watched(is_watched)));
