@@ -80,7 +80,7 @@ pub struct Witnesses {
 
 /// What this member knows about another instance.
 #[derive(Clone, Copy, Debug)]
-struct Facts {
+struct InstanceFacts {
     /// `None` if a newer instance has taken its name.
     liveness: Option<Liveness>,
     /// This member or a witness saw its liveness connection close, and its ports then refuse traffic (`D16`).
@@ -105,7 +105,7 @@ pub enum Verdict {
     Exited,
 }
 
-impl Facts {
+impl InstanceFacts {
     fn verdict(self) -> Verdict {
         match (self.liveness, self.displaced_at) {
             // The instance announced its leave after releasing its locks (`L16`), or an operator called
@@ -211,7 +211,7 @@ impl ExitDetector {
     }
 
     /// Marks the address of this instance as uncontested, and cancels its ping and its displacement.
-    fn settle(&mut self, id: MemberId) {
+    fn clear_contest(&mut self, id: MemberId) {
         self.pings.remove(&id);
         self.expiring.remove(&id);
         if let Some(instance) = self.instances.get_mut(&id) {
@@ -220,7 +220,7 @@ impl ExitDetector {
     }
 
     pub fn forget(&mut self, id: MemberId) {
-        self.settle(id);
+        self.clear_contest(id);
         self.instances.remove(&id);
     }
 
@@ -236,10 +236,11 @@ impl ExitDetector {
         let displaced_at = instance.and_then(|instance| instance.displaced_at);
         // An instance that has lost its name cannot be suspected any more, so a second witness can never
         // report.
-        let is_one_enough = liveness.is_none() && !witnesses.is_connected;
-        let facts = Facts {
+        let is_one_witness_enough = liveness.is_none() && !witnesses.is_connected;
+        let facts = InstanceFacts {
             liveness,
-            is_witnessed: witnesses.saw_exit || is_one_enough && instance.is_some_and(|i| i.has_witness),
+            is_witnessed: witnesses.saw_exit
+                || is_one_witness_enough && instance.is_some_and(|i| i.has_witness),
             is_forwarded: instance.is_some_and(|instance| instance.is_forwarded),
             displaced_at: displaced_at.filter(|_| !self.expiring.contains_key(&id)),
         };
@@ -261,9 +262,9 @@ impl ExitDetector {
         let before = self.instances.get(&id);
         let is_new = before.is_none();
         let known = before.and_then(|instance| instance.incarnation);
-        let is_given_up = has_left && known == Some(incarnation);
+        let is_forced_leave = has_left && known == Some(incarnation);
         // A new address or a refuted suspicion shows that the instance ran after its address was contested.
-        let has_run = before.is_some_and(|instance| {
+        let has_run_since = before.is_some_and(|instance| {
             instance.address != address || instance.displaced_at.is_some() && known < Some(incarnation)
         });
         let is_back = liveness.is_live() && before.is_some_and(|instance| !instance.is_live);
@@ -273,19 +274,19 @@ impl ExitDetector {
             is_live: liveness.is_live(),
             is_forwarded: profile.is_forwarded(),
             has_witness: known == Some(incarnation) && before.is_some_and(|instance| instance.has_witness),
-            has_announced_leave: has_left && !is_given_up,
+            has_announced_leave: has_left && !is_forced_leave,
             is_contested: before.is_some_and(|instance| instance.is_contested),
             displaced_at: before.and_then(|instance| instance.displaced_at),
         };
         self.instances.insert(id, instance);
-        if has_run {
-            self.settle(id);
+        if has_run_since {
+            self.clear_contest(id);
         }
         let mut actions = vec![ExitAction::Report(id)];
-        if is_given_up {
+        if is_forced_leave {
             actions.push(ExitAction::GiveUp(id));
         }
-        if is_new || has_run || is_back {
+        if is_new || has_run_since || is_back {
             actions.push(ExitAction::Contest { address, new_id: is_new.then_some(id) });
         }
         actions
@@ -313,9 +314,9 @@ impl ExitDetector {
     /// The instances at this address that share it with this member or with another live instance.
     pub fn contenders(&self, address: SocketAddr, roster: &Roster) -> Vec<MemberId> {
         let is_own = address == roster.me().address();
-        let there = || self.instances.iter().filter(|(_, instance)| instance.address == address);
-        let live = there().filter(|(_, instance)| instance.is_live).count();
-        there()
+        let at_address = || self.instances.iter().filter(|(_, instance)| instance.address == address);
+        let live = at_address().filter(|(_, instance)| instance.is_live).count();
+        at_address()
             .filter(|(_, instance)| is_own || live > usize::from(instance.is_live))
             .map(|(id, _)| *id)
             .collect()
@@ -338,11 +339,11 @@ impl ExitDetector {
                 continue;
             }
             let Some(instance) = self.instances.get_mut(&id) else { continue };
-            let has_ended = cx.locks.counts_as_exited(id);
+            let counts_as_exited = cx.locks.counts_as_exited(id);
             // A new instance has no lock session yet, so another instance at its address could not misread
             // the replies to it.
-            instance.is_contested |= new_id != Some(id) || has_ended;
-            if has_ended || instance.displaced_at.is_some() {
+            instance.is_contested |= new_id != Some(id) || counts_as_exited;
+            if counts_as_exited || instance.displaced_at.is_some() {
                 continue;
             }
             if is_own {
@@ -362,7 +363,7 @@ impl ExitDetector {
         let due = self.pings.iter().filter(|(_, ping)| ping.due <= cx.lock_time);
         for id in due.map(|(id, _)| *id).collect::<Vec<_>>() {
             if !self.has_rival(id) {
-                self.settle(id);
+                self.clear_contest(id);
             } else if cx.locks.has_exited(id) {
                 self.pings.remove(&id);
             } else if let Some(ping) = self.pings.get_mut(&id) {
@@ -429,13 +430,13 @@ impl ExitDetector {
         seq: u32,
     ) -> Vec<ExitAction> {
         let check = self.checks.iter(cx.now).find(|(id, (sent, _))| **id == sender && *sent == seq);
-        if let Some(was_marked) = check.map(|(_, (_, was_marked))| *was_marked) {
+        if let Some(counted_as_exited) = check.map(|(_, (_, counted_as_exited))| *counted_as_exited) {
             self.checks.remove(&sender);
-            return self.handle_running(cx, from, sender, was_marked);
+            return self.handle_running(cx, from, sender, counted_as_exited);
         }
         match self.pings.iter().find(|(_, ping)| ping.seq == seq).map(|(id, _)| *id) {
             Some(id) if id == sender => {
-                self.settle(id);
+                self.clear_contest(id);
                 Vec::new()
             }
             Some(id) => self.displace(cx.lock_time, id).into_iter().collect(),
@@ -453,22 +454,22 @@ impl ExitDetector {
         Some(ExitAction::Displaced(id))
     }
 
-    /// Drops all evidence against an instance that has proved that it runs. `was_marked` is true if the locks
-    /// counted it as exited.
+    /// Drops all evidence against an instance that has proved that it runs. `counted_as_exited` is true if
+    /// the locks counted it as exited.
     fn handle_running(
         &mut self,
         cx: &ExitContext<'_>,
         from: SocketAddr,
         id: MemberId,
-        was_marked: bool,
+        counted_as_exited: bool,
     ) -> Vec<ExitAction> {
         match self.instances.get_mut(&id) {
             Some(instance) if instance.has_announced_leave => return Vec::new(),
             Some(instance) => instance.has_witness = false,
             None => {}
         }
-        self.settle(id);
-        if was_marked && let Some(member) = cx.roster.get(id).or_else(|| cx.roster.successor(id)) {
+        self.clear_contest(id);
+        if counted_as_exited && let Some(member) = cx.roster.get(id).or_else(|| cx.roster.successor(id)) {
             self.refuted.insert(cx.now, id, (member.name().clone(), from));
         }
         let mut actions = vec![ExitAction::Refuted(id)];
@@ -490,7 +491,7 @@ mod tests {
     fn verdict_is_exited_only_after_a_leave_or_a_witnessed_exit_without_a_proxy() {
         use Liveness::*;
         let verdict = |liveness, is_witnessed, is_forwarded, displaced_at| {
-            Facts { liveness, is_witnessed, is_forwarded, displaced_at }.verdict()
+            InstanceFacts { liveness, is_witnessed, is_forwarded, displaced_at }.verdict()
         };
         assert_eq!(verdict(Some(Left), false, true, None), Verdict::Exited);
         assert_eq!(verdict(Some(Dead), true, false, Some(7)), Verdict::Exited);

@@ -41,7 +41,7 @@ pub struct SeedChecks {
     has_unresolved: bool,
     requested_at: Time,
     /// The interval that applied to the latest check.
-    every: Time,
+    interval: Time,
     /// The time of the last check after which HELLO was sent to the seeds that had not refused.
     hello_sent_for: Time,
 }
@@ -79,7 +79,7 @@ impl SeedChecks {
 
     /// Whether both ports of this address have refused recently enough for the locks to rely on it.
     pub fn is_vacant_for_locks(&self, at: SocketAddr) -> bool {
-        self.has_refused(at, INCONCLUSIVE_CHECKS_MAX * self.every)
+        self.has_refused(at, INCONCLUSIVE_CHECKS_MAX * self.interval)
     }
 
     /// Whether this address has looked vacant recently enough for this member to become ready without it.
@@ -122,14 +122,14 @@ impl SeedChecks {
 
     /// Returns the port checks that are due. They are more frequent while a lock waits for them.
     pub fn take_checks(&mut self, now: Time, is_lock_waiting: bool) -> Vec<SeedCheck> {
-        let every = if is_lock_waiting { CHECK_INTERVAL } else { IDLE_CHECK_INTERVAL };
+        let interval = if is_lock_waiting { CHECK_INTERVAL } else { IDLE_CHECK_INTERVAL };
         if self.addresses.is_empty()
             || self.addresses.len() > ADDRESSES_MAX
-            || now < self.requested_at + every
+            || now < self.requested_at + interval
         {
             return Vec::new();
         }
-        (self.requested_at, self.every) = (now, every);
+        (self.requested_at, self.interval) = (now, interval);
         self.addresses.keys().map(|&at| SeedCheck { at, requested_at: now }).collect()
     }
 

@@ -26,7 +26,7 @@ const MATCHES_MAX: usize = 8;
 /// Interval between checks of a target that lacks entries.
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// An offer is repeated after this multiple of the response timeout.
-const OFFER_WAITS: u32 = 4;
+const OFFER_INTERVAL_FACTOR: u32 = 4;
 /// A target is replaced if it stays silent for the offer interval plus this time.
 const TARGET_TIMEOUT: Duration = Duration::from_millis(250);
 /// Once this many targets turn out to be leaving too, the leave is announced immediately. Otherwise, when all
@@ -37,7 +37,7 @@ const REFUSALS_MAX: usize = 3;
 const BYTES_PER_OFFER: u64 = 4_000;
 /// Minimum and maximum number of entries on offer. The target remembers as many polled entries as the
 /// maximum, and confirms each when it arrives.
-const OFFERS: (u64, u64) = (16, 1_000);
+const OFFERS_RANGE: (u64, u64) = (16, 1_000);
 /// Encoded size of one ID.
 const ID_BYTES: usize = 6;
 /// Encoded size of a POLL and an IHAVE that contain only the mark.
@@ -96,7 +96,7 @@ impl Matches {
     }
 
     /// The first second whose entries may be missing on all the selected `members`.
-    fn lack_from(&self, members: impl Fn(MemberId) -> bool) -> Second {
+    fn first_missing_second(&self, members: impl Fn(MemberId) -> bool) -> Second {
         let matches = self.peers.iter().filter(|(id, _)| members(*id));
         matches.map(|(_, before)| *before).max().unwrap_or(Second(0))
     }
@@ -140,7 +140,7 @@ struct ActiveHandover {
     gone: BTreeSet<MemberId>,
     check_at: Mono,
     /// Until this time, the leave is not announced while the target lacks entries. `None` once it has passed.
-    holds_until: Option<Mono>,
+    delays_leave_until: Option<Mono>,
     until: Mono,
 }
 
@@ -148,9 +148,11 @@ impl ActiveHandover {
     /// Prefers the member that last had the same entries, then any alive member, then a suspect.
     fn choose_target(&self, matches: &Matches, roster: &Roster, rng: &mut Rng) -> Option<MemberId> {
         let may_stay = |id| !self.leaving.contains(&id) && !self.silent.contains(&id);
-        let is_fit = |id| roster.is_alive(id) && may_stay(id);
-        let matched = matches.peers.iter().rev().map(|(id, _)| *id).find(|id| is_fit(*id));
-        matched.or_else(|| roster.pick(rng, 1, is_fit).pop()).or_else(|| roster.pick(rng, 1, may_stay).pop())
+        let is_eligible = |id| roster.is_alive(id) && may_stay(id);
+        let matched = matches.peers.iter().rev().map(|(id, _)| *id).find(|id| is_eligible(*id));
+        matched
+            .or_else(|| roster.pick(rng, 1, is_eligible).pop())
+            .or_else(|| roster.pick(rng, 1, may_stay).pop())
     }
 }
 
@@ -161,7 +163,8 @@ impl Handover {
             inherited: Inherited::default(),
             active: None,
             poll_ids_max: config.base_room().saturating_sub(EXTRA_BYTES) / ID_BYTES,
-            offers_max: (config.datagram_rate() / BYTES_PER_OFFER).clamp(OFFERS.0, OFFERS.1) as usize,
+            offers_max: (config.datagram_rate() / BYTES_PER_OFFER).clamp(OFFERS_RANGE.0, OFFERS_RANGE.1)
+                as usize,
         }
     }
 
@@ -174,7 +177,7 @@ impl Handover {
             silent: BTreeSet::new(),
             gone: BTreeSet::new(),
             check_at: Mono::FAR,
-            holds_until: Some(now + timeout / 2),
+            delays_leave_until: Some(now + timeout / 2),
             until: now + timeout,
         }));
     }
@@ -196,9 +199,10 @@ impl Handover {
     /// Whether the leave must not be announced yet. A target that is still joining would stop copying the
     /// state from a member that has left.
     pub fn delays_leave(&self) -> bool {
-        let holds =
-            |active: &ActiveHandover| active.holds_until.is_some() && active.leaving.len() < REFUSALS_MAX;
-        self.is_pending() && self.active.as_deref().is_some_and(holds)
+        let delays = |active: &ActiveHandover| {
+            active.delays_leave_until.is_some() && active.leaving.len() < REFUSALS_MAX
+        };
+        self.is_pending() && self.active.as_deref().is_some_and(delays)
     }
 
     pub fn has_timed_out(&self, now: Mono) -> bool {
@@ -220,13 +224,15 @@ impl Handover {
         Some(match &active.target {
             Some(target) if target.has_confirmed_all() => 0,
             Some(target) => {
-                let from = self.matches.lack_from(|id| roster.is_live(id) && !active.leaving.contains(&id));
+                let from = self
+                    .matches
+                    .first_missing_second(|id| roster.is_live(id) && !active.leaving.contains(&id));
                 entries.ids_from(from, |_| true).filter(|id| target.is_unconfirmed(id)).count()
             }
             // An unreachable cluster may keep running without this member's writes.
             None if roster.dead() > 0 || is_joining => {
                 let is_own = |version| entries.is_written_by(version, roster.my_id());
-                entries.ids_from(self.matches.lack_from(|_| true), is_own).count()
+                entries.ids_from(self.matches.first_missing_second(|_| true), is_own).count()
             }
             // This is the last member, so no cluster remains that could miss the writes.
             None => 0,
@@ -339,7 +345,8 @@ impl Handover {
         let gone = std::mem::take(&mut active.gone);
         active.target.take_if(|target| !roster.is_live(target.id) || active.leaving.contains(&target.id));
         let is_silent = |target: &HandoverTarget| {
-            !target.has_confirmed_all() && target.answered_at + wait * OFFER_WAITS + TARGET_TIMEOUT <= now
+            !target.has_confirmed_all()
+                && target.answered_at + wait * OFFER_INTERVAL_FACTOR + TARGET_TIMEOUT <= now
         };
         let mut is_new = false;
         if active.target.as_ref().is_none_or(is_silent) {
@@ -358,7 +365,7 @@ impl Handover {
             let is_due = |version| {
                 self.inherited.must_hand_over(version, roster, entries) && (is_new || is_of_gone(version))
             };
-            let from = self.matches.lack_from(|id| id == target.id);
+            let from = self.matches.first_missing_second(|id| id == target.id);
             entries.ids_from(from, is_due).for_each(|id| target.add(now, id));
         }
     }
@@ -373,8 +380,12 @@ impl Handover {
     ) -> Option<(MemberId, Vec<Message>)> {
         let active = self.active.as_deref_mut()?;
         let target = active.target.as_mut()?;
-        let mut ids =
-            target.take_missing(now, now + wait * OFFER_WAITS, self.offers_max, self.poll_ids_max / 2);
+        let mut ids = target.take_missing(
+            now,
+            now + wait * OFFER_INTERVAL_FACTOR,
+            self.offers_max,
+            self.poll_ids_max / 2,
+        );
         let is_offer = !ids.is_empty();
         if !is_offer {
             ids = target.take_unpolled(now, wait, self.poll_ids_max);
@@ -398,7 +409,7 @@ impl Handover {
         let lacking =
             active.target.as_ref().filter(|target| !target.has_confirmed_all()).map(|target| target.id);
         active.check_at = if lacking.is_some() { now + CHECK_INTERVAL } else { Mono::FAR };
-        active.holds_until = active.holds_until.filter(|until| *until > now);
+        active.delays_leave_until = active.delays_leave_until.filter(|until| *until > now);
         lacking
     }
 }

@@ -59,9 +59,9 @@ impl HandoverTarget {
         ids
     }
 
-    /// Takes up to `count` entries that the target lacks, to be offered now and repeated at `again`. At most
-    /// `window` entries are on offer at a time.
-    pub fn take_missing(&mut self, now: Mono, again: Mono, window: usize, count: usize) -> Vec<RumorId> {
+    /// Takes up to `count` entries that the target lacks, to be offered now and repeated at `repeat_at`. At
+    /// most `window` entries are on offer at a time.
+    pub fn take_missing(&mut self, now: Mono, repeat_at: Mono, window: usize, count: usize) -> Vec<RumorId> {
         let mut ids = Vec::new();
         while ids.len() < count {
             let is_window_open = self.offered.len() < window;
@@ -71,7 +71,7 @@ impl HandoverTarget {
             });
             let Some(id) = next else { break };
             if self.unconfirmed.contains(&id) {
-                self.offered.insert(id, again, ());
+                self.offered.insert(id, repeat_at, ());
                 ids.push(id);
             }
         }

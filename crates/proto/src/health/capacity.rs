@@ -123,8 +123,8 @@ impl Capacity {
     /// store.
     pub fn pause_repair(&mut self, now: Mono, peer: MemberId, store: StoreLevel, heal: &Heal) {
         let (length, refused) = match self.last_pause(heal).map(|pause| (now.since(pause.since), pause)) {
-            Some((passed, last)) if passed < last.length => (last.length, last.refused.saturating_add(1)),
-            Some((passed, last)) if passed < last.length + PAUSE_MAX => (PAUSE.next(last.length), 1),
+            Some((elapsed, last)) if elapsed < last.length => (last.length, last.refused.saturating_add(1)),
+            Some((elapsed, last)) if elapsed < last.length + PAUSE_MAX => (PAUSE.next(last.length), 1),
             _ => (PAUSE.first(), 1),
         };
         let is_at_limit = store.bytes >= self.limit_bytes && !self.is_memory_exhausted;

@@ -12,17 +12,17 @@ use crate::tables::{Recent, make_room};
 use crate::time::{Mono, Now, millis};
 
 /// A clock whose offset exceeds this is reported as wrong.
-const WRONG_MS: u64 = 10_000;
+const WRONG_OFFSET_MS: u64 = 10_000;
 
 /// Maximum difference between clocks that agree. A wrong clock is reported again only after its offset has
 /// dropped below this.
-const AGREE_MS: u64 = 5_000;
+const AGREEMENT_MS: u64 = 5_000;
 
 /// Maximum peers whose clocks are compared. A full table evicts the peer with the oldest reading.
-const DRIFTS_MAX: usize = 64;
+const PEER_CLOCKS_MAX: usize = 64;
 
 /// Minimum change of an offset that triggers a new comparison.
-const DRIFT_STEP_MS: u64 = 50;
+const OFFSET_STEP_MS: u64 = 50;
 
 /// Interval at which a member sends its clock to a peer from which it only receives heartbeats.
 pub const CLOCK_SEND_INTERVAL: Duration = Duration::from_secs(10);
@@ -32,7 +32,7 @@ pub const CLOCK_SEND_INTERVAL: Duration = Duration::from_secs(10);
 const NO_MAJORITY_DELAY: Duration = Duration::from_secs(10);
 
 /// Number of send intervals after which a clock reading expires.
-const PERIODS_MAX: u32 = 3;
+const READING_TTL_INTERVALS: u32 = 3;
 
 /// If this process misses a deadline by at least this much, it counts as having been paused.
 const PAUSE_THRESHOLD: Duration = Duration::from_secs(1);
@@ -41,7 +41,7 @@ const PAUSE_THRESHOLD: Duration = Duration::from_secs(1);
 const CATCH_UP_DELAY: Duration = Duration::from_secs(2);
 
 /// The latest reading of a peer's clock.
-struct Drift {
+struct PeerClock {
     received_at: Mono,
     /// How far this member's clock is ahead of the peer's, in milliseconds.
     off_ms: i64,
@@ -91,7 +91,7 @@ pub struct OwnOffset {
 
 /// The clocks of other members in comparison with this member's.
 pub struct Clocks {
-    drifts: BTreeMap<MemberId, Drift>,
+    peers: BTreeMap<MemberId, PeerClock>,
     /// Readings are ignored until this time, because they may have been queued in the socket while this
     /// process was paused.
     stale_until: Mono,
@@ -111,7 +111,7 @@ impl Default for Clocks {
     fn default() -> Clocks {
         let far_clocks = Recent::new(FAR_CLOCKS_MAX, FAR_CLOCKS_TTL);
         Clocks {
-            drifts: BTreeMap::new(),
+            peers: BTreeMap::new(),
             stale_until: Mono(0),
             steady_since: None,
             far_clocks,
@@ -122,12 +122,12 @@ impl Default for Clocks {
     }
 }
 
-/// Returns the longest range of `sorted` whose values lie within [`AGREE_MS`] of each other.
-fn agreeing(sorted: &[i64]) -> &[i64] {
+/// Returns the longest range of `sorted` whose values lie within [`AGREEMENT_MS`] of each other.
+fn largest_agreement(sorted: &[i64]) -> &[i64] {
     let mut best: &[i64] = &[];
     for (start, &first) in sorted.iter().enumerate() {
         let rest = sorted.get(start..).unwrap_or_default();
-        let count = rest.partition_point(|&off| off.abs_diff(first) <= AGREE_MS);
+        let count = rest.partition_point(|&off| off.abs_diff(first) <= AGREEMENT_MS);
         if count > best.len() {
             best = rest.get(..count).unwrap_or_default();
         }
@@ -148,32 +148,32 @@ impl Clocks {
 
     /// The name, length and limit of the table of clocks.
     pub(super) fn size(&self) -> (&'static str, usize, usize) {
-        ("clocks", self.drifts.len(), DRIFTS_MAX)
+        ("clocks", self.peers.len(), PEER_CLOCKS_MAX)
     }
 
     #[cfg(test)]
     pub fn knows(&self, id: MemberId) -> bool {
-        self.drifts.contains_key(&id)
+        self.peers.contains_key(&id)
     }
 
     /// Forgets the clock of a member that is gone.
     pub fn forget(&mut self, now: Mono, id: MemberId) {
-        if self.drifts.remove(&id).is_some() {
+        if self.peers.remove(&id).is_some() {
             self.compare(now);
         }
     }
 
     /// Compares all clocks, including this member's. If more than half of them agree, these are right.
     fn compare(&mut self, now: Mono) {
-        let mut all: Vec<i64> = self.drifts.values().map(|d| d.off_ms).collect();
+        let mut all: Vec<i64> = self.peers.values().map(|d| d.off_ms).collect();
         all.sort_unstable();
         let others = median(&all);
         all.insert(all.partition_point(|&off| off < 0), 0);
-        let most = agreeing(&all);
-        let is_majority = most.len() * 2 > all.len();
-        self.off_ms = if is_majority { median(most) } else { others };
+        let agreeing = largest_agreement(&all);
+        let is_majority = agreeing.len() * 2 > all.len();
+        self.off_ms = if is_majority { median(agreeing) } else { others };
         self.state = match self.state {
-            _ if is_majority && most.contains(&0) => ClockState::Right,
+            _ if is_majority && agreeing.contains(&0) => ClockState::Right,
             _ if is_majority => ClockState::Wrong,
             ClockState::Unclear(since) => ClockState::Unclear(since),
             _ => ClockState::Unclear(now),
@@ -186,28 +186,28 @@ impl Clocks {
         let since = self.steady_since.get_or_insert(now);
         let expected = since.wall.0.saturating_add(millis(now.mono.since(since.mono)));
         let jump_ms = (now.wall.0 as i64).saturating_sub(expected as i64);
-        if jump_ms.unsigned_abs() >= DRIFT_STEP_MS {
+        if jump_ms.unsigned_abs() >= OFFSET_STEP_MS {
             *since = now;
-            self.drifts.values_mut().for_each(|drift| drift.off_ms = drift.off_ms.saturating_add(jump_ms));
+            self.peers.values_mut().for_each(|peer| peer.off_ms = peer.off_ms.saturating_add(jump_ms));
             self.compare(now.mono);
         }
     }
 
     /// Records how far this member's clock is ahead of the clock of `from`, and drops readings that are older
-    /// than `keep`.
-    fn record(&mut self, now: Mono, from: MemberId, off_ms: i64, keep: Duration) {
-        let known = self.drifts.len();
-        self.drifts.retain(|id, drift| *id == from || drift.received_at + keep > now);
-        let some_left = self.drifts.len() < known;
-        if let Some(drift) = self.drifts.get_mut(&from) {
-            drift.received_at = now;
-            if !some_left && drift.off_ms.abs_diff(off_ms) < DRIFT_STEP_MS {
+    /// than `ttl`.
+    fn record(&mut self, now: Mono, from: MemberId, off_ms: i64, ttl: Duration) {
+        let known = self.peers.len();
+        self.peers.retain(|id, peer| *id == from || peer.received_at + ttl > now);
+        let has_dropped_any = self.peers.len() < known;
+        if let Some(peer) = self.peers.get_mut(&from) {
+            peer.received_at = now;
+            if !has_dropped_any && peer.off_ms.abs_diff(off_ms) < OFFSET_STEP_MS {
                 return;
             }
-            drift.off_ms = off_ms;
+            peer.off_ms = off_ms;
         } else {
-            make_room(&mut self.drifts, &from, DRIFTS_MAX, |drift| drift.received_at);
-            self.drifts.insert(from, Drift { received_at: now, off_ms });
+            make_room(&mut self.peers, &from, PEER_CLOCKS_MAX, |peer| peer.received_at);
+            self.peers.insert(from, PeerClock { received_at: now, off_ms });
         }
         self.compare(now);
     }
@@ -227,16 +227,16 @@ impl Clocks {
     }
 
     fn wrong_members(&self, now: Mono) -> Vec<ClockOff> {
-        let far = |off_ms: &i64| off_ms.unsigned_abs() > WRONG_MS;
+        let far = |off_ms: &i64| off_ms.unsigned_abs() > WRONG_OFFSET_MS;
         match self.state {
             ClockState::Wrong => Some(self.off_ms).filter(far).map(ClockOff::Mine).into_iter().collect(),
             ClockState::Unclear(since) if since + NO_MAJORITY_DELAY > now => Vec::new(),
             ClockState::Unclear(_) => {
-                let off = self.drifts.iter().filter(|(_, drift)| far(&drift.off_ms));
-                off.map(|(id, drift)| ClockOff::Unclear(*id, drift.off_ms)).collect()
+                let off = self.peers.iter().filter(|(_, peer)| far(&peer.off_ms));
+                off.map(|(id, peer)| ClockOff::Unclear(*id, peer.off_ms)).collect()
             }
             ClockState::Right => {
-                let ahead = self.drifts.iter().map(|(id, drift)| (*id, self.off_ms - drift.off_ms));
+                let ahead = self.peers.iter().map(|(id, peer)| (*id, self.off_ms - peer.off_ms));
                 ahead.filter(|(_, ms)| far(ms)).map(|(id, ms)| ClockOff::Member(id, ms)).collect()
             }
         }
@@ -296,14 +296,15 @@ impl Clocks {
         if now.mono < self.stale_until {
             return None;
         }
-        let keep = CLOCK_SEND_INTERVAL.max(beat_period) * PERIODS_MAX;
+        let ttl = CLOCK_SEND_INTERVAL.max(beat_period) * READING_TTL_INTERVALS;
         self.follow_jump(now);
-        self.record(now.mono, from, (now.wall.0 as i64).saturating_sub(wall_ms as i64), keep);
+        self.record(now.mono, from, (now.wall.0 as i64).saturating_sub(wall_ms as i64), ttl);
         let distance_ms = self.off_ms.unsigned_abs();
-        let is_newly_wrong = self.state == ClockState::Wrong && distance_ms > WRONG_MS && !self.is_reported;
+        let is_newly_wrong =
+            self.state == ClockState::Wrong && distance_ms > WRONG_OFFSET_MS && !self.is_reported;
         if is_newly_wrong {
             self.is_reported = true;
-        } else if distance_ms < AGREE_MS {
+        } else if distance_ms < AGREEMENT_MS {
             self.is_reported = false;
         }
         Some(OwnOffset { off_ms: self.off_ms, is_newly_wrong })
@@ -315,18 +316,18 @@ mod tests {
     use super::*;
     use crate::time::Wall;
 
-    const KEEP: Duration = Duration::from_secs(20);
+    const READING_TTL: Duration = Duration::from_secs(20);
 
-    fn clock(offs: &[i64]) -> Clocks {
+    fn clock(offsets: &[i64]) -> Clocks {
         let mut clock = Clocks::default();
-        for (id, &off_ms) in offs.iter().enumerate() {
-            clock.record(Mono(1), MemberId(id as u64 + 1), off_ms, KEEP);
+        for (id, &off_ms) in offsets.iter().enumerate() {
+            clock.record(Mono(1), MemberId(id as u64 + 1), off_ms, READING_TTL);
         }
         clock
     }
 
-    fn wrong_clocks(offs: &[i64]) -> Vec<ClockOff> {
-        clock(offs).wrong_clocks(Mono(1) + NO_MAJORITY_DELAY)
+    fn wrong_clocks(offsets: &[i64]) -> Vec<ClockOff> {
+        clock(offsets).wrong_clocks(Mono(1) + NO_MAJORITY_DELAY)
     }
 
     #[test]
@@ -355,8 +356,8 @@ mod tests {
     #[test]
     fn expired_readings_are_dropped() {
         let mut clock = clock(&[60_000, 60_000, 0]);
-        clock.record(Mono(2) + KEEP, MemberId(3), 0, KEEP);
-        assert_eq!((clock.drifts.len(), clock.wrong_clocks(Mono(2) + KEEP)), (1, vec![]));
+        clock.record(Mono(2) + READING_TTL, MemberId(3), 0, READING_TTL);
+        assert_eq!((clock.peers.len(), clock.wrong_clocks(Mono(2) + READING_TTL)), (1, vec![]));
     }
 
     #[test]

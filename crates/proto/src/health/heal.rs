@@ -19,7 +19,7 @@ const HEAL_MAX: Duration = Duration::from_secs(30);
 
 /// Replaces [`QUIET_DELAY`] for a peer that was on this member's side of the partition. Two members of one
 /// side can have equal roots while both lack the same entries.
-const OTHERS_QUIET_DELAY: Duration = Duration::from_secs(5);
+const SAME_SIDE_QUIET_DELAY: Duration = Duration::from_secs(5);
 
 /// How long after a dead member's return anti-entropy sessions start at the first difference (`S2`).
 const REVIVAL_FAST_SYNC_TTL: Duration = Duration::from_secs(60);
@@ -30,7 +30,7 @@ const JOIN_FAST_SYNC_TTL: Duration = Duration::from_secs(10);
 const STALE_VERDICT_TTL: Duration = Duration::from_secs(5);
 /// An accusation that arrives within this time after this member was partitioned is attributed to the
 /// partition.
-const CUT_OFF_TTL: Duration = Duration::from_secs(5);
+const PARTITION_TTL: Duration = Duration::from_secs(5);
 /// Maximum entries of `revived`.
 const REVIVED_MAX: usize = 1_024;
 
@@ -44,18 +44,18 @@ pub struct Heal {
     /// outdated.
     revived: Recent<MemberId, Mono>,
     /// When a dead member last returned, or this member last refuted its own death.
-    back_at: Option<Mono>,
+    returned_at: Option<Mono>,
     joined_at: Option<Mono>,
     /// When this member last seemed partitioned from the majority, which may have declared it dead.
-    cut_off_at: Option<Mono>,
+    partitioned_at: Option<Mono>,
     /// Set while this member may lack writes, because lock holders could not reach it.
-    missed: Option<Missed>,
-    /// Like [`Missed::until`], but it never expires, and only a match with a voter's entries clears it
+    missed: Option<MissedWrites>,
+    /// Like [`MissedWrites::until`], but it never expires, and only a match with a voter's entries clears it
     /// (`U8`).
     missed_updates_until: Option<Second>,
 }
 
-struct Missed {
+struct MissedWrites {
     since: Mono,
     /// This member has caught up once its entries match a peer's as of this second or later.
     until: Second,
@@ -76,9 +76,9 @@ impl Heal {
         Heal {
             current: None,
             revived,
-            back_at: None,
+            returned_at: None,
             joined_at: None,
-            cut_off_at: None,
+            partitioned_at: None,
             missed: None,
             missed_updates_until: None,
         }
@@ -86,14 +86,14 @@ impl Heal {
 
     /// Records that a dead member has returned.
     pub fn record_back(&mut self, now: Mono, id: MemberId) {
-        self.back_at = Some(now);
+        self.returned_at = Some(now);
         self.revived.insert(now, id, now + STALE_VERDICT_TTL);
     }
 
     /// Records that a seed has answered, or that old entries may be exchanged with a member again. That
     /// member needs at least `patience` to reach a new verdict.
     pub fn record_contact(&mut self, now: Mono, id: MemberId, patience: Duration) {
-        self.back_at = Some(now);
+        self.returned_at = Some(now);
         let until = self.verdicts_outdated_until(now, id).max(now + patience.min(STALE_VERDICT_TTL));
         self.revived.insert(now, id, until);
     }
@@ -104,23 +104,23 @@ impl Heal {
 
     /// Whether this member was recently partitioned or paused, so that others may have declared it dead.
     pub fn was_cut_off(&self, now: Mono) -> bool {
-        self.cut_off_at.is_some_and(|at| at + CUT_OFF_TTL > now)
+        self.partitioned_at.is_some_and(|at| at + PARTITION_TTL > now)
     }
 
     /// Records that this member has refuted its own death.
     pub fn record_refuted(&mut self, now: Mono) {
-        self.back_at = Some(now);
+        self.returned_at = Some(now);
     }
 
     /// Whether a partition has healed after `time`.
     pub(super) fn has_returned_since(&self, time: Mono) -> bool {
-        self.back_at.is_some_and(|at| at > time)
+        self.returned_at.is_some_and(|at| at > time)
     }
 
     /// Records that lock holders may have written without reaching this member, up to the current second
     /// `clock`.
     pub fn record_missed(&mut self, now: Mono, clock: Second) {
-        self.missed = Some(Missed { since: now, until: clock.plus(1) });
+        self.missed = Some(MissedWrites { since: now, until: clock.plus(1) });
         self.missed_updates_until = Some(clock.plus(1));
     }
 
@@ -136,9 +136,9 @@ impl Heal {
 
     /// Records that this member's entries equal those of `peer` as of the second `settled`.
     pub fn record_match(&mut self, now: Mono, peer: MemberId, settled: Second) {
-        let quiet = |missed: &Missed| missed.since + OTHERS_QUIET_DELAY <= now;
-        let is_from_others = self.revived.contains(now, &peer);
-        self.missed.take_if(|missed| settled >= missed.until && (is_from_others || quiet(missed)));
+        let quiet = |missed: &MissedWrites| missed.since + SAME_SIDE_QUIET_DELAY <= now;
+        let is_from_other_side = self.revived.contains(now, &peer);
+        self.missed.take_if(|missed| settled >= missed.until && (is_from_other_side || quiet(missed)));
     }
 
     /// Whether this member may lack writes that lock holders made while they could not reach it.
@@ -172,19 +172,19 @@ impl Heal {
     /// Whether sessions may start at the first difference, without a second comparison (`S2`).
     pub fn may_skip_confirmation(&self, now: Mono) -> bool {
         let within = |at: Option<Mono>, time: Duration| at.is_some_and(|at| at + time > now);
-        within(self.back_at, REVIVAL_FAST_SYNC_TTL) || within(self.joined_at, JOIN_FAST_SYNC_TTL)
+        within(self.returned_at, REVIVAL_FAST_SYNC_TTL) || within(self.joined_at, JOIN_FAST_SYNC_TTL)
     }
 
     /// Adds a returned member to the current heal, and begins a heal if there is none.
     pub fn begin(&mut self, now: Mono, name: Arc<str>, before: SyncMetrics) {
-        let running = self.current.get_or_insert_with(|| CurrentHeal {
+        let heal = self.current.get_or_insert_with(|| CurrentHeal {
             since: now,
             last_return_at: now,
             members: BTreeSet::new(),
             before,
         });
-        running.last_return_at = now;
-        running.members.insert(name);
+        heal.last_return_at = now;
+        heal.members.insert(name);
     }
 
     /// When the current heal times out.
@@ -198,13 +198,13 @@ impl Heal {
         let (alive, live) = (roster.alive(), roster.live_count());
         let is_minority = alive < live && 2 * alive <= live + roster.dead();
         if is_minority || was_silent {
-            self.cut_off_at = Some(now);
+            self.partitioned_at = Some(now);
         }
     }
 
     /// Whether equal Merkle roots with `peer` complete the current heal.
     pub fn is_completed_by(&self, now: Mono, peer: MemberId) -> bool {
-        let quiet = if self.revived.contains(now, &peer) { QUIET_DELAY } else { OTHERS_QUIET_DELAY };
+        let quiet = if self.revived.contains(now, &peer) { QUIET_DELAY } else { SAME_SIDE_QUIET_DELAY };
         self.current.as_ref().is_some_and(|heal| heal.last_return_at + quiet <= now)
     }
 

@@ -16,13 +16,13 @@ const OVERLAP_MS: u64 = 300_000;
 
 /// A dead member and the time of its death, in milliseconds of the wall clock.
 struct Death<'a> {
-    of: &'a Profile,
+    profile: &'a Profile,
     at: u64,
 }
 
 impl Death<'_> {
     fn is_followed_by(&self, other: &Profile) -> bool {
-        let (began, started) = (self.of.generation.0, other.generation.0);
+        let (began, started) = (self.profile.generation.0, other.generation.0);
         started >= self.at || started + OVERLAP_MS >= self.at && started >= began + OVERLAP_MS
     }
 }
@@ -48,16 +48,17 @@ fn replaced(deaths: &[Death<'_>], mut all: Vec<&Profile>) -> BTreeSet<MemberId> 
     all.sort_unstable_by_key(|p| (p.generation, p.id));
     let mut found = BTreeSet::new();
     // Match by address first: a process at a dead member's address has replaced that member and no other.
-    let same_place =
-        |death: &Death<'_>, p: &Profile| p.address == death.of.address && p.generation > death.of.generation;
-    let alike = |death: &Death<'_>, p: &Profile| death.is_followed_by(p) && are_alike(death.of, p);
-    for fits in [&same_place as &dyn Fn(&Death<'_>, &Profile) -> bool, &alike] {
+    let has_same_address = |death: &Death<'_>, p: &Profile| {
+        p.address == death.profile.address && p.generation > death.profile.generation
+    };
+    let alike = |death: &Death<'_>, p: &Profile| death.is_followed_by(p) && are_alike(death.profile, p);
+    for replaces in [&has_same_address as &dyn Fn(&Death<'_>, &Profile) -> bool, &alike] {
         for death in deaths {
-            if !found.contains(&death.of.id)
-                && let Some(place) = all.iter().position(|p| p.id != death.of.id && fits(death, p))
+            if !found.contains(&death.profile.id)
+                && let Some(index) = all.iter().position(|p| p.id != death.profile.id && replaces(death, p))
             {
-                all.remove(place);
-                found.insert(death.of.id);
+                all.remove(index);
+                found.insert(death.profile.id);
             }
         }
     }
@@ -71,7 +72,7 @@ pub(super) fn replaced_members(now: Now, roster: &Roster) -> BTreeSet<MemberId> 
     let dead = gone.iter().rev().filter(|(id, _)| roster.liveness(*id) == Some(Liveness::Dead));
     let deaths = dead.filter_map(|(id, since)| {
         let ago = now.mono.since(*since).as_millis() as u64;
-        Some(Death { of: profile(*id)?, at: now.wall.0.saturating_sub(ago) })
+        Some(Death { profile: profile(*id)?, at: now.wall.0.saturating_sub(ago) })
     });
     let deaths: Vec<Death<'_>> = deaths.collect();
     let earliest = deaths.first().map_or(0, |death| death.at.saturating_sub(OVERLAP_MS));
@@ -100,11 +101,11 @@ mod tests {
         let mut deaths: Vec<Death<'_>> = members
             .iter()
             .filter(|(_, died)| *died > 0)
-            .map(|(of, died)| Death { of, at: died * MINUTE })
+            .map(|(profile, died)| Death { profile, at: died * MINUTE })
             .collect();
         deaths.sort_by_key(|death| death.at);
         let found = replaced(&deaths, members.iter().map(|(p, _)| p).collect());
-        deaths.iter().map(|death| death.of.id).filter(|id| !found.contains(id)).map(|id| id.0).collect()
+        deaths.iter().map(|death| death.profile.id).filter(|id| !found.contains(id)).map(|id| id.0).collect()
     }
 
     #[test]

@@ -110,7 +110,7 @@ pub struct Updates {
     actions: VecDeque<UpdateAction>,
     /// No retry or idle lock is due before this time.
     due: Option<Mono>,
-    without: Option<UpdateRule>,
+    disabled_rule: Option<UpdateRule>,
     /// The payload size that every datagram can carry.
     max_payload: usize,
     tombstone_lifetime: Duration,
@@ -125,7 +125,7 @@ impl Updates {
             stalls: Stalls::default(),
             actions: VecDeque::new(),
             due: None,
-            without: None,
+            disabled_rule: None,
             max_payload: config.base_room(),
             tombstone_lifetime: config.tombstone_lifetime,
         }
@@ -149,12 +149,12 @@ impl Updates {
 
     /// Disables a rule. It has an effect only in the simulator's build.
     pub fn disable(&mut self, rule: Option<UpdateRule>) {
-        self.without = rule;
+        self.disabled_rule = rule;
     }
 
     /// Whether this rule is disabled.
     pub fn lacks(&self, rule: UpdateRule) -> bool {
-        cfg!(feature = "experiments") && self.without == Some(rule)
+        cfg!(feature = "experiments") && self.disabled_rule == Some(rule)
     }
 
     /// Begins a round under the key lock `request`.
@@ -384,14 +384,14 @@ impl Updates {
         self.due = retries.chain(self.stalls.deadline()).min();
     }
 
-    /// Handles RESERVE: `from` is about to write with this stamp, and has the version `theirs`.
+    /// Handles RESERVE: `from` is about to write with this stamp, and has the version `peer_version`.
     pub fn handle_reserve(
         &mut self,
         cx: &mut UpdateContext<'_>,
         from: MemberId,
         key_hash: u64,
         stamp: Stamp,
-        theirs: Option<Version>,
+        peer_version: Option<Version>,
     ) {
         // This member would reject the write, so the round must fail before it makes one.
         if !cx.store.clock().observe(cx.now.wall, stamp) {
@@ -399,7 +399,7 @@ impl Updates {
         }
         let highest = self.reservations.reserve(cx.now.wall, key_hash, Version { stamp, writer: from });
         let held = cx.store.version_at(key_hash);
-        if held > theirs
+        if held > peer_version
             && !self.lacks(UpdateRule::Read)
             && let Some(entry) = cx.store.entry_at(key_hash)
         {

@@ -70,15 +70,15 @@ impl Updates {
     pub fn handle_rejected(&mut self, view: UpdateView<'_>, entry: &Entry, writer: MemberId) {
         let UpdateView { now, roster, store, .. } = view;
         let (me, key_hash, version) = (roster.my_id(), roster.hasher().key_hash(&entry.key), entry.version);
-        let is_of_round = self.reservations.of(key_hash) >= Some(version);
-        if !is_of_round && self.rejected_version(view, key_hash).is_none() {
+        let is_reserved = self.reservations.of(key_hash) >= Some(version);
+        if !is_reserved && self.rejected_version(view, key_hash).is_none() {
             return;
         }
         // Rejecting the delete of a key that this member does not have loses nothing.
-        let is_void = entry.tombstone && store.version_at(key_hash).is_none();
+        let is_noop_delete = entry.tombstone && store.version_at(key_hash).is_none();
         let lifetime_ms = u64::try_from(self.tombstone_lifetime.as_millis()).unwrap_or(u64::MAX);
         let ttl_ms = entry.ttl_ms.map_or(lifetime_ms, |ttl_ms| ttl_ms.min(lifetime_ms));
-        let until = Wall(if is_void { 0 } else { version.stamp.wall().0.saturating_add(ttl_ms) });
+        let until = Wall(if is_noop_delete { 0 } else { version.stamp.wall().0.saturating_add(ttl_ms) });
         let held = |key_hash| store.version_at(key_hash);
         let is_remembered = self.rejected.insert(now, key_hash, (version, until), held);
         if let Some(round) = self.rounds.get_mut(&key_hash)
@@ -86,7 +86,7 @@ impl Updates {
         {
             round.full_members.insert(me);
         }
-        if is_of_round && (is_remembered || is_void) && writer != me && roster.is_live(writer) {
+        if is_reserved && (is_remembered || is_noop_delete) && writer != me && roster.is_live(writer) {
             self.send(writer, Message::NoRoom { key_hash, version });
         }
     }

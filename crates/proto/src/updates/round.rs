@@ -81,9 +81,10 @@ impl Updates {
             return true;
         }
         match round.stage {
-            Stage::Reserving => {
-                round.answers.get(&id).is_some_and(|theirs| *theirs <= held || self.lacks(UpdateRule::Read))
-            }
+            Stage::Reserving => round
+                .answers
+                .get(&id)
+                .is_some_and(|peer_version| *peer_version <= held || self.lacks(UpdateRule::Read)),
             Stage::Prepared => true,
             Stage::Confirming { .. } => round.answers.contains_key(&id),
         }

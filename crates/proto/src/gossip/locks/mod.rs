@@ -33,12 +33,12 @@ const ORIGIN: Time = 3_600_000_000;
 const NAMED_MAX: usize = 20;
 
 /// Maximum time after the join for which [`Gossip::has_met`] waits for the remaining seeds, in microseconds.
-const MEET_MAX: Time = 5_250_000;
+const MEET_TIMEOUT: Time = 5_250_000;
 
 /// Shortest pause of this process that is reported as the reason why a lock was not granted.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// How long after a pause that reason is reported.
-const PAUSE_EXPLAINS: Duration = Duration::from_secs(2);
+const PAUSE_REASON_TTL: Duration = Duration::from_secs(2);
 
 /// Once the missing voters have been dead or exited for this time, the locks are not expected to recover
 /// without an operator.
@@ -226,15 +226,15 @@ impl Gossip {
     /// Whether this member has met the rest of the cluster: since the join, each seed has been a live member
     /// or has refused a port check. Members that start together may at first see only some of the others.
     ///
-    /// This is a heuristic. It becomes true after [`MEET_MAX`] in any case, because a seed may never return.
-    /// Unlike the locks, it also trusts refusals from other machines.
+    /// This is a heuristic. It becomes true after [`MEET_TIMEOUT`] in any case, because a seed may never
+    /// return. Unlike the locks, it also trusts refusals from other machines.
     pub fn has_met(&mut self, now: Now) -> bool {
         if !self.locking.has_met {
             let at = self.locking.time(now);
             self.locking.locks.request_seed_check(at);
             let joined_at = self.check_unseen_seeds(at).at;
-            let sees_rest = self.seeds_refused_at() > joined_at || at >= joined_at + MEET_MAX;
-            self.locking.has_met = self.locking.seed_checks.is_empty() || joined_at > 0 && sees_rest;
+            let has_checked_rest = self.seeds_refused_at() > joined_at || at >= joined_at + MEET_TIMEOUT;
+            self.locking.has_met = self.locking.seed_checks.is_empty() || joined_at > 0 && has_checked_rest;
         }
         self.locking.has_met
     }
@@ -297,7 +297,8 @@ impl Gossip {
     /// Which voters have been silent recently but still count as live, as text for the user.
     fn locks_silent(&self, now: Now) -> String {
         // After a pause of this process, all others look silent.
-        if let Some((_, pause)) = self.locking.pause.filter(|(at, _)| now.mono.since(*at) < PAUSE_EXPLAINS) {
+        if let Some((_, pause)) = self.locking.pause.filter(|(at, _)| now.mono.since(*at) < PAUSE_REASON_TTL)
+        {
             return format!("this process was paused for {:.0} s; try again", pause.as_secs_f64());
         }
         let voters = self.locks_state().map_or(Vec::new(), |state| state.voters);
@@ -339,13 +340,13 @@ impl Gossip {
         }
         // `forceLeave` does not work for a member whose name was taken over, or for one that has already
         // exited.
-        let lasts = missing.iter().all(|v| v.since >= STUCK_TIMEOUT || v.since.is_zero());
-        let live = list(&mut live.iter().map(|v| v.id)).filter(|_| lasts)?;
+        let is_stuck = missing.iter().all(|v| v.since >= STUCK_TIMEOUT || v.since.is_zero());
+        let live = list(&mut live.iter().map(|v| v.id)).filter(|_| is_stuck)?;
         Some(format!("if they have exited, restart the remaining voters: {live}"))
     }
 
     pub(crate) fn locks_timeout(&mut self, now: Now) {
-        self.notice_pause(now);
+        self.detect_pause(now);
         let at = self.locking.time(now);
         self.update_locks_joined(at);
         self.with_exits(now, |exits, cx| exits.handle_timeout(cx));
@@ -421,7 +422,7 @@ impl Gossip {
         }
     }
 
-    fn notice_pause(&mut self, now: Now) {
+    fn detect_pause(&mut self, now: Now) {
         self.locking.locks.set_synced(self.join.is_ready());
         let late = now.mono.since(self.waits_until.min(now.mono));
         if late >= PAUSE_MIN {
@@ -431,7 +432,7 @@ impl Gossip {
 
     /// Sends one message or emits one event of the locks. Returns false if none is pending.
     pub(crate) fn run_locks(&mut self, now: Now) -> bool {
-        self.notice_pause(now);
+        self.detect_pause(now);
         if let Some((to, message)) = self.locking.locks.poll_message() {
             if self.exits.is_contested(to) {
                 return true;

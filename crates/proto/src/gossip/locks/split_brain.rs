@@ -15,7 +15,7 @@ use crate::wire::Message;
 /// How long a merge is reported.
 const REPORT_TTL: Duration = Duration::from_secs(600);
 /// Notices are datagrams, so each is sent this many times.
-const NOTICES: u8 = 3;
+const NOTICE_COPIES: u8 = 3;
 const NOTICE_INTERVAL: Duration = Duration::from_millis(200);
 /// A group that has granted locks for a shorter time than this may have started only after the merge.
 const GRANTING_MIN: Duration = Duration::from_secs(1);
@@ -53,7 +53,7 @@ impl Gossip {
         let group = self.locks_term().map(|term| term.group);
         let split_brain = &mut self.locking.split_brain;
         if split_brain.granting.take_if(|(known, _)| Some(*known) != group).is_some() && was_working {
-            split_brain.notice.get_or_insert((now.mono, NOTICES, false));
+            split_brain.notice.get_or_insert((now.mono, NOTICE_COPIES, false));
         }
         if self.locking.locks.is_granting() {
             self.record_granting(now);
@@ -64,11 +64,11 @@ impl Gossip {
     pub(in crate::gossip) fn handle_groups_merged(&mut self, now: Now, is_confirmed: bool) {
         let split_brain = &mut self.locking.split_brain;
         let has_granted = split_brain.granting.is_some_and(|(_, since)| since + GRANTING_MIN <= now.mono);
-        let is_news = split_brain.merged_at.is_none_or(|at| at + GRANTING_MIN * 10 <= now.mono);
-        if is_news && (is_confirmed || has_granted) {
+        let is_new_merge = split_brain.merged_at.is_none_or(|at| at + GRANTING_MIN * 10 <= now.mono);
+        if is_new_merge && (is_confirmed || has_granted) {
             split_brain.merged_at = Some(now.mono);
             if !is_confirmed {
-                split_brain.notice = Some((now.mono, NOTICES, true));
+                split_brain.notice = Some((now.mono, NOTICE_COPIES, true));
             }
         }
     }

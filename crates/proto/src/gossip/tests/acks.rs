@@ -170,13 +170,13 @@ fn leave_waits_for_messages_in_flight_until_its_timeout() {
 #[test]
 fn early_poll_is_confirmed_when_a_newer_version_arrives() {
     let mut net = World::joined(2);
-    let [asked, newer] = [0, 1].map(|later| {
+    let [polled, newer] = [0, 1].map(|later| {
         let stamp = Stamp(Stamp::at(net.now_of(0).wall).0 + later);
         let version = Version { stamp, writer: net.id(0) };
         Entry { key: b"k"[..].into(), value: b"1"[..].into(), version, tombstone: false, ttl_ms: None }
     });
-    let hash = net.hosts[0].gossip.roster.hasher().entry(&asked);
-    let key = PolledKey { key_hash: hash.key_hash, version: asked.version, tag: hash.tag };
+    let hash = net.hosts[0].gossip.roster.hasher().entry(&polled);
+    let key = PolledKey { key_hash: hash.key_hash, version: polled.version, tag: hash.tag };
     let seen = |net: &World| net.hosts[1].gossip.metrics(net.now_of(1)).messages.sent[20];
     net.inject(1, net.id(0), address(0), &[Message::PollKeys(vec![key])]);
     net.run(ms(100));

@@ -20,7 +20,7 @@ fn value(world: &World, host: usize, key: &str) -> Option<String> {
 }
 
 /// The number of members that have reported to `host` that they reject its entries.
-fn refusers(world: &World, host: usize) -> usize {
+fn full_peer_count(world: &World, host: usize) -> usize {
     world.hosts[host].gossip.health_signals(world.now_of(host)).full_members.len()
 }
 
@@ -36,7 +36,7 @@ fn member_without_memory_rejects_growth_notifies_the_writer_and_catches_up_later
     world.command(0, |g, now| g.delete(now, b"deleted")).unwrap();
     for _ in 0..20 {
         world.run(secs(2));
-        assert_eq!([0, 2].map(|host| refusers(&world, host)), [1, 0], "only the writer is notified");
+        assert_eq!([0, 2].map(|host| full_peer_count(&world, host)), [1, 0], "only the writer is notified");
         assert!(world.hosts[1].gossip.health_signals(world.now_of(1)).store_full);
         world.command(1, Gossip::repeat_refusals);
     }
@@ -48,7 +48,7 @@ fn member_without_memory_rejects_growth_notifies_the_writer_and_catches_up_later
     world.run_until(secs(60), |w| w.hosts[1].gossip.root() == w.hosts[0].gossip.root());
     world.command(1, Gossip::repeat_refusals);
     world.run(secs(15));
-    assert_eq!((value(&world, 1, "longer"), refusers(&world, 0)), (Some("22".into()), 0));
+    assert_eq!((value(&world, 1, "longer"), full_peer_count(&world, 0)), (Some("22".into()), 0));
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn writer_of_a_rejected_short_entry_is_notified() {
     let key = [crate::entry::NAMESPACED, b"sessions\0id"].concat();
     world.command(0, |g, now| g.set(now, &key, b"1"[..].into(), Some(60_000))).unwrap();
     world.run(secs(2));
-    assert_eq!(refusers(&world, 0), 1);
+    assert_eq!(full_peer_count(&world, 0), 1);
 }
 
 #[test]

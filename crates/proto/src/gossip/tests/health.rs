@@ -15,7 +15,7 @@ fn secs(n: u64) -> Duration {
     Duration::from_secs(n)
 }
 
-fn signs(world: &World, host: usize) -> HealthSignals {
+fn signals(world: &World, host: usize) -> HealthSignals {
     world.hosts[host].gossip.health_signals(world.now_of(host))
 }
 
@@ -26,10 +26,10 @@ fn no_datagram_report_clears_when_its_sender_joins() {
     let early = world.add("early", 0);
     world.command(seed, |g, now| g.handle_inquiry(now, StreamId(1), "early".into(), address(early)));
     world.command(seed, |g, now| g.handle_inquiry(now, StreamId(2), "other".into(), address(9)));
-    assert_eq!(signs(&world, seed).no_datagram.len(), 2);
+    assert_eq!(signals(&world, seed).no_datagram.len(), 2);
     world.join(early, seed);
     world.run_until(secs(5), |w| w.hosts[seed].gossip.live_count() == 2);
-    assert_eq!(signs(&world, seed).no_datagram, [("other".into(), address(9))]);
+    assert_eq!(signals(&world, seed).no_datagram, [("other".into(), address(9))]);
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn stamps_ahead_is_reported_until_peers_accept_the_members_writes() {
     world.run(secs(5));
     world.command(ahead, |g, now| g.set(now, b"early", b"1".as_slice().into(), None)).unwrap();
     assert_eq!(
-        signs(&world, ahead).stamps_ahead,
+        signals(&world, ahead).stamps_ahead,
         Duration::ZERO,
         "its clock is wrong, which is another sign"
     );
@@ -49,13 +49,13 @@ fn stamps_ahead_is_reported_until_peers_accept_the_members_writes() {
     world.run(secs(10));
     world.command(ahead, |g, now| g.set(now, b"late", b"2".as_slice().into(), None)).unwrap();
     world.run(secs(10));
-    let left = signs(&world, ahead).stamps_ahead;
+    let left = signals(&world, ahead).stamps_ahead;
     assert!(left > secs(3_500) && left < secs(3_600), "{left:?}");
-    assert_eq!(signs(&world, right).stamps_ahead, Duration::ZERO);
+    assert_eq!(signals(&world, right).stamps_ahead, Duration::ZERO);
     let has_late = |w: &World| w.hosts[right].gossip.get(w.now_of(right), b"late").is_some();
     assert!(!has_late(&world));
     world.run(left);
-    assert_eq!(signs(&world, ahead).stamps_ahead, Duration::ZERO);
+    assert_eq!(signals(&world, ahead).stamps_ahead, Duration::ZERO);
     world.run_until(secs(60), has_late);
 }
 
@@ -65,7 +65,7 @@ fn dead_member_is_reported_as_lost_until_it_returns() {
     world.hosts[1].up = false;
     world.run_until(secs(60), |w| w.hosts[0].gossip.live_count() == 2);
     world.run(secs(100));
-    let lost = signs(&world, 0).lost;
+    let lost = signals(&world, 0).lost;
     assert!(matches!(&lost[..], [one] if &*one.name == "b" && one.address == address(1)));
     assert!(lost.iter().all(|one| one.lasting >= secs(100) && one.lasting < secs(160)));
     let gossip = &world.hosts[0].gossip;
@@ -73,7 +73,7 @@ fn dead_member_is_reported_as_lost_until_it_returns() {
     assert_eq!(gone.count(), 1);
     world.hosts[1].up = true;
     world.run_until(secs(60), |w| w.hosts[0].gossip.live_count() == 3);
-    assert_eq!(signs(&world, 0).lost, []);
+    assert_eq!(signals(&world, 0).lost, []);
 }
 
 #[test]
@@ -100,9 +100,9 @@ fn full_store_reports_the_number_of_rejected_entries() {
     }
     let limits = Limits { entries_max: 10, ..config().limits };
     let small = world.add_with(Config { limits, ..config() }, "small", Tags::new(), 0);
-    assert_eq!(signs(&world, small).entries_refused, 0);
+    assert_eq!(signals(&world, small).entries_refused, 0);
     world.join(small, large);
     world.run(secs(10));
-    let signs = signs(&world, small);
-    assert!(signs.store_full && signs.entries_refused >= 10, "{signs:?}");
+    let signals = signals(&world, small);
+    assert!(signals.store_full && signals.entries_refused >= 10, "{signals:?}");
 }

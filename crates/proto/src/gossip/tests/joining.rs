@@ -14,8 +14,8 @@ fn secs(n: u64) -> Duration {
 #[test]
 fn member_that_leaves_during_its_admission_counts_as_left_not_dead() {
     let has_proved_its_address = |world: &World| world.hosts[1].sent == 2;
-    let was_let_in = |world: &World| world.hosts[0].gossip.live_count() == 2;
-    for moment in [has_proved_its_address, was_let_in] {
+    let was_admitted = |world: &World| world.hosts[0].gossip.live_count() == 2;
+    for moment in [has_proved_its_address, was_admitted] {
         let mut world = World::new();
         world.add("a", 0);
         world.run(secs(3));
@@ -26,7 +26,7 @@ fn member_that_leaves_during_its_admission_counts_as_left_not_dead() {
         world.command(1, |g, now| g.leave(now, secs(2)));
         assert_eq!(world.hosts[1].events.last(), Some(&Event::LeaveEnded));
         world.run(secs(1));
-        assert_eq!(world.told(0), ["joined b", "left b"]);
+        assert_eq!(world.member_events(0), ["joined b", "left b"]);
         assert_eq!(world.liveness(0, "b"), Some(Liveness::Left));
     }
 }

@@ -28,7 +28,7 @@ fn start(world: &mut World, host: usize, hosts: usize) {
     });
 }
 
-fn end(world: &mut World, host: usize) {
+fn leave_and_stop(world: &mut World, host: usize) {
     world.command(host, |g, now| g.leave(now, secs(2)));
     world.run(secs(3));
     world.hosts[host].up = false;
@@ -49,7 +49,7 @@ fn first_lock_does_not_wait_for_a_seed_that_has_left() {
         start(&mut world, host, 2);
     }
     world.run(secs(8));
-    end(&mut world, 1);
+    leave_and_stop(&mut world, 1);
     world.command(0, |g, now| g.refresh_seeds(now, seeds(2, |host| Ok(host == 0))));
     assert!(gets_a_lock(&mut world, 0));
 }
@@ -82,7 +82,7 @@ fn first_lock_counts_a_seed_that_joined_after_the_member_was_ready() {
     world.run(secs(5));
     // The host resolves the seed names again periodically.
     world.command(0, |g, now| g.refresh_seeds(now, seeds(2, |_| Ok(true))));
-    end(&mut world, 1);
+    leave_and_stop(&mut world, 1);
     assert!(gets_a_lock(&mut world, 0));
 }
 
@@ -95,7 +95,7 @@ fn lone_member_gets_no_lock_while_a_seed_has_never_been_seen() {
         start(&mut world, host, 3);
     }
     world.run(secs(20));
-    end(&mut world, 1);
+    leave_and_stop(&mut world, 1);
     assert!(!gets_a_lock(&mut world, 0));
     let missing = world.hosts[0].gossip.locks_missing().unwrap();
     assert!(missing.ends_with(&format!("not seen yet: {}", address(2))), "{missing}");

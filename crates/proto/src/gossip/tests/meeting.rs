@@ -10,7 +10,7 @@ fn secs(n: u64) -> Duration {
 }
 
 /// Returns how long the seed takes, after the two have met, to receive the other member's earlier write.
-fn seed_has_it_after(wait: Duration, seed: u64, write_default: bool) -> Duration {
+fn time_until_seed_has_write(wait: Duration, seed: u64, write_default: bool) -> Duration {
     let mut net = World::new();
     net.rng = Rng::from_number(seed);
     net.add("waits", 0);
@@ -30,7 +30,7 @@ fn seed_has_it_after(wait: Duration, seed: u64, write_default: bool) -> Duration
 fn default_value_does_not_delay_the_sync_with_a_new_seed() {
     for seed in 0..20 {
         for write_default in [false, true] {
-            let after = seed_has_it_after(secs(4), seed, write_default);
+            let after = time_until_seed_has_write(secs(4), seed, write_default);
             assert!(after < secs(8), "{after:?}");
         }
     }
@@ -39,7 +39,7 @@ fn default_value_does_not_delay_the_sync_with_a_new_seed() {
 #[test]
 fn slow_new_seed_soon_gets_the_old_entries_of_a_member_that_waited_for_it() {
     for seed in 0..40 {
-        let after = seed_has_it_after(secs(13 * 3_600), seed, false);
+        let after = time_until_seed_has_write(secs(13 * 3_600), seed, false);
         assert!(after < secs(6), "{after:?}");
     }
 }

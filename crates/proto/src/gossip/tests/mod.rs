@@ -55,7 +55,7 @@ impl World {
     }
 
     /// The host's membership events in order, such as `joined b`.
-    fn told(&self, host: usize) -> Vec<String> {
+    fn member_events(&self, host: usize) -> Vec<String> {
         self.hosts[host].events.iter().filter_map(member_event).collect()
     }
 
@@ -106,9 +106,9 @@ fn decoded(plain: &[u8]) -> Vec<Message> {
 fn join_emits_one_event_per_member_and_one_join_ended() {
     let world = World::joined(3);
     for (host, others) in [(0, ["b", "c"]), (1, ["a", "c"]), (2, ["a", "b"])] {
-        let mut told = world.told(host);
-        told.sort();
-        assert_eq!(told, others.map(|name| format!("joined {name}")));
+        let mut events = world.member_events(host);
+        events.sort();
+        assert_eq!(events, others.map(|name| format!("joined {name}")));
     }
     for host in [1, 2] {
         let ended: Vec<&Event> =
@@ -219,7 +219,7 @@ fn member_that_leaves_is_reported_as_left_and_rejects_commands() {
     assert_eq!(world.hosts[2].events, [Event::LeaveEnded]);
     assert_eq!(world.hosts[2].sent, sent, "nothing leaves one that has left");
     for host in [0, 1] {
-        assert_eq!(world.told(host), ["left c"]);
+        assert_eq!(world.member_events(host), ["left c"]);
         assert_eq!(world.liveness(host, "c"), Some(Liveness::Left));
         assert_eq!(world.hosts[host].gossip.live_count(), 2);
     }
@@ -284,9 +284,9 @@ fn a_false_accusation_is_refuted_with_a_higher_incarnation() {
         accusers: vec![accuser],
     };
     world.inject(0, c, address(2), &[Message::Claims(vec![claim(Liveness::Suspect, 0)])]);
-    assert_eq!(world.told(0), ["suspected b"]);
+    assert_eq!(world.member_events(0), ["suspected b"]);
     world.run(secs(2));
-    assert_eq!(world.told(0), ["suspected b", "refuted b"]);
+    assert_eq!(world.member_events(0), ["suspected b", "refuted b"]);
     assert_eq!(world.hosts[1].gossip.me().unwrap().incarnation, Incarnation(1));
     assert_eq!(world.hosts[1].gossip.metrics(world.now_of(1)).detector.refuted_self, 1);
     for host in &world.hosts[..3] {
@@ -300,7 +300,7 @@ fn a_false_accusation_is_refuted_with_a_higher_incarnation() {
     world.inject(0, c, address(2), &[Message::Claims(vec![claim(Liveness::Dead, 70_000)])]);
     assert_eq!(world.hosts[0].gossip.traffic.dropped_records_refused, refused + 2);
     world.run(secs(8));
-    assert_eq!(world.told(0), Vec::<String>::new());
+    assert_eq!(world.member_events(0), Vec::<String>::new());
 }
 
 #[test]
@@ -316,8 +316,9 @@ fn partition_emits_death_revival_and_heal_once_and_in_order_on_both_sides() {
     world.run(secs(20));
     for (host, gone) in [(0, ["c", "d"]), (1, ["c", "d"]), (2, ["a", "b"]), (3, ["a", "b"])] {
         for name in gone {
-            let told: Vec<String> = world.told(host).into_iter().filter(|e| e.ends_with(name)).collect();
-            assert_eq!(told, [format!("suspected {name}"), format!("died {name}")]);
+            let events: Vec<String> =
+                world.member_events(host).into_iter().filter(|e| e.ends_with(name)).collect();
+            assert_eq!(events, [format!("suspected {name}"), format!("died {name}")]);
         }
         assert_eq!(world.hosts[host].gossip.metrics(world.now_of(host)).gauges.members_dead, 2);
         assert!(gone.iter().all(|n| {
@@ -330,9 +331,9 @@ fn partition_emits_death_revival_and_heal_once_and_in_order_on_both_sides() {
     world.run(secs(40));
     let mut received = 0;
     for (host, back) in [(0, ["c", "d"]), (1, ["c", "d"]), (2, ["a", "b"]), (3, ["a", "b"])] {
-        let mut told = world.told(host);
-        told.sort();
-        assert_eq!(told, back.map(|name| format!("revived {name}")));
+        let mut events = world.member_events(host);
+        events.sort();
+        assert_eq!(events, back.map(|name| format!("revived {name}")));
         let heals = world.heals(host);
         assert_eq!(heals.len(), 1, "once per heal");
         assert_eq!(heals[0].members, back.map(Arc::from));
@@ -383,7 +384,7 @@ fn left_member_is_revived_by_a_newer_incarnation_but_not_by_a_late_verdict() {
     assert_eq!(world.liveness(0, "c"), Some(Liveness::Left));
     world.inject(0, world.id(1), address(1), &[claim(2, Liveness::Left)]);
     world.inject(0, world.id(1), address(1), &[claim(3, Liveness::Alive)]);
-    assert_eq!(world.told(0), ["left c", "revived c"]);
+    assert_eq!(world.member_events(0), ["left c", "revived c"]);
 }
 
 #[test]
@@ -398,15 +399,19 @@ fn replaced_instance_is_sent_its_successors_record_once_a_second_and_never_as_de
     world.hosts[again].address = address(again);
     world.join(again, 0);
     world.run(secs(6));
-    assert_eq!(world.told(0).last().unwrap(), "joined c");
+    assert_eq!(world.member_events(0).last().unwrap(), "joined c");
     let new = world.id(again);
     assert_ne!(old, new);
-    let asked = address(60);
+    let sender_address = address(60);
     for seq in 0..2 {
-        world.inject(0, old, asked, &[beat(seq, clock)]);
+        world.inject(0, old, sender_address, &[beat(seq, clock)]);
     }
-    let answers: Vec<Message> =
-        world.stray.drain(..).filter(|(to, _)| *to == asked).flat_map(|(_, plain)| decoded(&plain)).collect();
+    let answers: Vec<Message> = world
+        .stray
+        .drain(..)
+        .filter(|(to, _)| *to == sender_address)
+        .flat_map(|(_, plain)| decoded(&plain))
+        .collect();
     let [Message::Record { hop: HOP_COLD, record: Record::Member(record) }] = &answers[..] else {
         panic!("one record, got {answers:?}")
     };
@@ -416,9 +421,13 @@ fn replaced_instance_is_sent_its_successors_record_once_a_second_and_never_as_de
     world.hosts[again].up = false;
     world.run(secs(30));
     assert_eq!(world.liveness(0, "c"), Some(Liveness::Dead));
-    world.inject(0, old, asked, &[beat(3, clock)]);
-    let answers: Vec<Message> =
-        world.stray.drain(..).filter(|(to, _)| *to == asked).flat_map(|(_, plain)| decoded(&plain)).collect();
+    world.inject(0, old, sender_address, &[beat(3, clock)]);
+    let answers: Vec<Message> = world
+        .stray
+        .drain(..)
+        .filter(|(to, _)| *to == sender_address)
+        .flat_map(|(_, plain)| decoded(&plain))
+        .collect();
     assert!(
         matches!(&answers[..], [Message::Record { record: Record::Member(m), .. }] if m.id() == new),
         "{answers:?}"
@@ -479,7 +488,7 @@ fn member_with_a_duplicate_name_emits_name_conflict_and_stops() {
     world.run(secs(20));
     assert_eq!(world.hosts[other].sent, sent, "it stopped");
     for host in [0, 1] {
-        assert_eq!(world.told(host), Vec::<String>::new());
+        assert_eq!(world.member_events(host), Vec::<String>::new());
         assert_eq!(world.hosts[host].gossip.member("a").unwrap().id(), world.id(0));
     }
 }
@@ -495,7 +504,7 @@ fn new_tags_or_address_emit_one_update_on_every_member() {
     assert!(matches!(refused, Err(CallError::Tags { .. })));
     world.run(secs(2));
     for host in 0..3 {
-        assert_eq!(world.told(host), ["updated b"]);
+        assert_eq!(world.member_events(host), ["updated b"]);
         assert_eq!(world.hosts[host].gossip.member("b").unwrap().profile.tags, tags);
     }
     world.forget_events();
@@ -503,7 +512,7 @@ fn new_tags_or_address_emit_one_update_on_every_member() {
     world.command(1, |g, now| g.update_address(now, address(40)));
     world.run(secs(20));
     for host in 0..3 {
-        assert_eq!(world.told(host), ["updated b"]);
+        assert_eq!(world.member_events(host), ["updated b"]);
         assert_eq!(world.hosts[host].gossip.member("b").unwrap().address(), address(40));
     }
 }
@@ -529,7 +538,7 @@ fn large_value_is_sent_over_a_stream_and_no_datagram_exceeds_the_mtu() {
 fn renewal_of_a_stored_old_ephemeral_value_is_accepted_from_any_sender() {
     const HOUR_MS: u64 = 3_600_000;
     let mut world = World::joined(2);
-    let (writer, stranger) = (world.id(1), MemberId(99));
+    let (writer, unknown_sender) = (world.id(1), MemberId(99));
     world.command(0, |g, now| {
         let written = Stamp::at(Wall(now.wall.0 - 13 * HOUR_MS));
         let version = |key: &str, later: u64, hours: u64| {
@@ -539,9 +548,10 @@ fn renewal_of_a_stored_old_ephemeral_value_is_accepted_from_any_sender() {
         };
         g.expect_writer(writer);
         assert!(matches!(g.store.merge(now, &version("held", 0, 24)), MergedEntry::Accepted { .. }));
-        let mut takes = |entry| g.handle_record(now, stranger, &Record::Entry(entry), records::Source::Quiet);
-        assert!(!takes(version("other", 1, 37)), "it may have been deleted long ago");
-        assert!(takes(version("held", 1, 37)));
+        let mut accepts =
+            |entry| g.handle_record(now, unknown_sender, &Record::Entry(entry), records::Source::Quiet);
+        assert!(!accepts(version("other", 1, 37)), "it may have been deleted long ago");
+        assert!(accepts(version("held", 1, 37)));
     });
 }
 
@@ -587,10 +597,10 @@ fn wrong_clock_emits_clock_off_once_and_is_named_by_all_members() {
     };
     assert!(matches!(off(2)[..], [ms] if (19_900..=20_100).contains(&ms)), "{:?}", off(2));
     assert_eq!((off(0).len(), off(1).len()), (0, 0), "most agree with them");
-    let blamed = |host: usize| world.hosts[host].gossip.health_signals(world.now_of(host)).clocks;
-    assert!(matches!(blamed(0)[..], [(ClockOff::Member(id, 19_900..=20_100), _)] if id == world.id(2)));
-    assert!(matches!(blamed(1)[..], [(ClockOff::Member(id, 19_900..=20_100), _)] if id == world.id(2)));
-    assert!(matches!(blamed(2)[..], [(ClockOff::Mine(19_900..=20_100), None)]));
+    let wrong_clocks = |host: usize| world.hosts[host].gossip.health_signals(world.now_of(host)).clocks;
+    assert!(matches!(wrong_clocks(0)[..], [(ClockOff::Member(id, 19_900..=20_100), _)] if id == world.id(2)));
+    assert!(matches!(wrong_clocks(1)[..], [(ClockOff::Member(id, 19_900..=20_100), _)] if id == world.id(2)));
+    assert!(matches!(wrong_clocks(2)[..], [(ClockOff::Mine(19_900..=20_100), None)]));
 }
 
 #[test]
@@ -617,23 +627,24 @@ fn clock_a_day_off_is_reported_on_both_sides_and_blocks_the_join_until_corrected
         let c = world.add("c", wrong);
         world.join(c, 0);
         world.run(secs(120));
-        let signs = |world: &World, host: usize| world.hosts[host].gossip.health_signals(world.now_of(host));
+        let signals =
+            |world: &World, host: usize| world.hosts[host].gossip.health_signals(world.now_of(host));
         let off_ms = wrong as i64 - right as i64;
         for (host, name, at, off_ms) in [(0, "c", c, -off_ms), (c, "a", 0, off_ms)] {
-            let signs = signs(&world, host);
+            let signals = signals(&world, host);
             assert!(
-                matches!(&signs.clocks[..], [(ClockOff::Far(who, from, ms), _)]
-                    if &**who == name && *from == address(at) && ms.abs_diff(off_ms) < 100),
+                matches!(&signals.clocks[..], [(ClockOff::Far(reported_name, from, ms), _)]
+                    if &**reported_name == name && *from == address(at) && ms.abs_diff(off_ms) < 100),
                 "{:?}",
-                signs.clocks
+                signals.clocks
             );
-            assert_eq!(signs.silent_seeds, [], "the clock is the cause, and no closed port");
+            assert_eq!(signals.silent_seeds, [], "the clock is the cause, and no closed port");
         }
-        assert!(!signs(&world, c).joined);
+        assert!(!signals(&world, c).joined);
         assert_eq!(world.hosts[0].gossip.live_count(), 2);
         // The member sent an INQUIRY over a stream before its first datagram arrived.
         world.command(0, |g, now| g.handle_inquiry(now, StreamId(1), "c".into(), address(c)));
-        assert_eq!(signs(&world, 0).no_datagram, []);
+        assert_eq!(signals(&world, 0).no_datagram, []);
 
         world.hosts[c].ahead_ms = right;
         world.run_until(secs(20), |w| {
@@ -642,7 +653,7 @@ fn clock_a_day_off_is_reported_on_both_sides_and_blocks_the_join_until_corrected
         assert!(world.hosts[c].gossip.get(world.now_of(c), b"k").is_some());
         world.run(secs(5));
         for host in 0..3 {
-            assert_eq!(signs(&world, host).clocks, []);
+            assert_eq!(signals(&world, host).clocks, []);
         }
     }
 }
@@ -671,16 +682,16 @@ fn join_at_members_max_is_reported_and_succeeds_after_a_member_leaves() {
         world.run(secs(5));
     }
     world.run(secs(60));
-    let signs = |world: &World, host: usize| world.hosts[host].gossip.health_signals(world.now_of(host));
-    assert_eq!(signs(&world, 0).refused_as_full, [(Some("c".into()), address(2))]);
-    assert_eq!(signs(&world, 2).refused_as_full, [(None, address(0))]);
-    assert_eq!(signs(&world, 2).silent_seeds, [], "the seed does answer");
-    assert!(!signs(&world, 2).joined, "it must not go on alone");
+    let signals = |world: &World, host: usize| world.hosts[host].gossip.health_signals(world.now_of(host));
+    assert_eq!(signals(&world, 0).refused_as_full, [(Some("c".into()), address(2))]);
+    assert_eq!(signals(&world, 2).refused_as_full, [(None, address(0))]);
+    assert_eq!(signals(&world, 2).silent_seeds, [], "the seed does answer");
+    assert!(!signals(&world, 2).joined, "it must not go on alone");
 
     world.command(1, |g, now| g.leave(now, secs(1)));
     world.run_until(secs(120), |w| w.hosts[2].gossip.live_count() == 2);
     world.run(secs(5));
-    assert_eq!((signs(&world, 0).refused_as_full, signs(&world, 2).refused_as_full), (vec![], vec![]));
+    assert_eq!((signals(&world, 0).refused_as_full, signals(&world, 2).refused_as_full), (vec![], vec![]));
 }
 
 #[test]
@@ -698,7 +709,7 @@ fn outbox_packs_messages_by_address_in_order_and_counts_unsendable_ones() {
     dead.liveness = Liveness::Dead;
     g.post_to(address(82), Message::member(0, dead), Class::Detector);
     let mut buf = Vec::new();
-    let mut heard: BTreeMap<SocketAddr, Vec<u32>> = BTreeMap::new();
+    let mut received_by: BTreeMap<SocketAddr, Vec<u32>> = BTreeMap::new();
     let mut datagrams = 0;
     while let Output::Transmit { to } = g.poll_output(now, &mut buf) {
         datagrams += 1;
@@ -707,12 +718,12 @@ fn outbox_packs_messages_by_address_in_order_and_counts_unsendable_ones() {
             Message::Ping { seq, .. } => Some(seq),
             _ => None,
         });
-        heard.entry(to).or_default().extend(seqs);
+        received_by.entry(to).or_default().extend(seqs);
     }
     let of = |odd: u32| (0..count).filter(|seq| seq % 2 == odd).collect::<Vec<u32>>();
-    assert_eq!(heard.get(&address(80)), Some(&of(0)));
-    assert_eq!(heard.get(&address(81)), Some(&of(1)));
-    assert_eq!(heard.len(), 2, "no empty datagram for what cannot travel");
+    assert_eq!(received_by.get(&address(80)), Some(&of(0)));
+    assert_eq!(received_by.get(&address(81)), Some(&of(1)));
+    assert_eq!(received_by.len(), 2, "no empty datagram for what cannot travel");
     let least = 2 * (count as usize / 2 * 7).div_ceil(1_400 - 24 - 12);
     assert!(datagrams <= least + 2, "{datagrams} datagrams, {least} would do");
     assert_eq!(g.traffic.dropped_overload, before.dropped_overload + 1);

@@ -10,14 +10,14 @@ const WANT: u8 = 9;
 #[test]
 fn no_want_is_sent_for_versions_that_were_overwritten_immediately() {
     let mut world = World::joined(5);
-    let asked = |world: &World| world.kinds.get(&WANT).copied().unwrap_or(0);
-    let before = asked(&world);
+    let wants_sent = |world: &World| world.kinds.get(&WANT).copied().unwrap_or(0);
+    let before = wants_sent(&world);
     for number in 0..150 {
         world.command(0, |g, now| g.set(now, b"k", value(&number.to_string()), None)).unwrap();
         world.run(Duration::from_millis(20));
     }
     world.run(Duration::from_secs(3));
-    assert_eq!(asked(&world), before);
+    assert_eq!(wants_sent(&world), before);
     for host in 0..5 {
         let found = world.hosts[host].gossip.get(world.now_of(host), b"k").unwrap();
         assert_eq!(&*found.value, b"149");
