@@ -363,7 +363,7 @@ mod tests {
     #[test]
     fn offset_without_a_majority_is_reported_as_unclear_after_a_delay() {
         let two = clock(&[60_000]);
-        assert_eq!(two.wrong_clocks(Mono(2)), [], "others may be heard yet");
+        assert_eq!(two.wrong_clocks(Mono(2)), [], "more readings may still arrive");
         assert_eq!(wrong_clocks(&[60_000]), [ClockOff::Unclear(MemberId(1), 60_000)]);
         assert_eq!(two.off_ms(), 60_000);
         assert_eq!(wrong_clocks(&[60_000, 60_000, 0]).len(), 2, "two against two");

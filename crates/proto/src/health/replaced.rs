@@ -121,9 +121,9 @@ mod tests {
             .collect();
         assert_eq!(missing(&members), []);
         members[8].1 = 300;
-        assert_eq!(missing(&members), [9], "nobody has come since it died");
+        assert_eq!(missing(&members), [9], "no member has started since its death");
         members.push((member(10, "worker-1", "worker", 301), 0));
-        assert_eq!(missing(&members), [9], "that one does something else");
+        assert_eq!(missing(&members), [9], "a worker does not replace an API server");
         members.push((member(11, "api-y-1", "api", 302), 0));
         assert_eq!(missing(&members), []);
     }

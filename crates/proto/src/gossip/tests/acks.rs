@@ -62,14 +62,14 @@ fn spread_polls_only_while_a_caller_waits() {
     let mut net = members(3, 7);
     let first = net.command(0, |g, now| g.set(now, b"k", b"1"[..].into(), None).unwrap());
     net.run(secs(2));
-    assert_eq!(net.kinds.get(&poll), None, "nobody waits");
+    assert_eq!(net.kinds.get(&poll), None, "no caller waits");
 
     let both = net.command(0, |g, now| g.spread(now, b"k", None, 2, secs(5)).unwrap());
     net.run(ms(100));
     assert_eq!(net.confirmed(0, both), Some((2, 2)));
     let polls = net.kinds[&poll];
     net.run(secs(5));
-    assert_eq!(net.kinds[&poll], polls, "and nothing after that");
+    assert_eq!(net.kinds[&poll], polls, "polling stops after the confirmation");
 
     // Any member can wait for a version, even a replaced one. A delete counts as a version.
     net.command(1, |g, now| g.delete(now, b"k").unwrap().unwrap());

@@ -41,7 +41,7 @@ fn resumed_member_ignores_clock_readings_queued_during_its_pause() {
     assert_eq!(wrong(gossip, later(60)), []);
     let mut buf = Vec::new();
     while !matches!(gossip.poll_output(later(60), &mut buf), Output::Wait(_)) {}
-    assert_eq!(wrong(gossip, later(61)), [], "some are read after the first deadline has been kept");
+    assert_eq!(wrong(gossip, later(61)), [], "queued datagrams are still being read");
     // After the catch-up delay, clock readings count again.
     for s in 61..64 {
         while !matches!(gossip.poll_output(later(s), &mut buf), Output::Wait(_)) {}

@@ -40,11 +40,7 @@ fn stamps_ahead_is_reported_until_peers_accept_the_members_writes() {
     world.join(ahead, right);
     world.run(secs(5));
     world.command(ahead, |g, now| g.set(now, b"early", b"1".as_slice().into(), None)).unwrap();
-    assert_eq!(
-        signals(&world, ahead).stamps_ahead,
-        Duration::ZERO,
-        "its clock is wrong, which is another sign"
-    );
+    assert_eq!(signals(&world, ahead).stamps_ahead, Duration::ZERO, "a wrong clock has its own signal");
     world.hosts[ahead].ahead_ms = 0;
     world.run(secs(10));
     world.command(ahead, |g, now| g.set(now, b"late", b"2".as_slice().into(), None)).unwrap();

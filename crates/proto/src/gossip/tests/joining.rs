@@ -22,7 +22,7 @@ fn member_that_leaves_during_its_admission_counts_as_left_not_dead() {
         world.add("b", 0);
         world.join(1, 0);
         world.run_until(secs(1), moment);
-        assert_eq!(world.hosts[1].gossip.live_count(), 1, "its WELCOME has not come");
+        assert_eq!(world.hosts[1].gossip.live_count(), 1, "its WELCOME has not arrived");
         world.command(1, |g, now| g.leave(now, secs(2)));
         assert_eq!(world.hosts[1].events.last(), Some(&Event::LeaveEnded));
         world.run(secs(1));
@@ -96,5 +96,5 @@ fn merge_of_two_clusters_is_logged_once_with_the_address_that_caused_it() {
     world.run_until(secs(10), |w| w.hosts.iter().all(|h| h.gossip.live_count() == 4));
     world.run(secs(5));
     assert_eq!(merged(&world, 2), [format!(r#"{{"address":"{}"}}"#, address(1))]);
-    assert!((0..4).all(|host| merged(&world, host).len() == 1), "each tells it once");
+    assert!((0..4).all(|host| merged(&world, host).len() == 1), "each member logs it once");
 }

@@ -131,7 +131,7 @@ fn slow_partitioned_member_may_lock_only_once_it_has_the_writes_of_lock_holders(
                     let now = world.now_of(host);
                     let gossip = &world.hosts[host].gossip;
                     if host >= away {
-                        assert!(gossip.may_lock(now), "{host} was never out of sight");
+                        assert!(gossip.may_lock(now), "{host} was never partitioned");
                     } else if sees(&world, 4) && sees(&world, host) && gossip.get(now, key).is_none() {
                         lacked = true;
                         assert!(!gossip.may_lock(now), "{host} lacks a key");

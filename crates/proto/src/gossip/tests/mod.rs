@@ -217,7 +217,7 @@ fn member_that_leaves_is_reported_as_left_and_rejects_commands() {
     world.join(2, 0);
     world.run(secs(30));
     assert_eq!(world.hosts[2].events, [Event::LeaveEnded]);
-    assert_eq!(world.hosts[2].sent, sent, "nothing leaves one that has left");
+    assert_eq!(world.hosts[2].sent, sent, "a member that has left sends nothing");
     for host in [0, 1] {
         assert_eq!(world.member_events(host), ["left c"]);
         assert_eq!(world.liveness(host, "c"), Some(Liveness::Left));
@@ -243,7 +243,7 @@ fn leave_while_alone_or_joining_finishes_immediately_and_stops_the_join() {
     world.add("a", 0);
     world.join(0, 9);
     world.run(Duration::from_millis(300));
-    assert!(!world.stray.is_empty(), "it was asking its seed");
+    assert!(!world.stray.is_empty(), "it was contacting its seed");
     world.command(0, |g, now| g.leave(now, secs(2)));
     assert_eq!(world.hosts[0].events.last(), Some(&Event::LeaveEnded));
     let sent = world.hosts[0].sent;
@@ -596,7 +596,7 @@ fn wrong_clock_emits_clock_off_once_and_is_named_by_all_members() {
         events.filter_map(|e| if let Event::ClockOff { off_ms } = e { Some(*off_ms) } else { None }).collect()
     };
     assert!(matches!(off(2)[..], [ms] if (19_900..=20_100).contains(&ms)), "{:?}", off(2));
-    assert_eq!((off(0).len(), off(1).len()), (0, 0), "most agree with them");
+    assert_eq!((off(0).len(), off(1).len()), (0, 0), "they are in the majority");
     let wrong_clocks = |host: usize| world.hosts[host].gossip.health_signals(world.now_of(host)).clocks;
     assert!(matches!(wrong_clocks(0)[..], [(ClockOff::Member(id, 19_900..=20_100), _)] if id == world.id(2)));
     assert!(matches!(wrong_clocks(1)[..], [(ClockOff::Member(id, 19_900..=20_100), _)] if id == world.id(2)));
@@ -686,7 +686,7 @@ fn join_at_members_max_is_reported_and_succeeds_after_a_member_leaves() {
     assert_eq!(signals(&world, 0).refused_as_full, [(Some("c".into()), address(2))]);
     assert_eq!(signals(&world, 2).refused_as_full, [(None, address(0))]);
     assert_eq!(signals(&world, 2).silent_seeds, [], "the seed does answer");
-    assert!(!signals(&world, 2).joined, "it must not go on alone");
+    assert!(!signals(&world, 2).joined, "it must not start its own cluster");
 
     world.command(1, |g, now| g.leave(now, secs(1)));
     world.run_until(secs(120), |w| w.hosts[2].gossip.live_count() == 2);
@@ -723,7 +723,7 @@ fn outbox_packs_messages_by_address_in_order_and_counts_unsendable_ones() {
     let of = |odd: u32| (0..count).filter(|seq| seq % 2 == odd).collect::<Vec<u32>>();
     assert_eq!(received_by.get(&address(80)), Some(&of(0)));
     assert_eq!(received_by.get(&address(81)), Some(&of(1)));
-    assert_eq!(received_by.len(), 2, "no empty datagram for what cannot travel");
+    assert_eq!(received_by.len(), 2, "no empty datagram for an unsendable message");
     let least = 2 * (count as usize / 2 * 7).div_ceil(1_400 - 24 - 12);
     assert!(datagrams <= least + 2, "{datagrams} datagrams, {least} would do");
     assert_eq!(g.traffic.dropped_overload, before.dropped_overload + 1);
