@@ -1,10 +1,10 @@
 //! Decides what is evidence that a process instance has exited (`L14`). `docs/protocol/exit-evidence.md` has
 //! the assumption behind each rule.
 //!
-//! Evidence frees the locks of an instance before its lease expires, so it must be about that very instance.
-//! Records, names and addresses are never evidence: they may be outdated, and they pass from one process to
-//! another. Two more kinds of evidence need no fact from the gossip, so the locks apply them: a storage
-//! directory that was taken over (`L22`), and `locks.presumeDeadAfterMs`.
+//! Evidence frees the locks of an instance before its lease expires, so it must identify that exact instance.
+//! Member records, names and addresses are never evidence: they may be outdated, and another process can
+//! reuse them. The locks crate itself applies two more kinds of evidence, which need no input from gossip: a
+//! storage directory that was taken over (`L22`), and `locks.presumeDeadAfterMs`.
 
 mod seeds;
 
@@ -26,12 +26,12 @@ use crate::roster::Roster;
 use crate::tables::Recent;
 use crate::time::Mono;
 
-/// Most entries of `checks` and of `refuted`. When full, the oldest makes room.
+/// Maximum entries of `checks` and of `refuted`. A full table evicts its oldest entry.
 const RECENT_MAX: usize = 64;
-/// Time in which a member that counts as exited must answer. Its next message after that starts another
-/// check.
+/// How long an instance that counts as exited has to answer a ping. After that, its next message starts
+/// another check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
-/// Time for which health reports name a member that counted as exited while it ran.
+/// How long health reports name a member that wrongly counted as exited.
 const REFUTED_TTL: Duration = Duration::from_secs(600);
 
 /// The delays after which an unanswered ping to a contested address is repeated.
@@ -50,7 +50,8 @@ pub enum ExitAction {
     GiveUp(MemberId),
     /// Call [`ExitDetector::contest`], after the locks have received the earlier actions.
     Contest { address: SocketAddr, new_id: Option<MemberId> },
-    /// Another instance has answered at the address of this one. Its leases still have to expire.
+    /// Another instance has answered at this instance's address. The displaced instance's leases must still
+    /// expire.
     Displaced(MemberId),
     /// This instance has proved that it runs, so the failure detector and the locks must drop their evidence
     /// of its exit.
@@ -79,14 +80,15 @@ pub struct Witnesses {
 
 /// What this member knows about another instance.
 #[derive(Clone, Copy, Debug)]
-struct Facts {
+struct InstanceFacts {
     /// `None` if a newer instance has taken its name.
     liveness: Option<Liveness>,
-    /// Its liveness connection closed and its ports then refused, as seen here or relayed (`D16`).
+    /// This member or a witness saw its liveness connection close, and its ports then refuse traffic (`D16`).
     is_witnessed: bool,
-    /// A proxy or gateway is in front of it, so witnesses may have seen that exit instead.
+    /// A proxy or gateway is in front of it, so witnesses may have seen the proxy exit instead.
     is_forwarded: bool,
-    /// When another instance answered a ping to its address, if all leases from that time have expired.
+    /// When another instance answered a ping to its address. `None` until all leases from that time have
+    /// expired.
     displaced_at: Option<Time>,
 }
 
@@ -94,22 +96,23 @@ struct Facts {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
     Running,
-    /// It may still run. That can start an election, but its leases run out first.
+    /// It is unreachable but may still run. This can start an election, but its leases must expire first.
     Silent,
-    /// It has lost its address at this time. That counts for revival (`L15`), and shortens no lease.
+    /// It lost its address at this time. This counts for reviving a group of voters (`L15`), but shortens no
+    /// lease.
     Displaced(Time),
-    /// Its leases are over.
+    /// It has exited, so its leases are void.
     Exited,
 }
 
-impl Facts {
+impl InstanceFacts {
     fn verdict(self) -> Verdict {
         match (self.liveness, self.displaced_at) {
-            // The instance said so after it had released its locks (`L16`), or an operator called
+            // The instance announced its leave after releasing its locks (`L16`), or an operator called
             // `forceLeave`.
             (Some(Liveness::Left), _) => Verdict::Exited,
             (Some(Liveness::Dead) | None, _) if self.is_witnessed && !self.is_forwarded => Verdict::Exited,
-            // Other members reach it, whatever answers here.
+            // Other members still reach it, regardless of which process answered this member's ping.
             (Some(Liveness::Alive), _) | (Some(Liveness::Suspect), None) => Verdict::Running,
             (_, Some(at)) => Verdict::Displaced(at),
             (Some(Liveness::Dead) | None, None) => Verdict::Silent,
@@ -117,36 +120,36 @@ impl Facts {
     }
 }
 
-/// Whether refused ports show that no process runs at a seed (`L17`). A firewall that rejects gives the same
-/// answers, so they count only on this member's own machine. `is_interface`: a network interface of this
-/// machine has the seed's IP address.
+/// Whether refused ports prove that no process runs at a seed (`L17`). A firewall can send the same refusals,
+/// so they count only on this member's own machine. `is_interface` is true if a local network interface has
+/// the seed's IP address.
 pub fn refusal_counts(seed: SocketAddr, me: &Profile, is_interface: bool) -> bool {
     is_interface || seed.ip().is_loopback() || seed.ip() == me.address.ip() && !me.is_forwarded()
 }
 
-/// Another process instance that has locks.
+/// Another process instance that supports locks.
 struct Instance {
     /// The address in its latest record.
     address: SocketAddr,
-    /// Its newest incarnation; `None` once it has left. A member that leaves raises it, and `forceLeave` does
-    /// not.
+    /// Its newest incarnation; `None` once it has left. A graceful leave raises the incarnation, and
+    /// `forceLeave` does not.
     incarnation: Option<Incarnation>,
     is_live: bool,
     is_forwarded: bool,
-    /// Whether a witness has accused this incarnation. The failure detector forgets that when a restarted
-    /// process takes the name.
+    /// Whether a witness has reported the exit of this incarnation. The failure detector forgets its own copy
+    /// when a restarted process takes the name.
     has_witness: bool,
-    /// Whether it has left by its own statement. It then still sends messages for a moment, which refute
-    /// nothing.
+    /// Whether it has announced its own leave. It keeps sending for a moment afterwards, which must not
+    /// refute its exit.
     has_announced_leave: bool,
     /// Whether another instance may have its address. Lock messages do not name their receiver, so none is
-    /// sent there.
+    /// sent to a contested address.
     is_contested: bool,
     /// When another instance answered a ping to its address.
     displaced_at: Option<Time>,
 }
 
-/// A ping that finds out which instance is at the address of a member. It is repeated until one answers.
+/// A ping that identifies the instance at a contested address. It is repeated until any instance answers.
 struct AddressPing {
     seq: u32,
     tries: u32,
@@ -159,11 +162,11 @@ pub struct ExitDetector {
     lease_max: Time,
     instances: BTreeMap<MemberId, Instance>,
     pings: BTreeMap<MemberId, AddressPing>,
-    /// Displaced instances whose leases may still run, with the time at which all have expired.
+    /// Displaced instances whose leases may still be valid, with the time at which all have expired.
     expiring: BTreeMap<MemberId, Time>,
-    /// Pings to instances that were heard from although they count as exited or displaced. A message may be
-    /// old, but the answer is fresh. Each has its sequence number, and whether the instance counted as
-    /// exited.
+    /// Pending pings to instances that sent a message although they count as exited or displaced. That
+    /// message may be old, so only an answer is proof. Each value is the ping's sequence number, and whether
+    /// the instance counted as exited.
     checks: Recent<MemberId, (u32, bool)>,
     /// Instances that counted as exited and then answered, with name and address.
     refuted: Recent<MemberId, (Arc<str>, SocketAddr)>,
@@ -181,7 +184,8 @@ impl ExitDetector {
         }
     }
 
-    /// Whether this member has locks, and lock messages to its address would reach no other instance.
+    /// Whether the member `id` supports locks, and lock messages to its address would reach no other
+    /// instance.
     pub fn is_addressable(&self, id: MemberId) -> bool {
         self.instances.get(&id).is_some_and(|instance| !instance.is_contested)
     }
@@ -206,8 +210,8 @@ impl ExitDetector {
         pings.chain(self.expiring.values().copied()).min().unwrap_or(Time::MAX)
     }
 
-    /// Drops every doubt about the address of this instance.
-    fn settle(&mut self, id: MemberId) {
+    /// Marks the address of this instance as uncontested, and cancels its ping and its displacement.
+    fn clear_contest(&mut self, id: MemberId) {
         self.pings.remove(&id);
         self.expiring.remove(&id);
         if let Some(instance) = self.instances.get_mut(&id) {
@@ -216,11 +220,11 @@ impl ExitDetector {
     }
 
     pub fn forget(&mut self, id: MemberId) {
-        self.settle(id);
+        self.clear_contest(id);
         self.instances.remove(&id);
     }
 
-    /// Whether the record of another living instance has the address of this one.
+    /// Whether the record of another live instance has the same address.
     fn has_rival(&self, id: MemberId) -> bool {
         let Some(address) = self.address_of(id) else { return false };
         self.instances.iter().any(|(other, i)| *other != id && i.is_live && i.address == address)
@@ -230,11 +234,13 @@ impl ExitDetector {
     pub fn verdict(&self, id: MemberId, roster: &Roster, witnesses: Witnesses) -> Verdict {
         let (instance, liveness) = (self.instances.get(&id), roster.liveness(id));
         let displaced_at = instance.and_then(|instance| instance.displaced_at);
-        // An instance that has lost its name cannot be suspected any more, so no second witness can come.
-        let is_one_enough = liveness.is_none() && !witnesses.is_connected;
-        let facts = Facts {
+        // An instance that has lost its name cannot be suspected any more, so a second witness can never
+        // report.
+        let is_one_witness_enough = liveness.is_none() && !witnesses.is_connected;
+        let facts = InstanceFacts {
             liveness,
-            is_witnessed: witnesses.saw_exit || is_one_enough && instance.is_some_and(|i| i.has_witness),
+            is_witnessed: witnesses.saw_exit
+                || is_one_witness_enough && instance.is_some_and(|i| i.has_witness),
             is_forwarded: instance.is_some_and(|instance| instance.is_forwarded),
             displaced_at: displaced_at.filter(|_| !self.expiring.contains_key(&id)),
         };
@@ -256,10 +262,9 @@ impl ExitDetector {
         let before = self.instances.get(&id);
         let is_new = before.is_none();
         let known = before.and_then(|instance| instance.incarnation);
-        let is_given_up = has_left && known == Some(incarnation);
-        // An instance that has moved, or has refuted a suspicion, ran later than what is known of its
-        // address.
-        let has_run = before.is_some_and(|instance| {
+        let is_forced_leave = has_left && known == Some(incarnation);
+        // A new address or a refuted suspicion shows that the instance ran after its address was contested.
+        let has_run_since = before.is_some_and(|instance| {
             instance.address != address || instance.displaced_at.is_some() && known < Some(incarnation)
         });
         let is_back = liveness.is_live() && before.is_some_and(|instance| !instance.is_live);
@@ -269,19 +274,19 @@ impl ExitDetector {
             is_live: liveness.is_live(),
             is_forwarded: profile.is_forwarded(),
             has_witness: known == Some(incarnation) && before.is_some_and(|instance| instance.has_witness),
-            has_announced_leave: has_left && !is_given_up,
+            has_announced_leave: has_left && !is_forced_leave,
             is_contested: before.is_some_and(|instance| instance.is_contested),
             displaced_at: before.and_then(|instance| instance.displaced_at),
         };
         self.instances.insert(id, instance);
-        if has_run {
-            self.settle(id);
+        if has_run_since {
+            self.clear_contest(id);
         }
         let mut actions = vec![ExitAction::Report(id)];
-        if is_given_up {
+        if is_forced_leave {
             actions.push(ExitAction::GiveUp(id));
         }
-        if is_new || has_run || is_back {
+        if is_new || has_run_since || is_back {
             actions.push(ExitAction::Contest { address, new_id: is_new.then_some(id) });
         }
         actions
@@ -309,16 +314,17 @@ impl ExitDetector {
     /// The instances at this address that share it with this member or with another live instance.
     pub fn contenders(&self, address: SocketAddr, roster: &Roster) -> Vec<MemberId> {
         let is_own = address == roster.me().address();
-        let there = || self.instances.iter().filter(|(_, instance)| instance.address == address);
-        let live = there().filter(|(_, instance)| instance.is_live).count();
-        there()
+        let at_address = || self.instances.iter().filter(|(_, instance)| instance.address == address);
+        let live = at_address().filter(|(_, instance)| instance.is_live).count();
+        at_address()
             .filter(|(_, instance)| is_own || live > usize::from(instance.is_live))
             .map(|(id, _)| *id)
             .collect()
     }
 
-    /// Finds out which instance is at this address, if several records name it. The order in which the
-    /// records arrived does not show that. `new_id` is the instance whose first record has just arrived.
+    /// Starts pings that identify the instance at this address, if several records name it. The order in
+    /// which the records arrived proves nothing. `new_id` is the instance whose first record has just
+    /// arrived.
     pub fn contest(
         &mut self,
         cx: &mut ExitContext<'_>,
@@ -333,11 +339,11 @@ impl ExitDetector {
                 continue;
             }
             let Some(instance) = self.instances.get_mut(&id) else { continue };
-            let has_ended = cx.locks.counts_as_exited(id);
-            // A new instance has no lock session yet, so no other instance could take its answers for its
-            // own.
-            instance.is_contested |= new_id != Some(id) || has_ended;
-            if has_ended || instance.displaced_at.is_some() {
+            let counts_as_exited = cx.locks.counts_as_exited(id);
+            // A new instance has no lock session yet, so another instance at its address could not misread
+            // the replies to it.
+            instance.is_contested |= new_id != Some(id) || counts_as_exited;
+            if counts_as_exited || instance.displaced_at.is_some() {
                 continue;
             }
             if is_own {
@@ -357,7 +363,7 @@ impl ExitDetector {
         let due = self.pings.iter().filter(|(_, ping)| ping.due <= cx.lock_time);
         for id in due.map(|(id, _)| *id).collect::<Vec<_>>() {
             if !self.has_rival(id) {
-                self.settle(id);
+                self.clear_contest(id);
             } else if cx.locks.has_exited(id) {
                 self.pings.remove(&id);
             } else if let Some(ping) = self.pings.get_mut(&id) {
@@ -424,13 +430,13 @@ impl ExitDetector {
         seq: u32,
     ) -> Vec<ExitAction> {
         let check = self.checks.iter(cx.now).find(|(id, (sent, _))| **id == sender && *sent == seq);
-        if let Some(was_marked) = check.map(|(_, (_, was_marked))| *was_marked) {
+        if let Some(counted_as_exited) = check.map(|(_, (_, counted_as_exited))| *counted_as_exited) {
             self.checks.remove(&sender);
-            return self.handle_running(cx, from, sender, was_marked);
+            return self.handle_running(cx, from, sender, counted_as_exited);
         }
         match self.pings.iter().find(|(_, ping)| ping.seq == seq).map(|(id, _)| *id) {
             Some(id) if id == sender => {
-                self.settle(id);
+                self.clear_contest(id);
                 Vec::new()
             }
             Some(id) => self.displace(cx.lock_time, id).into_iter().collect(),
@@ -448,29 +454,29 @@ impl ExitDetector {
         Some(ExitAction::Displaced(id))
     }
 
-    /// Drops all evidence against an instance that has proved that it runs. `was_marked`: the locks counted
-    /// it as exited.
+    /// Drops all evidence against an instance that has proved that it runs. `counted_as_exited` is true if
+    /// the locks counted it as exited.
     fn handle_running(
         &mut self,
         cx: &ExitContext<'_>,
         from: SocketAddr,
         id: MemberId,
-        was_marked: bool,
+        counted_as_exited: bool,
     ) -> Vec<ExitAction> {
         match self.instances.get_mut(&id) {
             Some(instance) if instance.has_announced_leave => return Vec::new(),
             Some(instance) => instance.has_witness = false,
             None => {}
         }
-        self.settle(id);
-        if was_marked && let Some(member) = cx.roster.get(id).or_else(|| cx.roster.successor(id)) {
+        self.clear_contest(id);
+        if counted_as_exited && let Some(member) = cx.roster.get(id).or_else(|| cx.roster.successor(id)) {
             self.refuted.insert(cx.now, id, (member.name().clone(), from));
         }
         let mut actions = vec![ExitAction::Refuted(id)];
         if cx.roster.is_live(id) {
             actions.push(ExitAction::Report(id));
         }
-        // The instance may run at another address than that of its record.
+        // The instance may have answered from a different address than the one in its record.
         actions.extend(self.address_of(id).map(|address| ExitAction::Contest { address, new_id: None }));
         actions
     }
@@ -482,10 +488,10 @@ mod tests {
     use crate::member::{Generation, IS_FORWARDED, Tags};
 
     #[test]
-    fn only_a_leave_and_witnesses_of_the_instance_itself_are_evidence() {
+    fn verdict_is_exited_only_after_a_leave_or_a_witnessed_exit_without_a_proxy() {
         use Liveness::*;
         let verdict = |liveness, is_witnessed, is_forwarded, displaced_at| {
-            Facts { liveness, is_witnessed, is_forwarded, displaced_at }.verdict()
+            InstanceFacts { liveness, is_witnessed, is_forwarded, displaced_at }.verdict()
         };
         assert_eq!(verdict(Some(Left), false, true, None), Verdict::Exited);
         assert_eq!(verdict(Some(Dead), true, false, Some(7)), Verdict::Exited);
@@ -500,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_count_only_on_the_own_machine() {
+    fn port_refusals_count_only_on_the_local_machine() {
         let counts = |seed: &str, revision, is_interface| {
             let (address, generation) = ("10.0.0.1:7946".parse().unwrap(), Generation(1));
             let me = Profile {

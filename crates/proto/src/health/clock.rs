@@ -1,4 +1,5 @@
-//! Compares this member's wall clock with those of other members, and finds out which ones are wrong.
+//! Compares this member's wall clock with those of other members, and decides by majority which clocks are
+//! wrong.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,57 +11,55 @@ use crate::roster::{GENERATION_AHEAD_MAX, Roster};
 use crate::tables::{Recent, make_room};
 use crate::time::{Mono, Now, millis};
 
-/// A clock that is off by more than this is wrong, and users are told.
-const WRONG_MS: u64 = 10_000;
+/// A clock whose offset exceeds this is reported as wrong.
+const WRONG_OFFSET_MS: u64 = 10_000;
 
-/// Clocks that differ by no more than this agree. Users are told again of a wrong clock only after it was
-/// this right.
-const AGREE_MS: u64 = 5_000;
+/// Maximum difference between clocks that agree. A wrong clock is reported again only after its offset has
+/// dropped below this.
+const AGREEMENT_MS: u64 = 5_000;
 
-/// Most members whose clocks are compared. When full, the one that was not heard for longest makes room.
-const DRIFTS_MAX: usize = 64;
+/// Maximum peers whose clocks are compared. A full table evicts the peer with the oldest reading.
+const PEER_CLOCKS_MAX: usize = 64;
 
-/// If a member's clock has moved by less than this, the clocks are not compared anew.
-const DRIFT_STEP_MS: u64 = 50;
+/// Minimum change of an offset that triggers a new comparison.
+const OFFSET_STEP_MS: u64 = 50;
 
-/// A member that gets heartbeats from another one and sends it none tells it its clock this often.
+/// Interval at which a member sends its clock to a peer from which it only receives heartbeats.
 pub const CLOCK_SEND_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Clocks that differ without a majority are reported after this time, because at a start not all clocks have
-/// been heard yet.
+/// Delay before clocks that disagree without a majority are reported. Just after a start, some readings are
+/// still missing.
 const NO_MAJORITY_DELAY: Duration = Duration::from_secs(10);
 
-/// A member whose clock was not heard for this many periods no longer counts.
-const PERIODS_MAX: u32 = 3;
+/// Number of send intervals after which a clock reading expires.
+const READING_TTL_INTERVALS: u32 = 3;
 
-/// A process that is this late for a deadline was paused.
+/// If this process misses a deadline by at least this much, it counts as having been paused.
 const PAUSE_THRESHOLD: Duration = Duration::from_secs(1);
 
-/// It has read the datagrams that waited for it after this time.
+/// Time that a resumed process needs to read the datagrams that were queued during its pause.
 const CATCH_UP_DELAY: Duration = Duration::from_secs(2);
 
-/// The clock of another member.
-struct Drift {
-    /// When it was last heard.
+/// The latest reading of a peer's clock.
+struct PeerClock {
     received_at: Mono,
-    /// How far this member's clock is ahead of it.
+    /// How far this member's clock is ahead of the peer's, in milliseconds.
     off_ms: i64,
 }
 
-/// What comparing the clocks has shown.
+/// The result of comparing all clocks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum ClockState {
-    /// Most clocks agree with this member's.
+    /// The majority agrees with this member's clock.
     #[default]
     Right,
-    /// Most clocks agree with each other, and not with this member's.
+    /// A majority of the clocks agree with each other, but not with this member's.
     Wrong,
-    /// Since this time there is no majority of clocks that agree.
+    /// There has been no majority since this time.
     Unclear(Mono),
 }
 
-/// Most processes that are remembered because their clock is so far off that they and this member cannot join
-/// each other.
+/// Maximum entries of `far_clocks`: processes that cannot join this member because of their clock offset.
 const FAR_CLOCKS_MAX: usize = 16;
 
 /// How long a process in `far_clocks` is remembered.
@@ -73,11 +72,11 @@ pub enum ClockOff {
     Mine(i64),
     /// The clock of another member is wrong. It is ahead of the majority's by this many milliseconds.
     Member(MemberId, i64),
-    /// This member's clock is ahead of that of another member by this many milliseconds, and there is no
-    /// majority to tell which is right.
+    /// This member's clock is ahead of another member's by this many milliseconds, and no majority decides
+    /// which one is right.
     Unclear(MemberId, i64),
-    /// This member's clock is ahead of that of the process with this name and address by so many milliseconds
-    /// that the two cannot join each other.
+    /// The process with this name and address cannot join this member, because their clocks are too far
+    /// apart. This member's clock is ahead by the given milliseconds.
     Far(Arc<str>, SocketAddr, i64),
 }
 
@@ -92,19 +91,19 @@ pub struct OwnOffset {
 
 /// The clocks of other members in comparison with this member's.
 pub struct Clocks {
-    drifts: BTreeMap<MemberId, Drift>,
-    /// Until then datagrams may arrive that have waited for this process, because it stood still. Their
-    /// clocks are those of before.
+    peers: BTreeMap<MemberId, PeerClock>,
+    /// Readings are ignored until this time, because they may have been queued in the socket while this
+    /// process was paused.
     stale_until: Mono,
-    /// A time since which this member's clock has not jumped.
+    /// The reference point for detecting a jump of this member's wall clock.
     steady_since: Option<Now>,
-    /// Processes whose clock is too far off to join: name, and by how many milliseconds this member's clock
-    /// is ahead.
+    /// Processes whose clock is too far off to join. Each has its name, and the milliseconds by which this
+    /// member's clock is ahead.
     far_clocks: Recent<SocketAddr, (Arc<str>, i64)>,
-    /// How far this member's clock is ahead of the right time.
+    /// See [`Clocks::off_ms`].
     off_ms: i64,
     state: ClockState,
-    /// Whether the user was told that this member's clock is wrong.
+    /// Whether the user has been notified that this member's clock is wrong.
     is_reported: bool,
 }
 
@@ -112,7 +111,7 @@ impl Default for Clocks {
     fn default() -> Clocks {
         let far_clocks = Recent::new(FAR_CLOCKS_MAX, FAR_CLOCKS_TTL);
         Clocks {
-            drifts: BTreeMap::new(),
+            peers: BTreeMap::new(),
             stale_until: Mono(0),
             steady_since: None,
             far_clocks,
@@ -123,12 +122,12 @@ impl Default for Clocks {
     }
 }
 
-/// The largest group of sorted values that lie within [`AGREE_MS`] of each other.
-fn agreeing(sorted: &[i64]) -> &[i64] {
+/// Returns the longest range of `sorted` whose values lie within [`AGREEMENT_MS`] of each other.
+fn largest_agreement(sorted: &[i64]) -> &[i64] {
     let mut best: &[i64] = &[];
     for (start, &first) in sorted.iter().enumerate() {
         let rest = sorted.get(start..).unwrap_or_default();
-        let count = rest.partition_point(|&off| off.abs_diff(first) <= AGREE_MS);
+        let count = rest.partition_point(|&off| off.abs_diff(first) <= AGREEMENT_MS);
         if count > best.len() {
             best = rest.get(..count).unwrap_or_default();
         }
@@ -141,78 +140,79 @@ fn median(sorted: &[i64]) -> i64 {
 }
 
 impl Clocks {
-    /// How far this member's clock is ahead of that of the majority, in milliseconds. Without a majority it
-    /// is compared with the median of the others; without others the result is 0.
+    /// How far this member's clock is ahead of the majority's, in milliseconds. Without a majority, the
+    /// reference is the median of the peers. Without peers, the result is 0.
     pub fn off_ms(&self) -> i64 {
         self.off_ms
     }
 
     /// The name, length and limit of the table of clocks.
     pub(super) fn size(&self) -> (&'static str, usize, usize) {
-        ("clocks", self.drifts.len(), DRIFTS_MAX)
+        ("clocks", self.peers.len(), PEER_CLOCKS_MAX)
     }
 
     #[cfg(test)]
     pub fn knows(&self, id: MemberId) -> bool {
-        self.drifts.contains_key(&id)
+        self.peers.contains_key(&id)
     }
 
     /// Forgets the clock of a member that is gone.
     pub fn forget(&mut self, now: Mono, id: MemberId) {
-        if self.drifts.remove(&id).is_some() {
+        if self.peers.remove(&id).is_some() {
             self.compare(now);
         }
     }
 
     /// Compares all clocks, including this member's. If more than half of them agree, these are right.
     fn compare(&mut self, now: Mono) {
-        let mut all: Vec<i64> = self.drifts.values().map(|d| d.off_ms).collect();
+        let mut all: Vec<i64> = self.peers.values().map(|d| d.off_ms).collect();
         all.sort_unstable();
         let others = median(&all);
         all.insert(all.partition_point(|&off| off < 0), 0);
-        let most = agreeing(&all);
-        let is_majority = most.len() * 2 > all.len();
-        self.off_ms = if is_majority { median(most) } else { others };
+        let agreeing = largest_agreement(&all);
+        let is_majority = agreeing.len() * 2 > all.len();
+        self.off_ms = if is_majority { median(agreeing) } else { others };
         self.state = match self.state {
-            _ if is_majority && most.contains(&0) => ClockState::Right,
+            _ if is_majority && agreeing.contains(&0) => ClockState::Right,
             _ if is_majority => ClockState::Wrong,
             ClockState::Unclear(since) => ClockState::Unclear(since),
             _ => ClockState::Unclear(now),
         };
     }
 
-    /// If this member's clock has jumped, it has jumped away from all others.
+    /// Detects a jump of this member's wall clock, and shifts all peer offsets by it without waiting for new
+    /// readings.
     fn follow_jump(&mut self, now: Now) {
         let since = self.steady_since.get_or_insert(now);
         let expected = since.wall.0.saturating_add(millis(now.mono.since(since.mono)));
         let jump_ms = (now.wall.0 as i64).saturating_sub(expected as i64);
-        if jump_ms.unsigned_abs() >= DRIFT_STEP_MS {
+        if jump_ms.unsigned_abs() >= OFFSET_STEP_MS {
             *since = now;
-            self.drifts.values_mut().for_each(|drift| drift.off_ms = drift.off_ms.saturating_add(jump_ms));
+            self.peers.values_mut().for_each(|peer| peer.off_ms = peer.off_ms.saturating_add(jump_ms));
             self.compare(now.mono);
         }
     }
 
-    /// Records how far this member's clock is ahead of that of `from`. Forgets clocks that were not heard for
-    /// `keep`.
-    fn record(&mut self, now: Mono, from: MemberId, off_ms: i64, keep: Duration) {
-        let known = self.drifts.len();
-        self.drifts.retain(|id, drift| *id == from || drift.received_at + keep > now);
-        let some_left = self.drifts.len() < known;
-        if let Some(drift) = self.drifts.get_mut(&from) {
-            drift.received_at = now;
-            if !some_left && drift.off_ms.abs_diff(off_ms) < DRIFT_STEP_MS {
+    /// Records how far this member's clock is ahead of the clock of `from`, and drops readings that are older
+    /// than `ttl`.
+    fn record(&mut self, now: Mono, from: MemberId, off_ms: i64, ttl: Duration) {
+        let known = self.peers.len();
+        self.peers.retain(|id, peer| *id == from || peer.received_at + ttl > now);
+        let has_dropped_any = self.peers.len() < known;
+        if let Some(peer) = self.peers.get_mut(&from) {
+            peer.received_at = now;
+            if !has_dropped_any && peer.off_ms.abs_diff(off_ms) < OFFSET_STEP_MS {
                 return;
             }
-            drift.off_ms = off_ms;
+            peer.off_ms = off_ms;
         } else {
-            make_room(&mut self.drifts, &from, DRIFTS_MAX, |drift| drift.received_at);
-            self.drifts.insert(from, Drift { received_at: now, off_ms });
+            make_room(&mut self.peers, &from, PEER_CLOCKS_MAX, |peer| peer.received_at);
+            self.peers.insert(from, PeerClock { received_at: now, off_ms });
         }
         self.compare(now);
     }
 
-    /// Clocks that are over 10 s off.
+    /// The clocks that are over 10 s off, including those of processes that cannot join.
     fn wrong_clocks(&self, now: Mono) -> Vec<ClockOff> {
         let mut wrong = self.wrong_members(now);
         wrong.extend(
@@ -221,23 +221,22 @@ impl Clocks {
         wrong
     }
 
-    /// Whether only its clock keeps the process at this address from joining this member. Its datagrams
-    /// arrive.
+    /// Whether the process at this address is reachable, but cannot join because of its clock offset.
     pub(super) fn is_far(&self, now: Mono, address: &SocketAddr) -> bool {
         self.far_clocks.contains(now, address)
     }
 
     fn wrong_members(&self, now: Mono) -> Vec<ClockOff> {
-        let far = |off_ms: &i64| off_ms.unsigned_abs() > WRONG_MS;
+        let far = |off_ms: &i64| off_ms.unsigned_abs() > WRONG_OFFSET_MS;
         match self.state {
             ClockState::Wrong => Some(self.off_ms).filter(far).map(ClockOff::Mine).into_iter().collect(),
             ClockState::Unclear(since) if since + NO_MAJORITY_DELAY > now => Vec::new(),
             ClockState::Unclear(_) => {
-                let off = self.drifts.iter().filter(|(_, drift)| far(&drift.off_ms));
-                off.map(|(id, drift)| ClockOff::Unclear(*id, drift.off_ms)).collect()
+                let off = self.peers.iter().filter(|(_, peer)| far(&peer.off_ms));
+                off.map(|(id, peer)| ClockOff::Unclear(*id, peer.off_ms)).collect()
             }
             ClockState::Right => {
-                let ahead = self.drifts.iter().map(|(id, drift)| (*id, self.off_ms - drift.off_ms));
+                let ahead = self.peers.iter().map(|(id, peer)| (*id, self.off_ms - peer.off_ms));
                 ahead.filter(|(_, ms)| far(ms)).map(|(id, ms)| ClockOff::Member(id, ms)).collect()
             }
         }
@@ -297,14 +296,15 @@ impl Clocks {
         if now.mono < self.stale_until {
             return None;
         }
-        let keep = CLOCK_SEND_INTERVAL.max(beat_period) * PERIODS_MAX;
+        let ttl = CLOCK_SEND_INTERVAL.max(beat_period) * READING_TTL_INTERVALS;
         self.follow_jump(now);
-        self.record(now.mono, from, (now.wall.0 as i64).saturating_sub(wall_ms as i64), keep);
+        self.record(now.mono, from, (now.wall.0 as i64).saturating_sub(wall_ms as i64), ttl);
         let distance_ms = self.off_ms.unsigned_abs();
-        let is_newly_wrong = self.state == ClockState::Wrong && distance_ms > WRONG_MS && !self.is_reported;
+        let is_newly_wrong =
+            self.state == ClockState::Wrong && distance_ms > WRONG_OFFSET_MS && !self.is_reported;
         if is_newly_wrong {
             self.is_reported = true;
-        } else if distance_ms < AGREE_MS {
+        } else if distance_ms < AGREEMENT_MS {
             self.is_reported = false;
         }
         Some(OwnOffset { off_ms: self.off_ms, is_newly_wrong })
@@ -316,22 +316,22 @@ mod tests {
     use super::*;
     use crate::time::Wall;
 
-    const KEEP: Duration = Duration::from_secs(20);
+    const READING_TTL: Duration = Duration::from_secs(20);
 
-    fn clock(offs: &[i64]) -> Clocks {
+    fn clock(offsets: &[i64]) -> Clocks {
         let mut clock = Clocks::default();
-        for (id, &off_ms) in offs.iter().enumerate() {
-            clock.record(Mono(1), MemberId(id as u64 + 1), off_ms, KEEP);
+        for (id, &off_ms) in offsets.iter().enumerate() {
+            clock.record(Mono(1), MemberId(id as u64 + 1), off_ms, READING_TTL);
         }
         clock
     }
 
-    fn wrong_clocks(offs: &[i64]) -> Vec<ClockOff> {
-        clock(offs).wrong_clocks(Mono(1) + NO_MAJORITY_DELAY)
+    fn wrong_clocks(offsets: &[i64]) -> Vec<ClockOff> {
+        clock(offsets).wrong_clocks(Mono(1) + NO_MAJORITY_DELAY)
     }
 
     #[test]
-    fn the_majority_is_right_in_whatever_order_it_is_heard() {
+    fn majority_decides_regardless_of_the_order_of_readings() {
         let off = MemberId(2);
         assert_eq!(wrong_clocks(&[20, 60_000]), [ClockOff::Member(off, -59_980)]);
         assert_eq!(wrong_clocks(&[60_000, 20]), [ClockOff::Member(MemberId(1), -59_980)]);
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn a_jump_of_the_own_clock_shows_at_once_whoever_is_heard_first() {
+    fn local_clock_jump_is_reported_without_new_readings() {
         let mut clock = clock(&[20, 0, -10]);
         let at = |mono_ms: u64, wall: u64| Now { mono: Mono(mono_ms * 1_000_000), wall: Wall(wall) };
         clock.follow_jump(at(1_000, 500_000));
@@ -354,16 +354,16 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_not_heard_any_more_does_not_count() {
+    fn expired_readings_are_dropped() {
         let mut clock = clock(&[60_000, 60_000, 0]);
-        clock.record(Mono(2) + KEEP, MemberId(3), 0, KEEP);
-        assert_eq!((clock.drifts.len(), clock.wrong_clocks(Mono(2) + KEEP)), (1, vec![]));
+        clock.record(Mono(2) + READING_TTL, MemberId(3), 0, READING_TTL);
+        assert_eq!((clock.peers.len(), clock.wrong_clocks(Mono(2) + READING_TTL)), (1, vec![]));
     }
 
     #[test]
-    fn without_a_majority_nobody_is_blamed_and_not_at_once() {
+    fn offset_without_a_majority_is_reported_as_unclear_after_a_delay() {
         let two = clock(&[60_000]);
-        assert_eq!(two.wrong_clocks(Mono(2)), [], "others may be heard yet");
+        assert_eq!(two.wrong_clocks(Mono(2)), [], "more readings may still arrive");
         assert_eq!(wrong_clocks(&[60_000]), [ClockOff::Unclear(MemberId(1), 60_000)]);
         assert_eq!(two.off_ms(), 60_000);
         assert_eq!(wrong_clocks(&[60_000, 60_000, 0]).len(), 2, "two against two");

@@ -1,5 +1,7 @@
-//! Dead members whose work another one does now. A platform that replaces processes gives the new ones other
-//! names and addresses, and old ones that do not leave in order count as dead.
+//! Guesses which dead members have been replaced, so that health reports do not list them as lost.
+//!
+//! An orchestrator gives replacement processes new names and addresses, and an old process that exits without
+//! a graceful leave counts as dead.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,19 +10,19 @@ use crate::member::{Liveness, MemberId, Profile};
 use crate::roster::Roster;
 use crate::time::Now;
 
-/// A platform may start the new process this long before it ends the old one, in milliseconds. Members that
-/// started together, within this time of each other, do not replace each other so.
+/// Maximum time by which a replacement may start before the old process dies, in milliseconds. A process that
+/// started within this time of the old one's start counts as its sibling instead.
 const OVERLAP_MS: u64 = 300_000;
 
-/// A member that has died, and when, in milliseconds of the wall clock.
+/// A dead member and the time of its death, in milliseconds of the wall clock.
 struct Death<'a> {
-    of: &'a Profile,
+    profile: &'a Profile,
     at: u64,
 }
 
 impl Death<'_> {
     fn is_followed_by(&self, other: &Profile) -> bool {
-        let (began, started) = (self.of.generation.0, other.generation.0);
+        let (began, started) = (self.profile.generation.0, other.generation.0);
         started >= self.at || started + OVERLAP_MS >= self.at && started >= began + OVERLAP_MS
     }
 }
@@ -31,7 +33,7 @@ fn first_word(name: &str) -> &str {
     word.trim_end_matches(|c: char| c.is_ascii_digit())
 }
 
-/// Whether two members probably do the same work.
+/// Whether two members probably do the same work, judging by their names and tags.
 fn are_alike(a: &Profile, b: &Profile) -> bool {
     let word = first_word(&a.name);
     let same = a.tags.iter().filter(|(key, value)| b.tags.get(*key) == Some(value)).count();
@@ -40,21 +42,23 @@ fn are_alike(a: &Profile, b: &Profile) -> bool {
         || a.tags.is_empty() && b.tags.is_empty()
 }
 
-/// The dead members that were replaced, each by another one of `all`. `deaths` come in their order.
+/// Returns the dead members that have a replacement in `all`. Each candidate replaces at most one member.
+/// `deaths` must be sorted by time.
 fn replaced(deaths: &[Death<'_>], mut all: Vec<&Profile>) -> BTreeSet<MemberId> {
     all.sort_unstable_by_key(|p| (p.generation, p.id));
     let mut found = BTreeSet::new();
-    // Whoever runs where a dead member ran has replaced that one, and no other.
-    let same_place =
-        |death: &Death<'_>, p: &Profile| p.address == death.of.address && p.generation > death.of.generation;
-    let alike = |death: &Death<'_>, p: &Profile| death.is_followed_by(p) && are_alike(death.of, p);
-    for fits in [&same_place as &dyn Fn(&Death<'_>, &Profile) -> bool, &alike] {
+    // Match by address first: a process at a dead member's address has replaced that member and no other.
+    let has_same_address = |death: &Death<'_>, p: &Profile| {
+        p.address == death.profile.address && p.generation > death.profile.generation
+    };
+    let alike = |death: &Death<'_>, p: &Profile| death.is_followed_by(p) && are_alike(death.profile, p);
+    for replaces in [&has_same_address as &dyn Fn(&Death<'_>, &Profile) -> bool, &alike] {
         for death in deaths {
-            if !found.contains(&death.of.id)
-                && let Some(place) = all.iter().position(|p| p.id != death.of.id && fits(death, p))
+            if !found.contains(&death.profile.id)
+                && let Some(index) = all.iter().position(|p| p.id != death.profile.id && replaces(death, p))
             {
-                all.remove(place);
-                found.insert(death.of.id);
+                all.remove(index);
+                found.insert(death.profile.id);
             }
         }
     }
@@ -68,7 +72,7 @@ pub(super) fn replaced_members(now: Now, roster: &Roster) -> BTreeSet<MemberId> 
     let dead = gone.iter().rev().filter(|(id, _)| roster.liveness(*id) == Some(Liveness::Dead));
     let deaths = dead.filter_map(|(id, since)| {
         let ago = now.mono.since(*since).as_millis() as u64;
-        Some(Death { of: profile(*id)?, at: now.wall.0.saturating_sub(ago) })
+        Some(Death { profile: profile(*id)?, at: now.wall.0.saturating_sub(ago) })
     });
     let deaths: Vec<Death<'_>> = deaths.collect();
     let earliest = deaths.first().map_or(0, |death| death.at.saturating_sub(OVERLAP_MS));
@@ -83,7 +87,7 @@ mod tests {
 
     const MINUTE: u64 = 60_000;
 
-    /// A member that started in this minute.
+    /// A member that started at the given minute.
     fn member(id: u64, name: &str, role: &str, minute: u64) -> Profile {
         let tags = Tags::from([("role".to_owned(), role.to_owned())]);
         let address = std::net::SocketAddr::from(([10, 0, 0, id as u8], 7946));
@@ -91,22 +95,22 @@ mod tests {
         Profile { name: name.into(), generation, id: MemberId(id), revision: 0, address, tags }
     }
 
-    /// Ids of the dead members that nobody has replaced. Each comes with the minute of its death; 0 means
-    /// that it lives.
+    /// Returns the IDs of the dead members without a replacement. Each input has the minute of its death, or
+    /// 0 if it is live.
     fn missing(members: &[(Profile, u64)]) -> Vec<u64> {
         let mut deaths: Vec<Death<'_>> = members
             .iter()
             .filter(|(_, died)| *died > 0)
-            .map(|(of, died)| Death { of, at: died * MINUTE })
+            .map(|(profile, died)| Death { profile, at: died * MINUTE })
             .collect();
         deaths.sort_by_key(|death| death.at);
         let found = replaced(&deaths, members.iter().map(|(p, _)| p).collect());
-        deaths.iter().map(|death| death.of.id).filter(|id| !found.contains(id)).map(|id| id.0).collect()
+        deaths.iter().map(|death| death.profile.id).filter(|id| !found.contains(id)).map(|id| id.0).collect()
     }
 
     #[test]
-    fn a_deployment_leaves_nobody_missing_and_a_crash_does() {
-        // Three pods, replaced twice one after the other; each new one starts a minute before the old one is
+    fn dead_member_is_missing_after_a_crash_but_not_after_a_rolling_update() {
+        // Three pods go through two rolling updates. Each new pod starts a minute before the old one is
         // killed.
         let mut members: Vec<(Profile, u64)> = (0..9)
             .map(|n| {
@@ -117,9 +121,9 @@ mod tests {
             .collect();
         assert_eq!(missing(&members), []);
         members[8].1 = 300;
-        assert_eq!(missing(&members), [9], "nobody has come since it died");
+        assert_eq!(missing(&members), [9], "no member has started since its death");
         members.push((member(10, "worker-1", "worker", 301), 0));
-        assert_eq!(missing(&members), [9], "that one does something else");
+        assert_eq!(missing(&members), [9], "a worker does not replace an API server");
         members.push((member(11, "api-y-1", "api", 302), 0));
         assert_eq!(missing(&members), []);
     }
@@ -135,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_runs_at_an_address_has_replaced_the_member_there_and_no_other() {
+    fn process_at_a_dead_members_address_replaces_only_that_member() {
         let successor = Profile { address: member(2, "", "", 0).address, ..member(9, "a9", "api", 30) };
         let members = [(member(1, "a1", "api", 0), 20), (member(2, "a2", "api", 0), 21), (successor, 0)];
         assert_eq!(missing(&members), [1]);

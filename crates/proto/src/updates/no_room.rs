@@ -1,5 +1,5 @@
-//! A member that has no room for the entry of a round remembers its version instead, and answers NO_ROOM
-//! (`U11`).
+//! Lets rounds finish although a member's store rejects their entry. That member remembers the version
+//! instead, and answers NO_ROOM (`U11`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,16 +11,16 @@ use crate::member::MemberId;
 use crate::time::{Mono, Now, Wall};
 use crate::wire::Message;
 
-/// Most keys with a rejected version. Beyond that the member sends no NO_ROOM, so rounds are not confirmed
-/// without it.
+/// Maximum keys with a rejected version. Beyond that, the member sends no NO_ROOM, so rounds keep waiting for
+/// it.
 const KEYS_MAX: usize = 65_536;
-/// A full table is searched for outdated versions at most this often.
+/// Minimum interval between two sweeps of a full table for outdated versions.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The newest version of each key that this member had no room for.
+/// The newest version of each key that this member's store has rejected.
 #[derive(Default)]
 pub(super) struct Rejected {
-    /// Each version with the time from which other members may have no trace of it.
+    /// Each version, with the time after which other members may have removed it.
     by_key_hash: BTreeMap<u64, (Version, Wall)>,
     sweep_at: Mono,
 }
@@ -70,15 +70,15 @@ impl Updates {
     pub fn handle_rejected(&mut self, view: UpdateView<'_>, entry: &Entry, writer: MemberId) {
         let UpdateView { now, roster, store, .. } = view;
         let (me, key_hash, version) = (roster.my_id(), roster.hasher().key_hash(&entry.key), entry.version);
-        let is_of_round = self.reservations.of(key_hash) >= Some(version);
-        if !is_of_round && self.rejected_version(view, key_hash).is_none() {
+        let is_reserved = self.reservations.of(key_hash) >= Some(version);
+        if !is_reserved && self.rejected_version(view, key_hash).is_none() {
             return;
         }
-        // A delete of a key that this member does not have leaves nothing to miss.
-        let is_void = entry.tombstone && store.version_at(key_hash).is_none();
+        // Rejecting the delete of a key that this member does not have loses nothing.
+        let is_noop_delete = entry.tombstone && store.version_at(key_hash).is_none();
         let lifetime_ms = u64::try_from(self.tombstone_lifetime.as_millis()).unwrap_or(u64::MAX);
         let ttl_ms = entry.ttl_ms.map_or(lifetime_ms, |ttl_ms| ttl_ms.min(lifetime_ms));
-        let until = Wall(if is_void { 0 } else { version.stamp.wall().0.saturating_add(ttl_ms) });
+        let until = Wall(if is_noop_delete { 0 } else { version.stamp.wall().0.saturating_add(ttl_ms) });
         let held = |key_hash| store.version_at(key_hash);
         let is_remembered = self.rejected.insert(now, key_hash, (version, until), held);
         if let Some(round) = self.rounds.get_mut(&key_hash)
@@ -86,7 +86,7 @@ impl Updates {
         {
             round.full_members.insert(me);
         }
-        if is_of_round && (is_remembered || is_void) && writer != me && roster.is_live(writer) {
+        if is_reserved && (is_remembered || is_noop_delete) && writer != me && roster.is_live(writer) {
             self.send(writer, Message::NoRoom { key_hash, version });
         }
     }
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_version_counts_until_it_expires() {
+    fn newest_rejected_version_is_kept_until_it_expires() {
         let mut table = Rejected::default();
         assert!(table.insert(at(1), 7, (version(20), Wall(5_000)), |_| None));
         assert!(table.insert(at(1), 7, (version(10), Wall(9_000)), |_| None));

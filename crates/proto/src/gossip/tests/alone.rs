@@ -1,4 +1,4 @@
-//! When a member that hears nobody any more takes its network for the cause.
+//! Tests when a member whose peers are all silent reports that it is isolated.
 
 use std::time::Duration;
 
@@ -8,8 +8,7 @@ fn secs(n: u64) -> Duration {
     Duration::from_secs(n)
 }
 
-/// For how long the survivor of two members reports that it hears nobody, two minutes after the other one has
-/// ended so.
+/// The silence that the survivor of two members reports, two minutes after `end` has stopped its peer.
 fn silence_after(end: impl FnOnce(&mut World)) -> Option<Duration> {
     let mut world = World::joined(2);
     world.run(secs(10));
@@ -19,7 +18,7 @@ fn silence_after(end: impl FnOnce(&mut World)) -> Option<Duration> {
 }
 
 #[test]
-fn a_survivor_is_isolated_only_if_nobody_knows_whether_the_other_one_has_ended() {
+fn survivor_reports_isolation_only_if_its_peer_may_still_be_running() {
     let vanishes = silence_after(|w| w.hosts[1].up = false);
     assert!(vanishes.is_some_and(|time| time > secs(100)), "{vanishes:?}");
     let is_killed = silence_after(|w| {

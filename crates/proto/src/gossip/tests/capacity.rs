@@ -1,4 +1,4 @@
-//! A member that has no room for the entries of others.
+//! Tests a member whose full store rejects replicated entries.
 
 use std::time::Duration;
 
@@ -19,13 +19,13 @@ fn value(world: &World, host: usize, key: &str) -> Option<String> {
     Some(String::from_utf8(bytes.to_vec()).unwrap())
 }
 
-/// How many members have reported to this one that they refuse its entries.
-fn refusers(world: &World, host: usize) -> usize {
+/// The number of members that have reported to `host` that they reject its entries.
+fn full_peer_count(world: &World, host: usize) -> usize {
     world.hosts[host].gossip.health_signals(world.now_of(host)).full_members.len()
 }
 
 #[test]
-fn a_member_without_memory_refuses_growth_notifies_the_writer_and_catches_up_later() {
+fn member_without_memory_rejects_growth_notifies_the_writer_and_catches_up_later() {
     let mut world = World::joined(3);
     ["same", "longer", "deleted"].into_iter().for_each(|key| write(&mut world, key, "1"));
     world.run(secs(5));
@@ -36,7 +36,7 @@ fn a_member_without_memory_refuses_growth_notifies_the_writer_and_catches_up_lat
     world.command(0, |g, now| g.delete(now, b"deleted")).unwrap();
     for _ in 0..20 {
         world.run(secs(2));
-        assert_eq!([0, 2].map(|host| refusers(&world, host)), [1, 0], "only the writer is notified");
+        assert_eq!([0, 2].map(|host| full_peer_count(&world, host)), [1, 0], "only the writer is notified");
         assert!(world.hosts[1].gossip.health_signals(world.now_of(1)).store_full);
         world.command(1, Gossip::repeat_refusals);
     }
@@ -48,7 +48,7 @@ fn a_member_without_memory_refuses_growth_notifies_the_writer_and_catches_up_lat
     world.run_until(secs(60), |w| w.hosts[1].gossip.root() == w.hosts[0].gossip.root());
     world.command(1, Gossip::repeat_refusals);
     world.run(secs(15));
-    assert_eq!((value(&world, 1, "longer"), refusers(&world, 0)), (Some("22".into()), 0));
+    assert_eq!((value(&world, 1, "longer"), full_peer_count(&world, 0)), (Some("22".into()), 0));
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn a_member_without_memory_repairs_a_delete_that_it_missed() {
 }
 
 #[test]
-fn the_writer_is_also_notified_by_a_member_with_lower_limits() {
+fn member_with_lower_limits_notifies_the_writer_once() {
     let mut small = config();
     small.limits.entries_max = 1;
     let mut world = World::new();
@@ -88,18 +88,18 @@ fn the_writer_is_also_notified_by_a_member_with_lower_limits() {
 }
 
 #[test]
-fn the_writer_of_a_refused_session_is_notified() {
+fn writer_of_a_rejected_short_entry_is_notified() {
     let mut world = World::joined(2);
     world.command(1, |g, _| g.set_memory_exhausted(true));
     world.command(0, |g, _| g.shorten_tombstones(b"sessions"));
     let key = [crate::entry::NAMESPACED, b"sessions\0id"].concat();
     world.command(0, |g, now| g.set(now, &key, b"1"[..].into(), Some(60_000))).unwrap();
     world.run(secs(2));
-    assert_eq!(refusers(&world, 0), 1);
+    assert_eq!(full_peer_count(&world, 0), 1);
 }
 
 #[test]
-fn an_overwrite_does_not_hide_that_a_member_has_no_room_for_a_missing_key() {
+fn store_stays_reported_as_full_after_an_overwrite_while_a_key_is_missing() {
     let mut small = config();
     small.limits.store_bytes_max = 1_024;
     let mut world = World::new();

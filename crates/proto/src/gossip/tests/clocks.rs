@@ -1,4 +1,4 @@
-//! Members whose clock was wrong and has been set right.
+//! Tests the comparison of clocks after a wrong clock was corrected, and after a pause.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use super::{ClockOff, Gossip, Now, Output, Wall, World, secs, value};
 const HOUR_MS: u64 = 3_600_000;
 
 #[test]
-fn a_member_whose_clock_was_ahead_finds_what_it_lacks_as_soon_as_the_clock_is_right() {
+fn member_repairs_missed_writes_once_its_fast_clock_is_corrected() {
     let mut world = World::new();
     let (right, ahead) = (world.add("right", 0), world.add("ahead", HOUR_MS));
     world.join(ahead, right);
@@ -27,7 +27,7 @@ fn a_member_whose_clock_was_ahead_finds_what_it_lacks_as_soon_as_the_clock_is_ri
 }
 
 #[test]
-fn who_stood_still_takes_no_clock_for_wrong_by_datagrams_that_waited() {
+fn resumed_member_ignores_clock_readings_queued_during_its_pause() {
     let mut world = World::joined(3);
     world.run(secs(30));
     let others = [world.id(1), world.id(2)];
@@ -41,8 +41,8 @@ fn who_stood_still_takes_no_clock_for_wrong_by_datagrams_that_waited() {
     assert_eq!(wrong(gossip, later(60)), []);
     let mut buf = Vec::new();
     while !matches!(gossip.poll_output(later(60), &mut buf), Output::Wait(_)) {}
-    assert_eq!(wrong(gossip, later(61)), [], "some are read after the first deadline has been kept");
-    // From then on the clocks of others count again.
+    assert_eq!(wrong(gossip, later(61)), [], "queued datagrams are still being read");
+    // After the catch-up delay, clock readings count again.
     for s in 61..64 {
         while !matches!(gossip.poll_output(later(s), &mut buf), Output::Wait(_)) {}
     }

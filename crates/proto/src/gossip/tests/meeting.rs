@@ -1,4 +1,4 @@
-//! Two members meet that each have a state: one has waited for its seed, which has just started.
+//! Tests a member that has written entries while waiting for its seed, and then meets the newly started seed.
 
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ fn secs(n: u64) -> Duration {
     Duration::from_secs(n)
 }
 
-/// How long after they have met the seed has what the other one wrote before.
-fn seed_has_it_after(wait: Duration, seed: u64, write_default: bool) -> Duration {
+/// Returns how long the seed takes, after the two have met, to receive the other member's earlier write.
+fn time_until_seed_has_write(wait: Duration, seed: u64, write_default: bool) -> Duration {
     let mut net = World::new();
     net.rng = Rng::from_number(seed);
     net.add("waits", 0);
@@ -27,19 +27,19 @@ fn seed_has_it_after(wait: Duration, seed: u64, write_default: bool) -> Duration
 }
 
 #[test]
-fn a_default_does_not_make_a_history_old() {
+fn default_value_does_not_delay_the_sync_with_a_new_seed() {
     for seed in 0..20 {
         for write_default in [false, true] {
-            let after = seed_has_it_after(secs(4), seed, write_default);
+            let after = time_until_seed_has_write(secs(4), seed, write_default);
             assert!(after < secs(8), "{after:?}");
         }
     }
 }
 
 #[test]
-fn slow_a_seed_that_has_just_started_soon_has_the_old_entries_of_who_has_waited_for_it() {
+fn slow_new_seed_soon_gets_the_old_entries_of_a_member_that_waited_for_it() {
     for seed in 0..40 {
-        let after = seed_has_it_after(secs(13 * 3_600), seed, false);
+        let after = time_until_seed_has_write(secs(13 * 3_600), seed, false);
         assert!(after < secs(6), "{after:?}");
     }
 }

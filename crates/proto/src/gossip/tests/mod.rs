@@ -1,4 +1,4 @@
-//! A few members over a network in memory: what users are told, and when.
+//! Tests the engine with a few members on an in-memory network: which events users get, and when.
 
 mod acks;
 mod alone;
@@ -40,7 +40,7 @@ impl World {
         self.hosts[host].gossip.id()
     }
 
-    /// A datagram with these messages, as if it came from this member.
+    /// Delivers a datagram with these messages to the host `to`, as if `sender` had sent it from `from`.
     fn inject(&mut self, to: usize, sender: MemberId, from: SocketAddr, messages: &[Message]) {
         let mut plain = Vec::new();
         wire::begin(&Header::new(wire::label_hash("engine"), sender), &mut plain);
@@ -54,8 +54,8 @@ impl World {
         self.hosts.iter_mut().for_each(|h| h.events.clear());
     }
 
-    /// Names of events about members, in order.
-    fn told(&self, host: usize) -> Vec<String> {
+    /// The host's membership events in order, such as `joined b`.
+    fn member_events(&self, host: usize) -> Vec<String> {
         self.hosts[host].events.iter().filter_map(member_event).collect()
     }
 
@@ -103,12 +103,12 @@ fn decoded(plain: &[u8]) -> Vec<Message> {
 }
 
 #[test]
-fn a_join_is_told_once_per_member_and_ends_once() {
+fn join_emits_one_event_per_member_and_one_join_ended() {
     let world = World::joined(3);
     for (host, others) in [(0, ["b", "c"]), (1, ["a", "c"]), (2, ["a", "b"])] {
-        let mut told = world.told(host);
-        told.sort();
-        assert_eq!(told, others.map(|name| format!("joined {name}")));
+        let mut events = world.member_events(host);
+        events.sort();
+        assert_eq!(events, others.map(|name| format!("joined {name}")));
     }
     for host in [1, 2] {
         let ended: Vec<&Event> =
@@ -147,11 +147,11 @@ fn watchers_see_set_delete_and_expiry_once_with_the_writers_name() {
 }
 
 #[test]
-fn the_end_of_a_value_is_not_told_after_a_newer_one() {
+fn expiry_is_not_emitted_after_a_newer_write() {
     let mut world = World::new();
     world.add("a", 0);
     world.command(0, |g, now| g.set(now, b"k", value("1"), Some(1_000))).unwrap();
-    // The process was paused. A root that another member asks for ends the value before the timer does.
+    // The process was paused. Computing a Merkle root for a peer expires the value before the timer does.
     world.mono = world.mono + secs(5);
     let set_again = |g: &mut Gossip, now: Now| {
         g.store.settled_root(now, now.wall.second().minus(3));
@@ -163,7 +163,7 @@ fn the_end_of_a_value_is_not_told_after_a_newer_one() {
 }
 
 #[test]
-fn a_lifetime_ends_everywhere_at_the_stamps_time_whenever_the_entry_came() {
+fn ttl_counts_from_the_stamp_on_every_member() {
     let mut world = World::joined(3);
     let written = world.command(0, |g, now| g.set(now, b"t", value("1"), Some(2_500))).unwrap();
     let end_ms = written.version.stamp.wall().0 + 2_500;
@@ -187,7 +187,7 @@ fn a_lifetime_ends_everywhere_at_the_stamps_time_whenever_the_entry_came() {
 }
 
 #[test]
-fn a_leave_ends_soon_if_the_others_confirm_it_and_later_if_they_do_not() {
+fn leave_finishes_sooner_if_all_peers_confirm_it() {
     for (hears, longest) in [(true, 120), (false, 460)] {
         let mut world = World::joined(3);
         if !hears {
@@ -202,7 +202,7 @@ fn a_leave_ends_soon_if_the_others_confirm_it_and_later_if_they_do_not() {
 }
 
 #[test]
-fn who_leaves_is_told_as_left_and_takes_no_commands_after() {
+fn member_that_leaves_is_reported_as_left_and_rejects_commands() {
     let mut world = World::joined(3);
     world.forget_events();
     world.command(2, |g, now| g.leave(now, secs(2)));
@@ -217,9 +217,9 @@ fn who_leaves_is_told_as_left_and_takes_no_commands_after() {
     world.join(2, 0);
     world.run(secs(30));
     assert_eq!(world.hosts[2].events, [Event::LeaveEnded]);
-    assert_eq!(world.hosts[2].sent, sent, "nothing leaves one that has left");
+    assert_eq!(world.hosts[2].sent, sent, "a member that has left sends nothing");
     for host in [0, 1] {
-        assert_eq!(world.told(host), ["left c"]);
+        assert_eq!(world.member_events(host), ["left c"]);
         assert_eq!(world.liveness(host, "c"), Some(Liveness::Left));
         assert_eq!(world.hosts[host].gossip.live_count(), 2);
     }
@@ -232,7 +232,7 @@ fn who_leaves_is_told_as_left_and_takes_no_commands_after() {
 }
 
 #[test]
-fn leaving_alone_or_while_joining_ends_at_once_and_nothing_begins_after() {
+fn leave_while_alone_or_joining_finishes_immediately_and_stops_the_join() {
     let mut world = World::new();
     world.add("a", 0);
     world.run(secs(3));
@@ -243,14 +243,15 @@ fn leaving_alone_or_while_joining_ends_at_once_and_nothing_begins_after() {
     world.add("a", 0);
     world.join(0, 9);
     world.run(Duration::from_millis(300));
-    assert!(!world.stray.is_empty(), "it was asking its seed");
+    assert!(!world.stray.is_empty(), "it was contacting its seed");
     world.command(0, |g, now| g.leave(now, secs(2)));
     assert_eq!(world.hosts[0].events.last(), Some(&Event::LeaveEnded));
     let sent = world.hosts[0].sent;
     world.run(secs(20));
     assert_eq!(world.hosts[0].sent, sent);
 
-    // Members are known, entries are not: the leave spreads, and what the join would begin does not.
+    // The member knows its peers but has no entries yet. The leave is announced, and pending join actions are
+    // ignored.
     let mut world = World::new();
     world.add("a", 0);
     world.add("b", 0);
@@ -283,15 +284,15 @@ fn a_false_accusation_is_refuted_with_a_higher_incarnation() {
         accusers: vec![accuser],
     };
     world.inject(0, c, address(2), &[Message::Claims(vec![claim(Liveness::Suspect, 0)])]);
-    assert_eq!(world.told(0), ["suspected b"]);
+    assert_eq!(world.member_events(0), ["suspected b"]);
     world.run(secs(2));
-    assert_eq!(world.told(0), ["suspected b", "refuted b"]);
+    assert_eq!(world.member_events(0), ["suspected b", "refuted b"]);
     assert_eq!(world.hosts[1].gossip.me().unwrap().incarnation, Incarnation(1));
     assert_eq!(world.hosts[1].gossip.metrics(world.now_of(1)).detector.refuted_self, 1);
     for host in &world.hosts[..3] {
         assert_eq!(host.gossip.roster.status(b), Some((Incarnation(1), Liveness::Alive)));
     }
-    // An old claim changes nothing; one from far beyond is refused and counted.
+    // An outdated claim changes nothing. A claim whose incarnation is far too high is rejected and counted.
     world.forget_events();
     let refused = world.hosts[0].gossip.traffic.dropped_records_refused;
     world.inject(0, c, address(2), &[Message::Claims(vec![claim(Liveness::Suspect, 0)])]);
@@ -299,11 +300,11 @@ fn a_false_accusation_is_refuted_with_a_higher_incarnation() {
     world.inject(0, c, address(2), &[Message::Claims(vec![claim(Liveness::Dead, 70_000)])]);
     assert_eq!(world.hosts[0].gossip.traffic.dropped_records_refused, refused + 2);
     world.run(secs(8));
-    assert_eq!(world.told(0), Vec::<String>::new());
+    assert_eq!(world.member_events(0), Vec::<String>::new());
 }
 
 #[test]
-fn death_revival_and_heal_are_told_in_order_once_on_both_sides() {
+fn partition_emits_death_revival_and_heal_once_and_in_order_on_both_sides() {
     let mut world = World::joined(4);
     world.cut = [(0, 2), (0, 3), (1, 2), (1, 3)].into();
     world.forget_events();
@@ -315,8 +316,9 @@ fn death_revival_and_heal_are_told_in_order_once_on_both_sides() {
     world.run(secs(20));
     for (host, gone) in [(0, ["c", "d"]), (1, ["c", "d"]), (2, ["a", "b"]), (3, ["a", "b"])] {
         for name in gone {
-            let told: Vec<String> = world.told(host).into_iter().filter(|e| e.ends_with(name)).collect();
-            assert_eq!(told, [format!("suspected {name}"), format!("died {name}")]);
+            let events: Vec<String> =
+                world.member_events(host).into_iter().filter(|e| e.ends_with(name)).collect();
+            assert_eq!(events, [format!("suspected {name}"), format!("died {name}")]);
         }
         assert_eq!(world.hosts[host].gossip.metrics(world.now_of(host)).gauges.members_dead, 2);
         assert!(gone.iter().all(|n| {
@@ -329,9 +331,9 @@ fn death_revival_and_heal_are_told_in_order_once_on_both_sides() {
     world.run(secs(40));
     let mut received = 0;
     for (host, back) in [(0, ["c", "d"]), (1, ["c", "d"]), (2, ["a", "b"]), (3, ["a", "b"])] {
-        let mut told = world.told(host);
-        told.sort();
-        assert_eq!(told, back.map(|name| format!("revived {name}")));
+        let mut events = world.member_events(host);
+        events.sort();
+        assert_eq!(events, back.map(|name| format!("revived {name}")));
         let heals = world.heals(host);
         assert_eq!(heals.len(), 1, "once per heal");
         assert_eq!(heals[0].members, back.map(Arc::from));
@@ -344,7 +346,7 @@ fn death_revival_and_heal_are_told_in_order_once_on_both_sides() {
 }
 
 #[test]
-fn the_account_of_a_heal_counts_large_records_and_streams() {
+fn heal_summary_counts_large_records_and_stream_bytes() {
     const LARGE: usize = 50_000;
     let mut world = World::joined(4);
     world.cut = [(0, 2), (0, 3), (1, 2), (1, 3)].into();
@@ -359,8 +361,8 @@ fn the_account_of_a_heal_counts_large_records_and_streams() {
     let heals: Vec<Healed> = (0..4).flat_map(|host| world.heals(host)).collect();
     assert_eq!(heals.len(), 4);
     let total = |of: fn(&Healed) -> u64| heals.iter().map(of).sum::<u64>();
-    // Each value crosses once by a session at least; a session that announced it to one whom a rumor served
-    // gives nothing.
+    // Sessions transfer each value at least once. An announcement to a member that already got the value by
+    // rumor transfers nothing.
     let (received, sent) = (total(|h| h.keys_received), total(|h| h.keys_sent));
     assert!((2..=4).contains(&received) && sent >= received, "{heals:?}");
     let bytes = total(|h| h.bytes) as usize;
@@ -369,7 +371,7 @@ fn the_account_of_a_heal_counts_large_records_and_streams() {
 }
 
 #[test]
-fn one_that_left_and_lives_again_is_told_as_revived_and_a_late_verdict_does_not_bring_it_back() {
+fn left_member_is_revived_by_a_newer_incarnation_but_not_by_a_late_verdict() {
     let mut world = World::joined(3);
     let c = world.id(2);
     world.hosts[2].up = false;
@@ -382,11 +384,11 @@ fn one_that_left_and_lives_again_is_told_as_revived_and_a_late_verdict_does_not_
     assert_eq!(world.liveness(0, "c"), Some(Liveness::Left));
     world.inject(0, world.id(1), address(1), &[claim(2, Liveness::Left)]);
     world.inject(0, world.id(1), address(1), &[claim(3, Liveness::Alive)]);
-    assert_eq!(world.told(0), ["left c", "revived c"]);
+    assert_eq!(world.member_events(0), ["left c", "revived c"]);
 }
 
 #[test]
-fn a_retired_id_gets_its_successors_record_once_a_second_and_never_as_dead() {
+fn replaced_instance_is_sent_its_successors_record_once_a_second_and_never_as_dead() {
     let mut world = World::joined(3);
     let (old, clock) = (world.id(2), Stamp::at(world.now_of(0).wall));
     world.hosts[2].up = false;
@@ -397,27 +399,35 @@ fn a_retired_id_gets_its_successors_record_once_a_second_and_never_as_dead() {
     world.hosts[again].address = address(again);
     world.join(again, 0);
     world.run(secs(6));
-    assert_eq!(world.told(0).last().unwrap(), "joined c");
+    assert_eq!(world.member_events(0).last().unwrap(), "joined c");
     let new = world.id(again);
     assert_ne!(old, new);
-    let asked = address(60);
+    let sender_address = address(60);
     for seq in 0..2 {
-        world.inject(0, old, asked, &[beat(seq, clock)]);
+        world.inject(0, old, sender_address, &[beat(seq, clock)]);
     }
-    let answers: Vec<Message> =
-        world.stray.drain(..).filter(|(to, _)| *to == asked).flat_map(|(_, plain)| decoded(&plain)).collect();
+    let answers: Vec<Message> = world
+        .stray
+        .drain(..)
+        .filter(|(to, _)| *to == sender_address)
+        .flat_map(|(_, plain)| decoded(&plain))
+        .collect();
     let [Message::Record { hop: HOP_COLD, record: Record::Member(record) }] = &answers[..] else {
         panic!("one record, got {answers:?}")
     };
     assert_eq!((record.id(), record.liveness), (new, Liveness::Alive));
     assert_eq!(world.hosts[0].gossip.traffic.dropped_stale_generation, 2);
-    // The successor dies: its record still travels, but not as dead.
+    // After the successor dies, its record is still sent, but not marked as dead.
     world.hosts[again].up = false;
     world.run(secs(30));
     assert_eq!(world.liveness(0, "c"), Some(Liveness::Dead));
-    world.inject(0, old, asked, &[beat(3, clock)]);
-    let answers: Vec<Message> =
-        world.stray.drain(..).filter(|(to, _)| *to == asked).flat_map(|(_, plain)| decoded(&plain)).collect();
+    world.inject(0, old, sender_address, &[beat(3, clock)]);
+    let answers: Vec<Message> = world
+        .stray
+        .drain(..)
+        .filter(|(to, _)| *to == sender_address)
+        .flat_map(|(_, plain)| decoded(&plain))
+        .collect();
     assert!(
         matches!(&answers[..], [Message::Record { record: Record::Member(m), .. }] if m.id() == new),
         "{answers:?}"
@@ -425,7 +435,7 @@ fn a_retired_id_gets_its_successors_record_once_a_second_and_never_as_dead() {
 }
 
 #[test]
-fn other_labels_and_malformed_datagrams_are_counted_and_change_nothing() {
+fn malformed_datagrams_and_other_cluster_labels_are_counted_and_ignored() {
     let mut world = World::joined(2);
     world.forget_events();
     let (members, root, sent) =
@@ -460,7 +470,7 @@ fn other_labels_and_malformed_datagrams_are_counted_and_change_nothing() {
 }
 
 #[test]
-fn a_second_member_of_a_living_name_is_told_of_the_conflict_and_stops() {
+fn member_with_a_duplicate_name_emits_name_conflict_and_stops() {
     let mut world = World::joined(2);
     world.forget_events();
     let other = world.add("a", 0);
@@ -478,13 +488,13 @@ fn a_second_member_of_a_living_name_is_told_of_the_conflict_and_stops() {
     world.run(secs(20));
     assert_eq!(world.hosts[other].sent, sent, "it stopped");
     for host in [0, 1] {
-        assert_eq!(world.told(host), Vec::<String>::new());
+        assert_eq!(world.member_events(host), Vec::<String>::new());
         assert_eq!(world.hosts[host].gossip.member("a").unwrap().id(), world.id(0));
     }
 }
 
 #[test]
-fn new_tags_and_a_new_address_are_told_once_everywhere() {
+fn new_tags_or_address_emit_one_update_on_every_member() {
     let mut world = World::joined(3);
     world.forget_events();
     let tags: Tags = [("role".to_string(), "db".to_string())].into();
@@ -494,7 +504,7 @@ fn new_tags_and_a_new_address_are_told_once_everywhere() {
     assert!(matches!(refused, Err(CallError::Tags { .. })));
     world.run(secs(2));
     for host in 0..3 {
-        assert_eq!(world.told(host), ["updated b"]);
+        assert_eq!(world.member_events(host), ["updated b"]);
         assert_eq!(world.hosts[host].gossip.member("b").unwrap().profile.tags, tags);
     }
     world.forget_events();
@@ -502,13 +512,13 @@ fn new_tags_and_a_new_address_are_told_once_everywhere() {
     world.command(1, |g, now| g.update_address(now, address(40)));
     world.run(secs(20));
     for host in 0..3 {
-        assert_eq!(world.told(host), ["updated b"]);
+        assert_eq!(world.member_events(host), ["updated b"]);
         assert_eq!(world.hosts[host].gossip.member("b").unwrap().address(), address(40));
     }
 }
 
 #[test]
-fn a_large_value_comes_over_a_stream_and_no_datagram_is_too_long() {
+fn large_value_is_sent_over_a_stream_and_no_datagram_exceeds_the_mtu() {
     let mut world = World::joined(3);
     let large: Arc<[u8]> = vec![7u8; 200_000].into();
     world.command(0, |g, now| g.set(now, b"large", large.clone(), None)).unwrap();
@@ -525,10 +535,10 @@ fn a_large_value_comes_over_a_stream_and_no_datagram_is_too_long() {
 }
 
 #[test]
-fn an_old_ephemeral_value_that_is_held_is_prolonged_whoever_brings_the_new_version() {
+fn renewal_of_a_stored_old_ephemeral_value_is_accepted_from_any_sender() {
     const HOUR_MS: u64 = 3_600_000;
     let mut world = World::joined(2);
-    let (writer, stranger) = (world.id(1), MemberId(99));
+    let (writer, unknown_sender) = (world.id(1), MemberId(99));
     world.command(0, |g, now| {
         let written = Stamp::at(Wall(now.wall.0 - 13 * HOUR_MS));
         let version = |key: &str, later: u64, hours: u64| {
@@ -538,14 +548,15 @@ fn an_old_ephemeral_value_that_is_held_is_prolonged_whoever_brings_the_new_versi
         };
         g.expect_writer(writer);
         assert!(matches!(g.store.merge(now, &version("held", 0, 24)), MergedEntry::Accepted { .. }));
-        let mut takes = |entry| g.handle_record(now, stranger, &Record::Entry(entry), records::Source::Quiet);
-        assert!(!takes(version("other", 1, 37)), "it may have been deleted long ago");
-        assert!(takes(version("held", 1, 37)));
+        let mut accepts =
+            |entry| g.handle_record(now, unknown_sender, &Record::Entry(entry), records::Source::Quiet);
+        assert!(!accepts(version("other", 1, 37)), "it may have been deleted long ago");
+        assert!(accepts(version("held", 1, 37)));
     });
 }
 
 #[test]
-fn own_ephemeral_values_come_back_after_a_new_id_as_soon_as_the_store_has_room_for_them() {
+fn own_ephemeral_values_are_restored_after_a_new_id_as_soon_as_they_fit() {
     let mut config = network::config();
     config.limits.store_bytes_max = 1_024;
     let mut world = World::new();
@@ -572,7 +583,7 @@ fn own_ephemeral_values_come_back_after_a_new_id_as_soon_as_the_store_has_room_f
 }
 
 #[test]
-fn a_clock_far_off_the_others_is_told_once() {
+fn wrong_clock_emits_clock_off_once_and_is_named_by_all_members() {
     let mut world = World::new();
     world.add("a", 0);
     for (name, ahead_ms) in [("b", 0), ("c", 20_000)] {
@@ -585,15 +596,15 @@ fn a_clock_far_off_the_others_is_told_once() {
         events.filter_map(|e| if let Event::ClockOff { off_ms } = e { Some(*off_ms) } else { None }).collect()
     };
     assert!(matches!(off(2)[..], [ms] if (19_900..=20_100).contains(&ms)), "{:?}", off(2));
-    assert_eq!((off(0).len(), off(1).len()), (0, 0), "most agree with them");
-    let blamed = |host: usize| world.hosts[host].gossip.health_signals(world.now_of(host)).clocks;
-    assert!(matches!(blamed(0)[..], [(ClockOff::Member(id, 19_900..=20_100), _)] if id == world.id(2)));
-    assert!(matches!(blamed(1)[..], [(ClockOff::Member(id, 19_900..=20_100), _)] if id == world.id(2)));
-    assert!(matches!(blamed(2)[..], [(ClockOff::Mine(19_900..=20_100), None)]));
+    assert_eq!((off(0).len(), off(1).len()), (0, 0), "they are in the majority");
+    let wrong_clocks = |host: usize| world.hosts[host].gossip.health_signals(world.now_of(host)).clocks;
+    assert!(matches!(wrong_clocks(0)[..], [(ClockOff::Member(id, 19_900..=20_100), _)] if id == world.id(2)));
+    assert!(matches!(wrong_clocks(1)[..], [(ClockOff::Member(id, 19_900..=20_100), _)] if id == world.id(2)));
+    assert!(matches!(wrong_clocks(2)[..], [(ClockOff::Mine(19_900..=20_100), None)]));
 }
 
 #[test]
-fn a_host_is_late_when_it_does_not_call_and_not_while_a_write_waits_for_it() {
+fn host_is_late_after_a_missed_deadline_but_not_for_a_pending_write() {
     let mut world = World::joined(2);
     world.run(secs(30));
     let now = world.now_of(0);
@@ -604,7 +615,7 @@ fn a_host_is_late_when_it_does_not_call_and_not_while_a_write_waits_for_it() {
 }
 
 #[test]
-fn a_clock_a_day_off_is_named_on_both_sides_and_the_member_joins_once_it_is_right() {
+fn clock_a_day_off_is_reported_on_both_sides_and_blocks_the_join_until_corrected() {
     const DAY_MS: u64 = 25 * 3_600_000;
     for (right, wrong) in [(0, DAY_MS), (DAY_MS, 0)] {
         let mut world = World::new();
@@ -616,23 +627,24 @@ fn a_clock_a_day_off_is_named_on_both_sides_and_the_member_joins_once_it_is_righ
         let c = world.add("c", wrong);
         world.join(c, 0);
         world.run(secs(120));
-        let signs = |world: &World, host: usize| world.hosts[host].gossip.health_signals(world.now_of(host));
+        let signals =
+            |world: &World, host: usize| world.hosts[host].gossip.health_signals(world.now_of(host));
         let off_ms = wrong as i64 - right as i64;
         for (host, name, at, off_ms) in [(0, "c", c, -off_ms), (c, "a", 0, off_ms)] {
-            let signs = signs(&world, host);
+            let signals = signals(&world, host);
             assert!(
-                matches!(&signs.clocks[..], [(ClockOff::Far(who, from, ms), _)]
-                    if &**who == name && *from == address(at) && ms.abs_diff(off_ms) < 100),
+                matches!(&signals.clocks[..], [(ClockOff::Far(reported_name, from, ms), _)]
+                    if &**reported_name == name && *from == address(at) && ms.abs_diff(off_ms) < 100),
                 "{:?}",
-                signs.clocks
+                signals.clocks
             );
-            assert_eq!(signs.silent_seeds, [], "the clock is the cause, and no closed port");
+            assert_eq!(signals.silent_seeds, [], "the clock is the cause, and no closed port");
         }
-        assert!(!signs(&world, c).joined);
+        assert!(!signals(&world, c).joined);
         assert_eq!(world.hosts[0].gossip.live_count(), 2);
-        // It asked over a stream before it was heard.
+        // The member sent an INQUIRY over a stream before its first datagram arrived.
         world.command(0, |g, now| g.handle_inquiry(now, StreamId(1), "c".into(), address(c)));
-        assert_eq!(signs(&world, 0).no_datagram, []);
+        assert_eq!(signals(&world, 0).no_datagram, []);
 
         world.hosts[c].ahead_ms = right;
         world.run_until(secs(20), |w| {
@@ -641,13 +653,13 @@ fn a_clock_a_day_off_is_named_on_both_sides_and_the_member_joins_once_it_is_righ
         assert!(world.hosts[c].gossip.get(world.now_of(c), b"k").is_some());
         world.run(secs(5));
         for host in 0..3 {
-            assert_eq!(signs(&world, host).clocks, []);
+            assert_eq!(signals(&world, host).clocks, []);
         }
     }
 }
 
 #[test]
-fn members_that_start_together_get_ready_whatever_their_clocks_say() {
+fn members_that_start_together_become_ready_despite_clock_offsets() {
     for ahead in [secs(0), secs(60), secs(600), secs(7_200)] {
         let mut world = World::new();
         let ms = ahead.as_millis() as u64;
@@ -660,7 +672,7 @@ fn members_that_start_together_get_ready_whatever_their_clocks_say() {
 }
 
 #[test]
-fn whoever_finds_no_room_in_the_list_of_members_learns_why_and_joins_once_there_is_room() {
+fn join_at_members_max_is_reported_and_succeeds_after_a_member_leaves() {
     let mut world = World::new();
     let mut config = network::config();
     config.limits.members_max = 2;
@@ -670,20 +682,20 @@ fn whoever_finds_no_room_in_the_list_of_members_learns_why_and_joins_once_there_
         world.run(secs(5));
     }
     world.run(secs(60));
-    let signs = |world: &World, host: usize| world.hosts[host].gossip.health_signals(world.now_of(host));
-    assert_eq!(signs(&world, 0).refused_as_full, [(Some("c".into()), address(2))]);
-    assert_eq!(signs(&world, 2).refused_as_full, [(None, address(0))]);
-    assert_eq!(signs(&world, 2).silent_seeds, [], "the seed does answer");
-    assert!(!signs(&world, 2).joined, "it must not go on alone");
+    let signals = |world: &World, host: usize| world.hosts[host].gossip.health_signals(world.now_of(host));
+    assert_eq!(signals(&world, 0).refused_as_full, [(Some("c".into()), address(2))]);
+    assert_eq!(signals(&world, 2).refused_as_full, [(None, address(0))]);
+    assert_eq!(signals(&world, 2).silent_seeds, [], "the seed does answer");
+    assert!(!signals(&world, 2).joined, "it must not start its own cluster");
 
     world.command(1, |g, now| g.leave(now, secs(1)));
     world.run_until(secs(120), |w| w.hosts[2].gossip.live_count() == 2);
     world.run(secs(5));
-    assert_eq!((signs(&world, 0).refused_as_full, signs(&world, 2).refused_as_full), (vec![], vec![]));
+    assert_eq!((signals(&world, 0).refused_as_full, signals(&world, 2).refused_as_full), (vec![], vec![]));
 }
 
 #[test]
-fn messages_share_datagrams_by_address_in_order_and_what_cannot_travel_is_counted() {
+fn outbox_packs_messages_by_address_in_order_and_counts_unsendable_ones() {
     let mut world = World::joined(2);
     let now = world.now_of(0);
     let g = &mut world.hosts[0].gossip;
@@ -697,7 +709,7 @@ fn messages_share_datagrams_by_address_in_order_and_what_cannot_travel_is_counte
     dead.liveness = Liveness::Dead;
     g.post_to(address(82), Message::member(0, dead), Class::Detector);
     let mut buf = Vec::new();
-    let mut heard: BTreeMap<SocketAddr, Vec<u32>> = BTreeMap::new();
+    let mut received_by: BTreeMap<SocketAddr, Vec<u32>> = BTreeMap::new();
     let mut datagrams = 0;
     while let Output::Transmit { to } = g.poll_output(now, &mut buf) {
         datagrams += 1;
@@ -706,12 +718,12 @@ fn messages_share_datagrams_by_address_in_order_and_what_cannot_travel_is_counte
             Message::Ping { seq, .. } => Some(seq),
             _ => None,
         });
-        heard.entry(to).or_default().extend(seqs);
+        received_by.entry(to).or_default().extend(seqs);
     }
     let of = |odd: u32| (0..count).filter(|seq| seq % 2 == odd).collect::<Vec<u32>>();
-    assert_eq!(heard.get(&address(80)), Some(&of(0)));
-    assert_eq!(heard.get(&address(81)), Some(&of(1)));
-    assert_eq!(heard.len(), 2, "no empty datagram for what cannot travel");
+    assert_eq!(received_by.get(&address(80)), Some(&of(0)));
+    assert_eq!(received_by.get(&address(81)), Some(&of(1)));
+    assert_eq!(received_by.len(), 2, "no empty datagram for an unsendable message");
     let least = 2 * (count as usize / 2 * 7).div_ceil(1_400 - 24 - 12);
     assert!(datagrams <= least + 2, "{datagrams} datagrams, {least} would do");
     assert_eq!(g.traffic.dropped_overload, before.dropped_overload + 1);

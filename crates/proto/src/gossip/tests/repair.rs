@@ -1,4 +1,4 @@
-//! Large repairs under load: their order, and the work that one input causes under the engine's mutex.
+//! Tests large repairs under load: their order, and the work that one input causes under the engine's mutex.
 
 use super::*;
 
@@ -25,7 +25,7 @@ fn with_missed_deletes(writer: usize) -> World {
     world
 }
 
-/// Writes new keys, from the number `written` on.
+/// Writes `count` new keys, numbered from `written`, and advances that number.
 fn write(world: &mut World, host: usize, written: &mut usize, count: usize, ttl_ms: Option<u64>) {
     world.command(host, |g, now| {
         for number in *written..*written + count {
@@ -76,7 +76,7 @@ fn slow_a_long_repair_brings_deletes_before_most_missing_keys_in_bounded_steps()
 }
 
 #[test]
-fn a_member_whose_clock_is_too_slow_to_compare_heartbeats_says_that_it_is_behind() {
+fn member_whose_clock_is_too_slow_to_compare_heartbeats_reports_that_it_is_behind() {
     for slow in [0, 3] {
         let mut world = World::joined(5);
         (0..5).filter(|host| *host != slow).for_each(|host| world.hosts[host].ahead_ms = 20_000);
