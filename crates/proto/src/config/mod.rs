@@ -101,12 +101,6 @@ options! {
         pub fanout: usize = 3 => "gossip.fanout" in 1..=16,
         /// How many members a new rumor is told to at once.
         pub flush_peers: usize = 4 => in 1..=16,
-        /// Least time between two flushes, in which new rumors leave.
-        pub flush_gap: Duration = ms(20),
-        /// Upper bound of the random delay before a flush.
-        pub flush_jitter: Duration = ms(5),
-        /// How many copies of a record are pushed in a cluster, as a share of its members.
-        pub pushed_share: f64 = 0.7,
         /// When a member stops gossiping an update. `'adaptive'` stops after ceil(ln N / 3) + 1 rounds with N
         /// members, and `{ feedback, loss, k }` follows Demers et al. 1987. Default `'adaptive'`.
         pub interest: Interest = Interest::Adaptive => "gossip.rumor",
@@ -181,7 +175,7 @@ options! {
         pub partners: usize = 2 => "failureDetector.partners" in 1..=16,
         /// Lower bound for the standard deviation of heartbeat intervals in the phi formula.
         pub min_std_dev: Duration = ms(100) => "failureDetector.minStdDevMs" in 0..=600_000,
-        // The probe time is P = rounds x r, r = clamp(2 srtt + 4 rttvar, 100 ms, `probe_round_max`) with the
+        // The probe time is P = rounds x r, r = clamp(2 srtt + 4 rttvar, 100 ms, 250 ms) with the
         // smoothed round trip and its variation of RFC 6298, section 2.
         /// Number of unanswered rounds of direct and relayed pings before a member is suspected. A round
         /// takes 100 to 250 ms.
@@ -189,8 +183,6 @@ options! {
         /// Relays per round. A living member is accused when all `probe_rounds` direct questions and all
         /// (`probe_rounds` - 1) x relays relayed ones are lost.
         pub relays: usize = 3 => in 1..=16,
-        /// Largest length of a probe round.
-        pub probe_round_max: Duration = ms(250) => in 10..=60_000,
         // From a member's first news of the suspicion: patience with `accusers` accusers or a dead claim,
         // else 2 x patience. A lone accuser's claim is spread once more after 1 x patience. The last member
         // knows of a crash at about first suspicion + patience.
@@ -207,14 +199,9 @@ options! {
         /// of a second (docs/protocol/failure-detection.md#killed-processes). Both ends must enable them.
         /// Disable them behind a service mesh sidecar.
         pub lines: bool = true => "failureDetector.lines",
-        /// Contact period, +- 10 %. With probability min(1/2, dead / (dead + living)) the contact goes to a
-        /// dead member.
-        pub contact_period: Duration = ms(5_000) => in 100..=3_600_000,
-        /// Time after which a member without any answer counts as alone.
-        pub alone_after: Duration = ms(60_000),
         /// A rule that an experiment switches off.
         #[doc(hidden)]
-                pub without: Option<DetectorRule> = None,
+        pub without: Option<DetectorRule> = None,
     }
 }
 
@@ -235,17 +222,13 @@ options! {
         pub settle_secs: u8 = 3 => "antiEntropy.settleMs" in 1_000..=60_000,
         /// How long a difference between two members must persist before it is repaired.
         pub confirm: Duration = ms(1_000) => "antiEntropy.confirmMs" in 100..=60_000,
-        /// Least time between two sessions that one member starts.
-        pub session_gap: Duration = ms(1_000),
-        /// Random delay before a session.
-        pub session_jitter: Duration = ms(400),
         /// Whether members that were away for long are kept from bringing deleted values back (`S7`). A
         /// simulator sets it to false to show that such values do come back.
         #[doc(hidden)]
         pub stale_check: bool = true,
         /// The rule that an experiment has switched off.
         #[doc(hidden)]
-                pub without: Option<RepairRule> = None,
+        pub without: Option<RepairRule> = None,
     }
 }
 
