@@ -39,20 +39,14 @@ impl Store {
             hidden += usize::from(self.is_listed(meta, row.key_hash) && self.is_hidden(&row));
             if let Some(end) = self.end_ms(meta) {
                 ending += 1;
-                if !self.expiries.contains(&(end, row.key_hash)) && !self.is_overdue(meta, row.key_hash) {
+                if !self.expiries.contains(&(end, row.key_hash)) {
                     return Err(format!("the entry at {:016x} would not end", row.key_hash));
                 }
             }
             elements.push((RecordHasher::bucket(row.key_hash), state.sum()));
         }
         let counted = (rows, bytes, tombstones, listed, ending);
-        let stored = (
-            self.pages.rows,
-            self.bytes,
-            self.tombstones,
-            self.keys.len,
-            self.expiries.len() + self.short.overdue(),
-        );
+        let stored = (self.pages.rows, self.bytes, self.tombstones, self.keys.len, self.expiries.len());
         if counted != stored {
             return Err(format!("rows, bytes, tombstones, keys, lifetimes: {stored:?}, counted {counted:?}"));
         }

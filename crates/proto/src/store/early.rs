@@ -191,7 +191,6 @@ impl Store {
             self.expiries.remove(&(end, key_hash));
         }
         self.quotas.count(row.key, true, bytes, false);
-        self.forget_overdue(meta, key_hash);
         self.pages.remove(key_hash);
         self.tree.remove(RecordHasher::bucket(key_hash), state.sum());
         self.count(meta, bytes, false);

@@ -93,7 +93,7 @@ impl Store {
             last = EntryMeta { tombstone: true, ..meta };
             phases.push((second_of(self.began_ms(last)), self.state_of(hash, last)));
         }
-        if let Some(end) = self.effective_end_ms(last).filter(|_| all) {
+        if let Some(end) = self.end_ms(last).filter(|_| all) {
             let gone = KeyState::new(meta.version, Phase::Gone, hash.tag, 0);
             phases.push((second_of(end), gone));
         }
@@ -119,7 +119,7 @@ impl Store {
             let old = self.state_of(&of_held, held);
             current = Some(old);
             listed = self.is_listed(held, key_hash);
-            let over = self.effective_end_ms(held).is_some_and(|end| second_of(end) <= began);
+            let over = self.end_ms(held).is_some_and(|end| second_of(end) <= began);
             if over && held.version < meta.version {
                 // The old entry's phase ended before the new entry was written, but the expiry timer has not
                 // processed it yet.
@@ -127,7 +127,6 @@ impl Store {
             }
             self.tree.replace(bucket, old.sum(), state.sum());
             self.count(held, bytes, false);
-            self.forget_overdue(held, key_hash);
             self.quotas.count(&entry.key, held.tombstone, bytes, false);
         } else {
             self.tree.add(bucket, state.sum());
@@ -159,15 +158,13 @@ impl Store {
 
     /// When the next entry becomes a tombstone or is removed, in wall-clock milliseconds.
     pub(super) fn next_expiry_ms(&self) -> Option<u64> {
-        self.expiries.first().map(|(end, _)| *end).into_iter().chain(self.short.next_expiry_ms()).min()
+        self.expiries.first().map(|(end, _)| *end)
     }
 
-    /// Pops the key hash of an entry whose phase ends before `limit_ms`.
-    fn pop_expired(&mut self, limit_ms: u64) -> Option<u64> {
-        if self.expiries.first().is_some_and(|(end, _)| *end < limit_ms) {
-            return self.expiries.pop_first().map(|(_, key_hash)| key_hash);
-        }
-        self.take_overdue(limit_ms)
+    /// Pops an entry whose phase ends before `limit_ms`. Returns that end and the key hash.
+    fn pop_expired(&mut self, limit_ms: u64) -> Option<(u64, u64)> {
+        self.next_expiry_ms().filter(|end| *end < limit_ms)?;
+        self.expiries.pop_first()
     }
 
     /// Updates the counts when an entry is added or removed.
@@ -189,20 +186,9 @@ impl Store {
     /// become tombstones, and tombstones are removed. Returns whether more may be due.
     pub(super) fn expire_before(&mut self, limit_ms: u64, max: usize) -> bool {
         for _ in 0..max {
-            let Some(key_hash) = self.pop_expired(limit_ms) else { return false };
+            let Some((end, key_hash)) = self.pop_expired(limit_ms) else { return false };
             let Some(row) = self.pages.get(key_hash) else { continue };
             let (meta, bytes) = (EntryMeta::of_row(&row), row.bytes());
-            let end = self.effective_end_ms(meta).unwrap_or(0);
-            if end >= limit_ms {
-                // An overdue tombstone can still be within its retention as of a settled second, or after the
-                // clock has stepped back.
-                if self.end_ms(meta) == Some(end) {
-                    self.expiries.insert((end, key_hash));
-                } else {
-                    self.short.keep_overdue(end, key_hash);
-                }
-                continue;
-            }
             let hash = self.hasher.version(key_hash, row.key, meta.version);
             if meta.tombstone {
                 let state = self.state_of(&hash, meta);

@@ -131,7 +131,7 @@ impl Store {
     /// Merges an entry that the caller has already converted to a tombstone if it has expired.
     fn merge_current(&mut self, now: Now, entry: &Arc<Entry>, hash: &EntryHash) -> MergedEntry {
         let (entry, key_hash, meta) = (entry.clone(), hash.key_hash, EntryMeta::of(entry));
-        if self.effective_end_ms(meta).is_some_and(|end| end <= now.wall.0) {
+        if self.end_ms(meta).is_some_and(|end| end <= now.wall.0) {
             // Peers may have stored this entry before it was removed. If the key is unknown here, add the
             // entry to its history, so that the roots of earlier seconds agree.
             if self.pages.get(key_hash).is_none() {

@@ -82,15 +82,10 @@ impl Retention {
     }
 }
 
-/// The namespaces that use short tombstones, and the tombstones that are kept only for older releases.
+/// The namespaces that use short tombstones.
 #[derive(Default)]
 pub(super) struct ShortTombstones {
     namespaces: BTreeSet<Box<[u8]>>,
-    /// Whether a live peer keeps all tombstones for the full grace period. This member must then do the same,
-    /// because tombstones are part of the Merkle root.
-    keeps_all: bool,
-    /// Tombstones kept past their retention because of `keeps_all`, as (end of the grace period, key hash).
-    overdue: BTreeSet<(u64, u64)>,
     /// Simulation switch: behave like a release without short tombstones.
     is_older_release: bool,
     /// Simulation switch: a version does not inherit the retention of the one that it replaces.
@@ -105,26 +100,6 @@ impl ShortTombstones {
             ..ShortTombstones::default()
         }
     }
-
-    /// How many tombstones are overdue.
-    pub fn overdue(&self) -> usize {
-        self.overdue.len()
-    }
-
-    /// Keeps a tombstone past its retention, until `end_ms` at the latest.
-    pub fn keep_overdue(&mut self, end_ms: u64, key_hash: u64) {
-        self.overdue.insert((end_ms, key_hash));
-    }
-
-    /// Forgets the overdue tombstones, because the store is emptied.
-    pub fn clear(&mut self) {
-        self.overdue.clear();
-    }
-
-    /// When the next overdue tombstone is to be removed, in wall-clock milliseconds.
-    pub fn next_expiry_ms(&self) -> Option<u64> {
-        self.overdue.first().map(|(end, _)| if self.keeps_all { *end } else { 0 })
-    }
 }
 
 impl Store {
@@ -133,12 +108,6 @@ impl Store {
         if !self.short.is_older_release {
             self.short.namespaces.insert(namespace.into());
         }
-    }
-
-    /// Sets whether short tombstones are kept for the full grace period, because a live peer does not support
-    /// them.
-    pub fn keep_all_tombstones(&mut self, keeps_all: bool) {
-        self.short.keeps_all = keeps_all;
     }
 
     /// The writer field for a value with this TTL that the member `id` writes.
@@ -192,34 +161,6 @@ impl Store {
     pub(super) fn retention_ms(&self, meta: EntryMeta) -> u64 {
         let stated = if self.short.is_older_release { Retention::FULL } else { meta.retention };
         stated.ms().min(self.tombstone_lifetime_ms)
-    }
-
-    /// Like [`Store::end_ms`], but a short tombstone lasts the full grace period while a peer on an older
-    /// release is live.
-    pub(super) fn effective_end_ms(&self, meta: EntryMeta) -> Option<u64> {
-        if meta.tombstone && self.short.keeps_all { Some(self.full_end_ms(meta)) } else { self.end_ms(meta) }
-    }
-
-    fn full_end_ms(&self, meta: EntryMeta) -> u64 {
-        meta.stamp_ms().saturating_add(self.tombstone_lifetime_ms.max(meta.ttl_ms.unwrap_or(0)))
-    }
-
-    /// Whether this entry is an overdue tombstone.
-    pub(super) fn is_overdue(&self, meta: EntryMeta, key_hash: u64) -> bool {
-        meta.tombstone && self.short.overdue.contains(&(self.full_end_ms(meta), key_hash))
-    }
-
-    /// Removes an entry from the overdue set, when it is replaced or its expiry is undone.
-    pub(super) fn forget_overdue(&mut self, meta: EntryMeta, key_hash: u64) {
-        if meta.tombstone && !self.short.overdue.is_empty() {
-            self.short.overdue.remove(&(self.full_end_ms(meta), key_hash));
-        }
-    }
-
-    /// Pops the key hash of an overdue tombstone that is due for removal before `limit_ms`.
-    pub(super) fn take_overdue(&mut self, limit_ms: u64) -> Option<u64> {
-        self.short.next_expiry_ms().filter(|end| *end < limit_ms)?;
-        self.short.overdue.pop_first().map(|(_, key_hash)| key_hash)
     }
 }
 

@@ -91,32 +91,6 @@ fn members_extend_the_winners_retention_identically() {
 }
 
 #[test]
-fn short_tombstones_stay_for_a_day_or_until_the_older_peer_is_gone() {
-    let entry = set(&mut store(), 0, TTL, A);
-    for is_gone in [false, true] {
-        let mut s = store();
-        s.keep_all_tombstones(true);
-        assert!(matches!(s.merge(at(HOUR), &entry), MergedEntry::Accepted { .. }));
-        assert_eq!(rows_at(&mut s, 2 * HOUR), 1);
-        s.keep_all_tombstones(!is_gone);
-        assert_eq!(s.deadline() <= at(2 * HOUR).mono, is_gone);
-        assert_eq!(rows_at(&mut s, 23 * HOUR), usize::from(!is_gone));
-        assert_eq!(rows_at(&mut s, 24 * HOUR), 0);
-    }
-}
-
-#[test]
-fn an_overdue_tombstone_can_be_overwritten() {
-    let mut s = store();
-    s.keep_all_tombstones(true);
-    set(&mut s, 0, TTL, A);
-    assert_eq!(rows_at(&mut s, HOUR), 1);
-    set(&mut s, HOUR, None, A);
-    s.keep_all_tombstones(false);
-    assert_eq!((rows_at(&mut s, 48 * HOUR), s.len()), (1, 1));
-}
-
-#[test]
 fn session_removed_under_a_fast_clock_is_accepted_again() {
     let mut s = store();
     let entry = set(&mut s, 0, TTL, A);
@@ -140,21 +114,6 @@ fn a_write_in_the_same_millisecond_as_a_delete_wins_over_the_default_that_follow
     for (store, writer) in [(&mut a, A), (&mut b, B), (&mut c, MemberId(1))] {
         assert!(store.set(at(1), b"k", value(b"new"), None, writer).unwrap().version > default_of_b.version);
     }
-}
-
-#[test]
-fn value_replacing_an_overdue_tombstone_survives_the_older_peer_leaving() {
-    let mut s = store();
-    s.keep_all_tombstones(true);
-    let ms = Retention::of(set(&mut s, 0, TTL, A).version).ms() + 1;
-    assert_eq!(rows_at(&mut s, ms), 1);
-    s.keep_all_tombstones(false);
-    let root = s.settled_root(at(ms), at(ms).wall.second().minus(3));
-    let permanent = set(&mut s, ms, None, A);
-    s.handle_timeout(at(ms));
-    assert_eq!(s.get(at(ms), &key()), Some(permanent));
-    assert!(root.is_some());
-    s.audit().unwrap();
 }
 
 #[test]

@@ -146,7 +146,7 @@ pub struct Style {
     pub stale_check: bool,
     /// Larger clusters, three times as many suspensions and crashes, shorter splits.
     pub rough: bool,
-    /// Keys have TTLs and short tombstones. In every third history host 0 behaves as an older release.
+    /// Keys have TTLs and short tombstones.
     pub ttls: bool,
     /// A rule that is switched off.
     pub without: Option<RepairRule>,
@@ -238,11 +238,7 @@ impl History {
         config.tombstone_lifetime = LIFETIME;
         config.anti_entropy.stale_check = style.stale_check;
         config.anti_entropy.without = style.without;
-        let mut world = World::new(self.seed, self.members, config.clone());
-        if style.ttls && self.seed.is_multiple_of(3) {
-            config.anti_entropy.without = Some(RepairRule::ShortTombstones);
-            world.configure(0, config);
-        }
+        let mut world = World::new(self.seed, self.members, config);
         let (newest, has_rejoined) = (vec![BTreeMap::new(); self.members], vec![false; self.members]);
         let values_at = vec![BTreeSet::new(); self.members];
         let seen = Seen { newest, values_at, has_rejoined, ..Seen::default() };

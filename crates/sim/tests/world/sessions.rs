@@ -1,11 +1,10 @@
-//! Sessions of 30 minutes with default options, while a member is away for hours or runs an older release (`S10`).
+//! Sessions of 30 minutes with default options, while a member is away for hours (`S10`).
 
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
 
 use hearsay_proto::Config;
-use hearsay_proto::config::RepairRule;
 use hearsay_proto::entry::NAMESPACED;
 use hearsay_proto::output::{ChangeKind, Event};
 use hearsay_sim::fault::Fault;
@@ -68,33 +67,6 @@ fn no_session_comes_back_with_a_member_that_was_paused_partitioned_or_down_for_h
         }
         assert_eq!((*sets.borrow(), &world.checker.failures), (0, &vec![]), "{away:?}");
     }
-}
-
-#[test]
-fn roots_stay_equal_beside_an_older_member_and_its_tombstones_go_when_it_leaves() {
-    let mut world = World::new(1, 3, Config::lan());
-    let mut older = Config::lan();
-    older.anti_entropy.without = Some(RepairRule::ShortTombstones);
-    world.configure(2, older);
-    world.start_whole(3);
-    for minute in 0..60 {
-        set(&mut world, minute % 2, &minute.to_string(), TTL_MS);
-        world.run(MINUTE + Duration::from_millis(7));
-        assert!(world.is_whole(), "minute {minute}");
-    }
-    assert_eq!([0, 1, 2].map(|host| tombstones(&world, host)), [31; 3]);
-
-    world.apply(&Fault::Partition { hosts: vec![2] });
-    world.run(60 * MINUTE);
-    assert_eq!([0, 1, 2].map(|host| tombstones(&world, host)), [0, 0, 60]);
-    world.apply(&Fault::Heal);
-    settle(&mut world);
-    assert_eq!([0, 1, 2].map(|host| tombstones(&world, host)), [60; 3]);
-
-    world.apply(&Fault::Leave { host: 2 });
-    world.run(MINUTE);
-    assert_eq!([0, 1].map(|host| tombstones(&world, host)), [0, 0]);
-    assert_eq!(world.checker.failures, [""; 0]);
 }
 
 #[test]
