@@ -225,28 +225,6 @@ impl OwnAddress {
         Some(AddressChoice { address: to, why: "a member reaches this one there".to_owned() })
     }
 
-    /// Called when the first peer joins this member. If the peer sent from another interface's subnet,
-    /// switches to that interface. This serves older releases, which do not answer REACH queries. `claimed`
-    /// is the peer's advertised address.
-    pub fn handle_first_peer(
-        &mut self,
-        now: Mono,
-        from: SocketAddr,
-        claimed: SocketAddr,
-        me: SocketAddr,
-    ) -> Option<AddressChoice> {
-        let local = self.local.as_ref().filter(|_| !self.is_confirmed(now))?;
-        let near = |i: &&Interface| i.reaches(from.ip());
-        let is_near = local.interfaces.iter().filter(near).any(|i| i.ip == me.ip());
-        // A dual-stack peer may send over one address family and advertise the other.
-        if is_near || local.has(from.ip()) || from.is_ipv4() != claimed.is_ipv4() {
-            return None;
-        }
-        let ip = local.interfaces.iter().find(near)?.ip;
-        let why = format!("{} joins from its network", from.ip());
-        Some(AddressChoice { address: SocketAddr::new(ip, local.proposed.port()), why })
-    }
-
     /// Counts a query from an unknown sender, and returns whether the rate limit allows a response.
     pub fn may_answer_unknown_sender(&mut self, now: Mono) -> bool {
         let second = now.0 / 1_000_000_000;

@@ -168,19 +168,6 @@ fn lone_unconfirmed_member_uses_the_route_to_its_seed() {
 }
 
 #[test]
-fn joining_peer_of_an_older_release_selects_the_interface_in_its_subnet() {
-    let mut case = Case::new();
-    let me = case.me;
-    let mut from = |ip: &str| {
-        case.own.handle_first_peer(at(1), address(ip), address("10.9.0.2:7946"), me).map(|c| c.address)
-    };
-    assert_eq!(from("172.20.9.9:7946"), None, "the present address is in its network");
-    assert_eq!(from("198.51.100.6:7946"), None);
-    assert_eq!(from("10.9.0.1:7947"), None, "another process of this machine");
-    assert_eq!(from("10.9.0.2:7946"), Some(address("10.9.0.1:7946")));
-}
-
-#[test]
 fn address_outside_the_configured_interfaces_is_never_adopted() {
     let mut own = OwnAddress::default();
     let (me, mut rng) = (address("172.20.0.2:7946"), Rng::from_seed([7; 32]));
