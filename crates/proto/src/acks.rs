@@ -1,6 +1,7 @@
-//! Replication acknowledgements: how many members hold a version of a key. Members are asked with POLL, and
-//! those that hold this version or a newer one answer with SEEN. Nothing is sent while nobody waits.
-//! `docs/protocol/queries.md` has the rules.
+//! Replication acknowledgements: counts the members that have a version of a key.
+//!
+//! While a caller waits, this member sends POLL to its peers. Those that have the version or a newer one
+//! respond with SEEN. See `docs/protocol/queries.md`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -16,39 +17,39 @@ use crate::roster::Roster;
 use crate::time::{Mono, Now};
 use crate::wire::{Message, POLLED_KEYS_MAX, PolledKey};
 
-/// Most callers that may wait at once; further ones are refused.
+/// Maximum number of concurrent waits. Further calls are rejected.
 pub const WAITERS_MAX: usize = 1_024;
-/// Most members for which all callers together may wait; further calls are refused.
+/// Maximum number of acknowledgements that all waits together may need. Further calls are rejected.
 const AWAITED_MAX: usize = 1 << 18;
-/// Most POLLs that may be sent at once. With [`POLL_INTERVAL`] there are at most 500 in any second.
+/// Maximum number of POLLs in a burst. With [`POLL_INTERVAL`], this allows at most 500 in any second.
 const POLL_BURST: u32 = 50;
-/// After a burst one POLL may be sent in each such interval.
+/// Minimum time between POLLs once the burst is used up.
 const POLL_INTERVAL: Duration = Duration::from_micros(2_223);
-/// After all members of a round were asked, the next round begins after this time.
+/// Delay between the last POLL of a round and the next round.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
-/// A round of `spread` asks this many members more than are missing.
+/// Number of members that a round polls in addition to the acknowledgements still needed.
 const EXTRA_TARGETS: usize = 3;
-/// The first round begins at once, because a member that lacks the version answers when it comes. The second
-/// one, for answers that were lost, waits until the version has probably arrived everywhere: this long for
-/// each doubling of the number of members.
+/// Estimated replication delay for each doubling of the cluster size. The first round starts immediately,
+/// because a member that lacks the version responds when it arrives. The second round only recovers lost
+/// responses, so it waits until the version has probably reached every member.
 const SPREAD_ROUND_INTERVAL: Duration = Duration::from_millis(25);
-/// Most answers that this member owes to others, because it lacks the versions they ask for.
+/// Maximum number of peers' polls that are kept pending until their version arrives here.
 const QUESTIONS_MAX: usize = 1_024;
-/// How long this member owes such an answer.
+/// How long a peer's poll stays pending.
 const PENDING_QUERY_TTL: Duration = Duration::from_secs(1);
-/// Most members that a wait names when it times out.
+/// Maximum number of unconfirmed members that a timed-out wait reports by name.
 const NAMED_MAX: usize = 10;
-/// Most ids in one POLL.
+/// Maximum number of IDs in one POLL.
 const POLL_IDS_MAX: usize = 200;
-/// Most newer versions that a waiter remembers having asked for. When full, the oldest makes room.
+/// Maximum length of [`Waiter::polled_newer`]. When it is full, the oldest version is evicted.
 const POLLED_NEWER_MAX: usize = 16;
 
-/// What [`ReplicationAcks`] asks the engine to do.
+/// An action that the engine executes for [`ReplicationAcks`].
 #[derive(Clone, PartialEq, Debug)]
 pub enum AckAction {
     /// Send a POLL or POLL_KEYS in a datagram.
     Send { to: MemberId, message: Message },
-    /// Tell the user of an event.
+    /// Emit an event to the user.
     Emit(Event),
 }
 
@@ -56,29 +57,29 @@ pub enum AckAction {
 pub struct Target {
     pub key: Key,
     pub asked: PolledKey,
-    /// The newest version of the key, if that is above the asked one.
+    /// The key's latest version, if the awaited one has been overwritten.
     pub newer: Option<RumorId>,
 }
 
-/// A caller that waits until enough members have a version.
+/// A call that waits for enough members to acknowledge a version.
 struct Waiter {
     target: Target,
-    /// Newer versions that members were asked for. Their answers count although the key has changed again
-    /// since.
+    /// Newer versions that earlier POLLs named. A late acknowledgement of one still counts, even if the key
+    /// has changed again.
     polled_newer: VecDeque<RumorId>,
-    /// How many members are to have the version, besides the caller's.
+    /// Number of acknowledgements needed from other members.
     wanted: usize,
-    /// Members that have confirmed the version.
+    /// Members that have acknowledged the version.
     confirmed: BTreeSet<MemberId>,
-    /// Members that are still to be asked in this round.
+    /// Members that this round has yet to poll.
     unqueried: BTreeSet<MemberId>,
     /// When the next round begins.
     next_round: Mono,
     /// Time from the current round to the next one.
     round_interval: Duration,
-    /// Whether a round has begun.
+    /// Whether the first round has started.
     has_queried: bool,
-    /// When the caller's time is over.
+    /// When the wait times out.
     until: Mono,
 }
 
@@ -88,7 +89,7 @@ impl Waiter {
         ids.iter().any(|id| *id == asked.id() || Some(*id) == *newer || self.polled_newer.contains(id))
     }
 
-    /// The ids for a POLL.
+    /// Returns the IDs to put in a POLL, and remembers the newer version among them.
     fn poll(&mut self) -> impl Iterator<Item = RumorId> {
         if let Some(newer) = self.target.newer.filter(|newer| self.polled_newer.back() != Some(newer)) {
             if self.polled_newer.len() == POLLED_NEWER_MAX {
@@ -99,7 +100,7 @@ impl Waiter {
         [self.target.asked.id()].into_iter().chain(self.target.newer)
     }
 
-    /// Names of the first live members that have not confirmed.
+    /// Names of up to [`NAMED_MAX`] live members that have not acknowledged.
     fn missing(&self, roster: &Roster) -> Vec<Arc<str>> {
         let is_missing = |id: MemberId| id != roster.my_id() && !self.confirmed.contains(&id);
         let missing = roster.live_profiles().filter(|profile| is_missing(profile.id));
@@ -111,25 +112,25 @@ impl Waiter {
     }
 }
 
-/// The callers that wait for acknowledgements.
+/// Tracks local waits for acknowledgements, and peers' polls for versions that have not arrived yet.
 #[derive(Default)]
 pub struct ReplicationAcks {
     actions: VecDeque<AckAction>,
     waiters: BTreeMap<u64, Waiter>,
     next_number: u64,
-    /// For how many members all callers together wait.
+    /// Total number of acknowledgements that all waits need.
     awaited: usize,
-    /// Versions that this member lacks, with the members that have asked for them.
+    /// Versions that this member lacks, with the members that polled for each.
     open_questions: BTreeMap<RumorId, BTreeSet<MemberId>>,
-    /// The same questions in the order in which they came.
+    /// The same polls in arrival order, for expiry.
     questions_by_time: VecDeque<(Mono, RumorId, MemberId)>,
-    /// Questions of POLL_KEYS that this member could not answer yet, by key hash, requester and id, with the
-    /// version and their time.
+    /// Pending POLL_KEYS requests. Maps (key hash, requester, ID) to the requested version and the arrival
+    /// time.
     open_keys: BTreeMap<(u64, MemberId, RumorId), (Version, Mono)>,
-    /// How many POLLs may be sent now.
+    /// Token bucket: the number of POLLs that may be sent now.
     tokens: u32,
     tokens_at: Mono,
-    /// The number of the waiter whose turn it is to have its members asked.
+    /// Number of the next waiter to serve, in round-robin order.
     turn: u64,
     /// How many POLLs were sent, and how many members confirmed a version.
     pub metrics: MessagingMetrics,
@@ -140,8 +141,8 @@ impl ReplicationAcks {
         ReplicationAcks { tokens: POLL_BURST, tokens_at: now.mono, ..ReplicationAcks::default() }
     }
 
-    /// Waits until this many other members have this version of the key, or a newer one. [`Event::Confirmed`]
-    /// follows. `age` is that of the version by this member's wall clock.
+    /// Starts waiting until `wanted` other members have the target version or a newer one. Returns the number
+    /// that [`Event::Confirmed`] will carry. `age` is the version's age by the local wall clock.
     ///
     /// # Errors
     /// [`CallError::TooMany`].
@@ -179,7 +180,7 @@ impl ReplicationAcks {
         Ok(number)
     }
 
-    /// Ends a wait without an event.
+    /// Cancels a wait without emitting an event.
     pub fn cancel(&mut self, number: u64) {
         self.remove(number);
     }
@@ -196,8 +197,8 @@ impl ReplicationAcks {
         }
     }
 
-    /// Records that a member left, died or was replaced. Waits go on even if too few others are left: the one
-    /// that takes its place counts too.
+    /// Stops polling a member that left, died or was replaced. Waits continue even if too few members remain,
+    /// because a replacement can still acknowledge.
     pub fn handle_gone(&mut self, id: MemberId) {
         for waiter in self.waiters.values_mut() {
             waiter.unqueried.remove(&id);
@@ -211,8 +212,8 @@ impl ReplicationAcks {
         }
     }
 
-    /// Records that an entry was written or accepted here. Its version also counts for callers that wait for
-    /// an older one of the key.
+    /// Handles an entry that was written or merged here. An acknowledgement of it also satisfies waits for
+    /// older versions of its key.
     pub fn handle_changed(&mut self, entry: &Entry, id: impl Fn() -> RumorId) {
         let targets = self.waiters.values_mut().map(|waiter| &mut waiter.target);
         let mut newer = None;
@@ -222,7 +223,7 @@ impl ReplicationAcks {
         }
     }
 
-    /// Records that `to` has asked for versions that this member lacks. It will answer when they come.
+    /// Records that `to` polled for versions that this member lacks, so that it can respond when they arrive.
     pub fn record_query(&mut self, now: Mono, to: MemberId, ids: impl Iterator<Item = RumorId>) {
         for id in ids {
             if self.open_questions.entry(id).or_default().insert(to) {
@@ -242,8 +243,8 @@ impl ReplicationAcks {
         }
     }
 
-    /// Records that `to` has asked for keys that this member has only in older versions. It will answer when
-    /// a new enough one comes.
+    /// Records that `to` polled for keys that are outdated here, so that this member can respond when a
+    /// recent enough version arrives.
     pub fn record_key_query(&mut self, now: Mono, to: MemberId, keys: &[PolledKey]) {
         self.open_keys.retain(|_, (_, since)| *since + PENDING_QUERY_TTL > now);
         for key in keys.iter().take(QUESTIONS_MAX.saturating_sub(self.open_keys.len())) {
@@ -251,13 +252,13 @@ impl ReplicationAcks {
         }
     }
 
-    /// Whether this member owes an answer to any member.
+    /// Whether any peer's poll is pending.
     pub fn has_open_questions(&self) -> bool {
         !self.open_questions.is_empty() || !self.open_keys.is_empty()
     }
 
-    /// Called when a version of a key has come. Returns the members that asked for it or an older one, each
-    /// with the id to confirm.
+    /// Removes the pending key polls that the newly arrived `version` satisfies. Returns each requester with
+    /// the ID to acknowledge.
     pub fn take_key_requesters(&mut self, key_hash: u64, version: Version) -> Vec<(MemberId, RumorId)> {
         let first = (key_hash, MemberId(0), RumorId { bucket: 0, tag: 0 });
         let of_key = self.open_keys.range(first..).take_while(|((hash, ..), _)| *hash == key_hash);
@@ -269,12 +270,12 @@ impl ReplicationAcks {
         answered
     }
 
-    /// Called when a version has come. Returns the members that are to be told so.
+    /// Removes the pending polls for a newly arrived version, and returns their senders.
     pub fn take_requesters(&mut self, id: RumorId) -> BTreeSet<MemberId> {
         self.open_questions.remove(&id).unwrap_or_default()
     }
 
-    /// SEEN: `from` has these versions.
+    /// Handles SEEN, by which `from` acknowledges these versions.
     pub fn handle_seen(&mut self, from: MemberId, ids: &[RumorId]) {
         let mut done = Vec::new();
         let seen = &mut self.metrics.seen_received;
@@ -300,7 +301,7 @@ impl ReplicationAcks {
         self.waiters.values().map(|w| w.deadline(send_at)).min().unwrap_or(Mono::FAR)
     }
 
-    /// Ends waits whose time is over, begins rounds, and sends the POLLs that may be sent now.
+    /// Times out waits, starts due rounds, and sends as many POLLs as the rate limit allows.
     pub fn handle_timeout(&mut self, now: Now, roster: &Roster, rng: &mut Rng) {
         let gained = now.mono.since(self.tokens_at).as_nanos() / POLL_INTERVAL.as_nanos();
         let gained = u32::try_from(gained).unwrap_or(u32::MAX);
@@ -338,8 +339,8 @@ impl ReplicationAcks {
         }
     }
 
-    /// The next member to ask, with the versions that all callers want to know of, and those of them that
-    /// were overwritten.
+    /// Picks the next member to poll. Returns it with the IDs that any waiter needs from it, and with the
+    /// awaited versions that have been overwritten.
     fn next_poll(&mut self, now: Mono) -> Option<(MemberId, Vec<RumorId>, Vec<PolledKey>)> {
         let has_round = |(number, w): (&u64, &Waiter)| w.unqueried.first().map(|to| (*number, *to));
         let turn = self.waiters.range(self.turn..).find_map(has_round);
@@ -370,12 +371,12 @@ impl ReplicationAcks {
         self.actions.pop_front()
     }
 
-    /// How many callers wait.
+    /// The number of active waits.
     pub fn len(&self) -> usize {
         self.waiters.len()
     }
 
-    /// Whether no caller waits.
+    /// Whether no wait is active.
     pub fn is_empty(&self) -> bool {
         self.waiters.is_empty()
     }

@@ -1,11 +1,12 @@
-//! What crosses the border between the engine (`crate::gossip`) and the messages of a member (`Messenger` in
-//! `crates/messages`). They are two state machines with a lock each, so that messages are encoded, written
-//! and read without the engine's lock. A request or a direct message takes that lock once, to look up its
-//! recipient, and can then wait for one turn of the engine.
+//! The interface between the engine (`crate::gossip`) and the `Messenger` of `crates/messages`.
 //!
-//! The engine knows the members and has datagrams; messages need both. So the engine tells who lives
-//! ([`View`]), who is gone, and what came by datagram ([`FromEngine`]), and sends what no stream has carried
-//! ([`ToEngine`]).
+//! Each state machine has its own mutex, so messages are encoded, written and read while the engine is busy.
+//! A request or direct message takes the engine's mutex once, to look up its recipient, and may wait for the
+//! engine to finish one step.
+//!
+//! The messenger depends on the engine for membership and datagrams. The engine supplies the live members
+//! ([`View`]), reports departures and received datagrams ([`FromEngine`]), and sends messages that the
+//! messenger's streams have not delivered ([`ToEngine`]).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,39 +17,39 @@ use crate::output::Event;
 use crate::time::{Now, Wall};
 use crate::wire::Message;
 
-/// Longest time between two reads of the [`View`] while messages are in flight.
+/// Maximum time between refreshes of the [`View`] while messages are in flight.
 pub const VIEW_TTL: Duration = Duration::from_secs(1);
-/// Least time between two readings, unless a message waits for one. When many members join at once, one
-/// reading covers all of them.
+/// Minimum time between refreshes of the [`View`], unless a message is waiting for one. This lets one refresh
+/// cover a burst of joins.
 pub const VIEW_INTERVAL_MIN: Duration = Duration::from_millis(20);
 
-/// Another living member as messages know it.
+/// What the messenger knows about another live member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Peer {
     pub id: MemberId,
     /// Address at which the member accepts streams.
     pub address: SocketAddr,
-    /// Whether the member is suspect, so that callers do not wait for it.
+    /// Whether the member is suspect. Callers do not wait for suspects.
     pub suspect: bool,
     /// When the member started, by its own clock.
     pub started: Wall,
 }
 
-/// What the engine knows of the members. A member that sends and receives no messages never reads it.
+/// A snapshot of the engine's membership. It is taken only if this member sends or receives messages.
 #[derive(Clone, PartialEq, Debug)]
 pub struct View {
-    /// When it was read.
+    /// When the snapshot was taken.
     pub now: Now,
-    /// This member. Its id is new when it began a new run.
+    /// This member's ID, which changes when it rejoins as a new instance.
     pub me: MemberId,
     pub tags: Tags,
-    /// The other living members.
+    /// The other live members.
     pub peers: Vec<Peer>,
-    /// How long an answer may take; see `answer_wait`.
+    /// How long to wait for a response. See [`answer_wait`](crate::time::answer_wait).
     pub wait: Duration,
 }
 
-/// Whether this event can mean that a new [`View`] differs from the last one.
+/// Whether this event may make the current [`View`] stale.
 pub fn changes_view(event: &Event) -> bool {
     matches!(
         event,
@@ -64,25 +65,26 @@ pub fn changes_view(event: &Event) -> bool {
     )
 }
 
-/// What the engine has for messages, for `Messenger::handle_engine`.
+/// A notification from the engine, passed to `Messenger::handle_engine`.
 #[derive(Clone, PartialEq, Debug)]
 pub enum FromEngine {
     /// A DIRECT, ANSWER, DONE or LEAVING from the member `name` arrived by datagram.
     Received { from: MemberId, name: Arc<str>, message: Message },
-    /// This could not be sent.
+    /// The engine could not send this message.
     Failed { to: MemberId, message: Message },
-    /// This run of a member has died or was replaced or, with `left`, it has left and may still answer.
+    /// This process instance died or was replaced. If `left` is set, it left gracefully and may still
+    /// respond.
     Gone { id: MemberId, left: bool },
 }
 
-/// What messages have for the engine, for `Gossip::handle_messages`.
+/// A request from the messenger, passed to `Gossip::handle_messages`.
 #[derive(Clone, PartialEq, Debug)]
 pub enum ToEngine {
-    /// Send this by datagram, or over a stream of the engine if it is long.
+    /// Send this message in a datagram, or over one of the engine's streams if it is too large.
     Send { to: MemberId, message: Message },
     /// True while this member is leaving and peers may still lack its broadcasts: the leave must not be
     /// announced yet.
     Draining(bool),
-    /// This member leaves, and answers others or waits for acknowledgements (true), or has finished (false).
+    /// True while this leaving member is still responding to peers or waiting for acknowledgements.
     Busy(bool),
 }

@@ -1,5 +1,5 @@
 //! The bandwidth budget: one limit for all datagrams and frames, divided among three token buckets. Bulk
-//! transfers over streams may have a higher limit, of which they get what everything else leaves.
+//! transfers over streams may have a higher limit, and use whatever other traffic leaves of it.
 
 use std::time::Duration;
 
@@ -9,55 +9,55 @@ use crate::time::Mono;
 /// Bytes of IPv4 and UDP headers charged with each datagram.
 pub const DATAGRAM_OVERHEAD: usize = 28;
 
-/// When an entry written here has waited for longer than this, `set` returns `backlogged: true`.
+/// `set` returns `backlogged: true` once a local write has been queued for longer than this.
 pub const BACKLOG_DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// The class by which a datagram is charged to the budget. Datagrams of earlier classes are held back less.
+/// The traffic class of a datagram, in order of decreasing priority.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Class {
-    /// Never held back, and charged to the bucket of `Members`: BEAT, ACK, PING, direct claims, HELLO,
-    /// CHALLENGE, WELCOME.
+    /// BEAT, ACK, PING, direct claims, HELLO, CHALLENGE and WELCOME. Charged to the `Members` bucket, but
+    /// never delayed.
     Detector,
-    /// Checks through other members (`D5`), also charged to the bucket of `Members`. Held back once that is
-    /// overdrawn by [`OVERDRAFT`], because each is made through several members, and again and again.
+    /// Indirect probes (`D5`), also charged to the `Members` bucket. They are delayed once it is overdrawn by
+    /// [`OVERDRAFT`], because each probe uses several relays and is retried.
     Relayed,
     /// Claims and member records.
     Members,
-    /// Users' entries.
+    /// Entries of the shared state.
     Entries,
     /// Anti-entropy.
     Repair,
 }
 
-/// The shares of the bandwidth that fill the buckets of `Members`, `Entries` and `Repair`.
+/// The shares of the bandwidth that refill the `Members`, `Entries` and `Repair` buckets.
 const SHARES: [f64; 3] = [0.25, 0.5, 0.25];
 
-/// A burst has a quarter of a second's bytes, but no more than this, which the smallest usual receive buffer
-/// holds. If a 64th of a second's bytes is more, a burst has that, because a busy host sends only every 10
-/// ms.
+/// Cap on the burst size, which is otherwise 1/4 s of bandwidth. It fits the smallest common socket receive
+/// buffer. At high rates the cap rises to 1/64 s of bandwidth, because a busy host sends only every 10 ms.
 pub(crate) const BURST_BYTES: f64 = 64_000.0;
 
-/// Seconds of the bulk rate that may leave at once.
+/// Burst size of bulk transfers, in seconds of the bulk rate.
 const BULK_BURST_SECS: f64 = 1.0 / 64.0;
 
-/// How far checks through other members may overdraw a budget: the bytes of a 32nd of a second.
+/// How far indirect probes may overdraw their bucket, in seconds of bandwidth.
 const OVERDRAFT: f64 = 1.0 / 32.0;
 
-/// Token buckets in bytes. What a full bucket cannot take goes to the others. A class may spend its own
-/// tokens, and of each other bucket what it holds above half of its depth; `Members` may spend all of the
-/// others. A class whose own bucket is full may send one datagram of any size, because with a very low limit
-/// a datagram can be longer than the bucket is deep.
+/// Token buckets that count bytes. A full bucket overflows into the others.
+///
+/// A class spends its own tokens first, then borrows from other buckets down to half of their depth.
+/// `Members` may borrow all their tokens. A class whose bucket is full may send one datagram of any size,
+/// because under a very low limit a datagram can exceed the bucket's depth.
 #[derive(Clone, Debug)]
 pub struct Budget {
     bytes_per_second: f64,
     tokens: [f64; 3],
     filled_at: Mono,
-    /// The limit of all traffic together, with its bytes per second. None if there are no bulk transfers.
+    /// The bucket for all traffic combined, and its rate in bytes per second. `None` disables bulk transfers.
     bulk: Option<(Bucket, f64)>,
 }
 
 impl Budget {
-    /// A budget whose buckets are full.
+    /// Creates a budget with full buckets.
     pub fn new(bytes_per_second_max: u64, now: Mono) -> Budget {
         let bytes_per_second = bytes_per_second_max as f64;
         let mut budget = Budget { bytes_per_second, tokens: [0.0; 3], filled_at: now, bulk: None };
@@ -65,14 +65,14 @@ impl Budget {
         budget
     }
 
-    /// Allows bulk transfers, as long as all traffic together stays below this rate.
+    /// Enables bulk transfers, and limits all traffic combined to this rate.
     pub fn with_bulk_rate(self, bytes_per_second: Option<u64>) -> Budget {
         let bucket = |rate: f64| (Bucket::new(rate, rate * BULK_BURST_SECS, self.filled_at), rate);
         Budget { bulk: bytes_per_second.map(|rate| bucket(rate as f64)), ..self }
     }
 
-    /// How long a bulk transfer has to wait until it may send a frame of any length. None if there are no
-    /// bulk transfers.
+    /// How long a bulk transfer must wait before it sends a frame of any size. `None` if bulk transfers are
+    /// disabled.
     pub fn bulk_wait(&mut self, now: Mono) -> Option<Duration> {
         let (bucket, rate) = self.bulk.as_mut()?;
         Some(Duration::from_secs_f64((-bucket.fill(now)).max(0.0) / *rate))
@@ -85,7 +85,7 @@ impl Budget {
         }
     }
 
-    /// How many bytes may leave at once when all buckets are full.
+    /// The number of bytes that can be sent immediately when all buckets are full.
     pub fn burst_bytes(&self) -> f64 {
         (self.bytes_per_second / 4.0).min(BURST_BYTES.max(self.bytes_per_second / 64.0))
     }
@@ -111,8 +111,8 @@ impl Budget {
                 over -= take;
             }
         }
-        // The detector may have overdrawn its bucket. The others pay that back, so that the bytes of a second
-        // keep the limit.
+        // The failure detector may have overdrawn its bucket. Repay that from the others, so that total
+        // traffic stays within the limit.
         for b in 1..3 {
             let take = self.tokens[b].min(-self.tokens[0]).max(0.0);
             self.tokens[b] -= take;
@@ -120,7 +120,7 @@ impl Budget {
         }
     }
 
-    /// The index of the bucket of a class.
+    /// The index of the bucket to which `class` is charged.
     fn bucket_of(class: Class) -> usize {
         match class {
             Class::Detector | Class::Relayed | Class::Members => 0,
@@ -129,7 +129,8 @@ impl Budget {
         }
     }
 
-    /// How many bytes `class` may spend now. Each datagram counts with [`DATAGRAM_OVERHEAD`].
+    /// The number of bytes that `class` may spend now. Callers must add [`DATAGRAM_OVERHEAD`] for each
+    /// datagram.
     pub fn available(&mut self, now: Mono, class: Class) -> usize {
         self.fill(now);
         let own = Budget::bucket_of(class);
@@ -141,7 +142,7 @@ impl Budget {
         sum.max(0.0) as usize
     }
 
-    /// Spends `bytes` for `class`, from its own bucket first, even if more than is available.
+    /// Charges `bytes` to `class`, overdrawing its bucket if it cannot borrow enough.
     pub fn spend(&mut self, now: Mono, class: Class, bytes: usize) {
         self.fill(now);
         self.spend_bulk(now, bytes);
@@ -164,7 +165,7 @@ impl Budget {
         self.try_spend_keeping(now, class, bytes, 0)
     }
 
-    /// Whether `class` may spend `bytes` now, with `keep` more still available to it afterwards.
+    /// Whether `class` may spend `bytes` now and still have `keep` bytes available.
     pub fn allows(&mut self, now: Mono, class: Class, bytes: usize, keep: usize) -> bool {
         let available = self.available(now, class);
         let own = Budget::bucket_of(class);
@@ -175,7 +176,7 @@ impl Budget {
         }
     }
 
-    /// Spends `bytes` for `class` if `keep` more would still be available to it afterwards.
+    /// Spends `bytes` for `class` if that leaves it at least `keep` bytes.
     pub fn try_spend_keeping(&mut self, now: Mono, class: Class, bytes: usize, keep: usize) -> bool {
         let ok = self.allows(now, class, bytes, keep);
         if ok {
@@ -184,8 +185,8 @@ impl Budget {
         ok
     }
 
-    /// When `bytes` will be available to `class` if nothing else is spent. Never later than the class's own
-    /// share takes to fill them.
+    /// When `class` can spend `bytes`, assuming no other traffic. The estimate counts only the class's own
+    /// refill rate, so the bytes may be available sooner.
     pub fn available_at(&mut self, now: Mono, class: Class, bytes: usize) -> Mono {
         let lack = bytes as f64 - self.available(now, class) as f64;
         let own = Budget::bucket_of(class);
@@ -202,7 +203,8 @@ impl Budget {
 mod tests {
     use super::*;
 
-    /// Sends datagrams of this size in every class but `Detector` until none may leave. Returns their bytes.
+    /// Sends datagrams of this size as `Members`, `Entries` and `Repair` until the budget is exhausted.
+    /// Returns the total bytes sent.
     fn all_that_goes(budget: &mut Budget, now: Mono, bytes: usize) -> usize {
         let classes = [Class::Members, Class::Entries, Class::Repair];
         let sent = classes.map(|class| {

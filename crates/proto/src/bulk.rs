@@ -1,11 +1,11 @@
-//! Bulk transfers: how the relay tree (`T15`) and anti-entropy (`S9`) use streams, which have congestion
-//! control, for large amounts of state.
+//! The interface through which the relay tree (`T15`) and anti-entropy (`S9`) send large volumes of state.
+//! They use streams, because datagrams have no congestion control.
 
 use crate::member::MemberId;
 use crate::output::StreamId;
 use crate::wire::Message;
 
-/// Whether a stream can take a frame.
+/// Whether a stream can accept another frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum StreamState {
     Connecting,
@@ -15,10 +15,10 @@ pub enum StreamState {
     Closed,
 }
 
-/// The streams of a member. The engine implements it.
+/// Access to this member's streams, implemented by the engine.
 pub trait BulkStreams {
-    /// Returns this member's stream to `to`, and opens it if necessary. None if `to` lacks the `capability`,
-    /// which is a bit of its revision, or if too many streams are open.
+    /// Returns this member's stream to `to`, opening it if necessary. Returns `None` if `to` lacks the
+    /// `capability` bit, or if too many streams are open.
     fn open(&mut self, to: MemberId, capability: u64) -> Option<StreamId>;
     fn state(&self, stream: StreamId) -> StreamState;
     /// Sends the messages as one frame of less than 64 KiB. The stream must be [`StreamState::Ready`].

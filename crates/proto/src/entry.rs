@@ -1,4 +1,4 @@
-//! Entries of the shared state: keys, versions, tombstones, and which of two writes wins.
+//! Entries of the shared state, and the versions that resolve conflicts between writes.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,48 +6,46 @@ use std::sync::Arc;
 use crate::member::MemberId;
 use crate::time::{Stamp, Wall};
 
-/// Longest key in bytes.
+/// Maximum key size in bytes.
 pub const KEY_BYTES_MAX: usize = 512;
-/// Longest value that any configuration may allow, in bytes.
+/// Upper bound for the option `limits.valueBytesMax`.
 pub const VALUE_BYTES_CEILING: usize = 16 * 1024 * 1024;
-/// First byte of reserved keys (broadcasts, queries); users' keys may not begin with it.
+/// First byte of reserved keys, which early releases used for broadcasts and queries. User keys must not
+/// start with it.
 pub const RESERVED: u8 = 0;
-/// Keys of namespaces begin with this. It begins with the last Unicode character, so these keys come after
+/// Prefix of all keys in namespaces. It starts with the highest Unicode character, so these keys sort after
 /// practically all others.
 pub const NAMESPACED: &[u8] = "\u{10ffff}\u{10ffff}hearsay/".as_bytes();
-/// The end of the range of namespaces' keys: greater than all of them, and less than any user's key that
-/// comes after them.
+/// Upper bound of the namespaced keys. It sorts after all of them, and before any user key that follows them.
 pub const NAMESPACED_END: &[u8] = b"\xf4\x8f\xbf\xbf\xf4\x8f\xbf\xbfhearsay/\xff";
 
-/// A lifetime that leaves this remainder when divided by [`EPHEMERAL_STEP_MS`] marks an ephemeral value,
-/// which lives as long as its writer (docs/protocol/ephemeral.md). Older versions treat it like any other
-/// lifetime. It is odd, so no lifetime of whole seconds has it.
+/// A TTL with this remainder modulo [`EPHEMERAL_STEP_MS`] marks an ephemeral value, which lives only as long
+/// as its writer (docs/protocol/ephemeral.md). The remainder is odd, so a TTL of whole seconds never matches.
 const EPHEMERAL_MARK_MS: u64 = 0x7_3a5d;
 /// The divisor for [`EPHEMERAL_MARK_MS`].
 const EPHEMERAL_STEP_MS: u64 = 1 << 20;
 
-/// The shortest lifetime of at least `least_ms` that marks an ephemeral value. It is at most 18 minutes
-/// longer than `least_ms`.
+/// Rounds `least_ms` up to the next TTL that marks an ephemeral value. This adds at most 18 minutes.
 pub fn ephemeral_ttl_ms(least_ms: u64) -> u64 {
     let missing = EPHEMERAL_MARK_MS.wrapping_sub(least_ms) % EPHEMERAL_STEP_MS;
     least_ms.saturating_add(missing)
 }
 
-/// Whether this lifetime marks an ephemeral value, which lives as long as its writer.
+/// Whether this TTL marks an ephemeral value.
 pub fn is_ephemeral_ttl(ttl_ms: Option<u64>) -> bool {
     ttl_ms.is_some_and(|ttl| ttl % EPHEMERAL_STEP_MS == EPHEMERAL_MARK_MS)
 }
 
-/// A key: 1..=512 bytes, ordered by its bytes.
+/// A state key of 1..=512 bytes. Keys are ordered bytewise.
 pub type Key = Arc<[u8]>;
 
-/// The version of an entry: the stamp of the write, then its writer. On all members the entry with the larger
-/// version wins.
+/// The version of an entry, ordered by stamp and then by writer. When writes conflict, every member keeps the
+/// greater version.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Version {
     /// Hybrid logical time of the write.
     pub stamp: Stamp,
-    /// Id of the member that wrote the entry.
+    /// ID of the member that wrote the entry.
     pub writer: MemberId,
 }
 
@@ -58,9 +56,10 @@ impl fmt::Debug for Version {
 }
 
 impl Version {
-    /// 32 hex digits, whose order as strings is that of the versions.
+    /// Formats the version as 32 hex digits, which sort in the same order as the versions.
     pub fn digits(self) -> [u8; 32] {
-        // Every write returns its version, and padded hex by `write!` would take a tenth of its time.
+        // Every write returns its version, and formatting it with `write!` would take a tenth of the write's
+        // time.
         let mut digits = [0; 32];
         let bytes = (u128::from(self.stamp.0) << 64 | u128::from(self.writer.0)).to_be_bytes();
         for (pair, byte) in digits.as_chunks_mut().0.iter_mut().zip(bytes) {
@@ -88,7 +87,7 @@ impl std::str::FromStr for Version {
     }
 }
 
-/// Error: a string is not a version.
+/// The error for a string that is not a valid [`Version`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct VersionParseError;
 
@@ -100,29 +99,29 @@ pub struct Entry {
     pub value: Arc<[u8]>,
     /// When it was written, and by which member.
     pub version: Version,
-    /// Whether the key was deleted or its lifetime has ended.
+    /// Whether the key was deleted or has expired.
     pub tombstone: bool,
-    /// Lifetime in milliseconds from the stamp on. None if it is unlimited.
+    /// TTL in milliseconds, counted from the version's stamp. `None` if the entry never expires.
     pub ttl_ms: Option<u64>,
 }
 
 impl Entry {
-    /// Whether this is an entry of the protocol itself (a broadcast or query).
+    /// Whether the entry's key starts with [`RESERVED`].
     pub fn is_reserved(&self) -> bool {
         is_reserved(&self.key)
     }
-    /// Whether the entry lives as long as its writer.
+    /// Whether the entry is a value that lives only as long as its writer.
     pub fn is_ephemeral(&self) -> bool {
         !self.tombstone && is_ephemeral_ttl(self.ttl_ms)
     }
-    /// When the TTL expires. None for an entry without a TTL, and for an ephemeral value.
+    /// When the TTL expires. `None` for an entry without a TTL, and for an ephemeral value.
     pub fn expires_at(&self) -> Option<Wall> {
         let ttl = self.ttl_ms.filter(|_| !self.is_ephemeral())?;
         Some(Wall(self.version.stamp.wall().0.saturating_add(ttl)))
     }
 }
 
-/// Whether this key is one of the protocol, which users do not see.
+/// Whether this key starts with [`RESERVED`]. Such keys are hidden from users.
 pub fn is_reserved(key: &[u8]) -> bool {
     key.first() == Some(&RESERVED)
 }

@@ -1,10 +1,10 @@
-//! The protocol of hearsay as one deterministic state machine: cluster membership, failure detection and
-//! shared state by gossip. It has no socket, clock, source of randomness or thread. Time, randomness and
-//! bytes are arguments.
+//! The hearsay protocol as one deterministic state machine: cluster membership, failure detection and shared
+//! state. The crate does no I/O and starts no threads. The caller supplies time, randomness and received
+//! bytes.
 //!
-//! The host (`hearsay-runtime`, or the simulator) gives datagrams, frames and timeouts to [`Gossip`], and
-//! takes [`Output`]s from it until one says `Wait`. `docs/architecture.md` shows how the modules work
-//! together, and `docs/protocol/` has the rules that comments name (`D6`, `S3`).
+//! The *host* (`hearsay-runtime` or the simulator) feeds datagrams, frames and timeouts to [`Gossip`], then
+//! polls [`Output`]s until it gets `Wait`. `docs/architecture.md` shows how the modules work together.
+//! Comments cite rules such as `D6` or `S3`, which are defined in `docs/protocol/`.
 #![forbid(unsafe_code)]
 
 mod acks;

@@ -1,44 +1,44 @@
-//! Log records for the user's logger: decisions of the protocol with their evidence.
+//! Structured log records, which explain the protocol's decisions to the user's logger.
 
 use std::sync::Arc;
 
-/// How important a [`LogRecord`] is.
+/// The severity of a [`LogRecord`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum LogLevel {
-    /// Details for finding out why the protocol did something.
+    /// Details for diagnosing the protocol's behaviour.
     Debug = 0,
-    /// Normal decisions that happen now and then.
+    /// Normal but infrequent decisions.
     Info = 1,
     /// Decisions that may need an operator's attention.
     Warn = 2,
 }
 
-/// A decision with its evidence.
+/// A log message with structured fields.
 #[derive(Clone, PartialEq, Debug)]
 pub struct LogRecord {
     pub level: LogLevel,
-    /// What was decided. It is the same text each time; `facts` has the details.
+    /// The fixed message. Variable details go in `facts`.
     pub text: &'static str,
-    /// The evidence, by name.
+    /// The fields, as (name, value).
     pub facts: Vec<(&'static str, Fact)>,
 }
 
-/// A piece of evidence.
+/// The value of a log field.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Fact {
     Number(f64),
     Flag(bool),
     /// A name or an address.
     Text(Arc<str>),
-    /// Several facts.
+    /// A JSON array.
     List(Vec<Fact>),
-    /// Several facts, by name.
+    /// A JSON object.
     Group(Vec<(&'static str, Fact)>),
 }
 
 impl LogRecord {
-    /// The facts as a JSON object.
+    /// Serializes the fields as a JSON object.
     pub fn facts_json(&self) -> String {
         let mut json = String::new();
         write_group(&self.facts, &mut json);

@@ -1,9 +1,9 @@
-//! Counters and gauges. Each one is declared once, here or in `hearsay-runtime`, and is then also in
-//! `cluster.metrics()`, in its TypeScript type (`ts/addon/counters.ts`, written by
-//! `scripts/build/generate.mjs`) and in the text for Prometheus.
+//! Counters and gauges. Each is declared once, here or in `hearsay-runtime`. The declaration adds it to
+//! `cluster.metrics()` and the Prometheus output, and `scripts/build/generate.mjs` adds it to the TypeScript
+//! type in `ts/addon/counters.ts`.
 
-/// Declares a struct of counters, which only grow, and of `gauges`, which may fall. `in` names the part of
-/// `cluster.metrics()`.
+/// Declares a struct of counters, which only increase, and of `gauges`, which can also decrease. `in` names
+/// their section of `cluster.metrics()`.
 macro_rules! counters {
     (
         $(#[$doc:meta])* $name:ident $(in $part:ident)? { $($(#[$fdoc:meta])* $field:ident),* $(,)? }
@@ -16,8 +16,7 @@ macro_rules! counters {
             $($($(#[$gdoc])* pub $gauge: i64,)*)?
         }
         impl $name {
-            /// Calls `f` for each counter and gauge with its part of `cluster.metrics()`, its name there, and
-            /// its value.
+            /// Calls `f` with the section, name and value of each counter and gauge.
             pub fn each(&self, mut f: impl FnMut(&'static str, &'static str, f64)) {
                 let mut put = |name, value| {
                     let (part, name) = place(concat!($(stringify!($part))?), name);
@@ -27,7 +26,7 @@ macro_rules! counters {
                 $($(put(stringify!($gauge), self.$gauge as f64);)*)?
             }
 
-            /// Adds the counters and gauges of two structs.
+            /// Returns the field-by-field sum of two structs.
             #[must_use]
             pub fn and(&self, other: &$name) -> $name {
                 $name {
@@ -44,12 +43,12 @@ macro_rules! gauges {
     ($(#[$doc:meta])* $name:ident { $($fields:tt)* }) => { counters! { $(#[$doc])* $name {} gauges { $($fields)* } } };
 }
 
-/// A counter whose name begins with one of these is in that part of `cluster.metrics()`: `dropped_label` is
+/// Name prefixes that select a section of `cluster.metrics()`. For example, `dropped_label` becomes
 /// `dropped.label`.
 const PREFIXES: [&str; 6] = ["clock", "dropped", "members", "rumors", "storage", "store"];
 
-/// The part of `cluster.metrics()` in which a counter is, and its name there. `part` is that of the struct in
-/// which it is declared.
+/// Returns a metric's section and name in `cluster.metrics()`. `part` is the section of its struct, which
+/// applies unless the name has one of the prefixes.
 pub fn place(part: &'static str, name: &'static str) -> (&'static str, &'static str) {
     name.split_once('_').filter(|(prefix, _)| PREFIXES.contains(prefix)).unwrap_or((part, name))
 }
@@ -327,7 +326,7 @@ counters! {
     }
 }
 
-/// Kinds of messages below this number are counted separately. All others count as kind 0.
+/// Message kinds below this number have their own counters. All others count as kind 0.
 pub const KINDS: usize = 80;
 
 /// How many messages of each kind were sent and received.
@@ -345,7 +344,7 @@ impl Default for MessageCounts {
     }
 }
 
-/// All counters and gauges at one moment.
+/// A snapshot of all counters and gauges.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub struct Metrics {
     /// Counters of datagrams and frames.
@@ -354,13 +353,13 @@ pub struct Metrics {
     pub messages: MessageCounts,
     /// Counters of the failure detector.
     pub detector: DetectorMetrics,
-    /// Counters of the spreading of records and claims.
+    /// Counters of gossip and the relay tree.
     pub rumors: RumorMetrics,
     /// Counters of anti-entropy, which repairs differences between members.
     pub sync: SyncMetrics,
-    /// Counters of joining, and of letting others join.
+    /// Counters of joining, and of admitting new members.
     pub join: JoinMetrics,
-    /// Counters of large records, and of the lists that newcomers pull.
+    /// Counters of large records, and of initial syncs over streams.
     pub transfer: TransferMetrics,
     /// Counters of broadcasts, queries and direct messages.
     pub messaging: MessagingMetrics,

@@ -1,7 +1,8 @@
-//! Finds out how long datagrams to each address may be (after RFC 8899). Every network carries packets of
-//! 1,280 bytes, the least MTU of IPv6, and may silently drop longer ones. A datagram longer than
-//! [`BASE_BYTES`] is therefore sent only to an address that has answered a probe of the full length. Other
-//! addresses get shorter datagrams, and records that do not fit are sent over a stream.
+//! Path MTU discovery, after RFC 8899.
+//!
+//! Every network carries packets of 1,280 bytes, the minimum MTU of IPv6, but may silently drop larger ones.
+//! A datagram larger than [`BASE_BYTES`] is therefore sent only to an address that has acknowledged a
+//! full-size probe. Other addresses get smaller datagrams, and records that do not fit go over a stream.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -13,45 +14,45 @@ use crate::rng::Rng;
 use crate::tables::Timed;
 use crate::time::Mono;
 
-/// Every path carries datagrams of this length: 1,280 bytes with the headers of IPv6 and UDP.
+/// The datagram size that fits every path: 1,280 bytes minus the IPv6 and UDP headers.
 pub const BASE_BYTES: usize = 1_232;
-/// Most addresses that are remembered. When full, the one whose next step is due first is forgotten.
+/// Maximum number of tracked paths. When the table is full, the path with the earliest deadline is evicted.
 const PATHS_MAX: usize = 4_096;
-/// How many probes are sent to an address that does not answer.
+/// Number of unanswered probes after which a path is limited to [`BASE_BYTES`].
 const PROBES: u8 = 3;
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
-/// After this time an address is probed again when that is useful.
+/// How long a probe's result is valid. After that, the next large datagram triggers a new probe.
 const PATH_TTL: Duration = Duration::from_secs(600);
-/// Most records that are remembered after they were sent to members that asked for them, to notice one that
-/// is asked for again.
+/// Maximum number of recent responses that are remembered to detect a repeated request.
 const ANSWERS_MAX: usize = 64;
 
-/// What is known of the path to an address.
+/// The discovery state of the path to an address.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum PathState {
-    /// It is being probed by PINGs with the number `seq`, of which `left` are still to be sent.
+    /// Being probed with PINGs numbered `seq`. `left` more will be sent.
     Probing { seq: u32, left: u8 },
-    /// It carries long datagrams.
+    /// Delivers full-size datagrams.
     Long,
-    /// It loses long datagrams.
+    /// Drops full-size datagrams.
     Short,
 }
 
-/// The paths to all addresses. Does nothing unless datagrams may be longer than [`BASE_BYTES`].
+/// Tracks the datagram size that each path supports. Inactive unless the configured size exceeds
+/// [`BASE_BYTES`].
 pub struct MtuDiscovery {
-    /// The length of the longest datagrams, encrypted.
+    /// The configured maximum size of an encrypted datagram.
     longest_bytes: usize,
-    /// Least time between two probes, by which they take at most a sixteenth of the bandwidth.
+    /// Minimum time between probes, which limits them to 1/16 of the bandwidth.
     probe_interval: Duration,
     next_probe: Mono,
-    /// Each path is due when its next probe is, or when its state is no longer valid.
+    /// A path's deadline is its next probe, or the expiry of its result.
     paths: Timed<SocketAddr, PathState>,
-    /// The records sent last to members that asked for them.
+    /// The most recent records sent on request, with their requesters.
     answered: VecDeque<(MemberId, RumorId)>,
 }
 
 impl MtuDiscovery {
-    /// Begins with no knowledge of any path. Encrypted datagrams have at most `longest_bytes` bytes.
+    /// Starts with no known paths. `longest_bytes` is the maximum size of an encrypted datagram.
     pub fn new(longest_bytes: usize, bytes_per_second_max: u64) -> MtuDiscovery {
         let probe_interval =
             Duration::from_secs_f64(16.0 * longest_bytes as f64 / bytes_per_second_max.max(1) as f64);
@@ -59,8 +60,8 @@ impl MtuDiscovery {
         MtuDiscovery { longest_bytes, probe_interval, next_probe: Mono(0), paths, answered }
     }
 
-    /// Most bytes of a datagram to this address now. To be called only if a long one would be useful, because
-    /// an unknown path is then probed.
+    /// The current maximum datagram size for `to`. This starts probing an unknown path, so call it only when
+    /// a large datagram would be useful.
     pub fn bytes_max_to(&mut self, to: SocketAddr, rng: &mut Rng) -> usize {
         if self.longest_bytes <= BASE_BYTES {
             return self.longest_bytes;
@@ -75,7 +76,7 @@ impl MtuDiscovery {
         }
     }
 
-    /// Begins to probe a path; the first probe is due at once.
+    /// Starts probing a path. The first probe is due immediately.
     fn probe(&mut self, to: SocketAddr, rng: &mut Rng) {
         if self.paths.len() >= PATHS_MAX {
             self.paths.take_due(Mono::FAR);
@@ -83,7 +84,7 @@ impl MtuDiscovery {
         self.paths.insert(to, Mono(0), PathState::Probing { seq: rng.u32(), left: PROBES });
     }
 
-    /// Records that a probe with this number was answered. Returns false if there is no such probe.
+    /// Handles the ACK of a probe. Returns `false` if no probe has this sequence number.
     pub fn handle_ack(&mut self, now: Mono, seq: u32) -> bool {
         let is_asked = |state: &PathState| matches!(state, PathState::Probing { seq: s, .. } if *s == seq);
         let asked = self.paths.iter().find(|(_, state)| is_asked(state)).map(|(to, _)| *to);
@@ -91,8 +92,8 @@ impl MtuDiscovery {
         asked.is_some()
     }
 
-    /// Records that a record is sent to a member that asked for it. If the member asks again, the record did
-    /// not arrive, and the path is probed again.
+    /// Records that the record `id` is being sent in response to a request from `by`. A repeated request
+    /// means that the response was lost, so the path is probed again.
     pub fn record_answer(&mut self, to: SocketAddr, by: MemberId, id: RumorId, rng: &mut Rng) {
         if self.longest_bytes <= BASE_BYTES {
             return;
@@ -115,8 +116,7 @@ impl MtuDiscovery {
         self.paths.deadline().max(self.next_probe)
     }
 
-    /// Forgets paths whose state is no longer valid. Returns the next probe if one is due: its number, its
-    /// address and its length.
+    /// Removes expired results. If a probe is due, returns its sequence number, destination and size.
     pub fn handle_timeout(&mut self, now: Mono) -> Option<(u32, SocketAddr, usize)> {
         if self.deadline() > now {
             return None;
@@ -149,8 +149,8 @@ mod tests {
         (MtuDiscovery::new(longest_bytes, 256_000), Rng::from_seed([7; 32]))
     }
 
-    /// Runs until nothing is due, and answers probes if `answers`. Returns how many there were, and the time
-    /// of the last.
+    /// Runs the timers until probing ends, and acknowledges each probe if `answers` is set. Returns the
+    /// number of probes and the final time.
     fn probe(sizes: &mut MtuDiscovery, answers: bool) -> (usize, Mono) {
         let (mut probes, mut now) = (0, Mono(0));
         while sizes.deadline() < Mono(0) + PATH_TTL {

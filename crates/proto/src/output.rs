@@ -1,4 +1,4 @@
-//! What the protocol tells its host: things to do, events for users, and errors of calls.
+//! What the engine returns to its host: I/O to perform, events for the user, and errors of commands.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,20 +12,20 @@ use crate::persistence::rows::Batch;
 use crate::time::Mono;
 use crate::wire::AnswerStatus;
 
-/// The id of a stream. Streams that this member opens have even ids; for those that it accepts the host
-/// chooses odd ones.
+/// Identifies a stream. The engine assigns even IDs to outgoing streams, and the host assigns odd IDs to
+/// incoming ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct StreamId(pub u64);
 
-/// A seed whose ports the host must check. The host hands it back with the result.
+/// A request to check a seed's ports. The host passes it back with the result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SeedCheck {
     pub at: SocketAddr,
-    /// When the check was requested, on the clock of the locks.
+    /// When the check was requested, by the lock protocol's clock.
     pub(crate) requested_at: Time,
 }
 
-/// What the host has to do next. After [`Output::Wait`] there is nothing more until the next input.
+/// The host's next action. After [`Output::Wait`], the engine has no output until it gets new input.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Output {
     /// Encrypt the buffer and send it as one datagram.
@@ -37,22 +37,22 @@ pub enum Output {
         stream: StreamId,
         to: SocketAddr,
     },
-    /// Encrypt the buffer and send it as one frame. The next frame for this stream comes only after
-    /// `handle_stream_writable`.
+    /// Encrypt the buffer and send it as one frame. The engine sends no further frame on this stream until
+    /// the host calls `handle_stream_writable`.
     Send {
         stream: StreamId,
     },
-    /// Close the stream after everything sent before.
+    /// Flush and close the stream.
     Close {
         stream: StreamId,
     },
-    /// Save these rows, all or none, and call `handle_persisted` once they would survive a loss of power. The
-    /// next batch comes only after that, and has each key that changed meanwhile once.
+    /// Save these rows atomically, and call `handle_persisted` once they are durable. The engine then emits
+    /// the next batch, with one row for each key that changed in the meantime.
     Persist(Batch),
     /// A member has joined: call `connection_partners` soon, and open the missing liveness connections.
     RefreshLines,
-    /// Another member found this member's ports closed: check them too, and call `handle_process_exited` if
-    /// they are.
+    /// A peer found this member's ports closed. Check them too, and call `handle_process_exited` if they are
+    /// closed.
     CheckPorts(MemberId),
     /// Check whether any process listens at a seed's address, and call `handle_seed_refused` if none does.
     CheckSeed(SeedCheck),
@@ -65,30 +65,30 @@ pub enum Output {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum ChangeKind {
-    /// It has a new value.
+    /// The key has a new value.
     Set = 0,
-    /// It was deleted.
+    /// The key was deleted.
     Delete = 1,
-    /// Its lifetime ended.
+    /// The key's TTL expired.
     Expire = 2,
 }
 
 /// A change of a key in this member's replica.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Change {
-    /// Numbers the changes of this run, from 1 on.
+    /// Sequence number of the change within this process instance, starting at 1.
     pub number: u64,
     pub kind: ChangeKind,
-    /// The new entry of the key, perhaps a tombstone.
+    /// The key's new entry, which may be a tombstone.
     pub entry: Arc<Entry>,
     /// Name of the writer, if still known.
     pub origin: Option<Arc<str>>,
 }
 
-/// What this member exchanged by anti-entropy after members came back from a partition.
+/// A summary of the anti-entropy repair that followed a partition.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Healed {
-    /// Names of the members that came back.
+    /// Names of the members that became reachable again.
     pub members: Vec<Arc<str>>,
     /// Entries received by anti-entropy.
     pub keys_received: u64,
@@ -100,7 +100,7 @@ pub struct Healed {
     pub duration_ms: u64,
 }
 
-/// The payload of a message. It shares the bytes in which it arrived, so it is cheap to clone.
+/// The payload of a message. It shares the buffer in which it arrived, so it is cheap to clone.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Payload {
     bytes: Arc<[u8]>,
@@ -108,7 +108,7 @@ pub struct Payload {
 }
 
 impl Payload {
-    /// The payload that begins at `start` in `bytes`.
+    /// Creates a payload from `bytes[start..]`.
     pub fn new(bytes: Arc<[u8]>, start: usize) -> Payload {
         Payload { bytes, start }
     }
@@ -127,77 +127,77 @@ impl std::fmt::Debug for Payload {
     }
 }
 
-/// What users are told. Most become events of the TypeScript interface.
+/// An event for the user. The TypeScript API re-emits most of them.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Event {
     /// A member was seen for the first time, or after a restart.
     MemberJoined(Member),
-    /// A member is suspect, because another one gets no answer from it.
+    /// A member became suspect, because it did not respond to a peer's probe.
     MemberSuspected(Member),
-    /// A suspect member has shown that it is alive.
+    /// A member refuted a suspicion.
     MemberRefuted(Member),
     /// A member was declared dead.
     MemberDied(Member),
-    /// A member has left by its own will.
+    /// A member left gracefully.
     MemberLeft(Member),
     /// A member has new tags or a new address.
     MemberUpdated(Member),
-    /// A dead member is alive again, in the same run.
+    /// A member that was declared dead is alive again, without having restarted.
     MemberRevived(Member),
-    /// A dead or left member is no longer remembered.
+    /// A dead or left member was removed from the member table.
     MemberForgotten(Member),
     /// A key has changed in this member's replica.
     StateChanged(Change),
     PartitionHealed(Healed),
-    /// A seed did not answer or does not resolve.
+    /// A seed did not respond, or its name did not resolve.
     SeedFailed {
         /// The seed as the user wrote it.
         seed: String,
         error: String,
     },
-    /// A member of another cluster is at this address, and the two clusters were kept apart (`J9`). Told once
-    /// an hour for each address.
+    /// This address belongs to a member of another cluster, which was not merged with this one (`J9`).
+    /// Emitted at most once an hour for each address.
     OtherCluster {
         address: SocketAddr,
-        /// Name of the member of this cluster that had this address before, if there was one.
+        /// Name of this cluster's member that previously had the address, if any.
         name: Option<Arc<str>>,
     },
-    /// This member has joined and has the whole state. Told once. See `Gossip::is_ready`.
+    /// This member has joined and has the complete state. Emitted once. See `Gossip::is_ready`.
     Ready(Member),
-    /// A join has ended: the state of another member is here, each seed was tried, or the time is over.
+    /// A join finished: a peer's state arrived, every seed was tried, or the join timed out.
     JoinEnded {
-        /// Whether a seed let this member in.
+        /// Whether a seed admitted this member.
         joined: bool,
     },
-    /// This member stops, because another living one has its name.
+    /// This member is stopping, because another live member has its name.
     NameConflict {
         other: Member,
     },
-    /// This member was away for too long and has dropped its old entries (`S7`).
+    /// This member was absent for too long and has dropped its old entries (`S7`).
     Rejoined {
         dropped: u64,
     },
-    /// This member's wall clock is over 10 s off those of most other members.
+    /// This member's wall clock differs from the majority's by more than 10 s.
     ClockOff {
         /// How far this member's clock is ahead, in milliseconds.
         off_ms: i64,
     },
-    /// A decision with its evidence, for the logger. Emitted only after `Gossip::set_logging`.
+    /// A record for the user's logger. Emitted only after `Gossip::set_logging`.
     Logged(LogRecord),
-    /// This member has chosen the address that others use, because the user gave none. Told for the first
-    /// choice and each change.
+    /// This member chose an address to advertise, because the user configured none. Emitted for the first
+    /// choice and for each change.
     AddressChosen {
         address: SocketAddr,
-        /// The reason for this choice, in words.
+        /// A user-facing reason for the choice.
         why: String,
     },
-    /// This member leaves, and no member that stays has confirmed so many writes, which may be lost (`J5`).
+    /// This member is leaving with writes that no remaining member has confirmed. They may be lost (`J5`).
     WritesUnconfirmed {
         writes: u64,
     },
-    /// The leave has spread, and the host may stop this member.
+    /// The leave has been announced, so the host may stop this member.
     LeaveEnded,
-    /// A broadcast on a topic that this member subscribes to. Those of one sender come in the order in which
+    /// A broadcast arrived on a subscribed topic. Broadcasts from one sender arrive in the order in which
     /// they were sent.
     BroadcastReceived {
         /// Name of the sender.
@@ -205,18 +205,19 @@ pub enum Event {
         topic: Arc<str>,
         payload: Payload,
     },
-    /// Broadcasts of a sender were lost, and later ones were delivered. Lost ones on other topics count, too.
+    /// Some of a sender's broadcasts were lost and skipped. The count includes topics that this member does
+    /// not subscribe to.
     BroadcastsLagged {
         dropped: u64,
     },
-    /// A message to this member alone, on a topic that it subscribes to.
+    /// A direct message arrived on a subscribed topic.
     DirectReceived {
         /// Name of the sender.
         from: Arc<str>,
         topic: Arc<str>,
         payload: Payload,
     },
-    /// A message that this member sent to another one was acknowledged, or its time is over.
+    /// An outgoing direct message was acknowledged or has failed.
     DirectEnded {
         /// Number that `send` returned.
         number: u32,
@@ -225,26 +226,26 @@ pub enum Event {
         /// Whether the receiver left or died before it acknowledged it.
         gone: bool,
     },
-    /// A query on a topic for which this member has a responder. Answer it by `Messenger::answer_query`.
+    /// A query arrived on a topic that has a local responder. Respond with `Messenger::answer_query`.
     QueryReceived {
-        /// The number to be given to `Messenger::answer_query`.
+        /// The number to pass to `Messenger::answer_query`.
         query: u64,
-        /// Name of the asker.
+        /// Name of the sender.
         from: Arc<str>,
         topic: Arc<str>,
         payload: Payload,
     },
-    /// Another member has answered a query of this one. Members without a responder are left out.
+    /// A peer responded to one of this member's queries. Not emitted for peers without a responder.
     AnswerReceived {
         /// Number that `query` returned.
         query: u32,
-        /// Name of the member that answers.
+        /// Name of the responding member.
         from: Arc<str>,
         /// `Ok`, or `Error` with the error's text in the payload.
         status: AnswerStatus,
         payload: Arc<[u8]>,
     },
-    /// A query has ended: all members have answered, or the time is over.
+    /// A query finished, because all members responded or it timed out.
     QueryEnded {
         /// Number that `query` returned.
         query: u32,
@@ -253,50 +254,51 @@ pub enum Event {
         /// Names of the members that left or died before they answered.
         gone: Vec<Arc<str>>,
     },
-    /// A wait for acknowledgements has ended: enough members have the version, or the time is over.
+    /// A wait for acknowledgements finished, because enough members acknowledged or it timed out.
     Confirmed {
         /// The number that `spread` or `Messenger::wait_for_delivery` returned.
         waiter: u64,
-        /// How many members have the version; for `reached` this member counts, too.
+        /// Number of members that acknowledged. For `Messenger::wait_for_delivery`, this member counts too.
         count: u64,
-        /// How many members were to have it.
+        /// Number of acknowledgements that were needed.
         of: u64,
         /// If a `spread` has timed out: names of some live members that have not acknowledged.
         missing: Vec<Arc<str>>,
     },
-    /// A round of an atomic update can read its value now or, the second time, its write is confirmed.
+    /// An atomic update has advanced. Emitted twice in a round: when the value can be read, and when the
+    /// write is confirmed.
     UpdateAdvanced {
-        /// The request for the lock of the key.
+        /// Number of the request for the key's lock.
         request: u64,
     },
-    /// This member holds a lock from now on.
+    /// This member acquired a lock.
     LockGranted {
         /// Number that `lock` returned.
         request: u64,
         /// The fencing token, which is larger than that of every earlier holder of this lock.
         token: u64,
     },
-    /// This member no longer holds a lock, although it did not release it.
+    /// This member lost a lock that it had not released.
     LockLost {
         request: u64,
     },
-    /// A request for a lock has ended without it.
+    /// A lock request failed.
     LockRefused {
         request: u64,
         why: LockRefusal,
     },
-    /// The voters have elected a new keeper, which grants locks. Told only on the member that proposed it.
+    /// The voters elected a new lock coordinator. Emitted only on the member that proposed the term.
     LockTerm(Box<Term>),
 }
 
 /// Why a lock was not granted.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LockRefusal {
-    /// Another member holds the lock: its name, if it is known.
+    /// Another member holds the lock. Contains its name, if known.
     Held(Option<Arc<str>>),
-    /// No member could grant the lock. The text says which ones are missing.
+    /// No quorum of voters is available. The text names the missing ones.
     NoQuorum(String),
-    /// The keeper has too many requests.
+    /// The coordinator has too many requests.
     Full,
 }
 
@@ -305,11 +307,11 @@ pub enum LockRefusal {
 pub struct Written {
     /// The version written.
     pub version: Version,
-    /// Whether more is written than the bandwidth allows to send; see [`crate::rumors::Rumors::backlogged`].
+    /// Whether writes are outpacing the bandwidth limit. See [`crate::rumors::Rumors::backlogged`].
     pub backlogged: bool,
 }
 
-/// Why a call was refused.
+/// Why a call was rejected.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum CallError {
     /// The key is empty or too long.
@@ -322,7 +324,7 @@ pub enum CallError {
     Payload { bytes: usize, bytes_max: usize },
     /// The topic is empty or too long.
     Topic { bytes: usize, bytes_max: usize },
-    /// The greatest number of such calls is under way already.
+    /// The limit on concurrent calls of this kind has been reached.
     TooMany { what: &'static str, max: usize },
     /// No version of this key is known.
     UnknownKey,
@@ -330,16 +332,16 @@ pub enum CallError {
     Tags { bytes: usize, bytes_max: usize },
     /// The name is empty, too long, or has control characters.
     Name,
-    /// The store has reached the limit of this name.
+    /// The store is full. `limit` names the option whose limit was reached.
     StoreFull { limit: &'static str },
-    /// The write would take a namespace beyond the limit of this name in its quota. `is_due_to_tombstones`:
-    /// they take over half of it.
+    /// The write would exceed a namespace's quota. `limit` names the quota's field, and
+    /// `is_due_to_tombstones` is set if tombstones use over half of it.
     Quota { namespace: String, limit: &'static str, max: usize, is_due_to_tombstones: bool },
     /// No member has this name.
     UnknownMember,
-    /// The member was heard a moment ago.
+    /// The member cannot be treated as dead, because it responded recently.
     StillLives,
-    /// The member cannot receive anything any more. The text says why.
+    /// The recipient can no longer receive messages. The text says why.
     Gone(&'static str),
     /// Too many members are observed already.
     TooManyObserved { max: usize },

@@ -1,5 +1,4 @@
-//! The records that are replicated, which are member records and entries, and their hashes for Merkle trees
-//! and rumor ids.
+//! Replicated records (members and entries), and their hashes for Merkle trees and rumor IDs.
 
 use std::sync::Arc;
 
@@ -17,7 +16,7 @@ pub enum Record {
 }
 
 impl Record {
-    /// The tree that has records of this kind.
+    /// The Merkle tree that holds this kind of record.
     pub fn tree(&self) -> Tree {
         match self {
             Record::Member(_) => Tree::Members,
@@ -26,69 +25,68 @@ impl Record {
     }
 }
 
-/// The two Merkle trees. The name also says which of the two kinds of records is meant.
+/// Selects one of the two Merkle trees, and with it a kind of record.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
 pub enum Tree {
-    /// The tree of living members.
+    /// The tree of live members.
     Members = 0,
     /// The tree of entries.
     Entries = 1,
 }
 
-/// The id of one version of a member record or entry, in six bytes.
+/// A six-byte ID for one version of a member record or entry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct RumorId {
     /// The first 16 bits of the hash of the key or name, which are also the record's bucket in the Merkle
     /// tree.
     pub bucket: u16,
-    /// A hash of the version: for entries of key, stamp and writer, for members of name, generation and
+    /// A hash of the version. It covers an entry's key, stamp and writer, or a member's name, generation and
     /// revision.
     pub tag: u32,
 }
 
-/// The hashes of one version of an entry. Computing them is expensive compared with the rest of handling an
-/// entry, so they are computed once and passed on.
+/// The hashes of one version of an entry. Hashing is expensive compared with the rest of a merge, so callers
+/// compute these once and pass them along.
 #[derive(Clone, Copy, Debug)]
 pub struct EntryHash {
     /// See [`RecordHasher::key_hash`].
     pub key_hash: u64,
-    /// Long hash of the key, from which the other hashes are computed.
+    /// The 256-bit hash of the key, which is an input to the version's hashes.
     pub name: [u8; 32],
     /// See [`RumorId::tag`].
     pub tag: u32,
 }
 
 impl EntryHash {
-    /// Rumor id of this version.
+    /// The rumor ID of this version.
     pub fn rumor(&self) -> RumorId {
         RumorId { bucket: RecordHasher::bucket(self.key_hash), tag: self.tag }
     }
 }
 
-/// How many bits the hashes of records have in messages.
+/// The width of record hashes in messages. Simulations use short ones to provoke collisions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Hashes {
-    /// All: 32 tell apart the records of a list, and 32 more their versions.
+    /// Full width: 32 bits for the key in a LIST, and 32 for the version.
     Whole,
-    /// 8 tell apart the records of a list.
+    /// 8 bits for the key, and 32 for the version.
     ShortKeys,
-    /// 8 tell apart the records of a list, and 8 their versions.
+    /// 8 bits for the key, and 8 for the version.
     Short,
 }
 
-/// Computes the hashes of records. They are keyed with the cluster's label only, so new encryption keys
-/// change none of them.
+/// Computes the hashes of records. They are keyed only with the cluster's label, so rotating encryption keys
+/// does not change them.
 #[derive(Clone, Debug)]
 pub struct RecordHasher {
     key: HashKey,
-    /// The bits of [`RecordHasher::key_hash`] and of tags that are used: all, except in simulations.
+    /// Masks for key hashes and version tags. All bits are set, except in simulations.
     key_hash_bits: u64,
     tag_bits: u32,
 }
 
-/// With short hashes, 4 of the 16 bits of a bucket are used, 4 of the 16 bits that tell the keys of a bucket
-/// apart in a LIST, and 8 of the 32 bits of a version.
+/// Keeps 4 of the 16 bucket bits, and 4 of the 16 bits that distinguish a bucket's keys in a LIST.
 const SHORT_KEY_HASH_BITS: u64 = 0xf000_f000_ffff_ffff;
 const SHORT_TAG_BITS: u32 = 0xff;
 
@@ -96,7 +94,8 @@ fn first_u64(b: &[u8; 32]) -> u64 {
     u64::from_be_bytes([b[0], b[1], b[2], b[3], b[4], b[5], b[6], b[7]])
 }
 
-/// The 64 bytes that are hashed for a record: its kind of hash, a hash of its key or name, and numbers.
+/// Builds the 64-byte input of a record's hash: a domain separator, the hash of its key or name, and
+/// `fields`.
 fn hash_input(domain: u8, name: &[u8; 32], fields: &[u64]) -> [u8; 64] {
     let mut hash_input = [0u8; 64];
     hash_input[0] = domain;
@@ -108,24 +107,24 @@ fn hash_input(domain: u8, name: &[u8; 32], fields: &[u64]) -> [u8; 64] {
 }
 
 impl RecordHasher {
-    /// A hasher for the cluster with this label.
+    /// Creates a hasher for the cluster with this label.
     pub fn new(label: &str) -> RecordHasher {
         RecordHasher { key: HashKey::new(label), key_hash_bits: u64::MAX, tag_bits: u32::MAX }
     }
 
-    /// The same hasher with as many bits as `hashes` says. All members of a cluster must have the same.
+    /// Sets the width of the hashes. All members of a cluster must use the same width.
     pub fn with_hashes(self, hashes: Hashes) -> RecordHasher {
         let key_hash_bits = if hashes == Hashes::Whole { u64::MAX } else { SHORT_KEY_HASH_BITS };
         let tag_bits = if hashes == Hashes::Short { SHORT_TAG_BITS } else { u32::MAX };
         RecordHasher { key_hash_bits, tag_bits, ..self }
     }
 
-    /// The key under which everything is hashed.
+    /// The key of the keyed hash function.
     pub fn key(&self) -> &HashKey {
         &self.key
     }
 
-    /// The 64-bit hash of a key or name. Lists of records are in this order, and the first 16 bits are the
+    /// The 64-bit hash of a key or name. Record lists are sorted by it, and its first 16 bits select the
     /// bucket.
     pub fn key_hash(&self, name: &[u8]) -> u64 {
         self.key.name(name) & self.key_hash_bits
@@ -136,7 +135,7 @@ impl RecordHasher {
         HashKey::bucket_of(key_hash)
     }
 
-    /// 16 bits of a key hash that tell records of one bucket apart in a LIST.
+    /// The 16 bits of a key hash that distinguish the records of one bucket in a LIST.
     pub fn tag(key_hash: u64) -> u16 {
         (key_hash >> 32) as u16
     }
@@ -146,14 +145,14 @@ impl RecordHasher {
         self.version(self.key_hash(&entry.key), &entry.key, entry.version)
     }
 
-    /// The hashes of a version of this key. `key_hash` must be its hash.
+    /// The hashes of version `v` of `key`. `key_hash` must be the key's hash.
     pub fn version(&self, key_hash: u64, key: &[u8], v: Version) -> EntryHash {
         let name = self.key.long(key);
         let tag = self.key.element(&hash_input(3, &name, &[v.stamp.0, v.writer.0])) as u32 & self.tag_bits;
         EntryHash { key_hash, name, tag }
     }
 
-    /// The hash by which an entry counts in the Merkle tree: of key, version and lifetime. `name` is
+    /// An entry's element in the Merkle tree: a hash of its key, version, tombstone flag and TTL. `name` is
     /// [`EntryHash::name`].
     pub fn entry_element(&self, name: &[u8; 32], v: Version, tombstone: bool, ttl_ms: Option<u64>) -> u128 {
         let flags = u64::from(tombstone) | if ttl_ms.is_some() { 2 } else { 0 };
@@ -171,8 +170,7 @@ impl RecordHasher {
         first_u64(&self.key.long(&bytes))
     }
 
-    /// The hash by which a member counts in the Merkle tree. `profile_hash` is
-    /// [`RecordHasher::profile_hash`].
+    /// A member's element in the Merkle tree. `profile_hash` comes from [`RecordHasher::profile_hash`].
     pub fn member_element(&self, id: MemberId, profile_hash: u64, incarnation: u64) -> u128 {
         self.key.element(&hash_input(1, &[0; 32], &[id.0, profile_hash, incarnation]))
     }
@@ -188,7 +186,7 @@ impl RecordHasher {
         }
     }
 
-    /// The rumor id of a member record, from name, generation and revision.
+    /// The rumor ID of a member record, derived from its name, generation and revision.
     pub fn member_rumor(&self, p: &Profile) -> RumorId {
         let name = self.key.long(p.name.as_bytes());
         let tag =
@@ -196,7 +194,8 @@ impl RecordHasher {
         RumorId { bucket: RecordHasher::bucket(self.key_hash(p.name.as_bytes())), tag }
     }
 
-    /// The hash of a member's version that a LIST has, from its [`RecordHasher::member_element`].
+    /// The version hash that represents a member in a LIST, derived from its
+    /// [`RecordHasher::member_element`].
     pub fn member_version(&self, element: u128) -> u32 {
         element as u32 & self.tag_bits
     }

@@ -1,4 +1,4 @@
-//! The interface by which anti-entropy sessions read records: one Merkle tree as it was at one moment.
+//! The interface through which anti-entropy sessions read a snapshot of a Merkle tree.
 
 use crate::member::Claim;
 use crate::merkle::FANOUT;
@@ -6,64 +6,62 @@ use crate::record::{RumorId, Tree};
 use crate::time::{Now, Second};
 use crate::wire::ListTag;
 
-/// In place of a version in a list of entries: the key was written after the compared second, so its holder
-/// needs no version of that second (`S5`). An older member takes it for a version, and gets BUSY if it
-/// requests that.
+/// Replaces the version in a list of entries if the key was written after the compared second. The list's
+/// sender then needs no version from that second (`S5`). The previous release reads it as a version, and gets
+/// BUSY if it requests that version.
 pub const WRITTEN_SINCE: u32 = u32::MAX;
 
-/// Whether this member has a version that another one announced.
+/// Whether this member has a version that a peer announced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Known {
     /// It does not have the version.
     No,
     /// It has the version.
     Yes,
-    /// It had the version until lately, and has a newer one.
+    /// It had the version, but recently replaced it with a newer one.
     Replaced {
         /// The newer version.
         newer: RumorId,
     },
 }
 
-/// What a member announces of a record that another one lacks (`S5`, `S6`).
+/// The announcement of a record that a peer lacks (`S5`, `S6`).
 #[derive(Clone, PartialEq, Debug)]
 pub struct Offer {
-    /// The id that an IHAVE announces.
+    /// The ID to send in an IHAVE.
     pub id: RumorId,
-    /// Whether the record does not fit a datagram and must be asked for over a stream (`R6`).
+    /// Whether the record is too large for a datagram, so the peer must request it over a stream (`R6`).
     pub large: bool,
-    /// For members: the claim about the member's liveness that is sent with the id.
+    /// For members: the liveness claim to send with the ID.
     pub claim: Option<Claim>,
     /// For entries: the second in which this version was written.
     pub written: Option<Second>,
 }
 
-/// The records of one Merkle tree as they were at one moment: the entries at the end of a settled second, or
-/// the living members.
+/// A snapshot of one Merkle tree: either the entries at the end of a settled second, or the live members.
 pub trait Replica {
-    /// How many records there are now.
+    /// The current number of records.
     fn count(&self) -> usize;
-    /// Digests of the 16 children of a node, hashed with `salt`. None if the tree has no such node.
+    /// Digests of a node's 16 children, hashed with `salt`. `None` if the tree has no such node.
     fn digests(&self, salt: u32, level: u8, index: u16) -> Option<[u32; FANOUT]>;
-    /// The records of a range of buckets, ordered by bucket, tag and version. An entry may be listed in a
-    /// later version, and one that was written since is also listed with [`WRITTEN_SINCE`].
+    /// The records in a range of buckets, ordered by bucket, tag and version. An entry may be listed with a
+    /// later version. An entry written after the snapshot is also listed with [`WRITTEN_SINCE`].
     fn list(&self, first: u16, last: u16) -> Vec<ListTag>;
-    /// Whether several records have the bucket and tag of this one, so that [`WRITTEN_SINCE`] does not say
-    /// which of them is meant.
+    /// Whether several records share this bucket and tag, which would make [`WRITTEN_SINCE`] ambiguous.
     fn is_ambiguous(&self, _tag: &ListTag) -> bool {
         false
     }
-    /// Tells `take` what to announce of the records of [`Replica::list`] with this tag to a member that lacks
-    /// them. Of an entry that was written again since, that is the newer version.
+    /// Calls `take` with an offer for each record that [`Replica::list`] lists under `tag`. If an entry has
+    /// been overwritten since the snapshot, its newer version is offered.
     fn offers(&self, tag: &ListTag, take: &mut dyn FnMut(Offer));
 }
 
-/// Gives access to both Merkle trees of this member. The engine implements it.
+/// Access to this member's two Merkle trees, implemented by the engine.
 pub trait Replicas {
-    /// The root of a tree: for members as it is now, for entries as of the second `settled`. None if that
-    /// second is too old or in the future.
+    /// The current root of the member tree, or the root of the entry tree as of the second `settled`. `None`
+    /// if that second is too old or in the future.
     fn root(&mut self, now: Now, tree: Tree, settled: Second) -> Option<u32>;
-    /// The records of a tree: for members as they are now, for entries as of the second `settled`. None if
-    /// they are not available, and then the other member is answered by BUSY.
+    /// The current members, or the entries as of the second `settled`. `None` if they are unavailable, in
+    /// which case the peer gets BUSY.
     fn view(&mut self, now: Now, tree: Tree, settled: Second) -> Option<Box<dyn Replica + '_>>;
 }

@@ -1,7 +1,7 @@
-//! The configuration of a member. Most of it are options of `Cluster.start`, which are declared here and
-//! nowhere else.
+//! The configuration of a member. Most fields are options of `Cluster.start`, and this is their only
+//! declaration.
 //!
-//! The comment of an option is for users: it is also that of its TypeScript type, and its row in
+//! An option's doc comment is written for users: it is copied to the TypeScript type and to
 //! `docs/options.md`.
 
 mod setting;
@@ -21,36 +21,36 @@ use setting::{Above, Within, choices, options};
 
 pub use setting::{ConfigError, Setting};
 
-/// How rumors are spread (`gossip.mode`). In every mode claims are pushed, and anti-entropy finds what is
-/// missing.
+/// How records are gossiped (`gossip.mode`). In every mode, claims are pushed and anti-entropy repairs what
+/// gossip misses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mode {
-    /// Young records are sent whole, older ones are announced by their ids, and members ask for what they
+    /// New records are sent in full. Older ones are announced by ID, and members request those that they
     /// lack.
     PushPull,
-    /// Records are always sent whole.
+    /// Records are always sent in full.
     Push,
-    /// Records are announced by their ids only, and members ask for what they lack.
+    /// Records are only announced by ID, and members request those that they lack.
     Pull,
 }
 
-/// How a rumor loses interest by the rules of Demers et al. (1987).
+/// How a member decides to stop gossiping a rumor, after Demers et al. (1987).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Loss {
-    /// After each contact that counts, a rumor goes cold with probability 1/k.
+    /// After each counted contact, stop with probability 1/k.
     Coin,
-    /// A rumor goes cold after k contacts that count; with feedback they must be consecutive.
+    /// Stop after k counted contacts. With feedback, they must be consecutive.
     Counter,
 }
 
-/// The rule by which a rumor goes cold, that is, is no longer told (`gossip.rumor`).
+/// When a rumor goes cold, which means that a member stops gossiping it (`gossip.rumor`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Interest {
-    /// After ceil(ln N / 3) + 1 ticks in a cluster of N members.
+    /// After ceil(ln N / 3) + 1 gossip rounds in a cluster of N members.
     Adaptive,
     /// By the rules of Demers et al. (1987).
     Demers {
-        /// Whether only contacts with members that knew the rumor count.
+        /// Whether a contact counts only if the peer already knew the rumor.
         feedback: bool,
         loss: Loss,
         /// The paper's k; at least 1.
@@ -58,7 +58,7 @@ pub enum Interest {
     },
 }
 
-/// Who bootstraps a group of lock voters (`locks.bootstrap`).
+/// Which member bootstraps a group of lock voters (`locks.bootstrap`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Bootstrap {
     /// The first member that needs a lock.
@@ -74,7 +74,7 @@ choices! {
     Model { "normal" = Normal, "exponential" = Exponential, "pekko" = Pekko }
 }
 
-/// `adaptive`, or `feedback`, `loss` and `k` of [`Interest::Demers`] with spaces between them.
+/// Parses `adaptive`, or the fields of [`Interest::Demers`] separated by spaces, as in `false coin 3`.
 impl Setting for Interest {
     fn read(text: &str) -> Option<Interest> {
         if text == "adaptive" {
@@ -88,7 +88,7 @@ impl Setting for Interest {
 }
 
 options! {
-    /// How records spread.
+    /// Settings for the replication of records.
     #[derive(Clone, Copy, PartialEq, Debug)]
     pub struct Gossip {
         /// How updates are gossiped. `'push-pull'` sends a new update in full, and later only its ID so that
@@ -99,75 +99,75 @@ options! {
         pub interval: Duration = ms(200) => "gossip.intervalMs" in 10..=60_000,
         /// Number of members that are contacted in each round.
         pub fanout: usize = 3 => "gossip.fanout" in 1..=16,
-        /// How many members a new rumor is told to at once.
+        /// Number of members to which a new rumor is sent without waiting for a gossip round.
         pub flush_peers: usize = 4 => in 1..=16,
         /// When a member stops gossiping an update. `'adaptive'` stops after ceil(ln N / 3) + 1 rounds with N
         /// members, and `{ feedback, loss, k }` follows Demers et al. 1987. Default `'adaptive'`.
         pub interest: Interest = Interest::Adaptive => "gossip.rumor",
-        /// Whether records travel along the relay tree, in mode push-pull with adaptive interest. A simulator
-        /// sets it to false to get a member that behaves like one of a version without the tree.
+        /// Enables the relay tree, which also requires push-pull mode and adaptive interest. Simulations
+        /// disable it to get a member that does not relay.
         #[doc(hidden)]
         pub relay: bool = true,
-        /// Each block of the relay tree is this many times as large as the next smaller one (`T2`). Odd, at
-        /// least 3.
+        /// Size ratio between consecutive blocks of the relay tree (`T2`). Must be odd and at least 3.
         pub relay_width: usize = 3,
     }
 }
 
 impl Gossip {
-    /// Whether records travel along the relay tree.
+    /// Whether records are replicated along the relay tree.
     pub(crate) fn has_tree(&self) -> bool {
         self.relay && self.mode == Mode::PushPull && self.interest == Interest::Adaptive
     }
 }
 
-/// A rule of the detector that the simulator switches off to measure what it is worth.
+/// A failure detector rule that the simulator can disable to measure its effect.
 #[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DetectorRule {
-    /// `D1`: all partners are chosen anew when the number of living members has doubled.
+    /// `D1`: a member picks new heartbeat partners when the number of live members has doubled.
     NewChoice,
-    /// `D2`: the first beat must be acknowledged.
+    /// `D2`: the first heartbeat must be acknowledged.
     FirstBeat,
-    /// `D6`: a member whose probe gets no receipt does not accuse.
+    /// `D6`: a failed probe raises no suspicion unless a relay sent a RECEIPT.
     Receipts,
-    /// `D8`: members without a record check a suspicion.
+    /// `D8`: members that do not monitor a suspect also probe it.
     Checkers,
-    /// `D9`: one accuser's claim is spread again.
+    /// `D9`: a suspicion with only one accuser is gossiped again.
     Reminder,
-    /// `D10`: a member that gets no answers may be isolated, and declares nobody dead.
+    /// `D10`: a member that gets no responses may itself be isolated, so it declares no member dead.
     MayBeDeaf,
-    /// `D10`: the last questions to a suspect before it is declared dead.
+    /// `D10`: a suspect gets a final check before it is declared dead.
     LastQuestions,
     /// `D11`: other members are contacted after a death.
     Sweep,
-    /// `D11`: the claim that a member is dead spreads as a rumor.
+    /// `D11`: a death is gossiped as a rumor.
     DeathRumor,
-    /// `D15`: heartbeats say whether their sender has heard nothing for long.
+    /// `D15`: a heartbeat reports whether its sender has stopped receiving datagrams.
     DeafFlag,
 }
 
 options! {
-    /// The failure detector (rules `D1`-`D16`).
+    /// Settings of the failure detector (rules `D1`-`D16`).
     #[derive(Clone, Copy, PartialEq, Debug)]
     pub struct Detector {
-        // phi(t) = -log10(1 - F((t - mu) / max(sigma, `min_std_dev`))), F the normal distribution
-        // (Hayashibara et al. 2004, section V-B). Exponential: t / (mu ln 10). Pekko: normal with its
-        // logistic F.
+        // With the normal model, phi(t) = -log10(1 - F((t - mu) / max(sigma, `min_std_dev`))), where F is the
+        // normal distribution function (Hayashibara et al. 2004, section V-B). Pekko approximates F with a
+        // logistic function. The exponential model uses t / (mu ln 10).
         /// The assumed distribution of heartbeat intervals: `'normal'` as in the phi accrual paper,
         /// `'exponential'` as in Cassandra, or `'pekko'`. With `'exponential'`, phi reaches 8 only after 37 s
         /// of silence.
         pub model: Model = Model::Normal => "failureDetector.model",
-        // The silence limit is the t with phi(t) = threshold: for the normal model mu + z max(sigma,
-        // `min_std_dev`) with z = 5.612 for 8, so 2.56 s on edges that keep h; for the exponential mu ln 10 x
-        // threshold.
+        // A probe starts after the silence t at which phi(t) = threshold. In the normal model, t = mu + z
+        // max(sigma, `min_std_dev`), with z = 5.612 for a threshold of 8. That is 2.56 s if heartbeats arrive
+        // on time. In the exponential model, t = mu ln 10 x threshold.
         /// The phi at which a silent member is probed. With the other defaults, phi reaches 8 after 2.56 s.
         pub threshold: f64 = 8.0 => "failureDetector.threshold" in Above(0.0),
-        // Two samples h (1 +- .1) are given beforehand.
+        // The window starts with two samples: `beat_period` plus and minus 10 %.
         /// Number of recent heartbeat intervals from which phi is computed.
         pub window_size: usize = 64 => "failureDetector.windowSize" in 2..=10_000,
-        // This is h. A member sends one BEAT each h / edges. Of w watchers the first accuses about silence
-        // limit - h w / (w + 1) + P after a crash, P the time of the probe.
+        // With this interval h, a member that has n partners sends one BEAT every h / n. If w members monitor
+        // a peer that crashes, the first suspects it after about t - h w / (w + 1) + P. Here t is the silence
+        // that starts a probe, and P is the probe's duration.
         /// Interval between the heartbeats of one pair of members.
         pub beat_period: Duration = ms(2_000) => "failureDetector.heartbeatIntervalMs" in 50..=600_000,
         /// Number of heartbeat partners that each member picks. Monitoring is mutual, so each member has
@@ -175,23 +175,24 @@ options! {
         pub partners: usize = 2 => "failureDetector.partners" in 1..=16,
         /// Lower bound for the standard deviation of heartbeat intervals in the phi formula.
         pub min_std_dev: Duration = ms(100) => "failureDetector.minStdDevMs" in 0..=600_000,
-        // The probe time is P = rounds x r, r = clamp(2 srtt + 4 rttvar, 100 ms, 250 ms) with the
-        // smoothed round trip and its variation of RFC 6298, section 2.
+        // A round takes clamp(2 srtt + 4 rttvar, 100 ms, 250 ms), using the smoothed round-trip time and its
+        // variation from RFC 6298, section 2.
         /// Number of unanswered rounds of direct and relayed pings before a member is suspected. A round
         /// takes 100 to 250 ms.
         pub probe_rounds: u32 = 5 => "failureDetector.probeRounds" in 1..=20,
-        /// Relays per round. A living member is accused when all `probe_rounds` direct questions and all
-        /// (`probe_rounds` - 1) x relays relayed ones are lost.
+        /// Number of relays in each probe round. A live member is falsely suspected only if all
+        /// `probe_rounds` direct pings and all (`probe_rounds` - 1) x `relays` relayed pings are lost.
         pub relays: usize = 3 => in 1..=16,
-        // From a member's first news of the suspicion: patience with `accusers` accusers or a dead claim,
-        // else 2 x patience. A lone accuser's claim is spread once more after 1 x patience. The last member
-        // knows of a crash at about first suspicion + patience.
+        // Each member starts the timeout when it learns of the suspicion. It waits `patience` if there are
+        // enough `accusers` or a claim of death, and twice as long otherwise. A suspicion with one accuser is
+        // gossiped again after `patience`. All members know of a crash about `patience` after the first
+        // suspicion.
         /// How long a suspect has to respond before it is declared dead, doubled while only one member
         /// suspects it. Detecting a failed host takes about this plus 1.5 s, and shorter pauses are tolerated
         /// (docs/protocol/failure-detection.md#how-patient).
         pub patience: Duration = ms(4_000) => "failureDetector.patienceMs" in 100..=3_600_000,
-        /// How many accusers shorten the time to refute from twice to once `patience`; 1 while only two
-        /// members are living.
+        /// Number of accusers that cut a suspect's timeout from 2 x `patience` to `patience`. One is enough
+        /// while only two members are live.
         pub accusers: usize = 2 => in 1..=2,
         /// Up to this many live members, every pair exchanges heartbeats.
         pub observe_all_up_to: usize = 8 => "failureDetector.observeAllUpTo" in 0..=64,
@@ -199,22 +200,21 @@ options! {
         /// of a second (docs/protocol/failure-detection.md#killed-processes). Both ends must enable them.
         /// Disable them behind a service mesh sidecar.
         pub lines: bool = true => "failureDetector.lines",
-        /// A rule that an experiment switches off.
+        /// The rule that an experiment disables.
         #[doc(hidden)]
         pub without: Option<DetectorRule> = None,
     }
 }
 
 impl Detector {
-    /// Whether an experiment has switched this rule off. Only the simulator is built with the feature
-    /// `experiments`.
+    /// Whether an experiment has disabled this rule. Only the simulator enables the `experiments` feature.
     pub(crate) fn lacks(&self, rule: DetectorRule) -> bool {
         cfg!(feature = "experiments") && self.without == Some(rule)
     }
 }
 
 options! {
-    /// Anti-entropy (rules `S1`-`S7`).
+    /// Settings of anti-entropy (rules `S1`-`S7`).
     #[derive(Clone, Copy, PartialEq, Debug)]
     pub struct AntiEntropy {
         /// Minimum age of the entries that members compare, so that writes in flight do not count as
@@ -222,53 +222,53 @@ options! {
         pub settle_secs: u8 = 3 => "antiEntropy.settleMs" in 1_000..=60_000,
         /// How long a difference between two members must persist before it is repaired.
         pub confirm: Duration = ms(1_000) => "antiEntropy.confirmMs" in 100..=60_000,
-        /// Whether members that were away for long are kept from bringing deleted values back (`S7`). A
-        /// simulator sets it to false to show that such values do come back.
+        /// Keeps long-absent members from resurrecting deleted values (`S7`). Simulations disable it to show
+        /// that the values would come back.
         #[doc(hidden)]
         pub stale_check: bool = true,
-        /// The rule that an experiment has switched off.
+        /// The rule that an experiment disables.
         #[doc(hidden)]
         pub without: Option<RepairRule> = None,
     }
 }
 
-/// A rule that keeps entries from staying lost. An experiment can switch it off, to see that the simulator
-/// notices.
+/// A rule that protects against lost entries. An experiment can disable it to check that the simulator
+/// detects the loss.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RepairRule {
-    /// `S5`: only records that differ can be two versions of one entry. Without it there are no full sessions
-    /// either, which would repair that.
+    /// `S5`: two listed records are treated as versions of one entry only if both are unmatched. Disabling
+    /// this also disables full sessions, which would hide the loss.
     Lists,
-    /// `S8`: a difference that stays is exchanged whole.
+    /// `S8`: a difference that persists is repaired by a full session.
     Whole,
-    /// `J5`: a member that leaves hands its writes over to one that stays.
+    /// `J5`: a leaving member hands its writes over to a member that stays.
     Handover,
-    /// Values whose lifetime was ended by a clock that was ahead come back.
+    /// Values that expired prematurely under a fast clock are restored.
     Lifetimes,
-    /// `J1`: a member that has pulled no entries is ready only after a comparison as of its start or later.
+    /// `J1`: a member that has pulled no entries becomes ready only after a comparison as of its start time
+    /// or later.
     Present,
-    /// `J1`: only a member that is ready can make another one ready by itself.
+    /// `J1`: a comparison with one peer makes a member ready only if that peer is ready.
     Vouched,
-    /// `J1`: a ready member makes nobody ready as of a second of which it may have missed versions.
+    /// `J1`: a ready member does not make a peer ready as of a second in which it may have missed writes.
     Skipped,
-    /// `J1`: members whose copy was interrupted wait for a dead member that may have more state.
+    /// `J1`: members whose initial sync was interrupted wait for a dead member that may have more state.
     Interrupted,
-    /// `S10`: short tombstones. Without them a member behaves as one of an older release.
+    /// `S10`: short tombstones. Disabling them also disables partial lists (`S13`).
     ShortTombstones,
-    /// `S10`: a version inherits the retention of each version that it wins over.
+    /// `S10`: a version inherits the retention of each version that it replaces.
     Inheritance,
 }
 
 impl AntiEntropy {
-    /// Whether an experiment has switched this rule off. Only the simulator is built with the feature
-    /// `experiments`.
+    /// Whether an experiment has disabled this rule. Only the simulator enables the `experiments` feature.
     pub(crate) fn lacks(&self, rule: RepairRule) -> bool {
         cfg!(feature = "experiments") && self.without == Some(rule)
     }
 }
 
 options! {
-    /// Limits of sizes and counts.
+    /// Limits on sizes and counts.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct Limits {
         /// Maximum size of the member list, including dead and left members. The longest departed are evicted
@@ -284,15 +284,15 @@ options! {
         pub entries_max: usize = 16_000_000 => "limits.entriesMax" in 1..,
         /// Maximum total size of state keys and values in bytes; further writes are rejected.
         pub store_bytes_max: usize = 4_294_967_296 => "limits.storeBytesMax" in 1_024..,
-        /// Most entries that are rumors at the same time.
+        /// Maximum number of entries being gossiped at a time.
         pub hot_entries_max: usize = 4_096,
-        /// Most entries written by this member that wait to be sent for the first time.
+        /// Maximum number of local writes waiting for their first transmission.
         pub unflushed_max: usize = 4_096,
-        /// Most records that are being asked for after a rumor announced them.
+        /// Maximum number of outstanding requests for records that rumors announced.
         pub wants_max: usize = 512,
-        /// Most records that wait to be asked for after an anti-entropy session announced them.
+        /// Maximum number of records that anti-entropy found missing and has not yet requested.
         pub needs_max: usize = 65_536,
-        /// Most changes in the store's log, from which the entries of an earlier second are derived.
+        /// Maximum length of the store's change log, which reconstructs the state as of an earlier second.
         pub change_log_max: usize = 262_144,
         /// Maximum size of a UDP datagram in bytes. The default fits every network path. Larger datagrams are
         /// sent only where MTU probes succeed (docs/networking.md#mtu).
@@ -301,7 +301,8 @@ options! {
 }
 
 options! {
-    /// What users can set of the locks. [`LocksConfig`] has the rest, and its times in microseconds.
+    /// The lock options that users can set. [`LocksConfig`] holds all lock settings, with times in
+    /// microseconds.
     pub struct LockTimes {
         /// A process whose event loop is blocked for this long releases its locks (docs/locks.md).
         pub blocked_max: Duration = ms(30_000) => "locks.blockedMaxMs" in 1_000..=86_400_000,
@@ -337,24 +338,24 @@ impl LockTimes {
 }
 
 options! {
-    /// The configuration of a member. [`Config::check`] checks it.
+    /// The configuration of a member. Validate it with [`Config::check`].
     #[derive(Clone, PartialEq, Debug)]
     pub struct Config {
-        /// The cluster's label. Packets with another one are dropped.
+        /// The cluster's label. Datagrams and streams with a different label are dropped.
         pub label: String = String::new(),
-        /// How records and claims are spread.
+        /// Replication of records and claims.
         pub gossip: Gossip = Gossip::lan(),
-        /// How members notice that others have died.
+        /// Failure detection.
         pub detector: Detector = Detector::lan(),
-        /// How members find and repair differences between their records.
+        /// Detection and repair of differences between replicas.
         pub anti_entropy: AntiEntropy = AntiEntropy::lan(),
         /// Outgoing limit for membership and state, in bytes per second including headers. Set the same on
         /// all members, because each forwards the others' writes. Unless you set it, UDP uses at most 4 MB/s
         /// of it and TCP the rest. Heartbeats count but are never delayed, and a new member's initial sync
         /// has a separate 10 MB/s. If set, it is also the default of `messageBytesPerSecondMax`.
         pub bytes_per_second_max: u64 = 250_000_000 => "bandwidth.bytesPerSecondMax" in 10_000..,
-        /// The part of `bytes_per_second_max` that datagrams may use. They have no congestion control, so
-        /// only a user's setting raises it.
+        /// The part of `bytes_per_second_max` that datagrams may use. UDP has no congestion control, so this
+        /// is raised only when the user sets the bandwidth explicitly.
         pub datagram_bytes_per_second_max: u64 = 4_000_000,
         /// Outgoing limit for broadcasts, requests, queries and answers, in bytes per second to all members
         /// combined.
@@ -370,18 +371,19 @@ options! {
         /// How long `start` and `join` wait for another member's state. Joining then continues in the
         /// background.
         pub join_timeout: Duration = ms(1_000) => "joinTimeoutMs" in 10..=600_000,
-        /// Times and counts for locks.
+        /// Timeouts and limits of the locks.
         pub locks: LocksConfig = LockTimes::lan().within(LocksConfig::lan()),
-        /// How large and how many things may be.
+        /// Limits on sizes and counts.
         pub limits: Limits = Limits::lan(),
-        /// Bytes that the host adds to each datagram: 24 if it encrypts, 8 for a checksum.
+        /// Bytes that the host adds to each datagram: 24 with encryption, otherwise 8 for a checksum.
         pub seal_bytes: usize = 24,
-        /// Equal for all members on one machine. Without it, the IP address stands for the machine (`L12`).
+        /// Identifies the machine that this member runs on. If `None`, its IP address is used instead
+        /// (`L12`).
         pub host_hash: Option<u64> = None,
-        /// The round-trip time that is assumed before any was measured.
+        /// The round-trip time to assume until one has been measured.
         pub rtt_initial: Duration = ms(100),
-        /// How many bits the hashes have that stand for records in messages. Simulations let all members have
-        /// few, to show that no record gets lost where several share a hash.
+        /// Width of the hashes that identify records in messages. Simulations use short hashes to show that
+        /// collisions lose no records.
         #[doc(hidden)]
         pub hashes: Hashes = Hashes::Whole,
     }
@@ -392,57 +394,57 @@ const fn ms(millis: u64) -> Duration {
 }
 
 impl Config {
-    /// For members on one machine.
+    /// Defaults for members on one machine.
     pub fn local() -> Config {
         let mut c = Config::lan();
         c.detector.patience = ms(2_000);
         c
     }
 
-    /// For members in several regions.
+    /// Defaults for members in several regions.
     pub fn wan() -> Config {
         let mut c = Config::lan();
         c.detector.patience = ms(8_000);
         c.rtt_initial = ms(250);
         c.bytes_per_second_max = 256_000;
-        // Each level of the relay tree costs a trip between regions, so the tree is wider and has fewer
-        // levels.
+        // Each level of the relay tree adds a trip between regions, so use a wider tree with fewer levels.
         c.gossip.relay_width = 5;
         c.locks = LockTimes::lan().within(LocksConfig::wan());
         c
     }
 
-    /// Bytes a second that datagrams may use.
+    /// The bandwidth limit for datagrams, in bytes per second.
     pub fn datagram_rate(&self) -> u64 {
         self.bytes_per_second_max.min(self.datagram_bytes_per_second_max)
     }
 
-    /// Bytes a second that bulk transfers over streams and all other traffic may use together. None below 10
-    /// MB/s: there datagrams carry as much, because a writer sends only one copy of them (`T4`).
+    /// The bandwidth limit for bulk transfers and all other traffic combined, in bytes per second. `None`
+    /// below 10 MB/s, where datagrams are just as fast because a writer sends only one copy of each (`T4`).
     pub fn bulk_rate(&self) -> Option<u64> {
         Some(self.bytes_per_second_max).filter(|rate| *rate >= 10_000_000)
     }
 
-    /// Longest frame on a stream in bytes: the longest value and 64 KiB for everything around it.
+    /// Maximum size of a stream frame in bytes: the largest value plus 64 KiB of overhead.
     pub fn frame_bytes_max(&self) -> usize {
         self.limits.value_bytes_max + 64 * 1024
     }
 
-    /// Most bytes of messages in one datagram: its limit without seal and header.
+    /// Maximum bytes of messages in one datagram, which excludes the header and `seal_bytes`.
     pub fn room(&self) -> usize {
         self.limits.datagram_bytes_max.saturating_sub(self.seal_bytes + crate::wire::HEADER_BYTES)
     }
 
-    /// Most bytes of messages in a datagram that any path carries.
+    /// Maximum bytes of messages in a datagram that fits every network path.
     pub fn base_room(&self) -> usize {
         let bytes = self.limits.datagram_bytes_max.min(BASE_BYTES);
         bytes.saturating_sub(self.seal_bytes + crate::wire::HEADER_BYTES)
     }
 
-    /// Sets an option by the name that users know, from the text of its value. Durations are milliseconds.
+    /// Sets the option with the public name `path` to the value parsed from `text`. Durations are in
+    /// milliseconds.
     ///
     /// # Errors
-    /// [`ConfigError`] if there is no such option, or if the value is not in its range.
+    /// [`ConfigError`] if the option is unknown, or the value is invalid or out of range.
     pub fn set(&mut self, path: &str, text: &str) -> Result<(), ConfigError> {
         let mut locks = LockTimes::of(&self.locks);
         if locks.put(path, text)? {
@@ -461,10 +463,10 @@ impl Config {
         if is_known { self.check() } else { Err(ConfigError { path: "the list of options", must: "" }) }
     }
 
-    /// Checks the fields that have a range.
+    /// Validates the fields that have a range.
     ///
     /// # Errors
-    /// [`ConfigError`] with the name of the first wrong one.
+    /// [`ConfigError`] naming the first invalid field.
     pub fn check(&self) -> Result<(), ConfigError> {
         if self.label.len() > 255 {
             return Err(ConfigError { path: "cluster", must: "0..=255 bytes" });
@@ -477,11 +479,12 @@ impl Config {
     }
 }
 
-/// A seed whose name the host has looked up.
+/// A seed and the result of its DNS lookup.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Seed {
     /// The seed as the user wrote it.
     pub name: String,
-    /// Its addresses, none if the name service says that the name has none, or why it could not be resolved.
+    /// The resolved addresses, or the reason why the lookup failed. Empty if DNS has no addresses for the
+    /// name.
     pub addresses: Result<Vec<SocketAddr>, String>,
 }

@@ -1,12 +1,14 @@
-//! How options are declared, set by their names, and checked.
+//! Macros and traits that declare, parse and validate options.
 
 use std::fmt;
 use std::ops::{RangeFrom, RangeInclusive};
 use std::time::Duration;
 
-/// Declares a struct of the configuration: each field with its default. `=> "name" in range` makes a field an
-/// option of `Cluster.start`; `scripts/build/generate.mjs` then writes its type and its check in TypeScript
-/// and its row in `docs/options.md`, with the comment for users. A field with a range only is checked.
+/// Declares a configuration struct with a default for each field.
+///
+/// `=> "name" in range` makes a field an option of `Cluster.start`. `scripts/build/generate.mjs` then
+/// generates its TypeScript type, its validation and its row in `docs/options.md`. A field with a range but
+/// no name is validated, but users cannot set it.
 macro_rules! options {
     ($(#[$meta:meta])* pub struct $name:ident {
         $($(#[$doc:meta])* pub $field:ident: $type:ty = $default:expr
@@ -14,16 +16,17 @@ macro_rules! options {
     }) => {
         $(#[$meta])*
         pub struct $name {
-                        $($(#[$doc])* pub $field: $type,)*
+            $($(#[$doc])* pub $field: $type,)*
         }
 
         impl $name {
             /// The defaults for members in one data centre.
             pub fn lan() -> $name {
-                                $name { $($field: $default,)* }
+                $name { $($field: $default,)* }
             }
 
-            /// Sets the option of this name, whatever its range; false if it is in another struct.
+            /// Sets the named option without checking its range. Returns `false` if this struct has no such
+            /// option.
             fn put(&mut self, path: &str, text: &str) -> Result<bool, ConfigError> {
                 match path {
                     $($($($path => self.$field = Setting::read(text).ok_or(ConfigError { path: $path, must: "" })?,)?)?)*
@@ -32,7 +35,7 @@ macro_rules! options {
                 Ok(true)
             }
 
-            /// Checks the fields that have a range.
+            /// Validates the fields that have a range.
             fn check_ranges(&self) -> Result<(), ConfigError> {
                 $($(
                     let [_path, ..] = [$($path,)? stringify!($field)];
@@ -46,7 +49,7 @@ macro_rules! options {
     };
 }
 
-/// Declares the names by which users choose among the values of a type.
+/// Declares the strings that select the variants of an enum option.
 macro_rules! choices {
     ($($type:ident { $($name:literal = $value:ident),* })*) => {
         $(impl Setting for $type {
@@ -62,12 +65,12 @@ macro_rules! choices {
 
 pub(super) use {choices, options};
 
-/// A type that an option can have.
+/// The type of an option's value.
 pub trait Setting: Sized {
-    /// The value for a text of TypeScript. Durations are milliseconds.
+    /// Parses the string that the TypeScript layer passes. Durations are in milliseconds.
     fn read(text: &str) -> Option<Self>;
 
-    /// The number that a range limits; none if there is no limit.
+    /// The number to check against the option's range, or `None` to skip the check.
     fn number(&self) -> Option<f64> {
         None
     }
@@ -112,7 +115,7 @@ impl<T: Setting> Setting for Option<T> {
     }
 }
 
-/// Whole seconds. The option has them as milliseconds.
+/// Whole seconds, which the user gives in milliseconds.
 impl Setting for u8 {
     fn read(text: &str) -> Option<u8> {
         let ms: u32 = text.parse().ok()?;
@@ -123,9 +126,9 @@ impl Setting for u8 {
     }
 }
 
-/// The values that an option can have.
+/// The valid range of an option.
 pub trait Within {
-    /// Whether the value is one of them.
+    /// Whether the value is in the range.
     fn has(&self, value: &impl Setting) -> bool;
 }
 
@@ -141,7 +144,7 @@ impl Within for RangeFrom<u64> {
     }
 }
 
-/// Finite numbers above this one.
+/// The range of finite numbers greater than this bound.
 pub struct Above(pub f64);
 
 impl Within for Above {
@@ -153,10 +156,9 @@ impl Within for Above {
 /// An option is unknown or out of its range.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ConfigError {
-    /// The name of the option as users write it, such as `gossip.fanout`; of a field that is none, its own
-    /// name.
+    /// The option's public name, such as `gossip.fanout`. For an internal field, the field's name.
     pub path: &'static str,
-    /// The range as the declaration has it; empty if there is none.
+    /// The valid range as written in the declaration, or empty if the error is not about a range.
     pub must: &'static str,
 }
 

@@ -6,10 +6,10 @@ use hearsay_base::codec::{Decode, Field, Limits, Reader};
 
 use crate::entry::Entry;
 
-/// Most bytes of entries in a BATCH. Its frame stays below 64 KiB, which every member accepts.
+/// Maximum size of the entries in a BATCH. It keeps the frame below 64 KiB, which every member accepts.
 pub const BATCH_BYTES_MAX: usize = 60_000;
 
-/// Appends an entry to the entries of a BATCH.
+/// Encodes an entry and appends it to the body of a BATCH.
 pub fn append_to_batch(entry: &Entry, entries: &mut Vec<u8>) {
     entry.put(entries);
 }

@@ -6,14 +6,14 @@ use super::datagram::Framing;
 use super::message::{HEADER_BYTES, Message};
 use crate::metrics::KINDS;
 
-/// The name of a message kind for metrics, or None if this version does not know the kind.
+/// The name of a message kind in metrics, or `None` if the kind is unknown.
 pub fn kind_name(kind: usize) -> Option<&'static str> {
     let name = Message::label(u8::try_from(kind).ok()?);
     (!name.is_empty()).then_some(name)
 }
 
-/// Adds the messages of a plain datagram or frame to `counts`, by kind. Kinds beyond the end of the table
-/// count as kind 0.
+/// Adds the messages of an unencrypted datagram or frame to `counts`, by kind. Kinds beyond the end of
+/// `counts` count as kind 0.
 pub fn count_kinds(plain: &[u8], framing: Framing, counts: &mut [u64; KINDS]) {
     let mut rest = plain.get(HEADER_BYTES..).unwrap_or_default();
     while let Some((&kind, after)) = rest.split_first() {

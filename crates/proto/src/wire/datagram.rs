@@ -1,4 +1,5 @@
-//! Datagrams and frames: a header and messages. One that breaks any rule is refused as a whole.
+//! Encodes and decodes datagrams and frames, which consist of a header and messages. One malformed message
+//! invalidates the whole datagram or frame.
 
 use hearsay_base::codec::{Count, Decode, DecodeError, Field, Layout, Limits, Reader, Sink};
 
@@ -8,7 +9,7 @@ use crate::entry::VALUE_BYTES_CEILING;
 use crate::member::{Claim, MemberId};
 use crate::record::Record;
 
-/// Most messages in one datagram or frame, skipped ones included.
+/// Maximum number of messages in one datagram or frame, including skipped ones.
 pub const MESSAGES_MAX: usize = 16_384;
 
 /// Whether messages are sent in a datagram or in a frame of a stream.
@@ -21,7 +22,7 @@ pub enum Framing {
 }
 
 impl Framing {
-    /// Bytes of the kind and length before each message's body.
+    /// Size of the kind and length that precede each message's body, in bytes.
     pub fn head_bytes(self) -> usize {
         match self {
             Framing::Datagram => 3,
@@ -34,7 +35,7 @@ impl Framing {
 #[derive(Clone, PartialEq, Debug)]
 pub struct Decoded {
     pub header: Header,
-    /// The messages of kinds this build knows, in order.
+    /// The messages of known kinds, in order.
     pub messages: Vec<Message>,
     /// How many messages of unknown kinds were skipped.
     pub skipped: usize,
@@ -47,7 +48,7 @@ pub fn label_hash(label: &str) -> u16 {
 }
 
 impl Header {
-    /// A header without flags, of the wire version of this build.
+    /// Creates a header with the current wire version and no flags.
     pub fn new(label: u16, sender: MemberId) -> Header {
         Header { version: WIRE_VERSION, flags: 0, label, sender }
     }
@@ -63,7 +64,7 @@ impl Header {
     }
 }
 
-/// Begins a datagram or frame: clears `buf` and writes the header. Add messages by [`encode_message`].
+/// Starts a datagram or frame: clears `buf` and writes the header. Add messages with [`encode_message`].
 pub fn begin(header: &Header, buf: &mut Vec<u8>) {
     buf.clear();
     buf.extend_from_slice(&header.encode());
@@ -71,8 +72,8 @@ pub fn begin(header: &Header, buf: &mut Vec<u8>) {
 
 /// Appends one message with its kind and length.
 ///
-/// Returns false and leaves `buf` unchanged if the message breaks a rule of the wire format or is too long
-/// for the length field. So a caller's fault costs one message and not the whole datagram.
+/// Returns `false` and leaves `buf` unchanged if the message is invalid or too long for the length field. A
+/// bug in the caller thus loses one message instead of the whole datagram.
 pub fn encode_message<'a, M: Layout<'a> + Field<'a>>(
     message: &M,
     buf: &mut Vec<u8>,
@@ -102,33 +103,34 @@ fn body_bytes<'a>(message: &impl Layout<'a>) -> usize {
     count.0
 }
 
-/// Exact bytes of a message in a datagram, including kind and length. In a frame it has two more. Allocates
-/// nothing.
+/// The exact size of a message in a datagram, including kind and length. In a frame it takes two more bytes.
+/// Does not allocate.
 pub fn message_bytes(message: &Message) -> usize {
     Framing::Datagram.head_bytes() + body_bytes(message)
 }
 
-/// Bytes of a claim in a CLAIMS or PAGE message.
+/// The size of a claim in a CLAIMS or PAGE message, in bytes.
 pub fn claim_bytes(claim: &Claim) -> usize {
     claim.bytes()
 }
 
-/// Bytes of the RECORD message with this record in a datagram.
+/// The size in a datagram of the RECORD message that carries `record`, in bytes.
 pub fn record_message_bytes(record: &Record) -> usize {
     5 + record_bytes(record)
 }
 
-/// Bytes of a record in a PAGE message.
+/// The size of a record in a PAGE message, in bytes.
 pub fn record_bytes(record: &Record) -> usize {
     let mut count = Count::default();
     put_record(record, &mut count);
     count.0
 }
 
-/// Reads the header alone.
+/// Decodes only the header.
 ///
 /// # Errors
-/// [`DecodeError::Header`] if it is too short, [`DecodeError::Version`] if it is of another version.
+/// [`DecodeError::Header`] if the input is too short, [`DecodeError::Version`] if it has another wire
+/// version.
 pub fn peek_header(bytes: &[u8]) -> Decode<Header> {
     let mut r = Reader::new(bytes.get(..HEADER_BYTES).ok_or(DecodeError::Header)?);
     let (version, flags) = (r.u8()?, r.u8()?);
@@ -138,8 +140,8 @@ pub fn peek_header(bytes: &[u8]) -> Decode<Header> {
     Ok(Header { version, flags, label: r.u16()?, sender: MemberId(r.u64()?) })
 }
 
-/// Decodes a plain datagram or frame. The caller checks the label in the header. The memory used stays in
-/// proportion to `bytes`.
+/// Decodes an unencrypted datagram or frame. The caller must check the header's label. Memory use is
+/// proportional to the input size.
 ///
 /// # Errors
 /// [`DecodeError`] if any part is malformed.
@@ -149,8 +151,8 @@ pub fn decode(bytes: &[u8], limits: &Limits, framing: Framing) -> Decode<Decoded
     Ok(Decoded { header, messages, skipped })
 }
 
-/// Decodes a single message with its kind and length, such as one that was put together from the pieces of
-/// [`Message::Part`]. Returns None if its kind is unknown.
+/// Decodes a single message with its kind and length, such as one reassembled from [`Message::Part`]
+/// fragments. Returns `None` if its kind is unknown.
 ///
 /// # Errors
 /// [`DecodeError`] if the message is malformed.
@@ -163,7 +165,7 @@ pub fn decode_message<'a, M: Layout<'a> + Field<'a>>(
     if messages.len() + skipped == 1 { Ok(messages.pop()) } else { Err(DecodeError::Trailing) }
 }
 
-/// Reads messages with their kinds and lengths. Returns them, and how many of unknown kinds were skipped.
+/// Reads messages until the input ends. Returns those of known kinds, and the number skipped.
 fn read_messages<'a, M: Layout<'a> + Field<'a>>(
     bytes: &'a [u8],
     limits: &Limits,

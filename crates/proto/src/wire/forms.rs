@@ -1,15 +1,15 @@
-//! Forms of fields that the table of messages needs beside those of every codec.
+//! Field encodings that the message table needs in addition to those of `hearsay_base::codec`.
 
 use hearsay_base::codec::*;
 
 use crate::member::NAME_BYTES_MAX;
 
-/// Whether this may be a member's name: 1..=128 bytes of UTF-8 without control characters.
+/// Whether this is a valid member name: 1..=128 bytes of UTF-8 without control characters.
 pub fn name_is_valid(name: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.chars().any(char::is_control)
 }
 
-/// A value, then as many zeros as are missing to `BYTES`.
+/// Encodes a value padded with zeros to at least `BYTES` bytes.
 pub struct Padded<const BYTES: usize>;
 
 impl<'a, T: Field<'a>, const BYTES: usize> Form<'a, T> for Padded<BYTES> {
@@ -29,7 +29,7 @@ impl<'a, T: Field<'a>, const BYTES: usize> Form<'a, T> for Padded<BYTES> {
     }
 }
 
-/// So many zeros, up to the end of the message.
+/// Encodes a count as that number of zero bytes, which extend to the end of the message.
 pub struct Zeros;
 
 impl Form<'_, usize> for Zeros {

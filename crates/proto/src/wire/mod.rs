@@ -1,8 +1,9 @@
-//! The messages between members and their encoding. [`Message`] is the table of all messages; encoder,
-//! decoder and the documentation of the bytes (`docs/protocol/wire-format.md`) follow from it.
+//! The messages between members, and their encoding. [`Message`] declares them all in one table, from which
+//! the encoder, the decoder and `docs/protocol/wire-format.md` are generated.
 //!
-//! A datagram or frame is decoded as a whole or dropped. Messages of unknown kinds, which later versions may
-//! send, are skipped and counted. [`encode_message`] refuses what a decoder would refuse.
+//! A datagram or frame is either decoded completely or dropped. Messages of unknown kinds, which later
+//! releases may send, are skipped and counted. [`encode_message`] rejects any message that the decoder would
+//! reject.
 
 mod batch;
 mod count;

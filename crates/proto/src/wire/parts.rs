@@ -1,4 +1,4 @@
-//! What messages are made of: ids, records, claims and the nodes of Merkle trees.
+//! Encodings of the types inside messages: IDs, records, claims and Merkle tree nodes.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -66,19 +66,19 @@ layout! {
         if ids.first() != Some(&0) && ids.is_sorted_by(|a, b| a < b) => Order;
 }
 
-/// Whether these may be a member's tags: at most 512 bytes when encoded, with keys and values of at most 255
+/// Whether these are valid member tags: at most 512 bytes when encoded, with keys and values of at most 255
 /// bytes.
 pub fn tags_are_valid(tags: &Tags) -> bool {
     tags_bytes(tags) <= TAGS_BYTES_MAX && tags.iter().all(|(k, v)| k.len() <= 255 && v.len() <= 255)
 }
 
-/// Whether the Merkle tree has this node, and it has children: levels 0..=3 of the 16-ary tree over 65,536
-/// buckets.
+/// Whether this position is an inner node of the Merkle tree. The tree has a fanout of 16 and 65,536 buckets,
+/// so its inner levels are 0..=3.
 fn has_children(level: u8, index: u16) -> bool {
     level <= WALK_LEVEL_MAX && u32::from(index) < 1 << (4 * u32::from(level.min(WALK_LEVEL_MAX)))
 }
 
-/// A number of tags as varint, then key and value of each, with lengths as u8. Keys ascend.
+/// The number of tags as a varint, then each key and value with a u8 length. Keys are in ascending order.
 struct TagList;
 
 impl Form<'_, Tags> for TagList {
@@ -112,11 +112,11 @@ pub(super) fn put_record(record: &Record, out: &mut impl Sink) {
     }
 }
 
-/// Longest value of an entry. That of a query has the name of its asker, its topic and its filter beside the
-/// payload.
+/// Maximum value size that the decoder accepts in an entry. The extra 4 KiB held the sender, topic and filter
+/// when queries were sent as entries.
 pub(super) const ENTRY_BYTES_MAX: usize = VALUE_BYTES_CEILING + 4_096;
 
-/// The type of the record, a `Tree`, then the record.
+/// A `Tree` that gives the record's type, then the record.
 impl Field<'_> for Record {
     fn put(&self, out: &mut impl Sink) {
         self.tree().put(out);
@@ -132,8 +132,8 @@ impl Field<'_> for Record {
         match self {
             Record::Member(member) => member.check(limits),
             Record::Entry(entry) => {
-                // The store refuses values over the limit of this member. The rest of the datagram has to
-                // arrive all the same.
+                // Leave this member's own size limit to the store, so that an oversized value does not
+                // invalidate the rest of the datagram.
                 must(entry.value.len() <= ENTRY_BYTES_MAX, DecodeError::Value)?;
                 entry.check(limits)
             }
@@ -141,8 +141,8 @@ impl Field<'_> for Record {
     }
 }
 
-/// `tree: Tree, from: u64, next: u64, last: bool`, the number of records as varint, and the records without
-/// their types. With members, their claims follow in the same way.
+/// `tree: Tree, from: u64, next: u64, last: bool`, the number of records as a varint, and the records without
+/// their types. A page of members then has its claims, also with a varint count.
 impl Field<'_> for Page {
     fn put(&self, out: &mut impl Sink) {
         self.tree.put(out);
@@ -192,8 +192,8 @@ impl Field<'_> for Claim {
         let accusers = (0..head >> 4).map(|_| Field::read(r)).collect::<Decode<_>>()?;
         Ok(Claim { id, incarnation, liveness, accusers })
     }
-    /// None accuses a living member; one or two different ones a suspect; one says that a member is dead;
-    /// with left there is none, or the member that says so (`S6`).
+    /// Checks the number of accusers: none for alive, one or two distinct ones for suspect, and one for dead.
+    /// Left has none, or names the reporting member (`S6`).
     fn check(&self, limits: &Limits) -> Decode<()> {
         let holds = match (self.liveness, self.accusers.as_slice()) {
             (Liveness::Alive | Liveness::Left, [])
@@ -207,8 +207,8 @@ impl Field<'_> for Claim {
     }
 }
 
-/// `first: u16, last: u16`, the number of records as varint, and for each record `tag: u16, version: u32`. If
-/// `first` is not `last`, the step from the bucket before comes first, as varint.
+/// `first: u16, last: u16`, the number of records as a varint, and for each record `tag: u16, version: u32`.
+/// If `first` differs from `last`, each record starts with its offset from the previous bucket, as a varint.
 impl Field<'_> for ListRange {
     fn put(&self, out: &mut impl Sink) {
         (self.first, self.last).put(out);

@@ -1,4 +1,4 @@
-//! Writes the tables of `docs/protocol/wire-format.md` from the declarations.
+//! Generates the tables in `docs/protocol/wire-format.md` from the message declarations.
 
 use hearsay_base::codec::Row;
 use hearsay_locks::types::*;
@@ -14,7 +14,7 @@ use crate::time::{Second, Stamp};
 const PAGE: &str = "../../docs/protocol/wire-format.md";
 const MARKS: [&str; 2] = ["<!-- <messages> -->\n", "<!-- </messages> -->"];
 
-/// `PingVia` as `PING_VIA`, and `IHave` as `IHAVE`.
+/// Converts a variant's name to its name in the manual: `PingVia` to `PING_VIA`, and `IHave` to `IHAVE`.
 fn name(kind: &str) -> String {
     let mut name = String::new();
     for letter in kind.chars() {
@@ -26,7 +26,7 @@ fn name(kind: &str) -> String {
     name.to_uppercase()
 }
 
-/// Spaced as in the source, with the values of constants.
+/// Formats a row's fields for the manual, with normal spacing and with constants replaced by their values.
 fn fields(row: &Row) -> String {
     let constants = [
         ("{ HELLO_BYTES - 12 }", HELLO_BYTES - 12),
@@ -68,7 +68,7 @@ fn messages<'a, T: Layout<'a>>(columns: &str) -> String {
     format!("{columns}{}", T::ROWS.iter().map(row).collect::<String>())
 }
 
-/// A struct, or an enum with the numbers of its variants.
+/// Returns the table row for a struct, or for an enum with the numbers of its variants.
 fn part<'a, T: Layout<'a>>() -> String {
     let name = std::any::type_name::<T>().rsplit("::").next().unwrap();
     let row = |row: &Row| match row.name {
@@ -78,7 +78,7 @@ fn part<'a, T: Layout<'a>>() -> String {
     format!("| `{name}` | {} |\n", T::ROWS.iter().map(row).collect::<Vec<_>>().join(", "))
 }
 
-/// Types that are sent in a way of their own: the comments of their implementations.
+/// Returns table rows for the types in `file` that have a custom encoding, taken from their doc comments.
 fn others(file: &str) -> String {
     let source = std::fs::read_to_string(path(file)).unwrap();
     let mut rows = String::new();

@@ -1,4 +1,4 @@
-//! Sizes and strictness of the wire format. Round trips of arbitrary messages are in `crates/fuzz`.
+//! Tests message sizes and the decoder's validation. `crates/fuzz` tests round trips of arbitrary messages.
 
 mod docs;
 mod vectors;
@@ -27,7 +27,8 @@ fn datagram(message: &Message) -> Vec<u8> {
     buf
 }
 
-/// Encodes, checks the round trip in both framings and returns the bytes with kind and length.
+/// Checks that the message round-trips in both framings, and returns its size in a datagram, including kind
+/// and length.
 fn size(message: Message) -> usize {
     let buf = datagram(&message);
     let decoded = decode(&buf, &LIMITS, Framing::Datagram).unwrap();
@@ -40,13 +41,12 @@ fn size(message: Message) -> usize {
     buf.len() - HEADER_BYTES
 }
 
-/// A file, from the folder of this crate on.
+/// Resolves a path relative to this crate's directory.
 fn path(file: &str) -> std::path::PathBuf {
     std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(file)
 }
 
-/// Checks that a file holds this text. If the environment variable `HEARSAY_UPDATE` is set, the file is
-/// written first.
+/// Asserts that `file` contains exactly `text`. If `HEARSAY_UPDATE` is set, rewrites the file first.
 pub(crate) fn is_current(file: &str, text: &str) {
     if std::env::var_os("HEARSAY_UPDATE").is_some() {
         std::fs::write(path(file), text).unwrap();
@@ -65,7 +65,7 @@ fn error(message: &[u8]) -> Option<&'static str> {
     decode(&buf, &LIMITS, Framing::Datagram).err().map(DecodeError::name)
 }
 
-/// A message of this kind with this body in a datagram.
+/// Encodes a message for a datagram from a raw kind and body, without validation.
 fn raw(kind: u8, body: &[u8]) -> Vec<u8> {
     let mut bytes = vec![kind];
     bytes.u16(body.len() as u16);
@@ -304,7 +304,7 @@ fn every_cause_of_refusal_is_reached() {
     expect(E::Id, raw(6, &[1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0]));
     expect(E::Id, raw(24, &[0; 14]));
 
-    // The keeper is full, for a request whose number is too large.
+    // A FULL lock message whose request number is too large.
     let number = |n: u64| n.to_le_bytes();
     expect(E::Number, raw(44, &[&number(1)[..], &number(1), &[22], &number(u64::MAX)].concat()));
     expect(E::Term, raw(44, &[&number(1)[..], &number(1), &[3], &[0; 34]].concat()));

@@ -1,4 +1,4 @@
-//! The bytes of one message of each kind and shape. Members of other releases read them, so they never
+//! Test vectors for each message kind and shape. Other releases must decode these bytes, so they must never
 //! change.
 
 use std::collections::BTreeSet;
