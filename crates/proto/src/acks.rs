@@ -34,11 +34,11 @@ const EXTRA_TARGETS: usize = 3;
 /// responses, so it waits until the version has probably reached every member.
 const SPREAD_ROUND_INTERVAL: Duration = Duration::from_millis(25);
 /// Maximum number of peers' polls that are kept pending until their version arrives here.
-const QUESTIONS_MAX: usize = 1_024;
+const PENDING_POLLS_MAX: usize = 1_024;
 /// How long a peer's poll stays pending.
-const PENDING_QUERY_TTL: Duration = Duration::from_secs(1);
+const PENDING_POLL_TTL: Duration = Duration::from_secs(1);
 /// Maximum number of unconfirmed members that a timed-out wait reports by name.
-const NAMED_MAX: usize = 10;
+const MISSING_NAMES_MAX: usize = 10;
 /// Maximum number of IDs in one POLL.
 const POLL_IDS_MAX: usize = 200;
 /// Maximum length of [`Waiter::polled_newer`]. When it is full, the oldest version is evicted.
@@ -72,13 +72,13 @@ struct Waiter {
     /// Members that have acknowledged the version.
     confirmed: BTreeSet<MemberId>,
     /// Members that this round has yet to poll.
-    unqueried: BTreeSet<MemberId>,
+    unpolled: BTreeSet<MemberId>,
     /// When the next round begins.
     next_round: Mono,
     /// Time from the current round to the next one.
     round_interval: Duration,
     /// Whether the first round has started.
-    has_queried: bool,
+    has_polled: bool,
     /// When the wait times out.
     until: Mono,
 }
@@ -100,15 +100,15 @@ impl Waiter {
         [self.target.asked.id()].into_iter().chain(self.target.newer)
     }
 
-    /// Names of up to [`NAMED_MAX`] live members that have not acknowledged.
+    /// Names of up to [`MISSING_NAMES_MAX`] live members that have not acknowledged.
     fn missing(&self, roster: &Roster) -> Vec<Arc<str>> {
         let is_missing = |id: MemberId| id != roster.my_id() && !self.confirmed.contains(&id);
         let missing = roster.live_profiles().filter(|profile| is_missing(profile.id));
-        missing.take(NAMED_MAX).map(|profile| profile.name.clone()).collect()
+        missing.take(MISSING_NAMES_MAX).map(|profile| profile.name.clone()).collect()
     }
 
     fn deadline(&self, send_at: Mono) -> Mono {
-        self.until.min(if self.unqueried.is_empty() { self.next_round } else { send_at })
+        self.until.min(if self.unpolled.is_empty() { self.next_round } else { send_at })
     }
 }
 
@@ -121,12 +121,12 @@ pub struct ReplicationAcks {
     /// Total number of acknowledgements that all waits need.
     awaited: usize,
     /// Versions that this member lacks, with the members that polled for each.
-    open_questions: BTreeMap<RumorId, BTreeSet<MemberId>>,
+    pending_polls: BTreeMap<RumorId, BTreeSet<MemberId>>,
     /// The same polls in arrival order, for expiry.
-    questions_by_time: VecDeque<(Mono, RumorId, MemberId)>,
+    pending_by_time: VecDeque<(Mono, RumorId, MemberId)>,
     /// Pending POLL_KEYS requests. Maps (key hash, requester, ID) to the requested version and the arrival
     /// time.
-    open_keys: BTreeMap<(u64, MemberId, RumorId), (Version, Mono)>,
+    pending_key_polls: BTreeMap<(u64, MemberId, RumorId), (Version, Mono)>,
     /// Token bucket: the number of POLLs that may be sent now.
     tokens: u32,
     tokens_at: Mono,
@@ -169,14 +169,14 @@ impl ReplicationAcks {
             polled_newer: VecDeque::new(),
             wanted,
             confirmed: BTreeSet::new(),
-            unqueried: BTreeSet::new(),
+            unpolled: BTreeSet::new(),
             next_round: now.mono,
             round_interval,
-            has_queried: false,
+            has_polled: false,
             until: now.mono + timeout,
         };
         self.waiters.insert(number, waiter);
-        self.end_if_done(number);
+        self.finish_if_done(number);
         Ok(number)
     }
 
@@ -191,9 +191,9 @@ impl ReplicationAcks {
         Some(waiter)
     }
 
-    fn end_if_done(&mut self, number: u64) {
+    fn finish_if_done(&mut self, number: u64) {
         if self.waiters.get(&number).is_some_and(|w| w.confirmed.len() >= w.wanted) {
-            self.end(number, Vec::new());
+            self.finish(number, Vec::new());
         }
     }
 
@@ -201,11 +201,11 @@ impl ReplicationAcks {
     /// because a replacement can still acknowledge.
     pub fn handle_gone(&mut self, id: MemberId) {
         for waiter in self.waiters.values_mut() {
-            waiter.unqueried.remove(&id);
+            waiter.unpolled.remove(&id);
         }
     }
 
-    fn end(&mut self, number: u64, missing: Vec<Arc<str>>) {
+    fn finish(&mut self, number: u64, missing: Vec<Arc<str>>) {
         if let Some(waiter) = self.remove(number) {
             let (count, of) = (waiter.confirmed.len() as u64, waiter.wanted as u64);
             self.actions.push_back(AckAction::Emit(Event::Confirmed { waiter: number, count, of, missing }));
@@ -226,18 +226,18 @@ impl ReplicationAcks {
     /// Records that `to` polled for versions that this member lacks, so that it can respond when they arrive.
     pub fn record_query(&mut self, now: Mono, to: MemberId, ids: impl Iterator<Item = RumorId>) {
         for id in ids {
-            if self.open_questions.entry(id).or_default().insert(to) {
-                self.questions_by_time.push_back((now, id, to));
+            if self.pending_polls.entry(id).or_default().insert(to) {
+                self.pending_by_time.push_back((now, id, to));
             }
         }
-        while self.questions_by_time.len() > QUESTIONS_MAX
-            || self.questions_by_time.front().is_some_and(|(since, ..)| *since + PENDING_QUERY_TTL <= now)
+        while self.pending_by_time.len() > PENDING_POLLS_MAX
+            || self.pending_by_time.front().is_some_and(|(since, ..)| *since + PENDING_POLL_TTL <= now)
         {
-            let Some((_, id, to)) = self.questions_by_time.pop_front() else { return };
-            if let Some(open_questions) = self.open_questions.get_mut(&id) {
-                open_questions.remove(&to);
-                if open_questions.is_empty() {
-                    self.open_questions.remove(&id);
+            let Some((_, id, to)) = self.pending_by_time.pop_front() else { return };
+            if let Some(pending_polls) = self.pending_polls.get_mut(&id) {
+                pending_polls.remove(&to);
+                if pending_polls.is_empty() {
+                    self.pending_polls.remove(&id);
                 }
             }
         }
@@ -246,33 +246,33 @@ impl ReplicationAcks {
     /// Records that `to` polled for keys that are outdated here, so that this member can respond when a
     /// recent enough version arrives.
     pub fn record_key_query(&mut self, now: Mono, to: MemberId, keys: &[PolledKey]) {
-        self.open_keys.retain(|_, (_, since)| *since + PENDING_QUERY_TTL > now);
-        for key in keys.iter().take(QUESTIONS_MAX.saturating_sub(self.open_keys.len())) {
-            self.open_keys.insert((key.key_hash, to, key.id()), (key.version, now));
+        self.pending_key_polls.retain(|_, (_, since)| *since + PENDING_POLL_TTL > now);
+        for key in keys.iter().take(PENDING_POLLS_MAX.saturating_sub(self.pending_key_polls.len())) {
+            self.pending_key_polls.insert((key.key_hash, to, key.id()), (key.version, now));
         }
     }
 
     /// Whether any peer's poll is pending.
     pub fn has_open_questions(&self) -> bool {
-        !self.open_questions.is_empty() || !self.open_keys.is_empty()
+        !self.pending_polls.is_empty() || !self.pending_key_polls.is_empty()
     }
 
     /// Removes the pending key polls that the newly arrived `version` satisfies. Returns each requester with
     /// the ID to acknowledge.
     pub fn take_key_requesters(&mut self, key_hash: u64, version: Version) -> Vec<(MemberId, RumorId)> {
         let first = (key_hash, MemberId(0), RumorId { bucket: 0, tag: 0 });
-        let of_key = self.open_keys.range(first..).take_while(|((hash, ..), _)| *hash == key_hash);
+        let of_key = self.pending_key_polls.range(first..).take_while(|((hash, ..), _)| *hash == key_hash);
         let answered: Vec<(MemberId, RumorId)> =
             of_key.filter(|(_, (asked, _))| *asked <= version).map(|((_, to, id), _)| (*to, *id)).collect();
         for (to, id) in &answered {
-            self.open_keys.remove(&(key_hash, *to, *id));
+            self.pending_key_polls.remove(&(key_hash, *to, *id));
         }
         answered
     }
 
     /// Removes the pending polls for a newly arrived version, and returns their senders.
     pub fn take_requesters(&mut self, id: RumorId) -> BTreeSet<MemberId> {
-        self.open_questions.remove(&id).unwrap_or_default()
+        self.pending_polls.remove(&id).unwrap_or_default()
     }
 
     /// Handles SEEN, by which `from` acknowledges these versions.
@@ -282,12 +282,12 @@ impl ReplicationAcks {
         for (&number, waiter) in &mut self.waiters {
             if waiter.is_confirmed_by(ids) && waiter.confirmed.insert(from) {
                 *seen += 1;
-                waiter.unqueried.remove(&from);
+                waiter.unpolled.remove(&from);
                 done.push(number);
             }
         }
         for number in done {
-            self.end_if_done(number);
+            self.finish_if_done(number);
         }
     }
 
@@ -312,21 +312,21 @@ impl ReplicationAcks {
             self.waiters.iter().filter(|(_, w)| w.until <= now.mono).map(|(number, _)| *number).collect();
         for number in over {
             let missing = self.waiters.get(&number).map_or(Vec::new(), |waiter| waiter.missing(roster));
-            self.end(number, missing);
+            self.finish(number, missing);
         }
         for waiter in self.waiters.values_mut() {
-            if !waiter.unqueried.is_empty() || waiter.next_round > now.mono {
+            if !waiter.unpolled.is_empty() || waiter.next_round > now.mono {
                 continue;
             }
-            if waiter.has_queried {
+            if waiter.has_polled {
                 waiter.round_interval = ROUND_INTERVAL;
             }
-            waiter.has_queried = true;
+            waiter.has_polled = true;
             waiter.next_round = now.mono + waiter.round_interval;
             let confirmed = &waiter.confirmed;
             let missing = waiter.wanted.saturating_sub(confirmed.len());
             let others = roster.pick(rng, missing + EXTRA_TARGETS, |id| !confirmed.contains(&id));
-            waiter.unqueried = others.into_iter().filter(|id| roster.is_live(*id)).collect();
+            waiter.unpolled = others.into_iter().filter(|id| roster.is_live(*id)).collect();
         }
         while self.tokens > 0 {
             let Some((to, ids, keys)) = self.next_poll(now.mono) else { break };
@@ -342,7 +342,7 @@ impl ReplicationAcks {
     /// Picks the next member to poll. Returns it with the IDs that any waiter needs from it, and with the
     /// awaited versions that have been overwritten.
     fn next_poll(&mut self, now: Mono) -> Option<(MemberId, Vec<RumorId>, Vec<PolledKey>)> {
-        let has_round = |(number, w): (&u64, &Waiter)| w.unqueried.first().map(|to| (*number, *to));
+        let has_round = |(number, w): (&u64, &Waiter)| w.unpolled.first().map(|to| (*number, *to));
         let turn = self.waiters.range(self.turn..).find_map(has_round);
         let (number, to) = turn.or_else(|| self.waiters.iter().find_map(has_round))?;
         self.turn = number + 1;
@@ -350,14 +350,14 @@ impl ReplicationAcks {
         let mut keys = Vec::new();
         let mut is_full = false;
         for waiter in self.waiters.values_mut() {
-            if is_full || !waiter.unqueried.contains(&to) {
+            if is_full || !waiter.unpolled.contains(&to) {
                 continue;
             }
             is_full = ids.len() + 1 + usize::from(waiter.target.newer.is_some()) > POLL_IDS_MAX;
             if is_full {
                 continue;
             }
-            waiter.unqueried.remove(&to);
+            waiter.unpolled.remove(&to);
             waiter.next_round = now + waiter.round_interval;
             ids.extend(waiter.poll().filter(|id| !ids.contains(id)).collect::<Vec<_>>());
             if waiter.target.newer.is_some() && !keys.contains(&waiter.target.asked) {

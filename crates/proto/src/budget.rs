@@ -205,7 +205,7 @@ mod tests {
 
     /// Sends datagrams of this size as `Members`, `Entries` and `Repair` until the budget is exhausted.
     /// Returns the total bytes sent.
-    fn all_that_goes(budget: &mut Budget, now: Mono, bytes: usize) -> usize {
+    fn drain(budget: &mut Budget, now: Mono, bytes: usize) -> usize {
         let classes = [Class::Members, Class::Entries, Class::Repair];
         let sent = classes.map(|class| {
             std::iter::from_fn(|| budget.try_spend(now, class, bytes).then_some(bytes)).sum::<usize>()
@@ -214,29 +214,29 @@ mod tests {
     }
 
     #[test]
-    fn no_second_spends_more_than_the_rate_and_the_depth() {
+    fn one_second_spends_at_most_the_rate_plus_one_burst() {
         let mut budget = Budget::new(100_000, Mono(0));
         let mut spent = 0usize;
         for ms in 0..1000u64 {
-            spent += all_that_goes(&mut budget, Mono(ms * 1_000_000), 1428);
+            spent += drain(&mut budget, Mono(ms * 1_000_000), 1428);
         }
         assert!(spent <= 125_000, "{spent}");
         assert!(spent > 115_000, "{spent}");
     }
 
     #[test]
-    fn a_burst_is_no_longer_than_a_receive_buffer() {
+    fn burst_size_follows_the_rate_and_the_receive_buffer_cap() {
         for (bytes_per_second, burst) in
             [(10_000, 2_500), (256_000, 64_000), (4_000_000, 64_000), (64_000_000, 1_000_000)]
         {
             let mut budget = Budget::new(bytes_per_second, Mono(0));
-            let sent = all_that_goes(&mut budget, Mono(0), 100);
+            let sent = drain(&mut budget, Mono(0), 100);
             assert!(sent <= burst && sent + 500 > burst, "{bytes_per_second}: {sent}");
         }
     }
 
     #[test]
-    fn what_the_detector_takes_is_held_back_from_all_others() {
+    fn detector_overdraft_is_repaid_by_the_other_classes() {
         let mut budget = Budget::new(100_000, Mono(0));
         let mut spent = 0usize;
         for ms in 0..1000u64 {
@@ -245,13 +245,13 @@ mod tests {
                 assert!(budget.try_spend(now, Class::Detector, 20_000));
                 spent += 20_000;
             }
-            spent += all_that_goes(&mut budget, now, 500);
+            spent += drain(&mut budget, now, 500);
         }
         assert!((115_000..=126_000).contains(&spent), "{spent}");
     }
 
     #[test]
-    fn checks_through_others_overdraw_the_budget_only_a_little() {
+    fn indirect_probes_stop_at_the_overdraft_limit() {
         let mut budget = Budget::new(100_000, Mono(0));
         let mut spent = 0;
         for ms in 0..1000u64 {
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn shares_hold_under_pressure_from_all_sides() {
+    fn each_class_keeps_its_share_under_contention() {
         let mut budget = Budget::new(100_000, Mono(0));
         let mut by = [0usize; 3];
         for ms in 0..20_000u64 {
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_datagram_larger_than_the_depth_leaves_when_the_bucket_is_full() {
+    fn full_bucket_allows_a_datagram_larger_than_its_depth() {
         let mut budget = Budget::new(10_000, Mono(0));
         let mut spent = 0;
         for ms in 0..10_000u64 {
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn when_says_a_time_at_which_it_is_so() {
+    fn try_spend_succeeds_at_the_time_that_available_at_returns() {
         let mut budget = Budget::new(10_000, Mono(0));
         budget.spend(Mono(0), Class::Entries, 2_500);
         assert!(!budget.try_spend(Mono(0), Class::Entries, 1_000));

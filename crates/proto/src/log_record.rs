@@ -96,12 +96,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn facts_are_json_whatever_a_name_holds() {
+    fn facts_json_escapes_strings_and_writes_nan_as_null() {
         let name = Fact::Text(Arc::from("a\"b\\c\n</script>\u{85}é"));
         let list = Fact::List(vec![Fact::Flag(true), Fact::Number(f64::NAN), Fact::Number(1.5)]);
         let facts = vec![("member", name), ("list", list), ("none", Fact::Group(Vec::new()))];
-        let note = LogRecord { level: LogLevel::Info, text: "test", facts };
+        let record = LogRecord { level: LogLevel::Info, text: "test", facts };
         let json = r#"{"member":"a\"b\\c\u000a</script>\u0085é","list":[true,null,1.5],"none":{}}"#;
-        assert_eq!(note.facts_json(), json);
+        assert_eq!(record.facts_json(), json);
     }
 }

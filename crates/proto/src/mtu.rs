@@ -24,7 +24,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a probe's result is valid. After that, the next large datagram triggers a new probe.
 const PATH_TTL: Duration = Duration::from_secs(600);
 /// Maximum number of recent responses that are remembered to detect a repeated request.
-const ANSWERS_MAX: usize = 64;
+const RECENT_RESPONSES_MAX: usize = 64;
 
 /// The discovery state of the path to an address.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -41,7 +41,7 @@ enum PathState {
 /// [`BASE_BYTES`].
 pub struct MtuDiscovery {
     /// The configured maximum size of an encrypted datagram.
-    longest_bytes: usize,
+    datagram_bytes_max: usize,
     /// Minimum time between probes, which limits them to 1/16 of the bandwidth.
     probe_interval: Duration,
     next_probe: Mono,
@@ -52,22 +52,22 @@ pub struct MtuDiscovery {
 }
 
 impl MtuDiscovery {
-    /// Starts with no known paths. `longest_bytes` is the maximum size of an encrypted datagram.
-    pub fn new(longest_bytes: usize, bytes_per_second_max: u64) -> MtuDiscovery {
+    /// Starts with no known paths. `datagram_bytes_max` is the maximum size of an encrypted datagram.
+    pub fn new(datagram_bytes_max: usize, bytes_per_second_max: u64) -> MtuDiscovery {
         let probe_interval =
-            Duration::from_secs_f64(16.0 * longest_bytes as f64 / bytes_per_second_max.max(1) as f64);
+            Duration::from_secs_f64(16.0 * datagram_bytes_max as f64 / bytes_per_second_max.max(1) as f64);
         let (paths, answered) = (Timed::default(), VecDeque::new());
-        MtuDiscovery { longest_bytes, probe_interval, next_probe: Mono(0), paths, answered }
+        MtuDiscovery { datagram_bytes_max, probe_interval, next_probe: Mono(0), paths, answered }
     }
 
     /// The current maximum datagram size for `to`. This starts probing an unknown path, so call it only when
     /// a large datagram would be useful.
     pub fn bytes_max_to(&mut self, to: SocketAddr, rng: &mut Rng) -> usize {
-        if self.longest_bytes <= BASE_BYTES {
-            return self.longest_bytes;
+        if self.datagram_bytes_max <= BASE_BYTES {
+            return self.datagram_bytes_max;
         }
         match self.paths.get(&to) {
-            Some(PathState::Long) => self.longest_bytes,
+            Some(PathState::Long) => self.datagram_bytes_max,
             Some(_) => BASE_BYTES,
             None => {
                 self.probe(to, rng);
@@ -86,8 +86,8 @@ impl MtuDiscovery {
 
     /// Handles the ACK of a probe. Returns `false` if no probe has this sequence number.
     pub fn handle_ack(&mut self, now: Mono, seq: u32) -> bool {
-        let is_asked = |state: &PathState| matches!(state, PathState::Probing { seq: s, .. } if *s == seq);
-        let asked = self.paths.iter().find(|(_, state)| is_asked(state)).map(|(to, _)| *to);
+        let is_probed = |state: &PathState| matches!(state, PathState::Probing { seq: s, .. } if *s == seq);
+        let asked = self.paths.iter().find(|(_, state)| is_probed(state)).map(|(to, _)| *to);
         asked.into_iter().for_each(|to| self.paths.insert(to, now + PATH_TTL, PathState::Long));
         asked.is_some()
     }
@@ -95,7 +95,7 @@ impl MtuDiscovery {
     /// Records that the record `id` is being sent in response to a request from `by`. A repeated request
     /// means that the response was lost, so the path is probed again.
     pub fn record_answer(&mut self, to: SocketAddr, by: MemberId, id: RumorId, rng: &mut Rng) {
-        if self.longest_bytes <= BASE_BYTES {
+        if self.datagram_bytes_max <= BASE_BYTES {
             return;
         }
         if let Some(at) = self.answered.iter().position(|&(m, i)| (m, i) == (by, id)) {
@@ -105,7 +105,7 @@ impl MtuDiscovery {
             }
             return;
         }
-        if self.answered.len() >= ANSWERS_MAX {
+        if self.answered.len() >= RECENT_RESPONSES_MAX {
             self.answered.pop_front();
         }
         self.answered.push_back((by, id));
@@ -129,7 +129,7 @@ impl MtuDiscovery {
             }
             self.paths.insert(to, now + PROBE_INTERVAL, PathState::Probing { seq, left: left - 1 });
             self.next_probe = now + self.probe_interval;
-            return Some((seq, to, self.longest_bytes));
+            return Some((seq, to, self.datagram_bytes_max));
         }
         None
     }
@@ -145,22 +145,22 @@ mod tests {
         SocketAddr::from(([10, 0, 0, 1], 7946))
     }
 
-    fn sizes(longest_bytes: usize) -> (MtuDiscovery, Rng) {
-        (MtuDiscovery::new(longest_bytes, 256_000), Rng::from_seed([7; 32]))
+    fn discovery(datagram_bytes_max: usize) -> (MtuDiscovery, Rng) {
+        (MtuDiscovery::new(datagram_bytes_max, 256_000), Rng::from_seed([7; 32]))
     }
 
     /// Runs the timers until probing ends, and acknowledges each probe if `answers` is set. Returns the
     /// number of probes and the final time.
-    fn probe(sizes: &mut MtuDiscovery, answers: bool) -> (usize, Mono) {
+    fn probe(discovery: &mut MtuDiscovery, answers: bool) -> (usize, Mono) {
         let (mut probes, mut now) = (0, Mono(0));
-        while sizes.deadline() < Mono(0) + PATH_TTL {
-            now = now.max(sizes.deadline());
-            if let Some((seq, at, bytes)) = sizes.handle_timeout(now) {
+        while discovery.deadline() < Mono(0) + PATH_TTL {
+            now = now.max(discovery.deadline());
+            if let Some((seq, at, bytes)) = discovery.handle_timeout(now) {
                 assert_eq!((at, bytes), (to(), FULL));
                 probes += 1;
-                assert!(!sizes.handle_ack(now, seq ^ 1));
+                assert!(!discovery.handle_ack(now, seq ^ 1));
                 if answers {
-                    assert!(sizes.handle_ack(now, seq));
+                    assert!(discovery.handle_ack(now, seq));
                 }
             }
         }
@@ -168,53 +168,53 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_probed_where_no_datagram_is_long() {
-        let (mut sizes, mut rng) = sizes(BASE_BYTES);
-        assert_eq!(sizes.bytes_max_to(to(), &mut rng), BASE_BYTES);
-        assert!(sizes.paths.is_empty() && sizes.deadline() == Mono::FAR);
+    fn no_path_is_probed_at_the_base_datagram_size() {
+        let (mut discovery, mut rng) = discovery(BASE_BYTES);
+        assert_eq!(discovery.bytes_max_to(to(), &mut rng), BASE_BYTES);
+        assert!(discovery.paths.is_empty() && discovery.deadline() == Mono::FAR);
     }
 
     #[test]
-    fn long_datagrams_leave_once_a_probe_has_arrived() {
-        let (mut sizes, mut rng) = sizes(FULL);
-        assert_eq!(sizes.bytes_max_to(to(), &mut rng), BASE_BYTES);
-        assert_eq!(probe(&mut sizes, true).0, 1);
-        assert_eq!(sizes.bytes_max_to(to(), &mut rng), FULL);
-        let later = sizes.deadline();
-        assert_eq!(sizes.handle_timeout(later), None);
-        assert_eq!(sizes.bytes_max_to(to(), &mut rng), BASE_BYTES, "it is looked at again");
+    fn acknowledged_probe_allows_large_datagrams_until_it_expires() {
+        let (mut discovery, mut rng) = discovery(FULL);
+        assert_eq!(discovery.bytes_max_to(to(), &mut rng), BASE_BYTES);
+        assert_eq!(probe(&mut discovery, true).0, 1);
+        assert_eq!(discovery.bytes_max_to(to(), &mut rng), FULL);
+        let later = discovery.deadline();
+        assert_eq!(discovery.handle_timeout(later), None);
+        assert_eq!(discovery.bytes_max_to(to(), &mut rng), BASE_BYTES, "it is looked at again");
     }
 
     #[test]
-    fn a_path_that_loses_them_gets_none_for_a_while() {
-        let (mut sizes, mut rng) = sizes(FULL);
-        sizes.bytes_max_to(to(), &mut rng);
-        let (probes, over) = probe(&mut sizes, false);
+    fn unanswered_probes_keep_the_base_size() {
+        let (mut discovery, mut rng) = discovery(FULL);
+        discovery.bytes_max_to(to(), &mut rng);
+        let (probes, over) = probe(&mut discovery, false);
         assert_eq!(probes, usize::from(PROBES));
         assert!(over < Mono(0) + PROBE_INTERVAL * 4);
-        assert_eq!(sizes.bytes_max_to(to(), &mut rng), BASE_BYTES);
+        assert_eq!(discovery.bytes_max_to(to(), &mut rng), BASE_BYTES);
     }
 
     #[test]
-    fn who_asks_twice_for_a_record_did_not_get_it() {
-        let (mut sizes, mut rng) = sizes(FULL);
-        sizes.bytes_max_to(to(), &mut rng);
-        probe(&mut sizes, true);
+    fn repeated_request_resets_the_path_to_the_base_size() {
+        let (mut discovery, mut rng) = discovery(FULL);
+        discovery.bytes_max_to(to(), &mut rng);
+        probe(&mut discovery, true);
         let id = |tag| RumorId { bucket: 1, tag };
-        for tag in 0..2 * ANSWERS_MAX as u32 {
-            sizes.record_answer(to(), MemberId(5), id(tag), &mut rng);
+        for tag in 0..2 * RECENT_RESPONSES_MAX as u32 {
+            discovery.record_answer(to(), MemberId(5), id(tag), &mut rng);
         }
-        assert_eq!(sizes.bytes_max_to(to(), &mut rng), FULL);
-        sizes.record_answer(to(), MemberId(5), id(2 * ANSWERS_MAX as u32 - 1), &mut rng);
-        assert_eq!(sizes.bytes_max_to(to(), &mut rng), BASE_BYTES);
+        assert_eq!(discovery.bytes_max_to(to(), &mut rng), FULL);
+        discovery.record_answer(to(), MemberId(5), id(2 * RECENT_RESPONSES_MAX as u32 - 1), &mut rng);
+        assert_eq!(discovery.bytes_max_to(to(), &mut rng), BASE_BYTES);
     }
 
     #[test]
-    fn the_table_has_a_maximum() {
-        let (mut sizes, mut rng) = sizes(FULL);
+    fn path_table_never_exceeds_its_limit() {
+        let (mut discovery, mut rng) = discovery(FULL);
         for port in 1..=PATHS_MAX as u16 + 9 {
-            sizes.bytes_max_to(SocketAddr::from(([10, 0, 0, 1], port)), &mut rng);
+            discovery.bytes_max_to(SocketAddr::from(([10, 0, 0, 1], port)), &mut rng);
         }
-        assert_eq!(sizes.paths.len(), PATHS_MAX);
+        assert_eq!(discovery.paths.len(), PATHS_MAX);
     }
 }

@@ -207,7 +207,7 @@ mod tests {
     use crate::time::Stamp;
 
     #[test]
-    fn a_rumor_id_lies_in_the_bucket_of_its_place() {
+    fn rumor_id_uses_the_keys_bucket_and_changes_with_the_version() {
         let hasher = RecordHasher::new("test");
         let entry = Entry {
             key: Arc::from(&b"key"[..]),

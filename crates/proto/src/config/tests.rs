@@ -7,7 +7,7 @@ fn with(path: &str, text: &str) -> Result<Config, ConfigError> {
 }
 
 #[test]
-fn options_are_set_by_the_names_that_users_know() {
+fn set_parses_options_by_their_public_names() {
     assert_eq!(with("failureDetector.partners", "3").unwrap().detector.partners, 3);
     assert_eq!(with("failureDetector.threshold", "8.5").unwrap().detector.threshold, 8.5);
     assert_eq!(with("failureDetector.patienceMs", "1500").unwrap().detector.patience, ms(1_500));
@@ -23,7 +23,7 @@ fn options_are_set_by_the_names_that_users_know() {
 }
 
 #[test]
-fn what_is_unknown_or_out_of_range_is_refused() {
+fn set_rejects_unknown_options_and_invalid_values() {
     for (path, text) in [
         ("failureDetector.partners", "0"),
         ("failureDetector.partners", "1.5"),
@@ -47,7 +47,7 @@ fn what_is_unknown_or_out_of_range_is_refused() {
 }
 
 #[test]
-fn limits_agree_with_what_the_protocol_can_carry() {
+fn size_options_are_capped_at_the_protocol_limits() {
     assert!(with("limits.keyBytesMax", &KEY_BYTES_MAX.to_string()).is_ok());
     assert!(with("limits.keyBytesMax", &(KEY_BYTES_MAX + 1).to_string()).is_err());
     assert!(with("limits.valueBytesMax", &VALUE_BYTES_CEILING.to_string()).is_ok());

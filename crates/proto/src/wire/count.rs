@@ -37,7 +37,7 @@ mod tests {
     use crate::member::MemberId;
 
     #[test]
-    fn each_message_of_a_datagram_or_frame_counts_once() {
+    fn count_kinds_counts_each_message_once() {
         for framing in [Framing::Datagram, Framing::Frame] {
             let mut plain = Vec::new();
             begin(&Header::new(1, MemberId(1)), &mut plain);
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn kinds_have_different_names() {
+    fn every_kind_has_a_unique_name_and_its_own_counter() {
         let names: Vec<_> = (0..KINDS).filter_map(kind_name).collect();
         let distinct: std::collections::BTreeSet<_> = names.iter().collect();
         assert_eq!(names.len(), distinct.len());

@@ -5,7 +5,7 @@ use hearsay_locks::types::*;
 use hearsay_locks::{Body, Holders, LockMessage};
 
 use super::super::*;
-use super::{is_current, path};
+use super::{assert_up_to_date, path};
 use crate::entry::{Entry, KEY_BYTES_MAX, Version};
 use crate::member::{Accuser, Generation, Incarnation, Liveness, Member, MemberId, Profile};
 use crate::record::{RumorId, Tree};
@@ -79,7 +79,7 @@ fn part<'a, T: Layout<'a>>() -> String {
 }
 
 /// Returns table rows for the types in `file` that have a custom encoding, taken from their doc comments.
-fn others(file: &str) -> String {
+fn custom_encodings(file: &str) -> String {
     let source = std::fs::read_to_string(path(file)).unwrap();
     let mut rows = String::new();
     let mut comment = Vec::new();
@@ -97,7 +97,7 @@ fn others(file: &str) -> String {
 }
 
 #[test]
-fn the_documentation_has_all_messages() {
+fn wire_format_page_matches_the_message_declarations() {
     let mut parts = [
         part::<MemberId>(),
         part::<Generation>(),
@@ -129,8 +129,8 @@ fn the_documentation_has_all_messages() {
         part::<Ballot>(),
     ]
     .concat();
-    parts += &others("src/wire/parts.rs");
-    parts += &others("../locks/src/message.rs");
+    parts += &custom_encodings("src/wire/parts.rs");
+    parts += &custom_encodings("../locks/src/message.rs");
     let tables = format!(
         "{}\nThe `Body` of LOCKS ([locks](locks.md)):\n\n{}\nField types:\n\n| type | encoding |\n|---|---|\n{parts}",
         messages::<Message>("| kind | fields | purpose |\n|---|---|---|\n"),
@@ -149,5 +149,5 @@ fn the_documentation_has_all_messages() {
         let is_explained = page.contains(&format!("`{word}`")) || before.contains(word);
         assert!(!is_type || is_explained, "the page does not say how `{word}` is sent");
     }
-    is_current(PAGE, &page);
+    assert_up_to_date(PAGE, &page);
 }

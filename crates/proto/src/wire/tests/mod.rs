@@ -47,7 +47,7 @@ fn path(file: &str) -> std::path::PathBuf {
 }
 
 /// Asserts that `file` contains exactly `text`. If `HEARSAY_UPDATE` is set, rewrites the file first.
-pub(crate) fn is_current(file: &str, text: &str) {
+pub(crate) fn assert_up_to_date(file: &str, text: &str) {
     if std::env::var_os("HEARSAY_UPDATE").is_some() {
         std::fs::write(path(file), text).unwrap();
     }
@@ -117,7 +117,7 @@ fn beat(roots: Option<Roots>) -> Message {
 }
 
 #[test]
-fn control_messages_have_the_sizes_of_the_protocol() {
+fn control_messages_have_their_documented_sizes() {
     let id = Some(MemberId(5));
     let flags = AckFlags { to_beat: true, watched: true, members: Compared::Far, entries: Compared::Differ };
     assert_eq!(size(beat(Some(Roots { members: 1, entries: 2, living: 3 }))), 27);
@@ -147,7 +147,7 @@ fn control_messages_have_the_sizes_of_the_protocol() {
 }
 
 #[test]
-fn a_relay_group_of_no_records_or_more_than_127_is_refused() {
+fn relay_group_with_0_or_over_127_records_is_rejected() {
     for records in [0, 128, 255] {
         let groups = vec![RelayGroup { records, span: None }];
         let mut buf = Vec::new();
@@ -166,7 +166,7 @@ fn a_relay_group_of_no_records_or_more_than_127_is_refused() {
 }
 
 #[test]
-fn claims_and_ids_have_the_sizes_of_the_protocol() {
+fn claims_and_id_lists_have_their_documented_sizes() {
     let claims = |c: Vec<Claim>| size(Message::Claims(c));
     assert_eq!(claims(vec![]), 4);
     assert_eq!(claims(vec![claim(Liveness::Alive, 200, &[])]), 4 + 11);
@@ -189,7 +189,7 @@ fn claims_and_ids_have_the_sizes_of_the_protocol() {
 }
 
 #[test]
-fn records_have_the_sizes_of_the_protocol() {
+fn records_have_their_documented_sizes() {
     let member_bytes = (1 + 5) + 6 + 8 + 1 + 7 + (1 + 9 + 11) + 1 + 1;
     assert_eq!(record_bytes(&Record::Member(member())), member_bytes);
     assert_eq!(size(Message::member(0, member())), 5 + member_bytes);
@@ -229,7 +229,7 @@ fn records_have_the_sizes_of_the_protocol() {
 }
 
 #[test]
-fn session_messages_have_the_sizes_of_the_protocol() {
+fn anti_entropy_messages_have_their_documented_sizes() {
     let (seq, tree, settled, salt) = (1, Tree::Entries, Second(9), 4);
     let walk = |n| {
         let items = (0..n).map(|i| WalkItem { level: 2, index: i, children: [u32::from(i); 16] }).collect();
@@ -255,7 +255,7 @@ fn session_messages_have_the_sizes_of_the_protocol() {
 }
 
 #[test]
-fn lists_of_a_whole_small_tree_take_eight_bytes_a_record() {
+fn list_of_a_small_tree_takes_at_most_eight_bytes_per_record() {
     let tags = (0..220u32).map(|n| ListTag { bucket: (n * 297) as u16, tag: n as u16, version: n }).collect();
     let ranges = vec![ListRange { first: 0, last: u16::MAX, tags }];
     let list = Message::List { seq: 1, tree: Tree::Entries, settled: Second(1), ranges };
@@ -263,7 +263,7 @@ fn lists_of_a_whole_small_tree_take_eight_bytes_a_record() {
 }
 
 #[test]
-fn every_cause_of_refusal_is_reached() {
+fn malformed_input_triggers_every_decode_error() {
     let mut seen = std::collections::BTreeSet::new();
     let mut expect = |cause: DecodeError, message: Vec<u8>| {
         assert_eq!(error(&message), Some(cause.name()), "{message:02x?}");
@@ -383,7 +383,7 @@ fn every_cause_of_refusal_is_reached() {
 }
 
 #[test]
-fn limits_hold_exactly() {
+fn size_limits_accept_the_maximum_and_reject_anything_larger() {
     let of = |key: &[u8], bytes: usize| {
         let value = vec![1u8; bytes];
         let buf =
@@ -406,7 +406,7 @@ fn limits_hold_exactly() {
 }
 
 #[test]
-fn messages_the_decoder_would_refuse_are_not_written() {
+fn encode_message_rejects_invalid_messages_and_leaves_the_buffer_unchanged() {
     let mut dead = member();
     dead.liveness = Liveness::Dead;
     let tag = ListTag { bucket: 7, tag: 1, version: 1 };
@@ -457,7 +457,7 @@ fn unknown_kinds_are_skipped_and_counted() {
 }
 
 #[test]
-fn headers_of_unknown_flags_and_no_sender_are_read() {
+fn header_with_unknown_flags_and_no_sender_decodes() {
     let header = Header { version: WIRE_VERSION, flags: 0xa5, label: 0x1234, sender: MemberId::NONE };
     assert_eq!(peek_header(&header.encode()), Ok(header));
     assert_eq!(header.encode()[2..4], [0x34, 0x12]);
@@ -468,7 +468,7 @@ fn headers_of_unknown_flags_and_no_sender_are_read() {
 
 proptest! {
     #[test]
-    fn varints_round_trip_and_have_one_form(n: u64, shift in 0u32..64) {
+    fn varints_round_trip_and_reject_overlong_encodings(n: u64, shift in 0u32..64) {
         let n = n >> shift;
         let mut bytes = Vec::new();
         bytes.varint(n);
@@ -482,7 +482,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_decode_or_are_refused(kind in 0u8..46, body in prop::collection::vec(any::<u8>(), 0..300)) {
+    fn arbitrary_bytes_are_rejected_or_reencode_identically(kind in 0u8..46, body in prop::collection::vec(any::<u8>(), 0..300)) {
         let mut bytes = header().encode().to_vec();
         bytes.extend(raw(kind, &body));
         if let Ok(decoded) = decode(&bytes, &LIMITS, Framing::Datagram) {
@@ -497,7 +497,7 @@ proptest! {
 }
 
 #[test]
-fn identities_of_a_cluster_ascend_and_are_few() {
+fn cluster_ids_must_be_nonzero_ascending_and_at_most_eight() {
     let with = |ids: Vec<u64>| Message::Cluster(Cluster { ids, ..Cluster::default() });
     let writable = |message: &Message| encode_message(message, &mut Vec::new(), Framing::Datagram);
     assert!(writable(&with((1..=8).collect())) && writable(&with(Vec::new())));

@@ -10,7 +10,7 @@ use super::*;
 
 fn lock_bodies() -> Vec<Body> {
     let (at, request, key, token) = (1_000, 7, 0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10, 9);
-    let heir = Term {
+    let successor = Term {
         group: 3,
         number: 4,
         coordinator: MemberId(2),
@@ -21,7 +21,7 @@ fn lock_bodies() -> Vec<Body> {
     let voters = vec![MemberId(1), MemberId(2)];
     let term =
         Term { group: 9, number: 8, coordinator: MemberId(1), voters, base: 1 << 40, merged_into: None };
-    let last = Term { merged_into: Some(Box::new(heir)), ..term.clone() };
+    let last = Term { merged_into: Some(Box::new(successor)), ..term.clone() };
     let holders = Holders::These(vec![MemberId(6), MemberId(5)]);
     let ballot = Ballot(3, MemberId(4));
     let next = vec![MemberId(3)];
@@ -195,7 +195,7 @@ fn messages() -> Vec<Message> {
 }
 
 #[test]
-fn the_bytes_of_messages_never_change() {
+fn encoded_messages_match_the_test_vectors() {
     let (mut found, mut kinds) = (String::new(), BTreeSet::new());
     for message in messages() {
         let bytes = datagram(&message)[HEADER_BYTES..].to_vec();
@@ -209,5 +209,5 @@ fn the_bytes_of_messages_never_change() {
     for row in Message::ROWS {
         assert!(kinds.contains(&row.number), "there is no example of {}", row.name);
     }
-    is_current("src/wire/tests/vectors.txt", &found);
+    assert_up_to_date("src/wire/tests/vectors.txt", &found);
 }
