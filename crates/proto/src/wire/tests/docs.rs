@@ -1,11 +1,11 @@
-//! Writes the tables of `docs/protocol/wire-format.md` from the declarations.
+//! Generates the tables in `docs/protocol/wire-format.md` from the message declarations.
 
 use hearsay_base::codec::Row;
 use hearsay_locks::types::*;
 use hearsay_locks::{Body, Holders, LockMessage};
 
 use super::super::*;
-use super::{is_current, path};
+use super::{assert_up_to_date, path};
 use crate::entry::{Entry, KEY_BYTES_MAX, Version};
 use crate::member::{Accuser, Generation, Incarnation, Liveness, Member, MemberId, Profile};
 use crate::record::{RumorId, Tree};
@@ -14,7 +14,7 @@ use crate::time::{Second, Stamp};
 const PAGE: &str = "../../docs/protocol/wire-format.md";
 const MARKS: [&str; 2] = ["<!-- <messages> -->\n", "<!-- </messages> -->"];
 
-/// `PingVia` as `PING_VIA`, and `IHave` as `IHAVE`.
+/// Converts a variant's name to its name in the manual: `PingVia` to `PING_VIA`, and `IHave` to `IHAVE`.
 fn name(kind: &str) -> String {
     let mut name = String::new();
     for letter in kind.chars() {
@@ -26,7 +26,7 @@ fn name(kind: &str) -> String {
     name.to_uppercase()
 }
 
-/// Spaced as in the source, with the values of constants.
+/// Formats a row's fields for the manual, with normal spacing and with constants replaced by their values.
 fn fields(row: &Row) -> String {
     let constants = [
         ("{ HELLO_BYTES - 12 }", HELLO_BYTES - 12),
@@ -68,7 +68,7 @@ fn messages<'a, T: Layout<'a>>(columns: &str) -> String {
     format!("{columns}{}", T::ROWS.iter().map(row).collect::<String>())
 }
 
-/// A struct, or an enum with the numbers of its variants.
+/// Returns the table row for a struct, or for an enum with the numbers of its variants.
 fn part<'a, T: Layout<'a>>() -> String {
     let name = std::any::type_name::<T>().rsplit("::").next().unwrap();
     let row = |row: &Row| match row.name {
@@ -78,8 +78,8 @@ fn part<'a, T: Layout<'a>>() -> String {
     format!("| `{name}` | {} |\n", T::ROWS.iter().map(row).collect::<Vec<_>>().join(", "))
 }
 
-/// Types that are sent in a way of their own: the comments of their implementations.
-fn others(file: &str) -> String {
+/// Returns table rows for the types in `file` that have a custom encoding, taken from their doc comments.
+fn custom_encodings(file: &str) -> String {
     let source = std::fs::read_to_string(path(file)).unwrap();
     let mut rows = String::new();
     let mut comment = Vec::new();
@@ -97,7 +97,7 @@ fn others(file: &str) -> String {
 }
 
 #[test]
-fn the_documentation_has_all_messages() {
+fn wire_format_page_matches_the_message_declarations() {
     let mut parts = [
         part::<MemberId>(),
         part::<Generation>(),
@@ -129,8 +129,8 @@ fn the_documentation_has_all_messages() {
         part::<Ballot>(),
     ]
     .concat();
-    parts += &others("src/wire/parts.rs");
-    parts += &others("../locks/src/message.rs");
+    parts += &custom_encodings("src/wire/parts.rs");
+    parts += &custom_encodings("../locks/src/message.rs");
     let tables = format!(
         "{}\nThe `Body` of LOCKS ([locks](locks.md)):\n\n{}\nField types:\n\n| type | encoding |\n|---|---|\n{parts}",
         messages::<Message>("| kind | fields | purpose |\n|---|---|---|\n"),
@@ -149,5 +149,5 @@ fn the_documentation_has_all_messages() {
         let is_explained = page.contains(&format!("`{word}`")) || before.contains(word);
         assert!(!is_type || is_explained, "the page does not say how `{word}` is sent");
     }
-    is_current(PAGE, &page);
+    assert_up_to_date(PAGE, &page);
 }
