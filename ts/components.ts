@@ -106,14 +106,14 @@ export class Components {
       check: () => {
         if (host.phase !== 'running') throw stoppedError(host.stopReason)
       },
-      size: () => (host.phase === 'running' ? host.callOr(undefined, (addon) => addon.living()) : undefined),
+      size: () => (host.phase === 'running' ? host.callOr(undefined, (addon) => addon.liveCount()) : undefined),
       failed: (failure) => this.announcer.publish([{ type: 'seedFailed', ...failure }]),
       troubled: () => this.health.update(),
       joinTimeoutMs: options.joinTimeoutMs,
       seeds: Array.isArray(options.seeds) ? options.seeds : [],
     })
     this.waiters = new Waiters({
-      size: () => host.callOr(0, (addon) => addon.living()),
+      size: () => host.callOr(0, (addon) => addon.liveCount()),
       ready: () => host.callOr(false, (addon) => addon.isReady()),
       synced: () => host.callOr(true, (addon) => addon.mayLock()),
       problems: () => cluster.health().reasons,

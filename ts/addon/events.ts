@@ -57,7 +57,7 @@ export type PlainEvent =
   | { type: 'adopt'; stream: number; fd: number }
   | { type: 'drained' }
   | { type: 'addressChosen'; address: string; why: string }
-  | { type: 'noted'; level: LogLevel; message: string; facts: object }
+  | { type: 'logged'; level: LogLevel; message: string; facts: object }
   | { type: 'lockGranted'; request: number; token: number }
   | { type: 'lockLost'; request: number }
   | { type: 'lockRefused'; request: number; code: string; message: string }
@@ -133,7 +133,7 @@ export function readEvent(kind: number, reader: Reader): PlainEvent | undefined 
     case 44:
       return { type: 'addressChosen', address: reader.text(), why: reader.text() }
     case 50:
-      return { type: 'noted', level: reader.level(), message: reader.text(), facts: reader.json() }
+      return { type: 'logged', level: reader.level(), message: reader.text(), facts: reader.json() }
     case 60:
       return { type: 'lockGranted', request: reader.number(), token: reader.number() }
     case 61:

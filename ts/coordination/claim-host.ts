@@ -147,7 +147,7 @@ function hostOf(parts: ClaimParts, inbound: Inbound, routes: ClaimRoutes, batche
     wait: sleep,
     later,
     hasMet: () => callAddon(parts.native(), (native) => native.hasMet()),
-    size: () => parts.native().living() - silent.size,
+    size: () => parts.native().liveCount() - silent.size,
     owners(key, count) {
       ring ??= parts.ring()
       liveMembers()

@@ -25,7 +25,7 @@ export function logEvent(log: Log, event: NativeEvent, isForeign: (address: stri
       log.write('warn', { writes }, text)
       break
     }
-    case 'noted':
+    case 'logged':
       log.write(event.level, event.facts, event.message)
       break
     case 'addressChosen': {

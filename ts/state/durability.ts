@@ -82,7 +82,7 @@ export class Durability {
       try {
         const remainingMs = Math.max(1, Math.ceil(deadline - performance.now()))
         return await this.#host.pending.waitForAcks(
-          (n) => n.spread(key, version, n.living() - 1, remainingMs),
+          (n) => n.spread(key, version, n.liveCount() - 1, remainingMs),
           controller.signal,
         )
       } catch (error) {

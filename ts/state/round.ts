@@ -36,7 +36,7 @@ export interface Outcome {
   ttlMs: number | undefined | 'kept'
 }
 
-/** @internal Begins the rounds of `state.update`. The protocol is in `crates/proto/src/gossip/updates`. */
+/** @internal Begins the rounds of `state.update`. The protocol is in `crates/proto/src/updates`. */
 export class Rounds {
   readonly #host: RoundHost
 

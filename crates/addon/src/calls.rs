@@ -39,7 +39,7 @@ pub fn replace_methods(exports: Object<'_>) -> napi::Result<()> {
         function("me", NativeCluster::me)?,
         function("member", NativeCluster::member)?,
         function("members", NativeCluster::members)?,
-        function("living", NativeCluster::living)?,
+        function("liveCount", NativeCluster::live_count)?,
         function("publish", NativeCluster::publish)?,
         function("request", NativeCluster::request)?,
         function("endRequest", NativeCluster::end_request)?,

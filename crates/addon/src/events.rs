@@ -112,7 +112,7 @@ kinds! {
     /// The address that this member advertises, and why it was chosen.
     44 AddressChosen(address: text, why: text);
     /// A log record of a protocol decision.
-    50 Noted(level: level, message: text, facts: json);
+    50 Logged(level: level, message: text, facts: json);
     /// `token` is the fencing token.
     60 LockGranted(request: number, token: number) control;
     61 LockLost(request: number) control;
@@ -237,7 +237,7 @@ impl EventQueue {
             Event::Rejoined { dropped } => self.pack(Kind::Rejoined, |w| w.number(dropped as f64)),
             Event::ClockOff { off_ms } => self.pack(Kind::ClockOff, |w| w.number(off_ms as f64)),
             Event::Logged(note) => {
-                self.pack(Kind::Noted, |w| w.byte(note.level as u8).text(note.text).text(&note.facts_json()))
+                self.pack(Kind::Logged, |w| w.byte(note.level as u8).text(note.text).text(&note.facts_json()))
             }
             Event::AddressChosen { address, why } => {
                 self.pack(Kind::AddressChosen, |w| w.text(&address.to_string()).text(&why))

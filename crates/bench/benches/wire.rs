@@ -13,7 +13,7 @@ use hearsay_proto::wire::{
 };
 
 fn beat() -> Vec<Message> {
-    let roots = Some(Roots { members: 1, entries: 2, living: 100 });
+    let roots = Some(Roots { members: 1, entries: 2, live_count: 100 });
     vec![Message::Beat(Beat {
         seq: 1,
         clock: Stamp(1 << 60),

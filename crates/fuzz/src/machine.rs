@@ -360,7 +360,7 @@ fn change(gossip: &mut Gossip, now: Now, how: u8, name: &str, script: &mut Scrip
         }
         17 => {
             drop(gossip.spread(now, &key, None, usize::from(script.byte() % 4), script.time()));
-            gossip.cancel_confirm(u64::from(script.byte()));
+            gossip.cancel_spread(u64::from(script.byte()));
         }
         18 => {
             let asked = gossip.flush();

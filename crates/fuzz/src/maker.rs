@@ -148,7 +148,7 @@ made_of! {
     Profile { name, generation, id, revision, address, tags }
     Member { profile, incarnation, liveness }
     AckFlags { to_beat, watched, members, entries }
-    Roots { members, entries, living }
+    Roots { members, entries, live_count }
     Beat { seq, clock, settle_secs, once, deaf, roots }
     WalkItem { level, index, children }
     DiffItem { level, index, bitmap, children }
@@ -209,7 +209,7 @@ const MESSAGES: [fn(&mut Maker) -> Message; 48] = [
     |m| Message::DirectTo { to: m.any(), seq: m.any(), topic: m.any(), payload: m.any() },
     |m| Message::Done { seq: m.any() },
     |m| Message::Answer { query: m.any(), status: m.any(), payload: m.any() },
-    |m| Message::History { living: m.any(), table: m.any() },
+    |m| Message::History { live_count: m.any(), table: m.any() },
     |m| Message::Part { last: m.any(), bytes: m.any() },
     |m| Message::Relay { number: m.any(), groups: m.any() },
     |m| Message::Relayed { refused: m.any(), numbers: m.any() },
@@ -218,7 +218,7 @@ const MESSAGES: [fn(&mut Maker) -> Message; 48] = [
     |m| Message::Cluster(m.any()),
     |m| Message::Leaving(m.any()),
     |m| Message::Inquiry { name: m.any(), address: m.any() },
-    |m| Message::Noted { wall_ms: m.any() },
+    |m| Message::ClockReport { wall_ms: m.any() },
     |_| Message::NoStream,
     |m| {
         let mut entries = Vec::new();

@@ -10,8 +10,8 @@ use hearsay_messages::{
     MessengerAction, REQUEST_TOPIC, Scope, Seal, Settings, Sink, hello, topic_hash,
 };
 use hearsay_proto::Config;
-use hearsay_proto::border::{Peer, View};
 use hearsay_proto::member::{MemberId, Tags};
+use hearsay_proto::messenger_interface::{Peer, View};
 use hearsay_proto::rng::Rng;
 use hearsay_proto::time::{Mono, Now, Wall};
 use hearsay_proto::wire::{Framing, Header, Sink as _, label_hash};

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 
 use hearsay_base::time::Mono;
-use hearsay_proto::border::Peer;
 use hearsay_proto::member::MemberId;
+use hearsay_proto::messenger_interface::Peer;
 use hearsay_proto::output::Event;
 
 use crate::chunk::Seal;

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use hearsay_proto::border::Peer;
 use hearsay_proto::member::MemberId;
+use hearsay_proto::messenger_interface::Peer;
 
 /// Number of backup replicas, which are the members after the sender on the ring. They receive the whole log
 /// regardless of their subscriptions, so that it survives a crash of the sender.

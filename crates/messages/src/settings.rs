@@ -59,7 +59,7 @@ impl Settings {
             bytes_per_second: config.message_bytes_per_second_max,
             network_bytes_per_second: config.message_bytes_per_second_max.min(250_000_000),
             engine_bytes_per_second: config.datagram_rate(),
-            datagram_bytes: config.room(),
+            datagram_bytes: config.max_payload(),
             rtt_initial: config.rtt_initial,
             label: label_hash(&config.label),
             log_bytes_max: 64 << 20,

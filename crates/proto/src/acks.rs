@@ -253,7 +253,7 @@ impl ReplicationAcks {
     }
 
     /// Whether any peer's poll is pending.
-    pub fn has_open_questions(&self) -> bool {
+    pub fn has_pending_polls(&self) -> bool {
         !self.pending_polls.is_empty() || !self.pending_key_polls.is_empty()
     }
 

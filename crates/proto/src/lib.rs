@@ -9,7 +9,6 @@
 
 mod acks;
 pub mod address;
-pub mod border;
 pub mod budget;
 pub mod bulk;
 mod cold_start;
@@ -24,6 +23,7 @@ mod join;
 pub mod log_record;
 pub mod member;
 pub mod merkle;
+pub mod messenger_interface;
 pub mod metrics;
 mod mtu;
 pub mod output;

@@ -50,7 +50,7 @@ pub enum Output {
     /// the next batch, with one row for each key that changed in the meantime.
     Persist(Batch),
     /// A member has joined: call `connection_partners` soon, and open the missing liveness connections.
-    RefreshLines,
+    RefreshLivenessConnections,
     /// A peer found this member's ports closed. Check them too, and call `handle_process_exited` if they are
     /// closed.
     CheckPorts(MemberId),
@@ -340,7 +340,7 @@ pub enum CallError {
     /// No member has this name.
     UnknownMember,
     /// The member cannot be treated as dead, because it responded recently.
-    StillLives,
+    StillAlive,
     /// The recipient can no longer receive messages. The text says why.
     Gone(&'static str),
     /// Too many members are observed already.
@@ -384,7 +384,7 @@ impl std::fmt::Display for CallError {
                 }
             ),
             CallError::UnknownMember => f.write_str("no such member"),
-            CallError::StillLives => {
+            CallError::StillAlive => {
                 f.write_str("the member is not dead: it still answers, so use leave on that member instead")
             }
             CallError::Gone(how) => write!(f, "the member {how}"),

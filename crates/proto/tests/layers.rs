@@ -23,7 +23,7 @@ const SHARED: [&str; 19] = [
     "persistence::rows",
     "log_record",
     "output",
-    "border",
+    "messenger_interface",
     "budget",
     "bulk",
     "replica",

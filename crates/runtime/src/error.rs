@@ -73,7 +73,7 @@ impl Error {
                 CallError::Name => "ERR_HEARSAY_NAME",
                 CallError::StoreFull { .. } => "ERR_HEARSAY_STORE_FULL",
                 CallError::Quota { .. } => "ERR_HEARSAY_QUOTA",
-                CallError::StillLives => "ERR_HEARSAY_ARGUMENT",
+                CallError::StillAlive => "ERR_HEARSAY_ARGUMENT",
                 CallError::UnknownMember | CallError::Gone(_) => "ERR_HEARSAY_UNKNOWN_MEMBER",
                 CallError::TooManyObserved { .. } => "ERR_HEARSAY_OBSERVED",
                 CallError::Left => "ERR_HEARSAY_STOPPED",

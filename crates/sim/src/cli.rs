@@ -94,7 +94,7 @@ pub enum Command {
         /// More members and more faults
         #[arg(long)]
         rough: bool,
-        /// Keys with TTLs and short tombstones, in a third of the histories beside a member of an older release
+        /// Keys with TTLs and short tombstones
         #[arg(long)]
         ttls: bool,
     },

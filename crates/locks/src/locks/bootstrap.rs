@@ -64,7 +64,7 @@ pub struct Joined {
     /// Every seed was a live member the last time that this member had no group.
     pub sees_all: bool,
     /// Members that have since appeared at seeds that had no live member at that time.
-    pub newcomers: Vec<MemberId>,
+    pub joining_members: Vec<MemberId>,
     /// A time at which all remaining seeds were known to have no process. 0 if unknown; [`Time::MAX`] if
     /// there are no remaining seeds.
     pub vacant_at: Time,
@@ -453,7 +453,7 @@ impl Locks {
                 .is_some()
         {
             let missing =
-                joined.newcomers.iter().copied().filter(|id| !coordinator.sessions.contains_key(id));
+                joined.joining_members.iter().copied().filter(|id| !coordinator.sessions.contains_key(id));
             recovery.missing = Some(missing.collect());
         }
     }
@@ -479,7 +479,7 @@ impl Locks {
         // Allow time for discovery. Members that start together may find each other before the rest, and a
         // lone member may be the only seed of others that have not contacted it yet.
         let joined = &self.bootstrap.joined;
-        let is_vacant = joined.newcomers.is_empty() && joined.vacant_at > joined.at;
+        let is_vacant = joined.joining_members.is_empty() && joined.vacant_at > joined.at;
         let knows_rest =
             !live.is_empty() && (joined.sees_all || is_vacant) || self.now >= joined.at + SEED_TIMEOUT;
         let may_bootstrap = joined.ready && !joined.awaits_calls && knows_rest && !bound && first.is_none();

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearsay_base::time::Mono;
-use hearsay_proto::border::ToEngine;
 use hearsay_proto::member::MemberId;
+use hearsay_proto::messenger_interface::ToEngine;
 use hearsay_proto::metrics::MessagingMetrics;
 use hearsay_proto::output::Event;
 use hearsay_proto::wire::Message;

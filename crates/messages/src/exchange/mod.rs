@@ -26,8 +26,8 @@ use std::time::Duration;
 
 use hearsay_base::rng::Rng;
 use hearsay_base::time::{Mono, answer_wait};
-use hearsay_proto::border::{FromEngine, ToEngine, View};
 use hearsay_proto::member::{MemberId, Tags};
+use hearsay_proto::messenger_interface::{FromEngine, ToEngine, View};
 use hearsay_proto::metrics::MessagingMetrics;
 use hearsay_proto::output::{CallError, Event, Payload};
 use hearsay_proto::record::Record;

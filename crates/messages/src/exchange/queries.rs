@@ -8,9 +8,9 @@ use std::time::Duration;
 use hearsay_base::rng::Rng;
 use hearsay_base::tables::Timed;
 use hearsay_base::time::{Mono, Stamp, Wall};
-use hearsay_proto::border::View;
 use hearsay_proto::entry::{Entry, Version};
 use hearsay_proto::member::{MemberId, Tags, has_tags};
+use hearsay_proto::messenger_interface::View;
 use hearsay_proto::output::{CallError, Event, Payload};
 use hearsay_proto::wire::{AnswerStatus, Message};
 

@@ -7,9 +7,9 @@ use super::reliable::DIRECT_BIT;
 use super::*;
 use hearsay_base::testing::{Network, Step};
 use hearsay_base::time::{Now, Wall};
-use hearsay_proto::border::Peer;
 use hearsay_proto::config::Config;
 use hearsay_proto::member::has_tags;
+use hearsay_proto::messenger_interface::Peer;
 use hearsay_proto::wire::AnswerStatus;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearsay_base::time::Mono;
-use hearsay_proto::border::{FromEngine, ToEngine};
 use hearsay_proto::member::{MemberId, Tags};
+use hearsay_proto::messenger_interface::{FromEngine, ToEngine};
 use hearsay_proto::metrics::MessagingMetrics;
 use hearsay_proto::output::CallError;
 use hearsay_proto::wire::AnswerStatus;
@@ -237,7 +237,7 @@ impl Messenger {
         MessagingMetrics { queries_refused, ..metrics }
     }
 
-    /// Handles an output of `Gossip::take_for_messages`.
+    /// Handles an output of `Gossip::take_for_messenger`.
     pub fn handle_engine(&mut self, now: Mono, input: FromEngine) {
         if let FromEngine::Gone { id, left: true } = &input {
             self.record_left(*id);
@@ -246,7 +246,7 @@ impl Messenger {
         self.run_exchange_actions(now);
     }
 
-    /// Takes the queued inputs for `Gossip::handle_messages`.
+    /// Takes the queued inputs for `Gossip::handle_messenger`.
     pub fn take_for_engine(&mut self) -> Vec<ToEngine> {
         std::mem::take(&mut self.for_engine)
     }

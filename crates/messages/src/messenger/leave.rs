@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use hearsay_base::time::Mono;
-use hearsay_proto::border::ToEngine;
 use hearsay_proto::member::MemberId;
+use hearsay_proto::messenger_interface::ToEngine;
 
 use super::Messenger;
 use crate::chunk::Seal;

@@ -17,8 +17,8 @@ use std::time::Duration;
 use hearsay_base::bucket::Bucket;
 use hearsay_base::rng::Rng;
 use hearsay_base::time::Mono;
-use hearsay_proto::border::{ToEngine, View};
 use hearsay_proto::member::MemberId;
+use hearsay_proto::messenger_interface::{ToEngine, View};
 use hearsay_proto::metrics::LogMetrics;
 use hearsay_proto::output::Event;
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearsay_messages::{ExchangeEvent, Messenger, MessengerAction, Settings, Sink, hello, status};
-use hearsay_proto::border::{Peer, View};
 use hearsay_proto::config::Config;
 use hearsay_proto::member::{MemberId, Tags};
+use hearsay_proto::messenger_interface::{Peer, View};
 use hearsay_proto::rng::Rng;
 use hearsay_proto::time::{Mono, Now, Wall};
 

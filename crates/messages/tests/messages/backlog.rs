@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use crate::common::Plain;
 use hearsay_messages::{ExchangeEvent, Messenger, MessengerAction, Settings, Sink, hello};
-use hearsay_proto::border::{Peer, View};
 use hearsay_proto::config::Config;
 use hearsay_proto::member::{MemberId, Tags};
+use hearsay_proto::messenger_interface::{Peer, View};
 use hearsay_proto::rng::Rng;
 use hearsay_proto::time::{Mono, Now, Wall};
 

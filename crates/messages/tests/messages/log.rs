@@ -9,9 +9,9 @@ use crate::common::Plain;
 use hearsay_messages::{
     ExchangeEvent, FailureReason, Messenger, MessengerAction, Settings, Sink, hello, status,
 };
-use hearsay_proto::border::{FromEngine, Peer, ToEngine, View};
 use hearsay_proto::config::Config;
 use hearsay_proto::member::{MemberId, Tags};
+use hearsay_proto::messenger_interface::{FromEngine, Peer, ToEngine, View};
 use hearsay_proto::output::Event;
 use hearsay_proto::rng::Rng;
 use hearsay_proto::time::{Mono, Now, Wall};

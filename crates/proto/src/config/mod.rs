@@ -135,9 +135,9 @@ pub enum DetectorRule {
     /// `D9`: a suspicion with only one accuser is gossiped again.
     Reminder,
     /// `D10`: a member that gets no responses may itself be isolated, so it declares no member dead.
-    MayBeDeaf,
+    IsolationGuard,
     /// `D10`: a suspect gets a final check before it is declared dead.
-    LastQuestions,
+    FinalCheck,
     /// `D11`: other members are contacted after a death.
     Sweep,
     /// `D11`: a death is gossiped as a rumor.
@@ -430,12 +430,12 @@ impl Config {
     }
 
     /// Maximum bytes of messages in one datagram, which excludes the header and `seal_bytes`.
-    pub fn room(&self) -> usize {
+    pub fn max_payload(&self) -> usize {
         self.limits.datagram_bytes_max.saturating_sub(self.seal_bytes + crate::wire::HEADER_BYTES)
     }
 
     /// Maximum bytes of messages in a datagram that fits every network path.
-    pub fn base_room(&self) -> usize {
+    pub fn base_max_payload(&self) -> usize {
         let bytes = self.limits.datagram_bytes_max.min(BASE_BYTES);
         bytes.saturating_sub(self.seal_bytes + crate::wire::HEADER_BYTES)
     }

@@ -54,7 +54,7 @@ impl Gossip {
     }
 
     /// Cancels a waiter created by [`Gossip::spread`]. No event is emitted.
-    pub fn cancel_confirm(&mut self, waiter: u64) {
+    pub fn cancel_spread(&mut self, waiter: u64) {
         self.acks.cancel(waiter);
     }
 
@@ -70,7 +70,7 @@ impl Gossip {
             let hasher = self.roster.hasher();
             self.acks.handle_changed(entry, || hasher.entry_rumor(entry));
         }
-        if self.acks.has_open_questions() {
+        if self.acks.has_pending_polls() {
             let hash = self.roster.hasher().entry(entry);
             for (to, polled) in self.acks.take_key_requesters(hash.key_hash, entry.version) {
                 self.post(to, Message::Seen(vec![polled]), Class::Entries);

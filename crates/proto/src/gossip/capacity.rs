@@ -29,7 +29,7 @@ impl Gossip {
 
     /// Resends STORE_FULL to the writers of rejected entries, where due. The host calls this every second or
     /// two while the store is full.
-    pub fn repeat_refusals(&mut self, now: Now) {
+    pub fn repeat_store_full(&mut self, now: Now) {
         for writer in self.health.capacity.take_due_notices(now.mono, &self.roster) {
             self.post(writer, Message::StoreFull, Class::Members);
         }
@@ -37,8 +37,8 @@ impl Gossip {
 
     /// Clears the record of rejected entries. Call it when the store has space again, so that anti-entropy
     /// will fetch them.
-    pub fn forget_refusals(&mut self) {
-        self.health.capacity.forget_refusals();
+    pub fn clear_rejections(&mut self) {
+        self.health.capacity.clear_rejections();
     }
 
     fn store_level(&self) -> StoreLevel {

@@ -45,7 +45,7 @@ impl Gossip {
     /// in only one direction, so the sender would not learn this member's clock otherwise.
     pub(crate) fn send_clock(&mut self, now: Now, to: MemberId) {
         if self.notice_limiter.is_due(now.mono, Notice::Clock, to) {
-            self.post(to, Message::Noted { wall_ms: now.wall.0 }, Class::Detector);
+            self.post(to, Message::ClockReport { wall_ms: now.wall.0 }, Class::Detector);
         }
     }
 
@@ -53,7 +53,7 @@ impl Gossip {
     /// is wrong.
     pub(crate) fn record_clock(&mut self, now: Now, from: MemberId, wall_ms: u64) {
         let (clocks, beat_period) = (&mut self.health.clocks, self.config.detector.beat_period);
-        clocks.check_pause(now.mono, self.waits_until);
+        clocks.check_pause(now.mono, self.wait_deadline);
         let Some(own) = clocks.handle_reading(now, from, wall_ms, beat_period) else { return };
         self.store.set_clock_offset(own.off_ms);
         if own.is_newly_wrong {

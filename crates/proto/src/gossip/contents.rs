@@ -23,7 +23,7 @@ pub(super) struct Contents {
     pub hello_address: Option<SocketAddr>,
     /// Its first CLUSTER message.
     pub cluster: Option<Cluster>,
-    /// The sender's wall clock, from its first NOTED.
+    /// The sender's wall clock, from its first CLOCK_REPORT.
     pub wall_ms: Option<u64>,
 }
 
@@ -54,7 +54,7 @@ impl Contents {
                 self.has_reach = true;
                 self.has_join_message |= !asks;
             }
-            Message::Noted { wall_ms } => _ = self.wall_ms.get_or_insert(*wall_ms),
+            Message::ClockReport { wall_ms } => _ = self.wall_ms.get_or_insert(*wall_ms),
             Message::Ack { origin: None, .. } => self.has_direct_ack = true,
             Message::Diff { .. } => (self.has_diff, self.is_in_session) = (true, true),
             Message::IHave { repair: true, .. } | Message::Want { repair: true, .. } => {

@@ -94,7 +94,7 @@ impl Gossip {
     }
 
     /// Queues this member's ephemeral values for rewriting under a new ID. Call it before the ID changes.
-    pub(crate) fn keep_ephemerals(&mut self) {
+    pub(crate) fn orphan_ephemerals(&mut self) {
         let own = self.store.ephemerals_of(self.roster.my_id());
         self.ephemerals.orphans.extend(own.into_iter().map(|entry| (entry.key.clone(), entry)));
     }

@@ -96,7 +96,7 @@ impl Gossip {
         let entries = Entries(&self.store, &self.roster);
         self.handover.review_target(now.mono, wait, &self.roster, &entries, &mut self.rng);
         // Require budget for twice the payload, to leave enough for headers and other messages to the target.
-        let payload = self.config.base_room();
+        let payload = self.config.base_max_payload();
         while self.handover.has_target()
             && self.budget.allows(now.mono, Class::Members, payload, payload)
             && let Some((to, messages)) =

@@ -86,7 +86,7 @@ impl Gossip {
             lost: findings.lost,
             stamps_ahead: self.stamps_ahead(now),
             joined: self.may_serve(),
-            late: now.mono.since(self.waits_until.min(now.mono)),
+            late: now.mono.since(self.wait_deadline.min(now.mono)),
             clocks: health.clocks.named_wrong_clocks(now.mono, &self.roster),
             silent_seeds: health.silent_seeds(now.mono, self.join.silent_seeds(&self.roster), &self.roster),
             unresolved_seeds: if others == 0 { self.join.unresolved_seeds() } else { Vec::new() },
@@ -155,7 +155,7 @@ impl Gossip {
     }
 
     /// Encodes an INQUIRY frame. The host sends it over a separate stream to check whether a member with the
-    /// same encryption keys is listening. The response is NOTED.
+    /// same encryption keys is listening. The response is CLOCK_REPORT.
     pub fn inquiry(&self) -> Vec<u8> {
         let me = self.roster.me();
         let message = Message::Inquiry { name: me.name().clone(), address: me.address() };
@@ -169,7 +169,7 @@ impl Gossip {
     pub fn is_inquiry_ack(&self, plain: &[u8]) -> bool {
         let limits = wire::Limits { value_bytes_max: self.config.limits.value_bytes_max };
         wire::decode(plain, &limits, Framing::Frame)
-            .is_ok_and(|frame| frame.messages.iter().any(|m| matches!(m, Message::Noted { .. })))
+            .is_ok_and(|frame| frame.messages.iter().any(|m| matches!(m, Message::ClockReport { .. })))
     }
 
     /// Notifies the member at this address that this member cannot open a stream to it.
@@ -200,6 +200,6 @@ impl Gossip {
         if self.live_at(address).is_none() {
             self.health.reports.record_no_datagram(now.mono, address, name);
         }
-        self.send_frame(now, stream, &[Message::Noted { wall_ms: now.wall.0 }]);
+        self.send_frame(now, stream, &[Message::ClockReport { wall_ms: now.wall.0 }]);
     }
 }

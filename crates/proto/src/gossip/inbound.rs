@@ -283,7 +283,7 @@ impl Gossip {
                 let from = self.roster.profile(from.id).map(|p| p.address);
                 self.join.handle_cluster(now, from, &cluster);
             }
-            Message::History { living, table } => self.handle_history(now, from.id, living, &table),
+            Message::History { live_count, table } => self.handle_history(now, from.id, live_count, &table),
             Message::Awaits(members) => self.join.handle_awaits(now.mono, &members, &self.roster),
             Message::NoStream => self.health.reports.record_no_stream(now.mono, from.id),
             Message::StoreFull => self.health.capacity.record_full_member(now.mono, from.id),
@@ -296,7 +296,7 @@ impl Gossip {
             | Message::Batch { .. }
             | Message::BatchAck { .. }
             | Message::Repair => {}
-            Message::Noted { wall_ms } => self.record_clock(now, from.id, wall_ms),
+            Message::ClockReport { wall_ms } => self.record_clock(now, from.id, wall_ms),
             Message::Reach { .. } | Message::Padding { .. } => {}
             Message::Relay { number, groups } => {
                 self.relay.handle_relay(now.mono, from.id, number, groups, self.join.is_joining());
@@ -338,7 +338,7 @@ impl Gossip {
         Some(Roots {
             members: self.roster.root(),
             entries: self.store.settled_root(now, settled).unwrap_or(0),
-            living: u16::try_from(self.roster.live_count()).unwrap_or(u16::MAX),
+            live_count: u16::try_from(self.roster.live_count()).unwrap_or(u16::MAX),
         })
     }
 
@@ -354,7 +354,7 @@ impl Gossip {
         let would_mislead = !sender.is_ready && self.is_too_new(now, settled);
         let mine = (!self.join.is_joining() && !self.leave.has_begun()).then(|| LocalRoots {
             members: self.roster.root(),
-            living: self.roster.live_count(),
+            live_count: self.roster.live_count(),
             entries: self.store.settled_root(now, settled).filter(|_| !would_mislead),
         });
         let (members, mut entries) = sync::compare(beat.roots.as_ref(), mine.as_ref());

@@ -78,7 +78,7 @@ impl Gossip {
     /// Announces the leave to all members, unless locks, broadcasts or the handover still delay it.
     pub(crate) fn continue_leave(&mut self, now: Now) {
         let Leave::Preparing { until, has_locks: false } = self.leave else { return };
-        if self.for_messages.is_draining || self.handover.delays_leave() {
+        if self.messenger.is_draining || self.handover.delays_leave() {
             return;
         }
         self.roster.update_me(now.mono, |me| {
@@ -114,7 +114,7 @@ impl Gossip {
 
     /// Whether pending responses, messages or the handover prevent the leave from finishing.
     fn has_pending_work(&self) -> bool {
-        self.for_messages.are_busy || self.handover.is_pending()
+        self.messenger.is_busy || self.handover.is_pending()
     }
 
     fn running_leave(&self, now: Now, until: Mono) -> Leave {
@@ -148,7 +148,7 @@ impl Gossip {
 
     /// Whether this member is leaving but still owes responses or awaits acknowledgements.
     pub fn is_answering(&self) -> bool {
-        matches!(self.leave, Leave::Preparing { .. } | Leave::Running { .. }) && self.for_messages.are_busy
+        matches!(self.leave, Leave::Preparing { .. } | Leave::Running { .. }) && self.messenger.is_busy
     }
 
     /// Returns an error if the user can no longer write or send. Unlike [`Gossip::check_member`], it allows
@@ -171,7 +171,7 @@ impl Gossip {
 
     pub(crate) fn leave_timeout(&mut self, now: Now) {
         if matches!(self.leave, Leave::Preparing { until, has_locks: false } if until <= now.mono) {
-            self.for_messages.is_draining = false;
+            self.messenger.is_draining = false;
             self.continue_leave(now);
         }
         if let Leave::Running { earliest_end, spread: Some(spread), until } = self.leave {

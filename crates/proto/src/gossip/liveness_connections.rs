@@ -38,14 +38,14 @@ impl Gossip {
 
     /// Encodes the packet that identifies this member on a liveness connection. The host must encrypt it like
     /// a datagram.
-    pub fn connection_greeting(&self, resets: bool) -> Vec<u8> {
+    pub fn connection_preamble(&self, resets: bool) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(HEADER_BYTES + 1);
         wire::begin(&Header::new(self.label, self.roster.my_id()), &mut bytes);
         bytes.push(u8::from(resets));
         bytes
     }
 
-    /// Decodes a peer's [`Gossip::connection_greeting`]. Returns `None` if the packet is malformed or from
+    /// Decodes a peer's [`Gossip::connection_preamble`]. Returns `None` if the packet is malformed or from
     /// another cluster.
     pub fn connection_peer(&self, plain: &[u8]) -> Option<ConnectionPeer> {
         let header = wire::peek_header(plain).ok()?;
@@ -82,7 +82,7 @@ impl Gossip {
     /// whether any output is queued.
     pub(super) fn queue_checks(&mut self, now: Now) -> bool {
         if self.detector.take_new_partners() {
-            self.output(Output::RefreshLines);
+            self.output(Output::RefreshLivenessConnections);
         }
         for member in self.detector.take_port_checks() {
             self.output(Output::CheckPorts(member));

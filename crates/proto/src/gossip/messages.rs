@@ -1,13 +1,13 @@
-//! The engine's side of the interface to the messenger. `border.rs` explains why they are separate state
+//! The engine's side of the interface to the messenger. `messenger_interface.rs` explains why they are separate state
 //! machines.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Gossip, check_tags};
-use crate::border::{FromEngine, Peer, ToEngine, View};
 use crate::budget::Class;
 use crate::member::{Liveness, Member, MemberId, Tags, has_tags};
+use crate::messenger_interface::{FromEngine, Peer, ToEngine, View};
 use crate::output::CallError;
 use crate::time::{Now, Wall, answer_wait};
 use crate::wire::{Message, message_bytes};
@@ -23,7 +23,7 @@ pub(super) struct MessengerLink {
     /// Whether the messenger has read the view, which it does only to send or receive messages.
     has_read_view: bool,
     /// Whether this member is leaving and still owes responses or awaits acknowledgements.
-    pub(super) are_busy: bool,
+    pub(super) is_busy: bool,
     /// Whether this member is leaving and peers may still lack some of its broadcasts.
     pub(super) is_draining: bool,
 }
@@ -31,7 +31,7 @@ pub(super) struct MessengerLink {
 impl Gossip {
     /// The current view of the cluster, for `Messenger::set_view`.
     pub fn view(&mut self, now: Now) -> View {
-        self.for_messages.has_read_view = true;
+        self.messenger.has_read_view = true;
         View {
             now,
             me: self.id(),
@@ -83,17 +83,17 @@ impl Gossip {
     }
 
     /// Takes the notifications queued for `Messenger::handle_engine`.
-    pub fn take_for_messages(&mut self) -> Vec<FromEngine> {
-        std::mem::take(&mut self.for_messages.queued)
+    pub fn take_for_messenger(&mut self) -> Vec<FromEngine> {
+        std::mem::take(&mut self.messenger.queued)
     }
 
     /// Handles one output of `Messenger::take_for_engine`.
-    pub fn handle_messages(&mut self, now: Now, input: ToEngine) {
+    pub fn handle_messenger(&mut self, now: Now, input: ToEngine) {
         match input {
             _ if self.has_stopped() => {}
-            ToEngine::Busy(are_busy) => self.for_messages.are_busy = are_busy,
+            ToEngine::Busy(is_busy) => self.messenger.is_busy = is_busy,
             ToEngine::Draining(is_draining) => {
-                self.for_messages.is_draining = is_draining;
+                self.messenger.is_draining = is_draining;
                 self.continue_leave(now);
             }
             ToEngine::Send { to, message: message @ Message::Leaving(_) } => {
@@ -118,18 +118,18 @@ impl Gossip {
     /// Queues a received message for the messenger.
     pub(crate) fn forward_to_messenger(&mut self, from: MemberId, message: Message) {
         if let Some(name) = self.name_of(from) {
-            self.for_messages.queued.push(FromEngine::Received { from, name, message });
+            self.messenger.queued.push(FromEngine::Received { from, name, message });
         }
     }
 
     pub(crate) fn notify_messenger_failed(&mut self, to: MemberId, message: Message) {
-        self.for_messages.queued.push(FromEngine::Failed { to, message });
+        self.messenger.queued.push(FromEngine::Failed { to, message });
     }
 
     /// Notifies the messenger that a member instance is gone. `left` is whether it left gracefully.
     pub(crate) fn notify_messenger_gone(&mut self, id: MemberId, left: bool) {
-        if self.for_messages.has_read_view {
-            self.for_messages.queued.push(FromEngine::Gone { id, left });
+        if self.messenger.has_read_view {
+            self.messenger.queued.push(FromEngine::Gone { id, left });
         }
     }
 }

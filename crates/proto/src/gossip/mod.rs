@@ -158,7 +158,7 @@ pub struct Gossip {
     updates: Updates,
     cold_start: ColdStart,
     persistence: Persistence,
-    for_messages: messages::MessengerLink,
+    messenger: messages::MessengerLink,
     ephemerals: ephemeral::Ephemerals,
     budget: Budget,
     outbox: Outbox,
@@ -167,7 +167,7 @@ pub struct Gossip {
     /// Outputs that [`Gossip::poll_output`] returns next.
     ready: VecDeque<ReadyOutput>,
     /// The deadline in the most recent [`Output::Wait`].
-    waits_until: Mono,
+    wait_deadline: Mono,
     traffic: Traffic,
     messages: MessageCounts,
     /// Events that the engine counts on behalf of the detector and the rumors, and adds to their metrics.
@@ -243,13 +243,13 @@ impl Gossip {
             updates: Updates::new(&config),
             cold_start: ColdStart::default(),
             persistence: Persistence::new(now, &config),
-            for_messages: messages::MessengerLink::default(),
+            messenger: messages::MessengerLink::default(),
             ephemerals: ephemeral::Ephemerals::default(),
             budget: Budget::new(config.datagram_rate(), now.mono).with_bulk_rate(config.bulk_rate()),
             outbox: Outbox::default(),
             encoding: Vec::new(),
             ready: VecDeque::new(),
-            waits_until: now.mono,
+            wait_deadline: now.mono,
             traffic: Traffic::default(),
             messages: MessageCounts::default(),
             detector_counts: DetectorMetrics::default(),
@@ -322,7 +322,7 @@ impl Gossip {
     /// `Send`.
     pub fn poll_output(&mut self, now: Now, buf: &mut Vec<u8>) -> Output {
         buf.clear();
-        self.health.clocks.check_pause(now.mono, self.waits_until);
+        self.health.clocks.check_pause(now.mono, self.wait_deadline);
         // Limit the passes, so that a deadline stuck in the past cannot make the host spin. At the limit, the
         // host waits for a millisecond.
         let mut passes = 0;
@@ -344,13 +344,13 @@ impl Gossip {
                     continue;
                 }
                 self.ready.shrink_to(READY_CAPACITY);
-                self.waits_until = due;
+                self.wait_deadline = due;
                 return Output::Wait(due);
             }
             passes += 1;
             if passes > 8 {
-                self.waits_until = now.mono + std::time::Duration::from_millis(1);
-                return Output::Wait(self.waits_until);
+                self.wait_deadline = now.mono + std::time::Duration::from_millis(1);
+                return Output::Wait(self.wait_deadline);
             }
             self.handle_timeout(now);
         }

@@ -14,7 +14,7 @@ const PROBE_BYTES: usize = 7 + 3;
 
 impl Gossip {
     /// The maximum payload of a datagram to this address, in bytes. Call it only if
-    /// [`Config::base_room`](crate::Config::base_room) is too small, because the first call for an address
+    /// [`Config::base_max_payload`](crate::Config::base_max_payload) is too small, because the first call for an address
     /// starts MTU discovery.
     pub(super) fn max_payload_to(&mut self, to: SocketAddr) -> usize {
         let bytes = self.mtu.bytes_max_to(to, &mut self.rng);
@@ -23,14 +23,14 @@ impl Gossip {
 
     /// Whether a message of `bytes` fits in a datagram to this member.
     pub(super) fn datagram_carries(&mut self, to: MemberId, bytes: usize) -> bool {
-        bytes <= self.config.base_room()
+        bytes <= self.config.base_max_payload()
             || self.address_of(to).is_some_and(|address| bytes <= self.max_payload_to(address))
     }
 
     /// Splits a message into parts that fit any path. A record is replaced by an announcement, so that the
     /// receiver fetches it over a stream. A message that cannot be split is dropped and counted.
     pub(super) fn split(&mut self, message: Message) -> Vec<Message> {
-        let max_payload = self.config.base_room();
+        let max_payload = self.config.base_max_payload();
         let ids_max = max_payload.saturating_sub(4) / 6;
         let of_ids = |ids: Vec<RumorId>, make: &dyn Fn(Vec<RumorId>) -> Message| {
             if ids.len() > ids_max {

@@ -170,7 +170,7 @@ impl Gossip {
 
     fn queue_message(&mut self, to: SocketAddr, bound_to: Option<MemberId>, message: Message, class: Class) {
         let bytes = wire::message_bytes(&message);
-        if bytes > self.config.base_room() && bytes > self.max_payload_to(to) {
+        if bytes > self.config.base_max_payload() && bytes > self.max_payload_to(to) {
             for part in self.split(message) {
                 self.queue_message(to, bound_to, part, class);
             }
@@ -198,7 +198,7 @@ impl Gossip {
         }
     }
 
-    /// Sends messages in a single datagram. Together they must fit in [`crate::Config::room`].
+    /// Sends messages in a single datagram. Together they must fit in [`crate::Config::max_payload`].
     pub(crate) fn post_together(&mut self, now: Now, to: MemberId, messages: Vec<Message>, class: Class) {
         let Some(address) = self.address_of(to) else { return };
         // Flush the queue for this address first. Otherwise older messages could fill the datagram and split
@@ -229,10 +229,10 @@ impl Gossip {
         }
         let payload = self.rumors.poll_datagram(now, &self.roster, &mut self.budget, &mut self.rng);
         let Some(payload) = payload else { return false };
-        let may_split = self.config.room() > self.config.base_room();
+        let may_split = self.config.max_payload() > self.config.base_max_payload();
         let messages = if may_split { payload.messages.clone() } else { Vec::new() };
         let Some(bytes) = self.encode(payload.messages) else { return true };
-        let is_long = bytes.len() - HEADER_BYTES > self.config.base_room();
+        let is_long = bytes.len() - HEADER_BYTES > self.config.base_max_payload();
         for id in payload.to {
             let Some(to) = self.address_of(id) else { continue };
             if is_long && bytes.len() - HEADER_BYTES > self.max_payload_to(to) {
@@ -308,8 +308,8 @@ impl Gossip {
 
     /// Builds one datagram from the messages queued for `to`. Messages that do not fit stay queued.
     fn pack_for(&mut self, now: Now, to: SocketAddr) {
-        let base = self.config.base_room();
-        let may_be_long = self.config.room() > base && self.outbox.bytes(to) > base;
+        let base = self.config.base_max_payload();
+        let may_be_long = self.config.max_payload() > base && self.outbox.bytes(to) > base;
         let max_payload = if may_be_long { self.max_payload_to(to) } else { base };
         let Some(Batch { mut messages, bytes, class, bound_to }) = self.outbox.take(to, max_payload) else {
             return;

@@ -39,7 +39,7 @@ impl Gossip {
     pub fn enable_persistence(&mut self, now: Now) {
         self.store.track_unsaved();
         self.persistence.start(now);
-        self.add_abilities(HAS_STORAGE);
+        self.add_capabilities(HAS_STORAGE);
     }
 
     /// Loads rows read from disk, without emitting events. Call it any number of times before

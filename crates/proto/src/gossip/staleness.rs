@@ -52,13 +52,13 @@ impl Gossip {
         &mut self,
         now: Now,
         from: MemberId,
-        living: u16,
+        live_count: u16,
         table: &[(MemberId, Second)],
     ) {
         if !self.config.anti_entropy.stale_check {
             return;
         }
-        self.compare_history(now, from, HistorySummary::from_wire(from, living, table));
+        self.compare_history(now, from, HistorySummary::from_wire(from, live_count, table));
     }
 
     pub(super) fn compare_history(&mut self, now: Now, from: MemberId, theirs: HistorySummary) {
@@ -81,7 +81,7 @@ impl Gossip {
     /// from `winner`.
     pub(super) fn rejoin(&mut self, now: Now, winner: MemberId) {
         let until = self.staleness.old_until(now);
-        self.keep_ephemerals();
+        self.orphan_ephemerals();
         let gone = self.store.drop_until(now, until);
         self.rumors.drop_entries_until(until);
         self.relay.drop_entries_until(until);

@@ -161,7 +161,7 @@ impl Gossip {
 
     /// Disables a protocol rule. Has an effect only in the simulator's build.
     #[doc(hidden)]
-    pub fn update_without(&mut self, rule: Option<UpdateRule>) {
+    pub fn disable_update_rule(&mut self, rule: Option<UpdateRule>) {
         self.updates.disable(rule);
     }
 

@@ -147,7 +147,7 @@ impl Gossip {
 
     /// Records missed writes if this member has just been removed from the voters of the group `before`. It
     /// was removed for being unreachable, so updates were confirmed without it (`U8`).
-    pub(crate) fn notice_dropped_vote(&mut self, now: Now, before: Option<u64>) {
+    pub(crate) fn record_dropped_vote(&mut self, now: Now, before: Option<u64>) {
         let is_in_group = before.is_some() && self.locks_term().map(|term| term.group) == before;
         if is_in_group && self.group_voted_in().is_none() {
             self.health.heal.record_missed(now.mono, self.advertised_clock(now).second());

@@ -162,7 +162,7 @@ impl Handover {
             matches: Matches::default(),
             inherited: Inherited::default(),
             active: None,
-            poll_ids_max: config.base_room().saturating_sub(EXTRA_BYTES) / ID_BYTES,
+            poll_ids_max: config.base_max_payload().saturating_sub(EXTRA_BYTES) / ID_BYTES,
             offers_max: (config.datagram_rate() / BYTES_PER_OFFER).clamp(OFFERS_RANGE.0, OFFERS_RANGE.1)
                 as usize,
         }

@@ -164,7 +164,7 @@ impl Capacity {
     }
 
     /// Resets the count of rejected entries and stops notifying their writers.
-    pub fn forget_refusals(&mut self) {
+    pub fn clear_rejections(&mut self) {
         self.entries_refused = 0;
         self.refused_writers = Recent::new(MEMBERS_MAX, WRITER_TTL);
     }

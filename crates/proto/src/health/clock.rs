@@ -69,7 +69,7 @@ const FAR_CLOCKS_TTL: Duration = Duration::from_secs(60);
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ClockOff {
     /// This member's clock is wrong. It is ahead of the majority's by this many milliseconds.
-    Mine(i64),
+    Own(i64),
     /// The clock of another member is wrong. It is ahead of the majority's by this many milliseconds.
     Member(MemberId, i64),
     /// This member's clock is ahead of another member's by this many milliseconds, and no majority decides
@@ -229,7 +229,7 @@ impl Clocks {
     fn wrong_members(&self, now: Mono) -> Vec<ClockOff> {
         let far = |off_ms: &i64| off_ms.unsigned_abs() > WRONG_OFFSET_MS;
         match self.state {
-            ClockState::Wrong => Some(self.off_ms).filter(far).map(ClockOff::Mine).into_iter().collect(),
+            ClockState::Wrong => Some(self.off_ms).filter(far).map(ClockOff::Own).into_iter().collect(),
             ClockState::Unclear(since) if since + NO_MAJORITY_DELAY > now => Vec::new(),
             ClockState::Unclear(_) => {
                 let off = self.peers.iter().filter(|(_, peer)| far(&peer.off_ms));
@@ -245,7 +245,7 @@ impl Clocks {
     /// The clocks that are over 10 s off, each with the name of its member.
     pub fn named_wrong_clocks(&self, now: Mono, roster: &Roster) -> Vec<(ClockOff, Option<Arc<str>>)> {
         let name_of = |off: &ClockOff| match off {
-            ClockOff::Mine(_) => None,
+            ClockOff::Own(_) => None,
             ClockOff::Member(id, _) | ClockOff::Unclear(id, _) => roster.profile(*id).map(|p| p.name.clone()),
             ClockOff::Far(name, ..) => Some(Arc::clone(name)),
         };
@@ -335,7 +335,7 @@ mod tests {
         let off = MemberId(2);
         assert_eq!(wrong_clocks(&[20, 60_000]), [ClockOff::Member(off, -59_980)]);
         assert_eq!(wrong_clocks(&[60_000, 20]), [ClockOff::Member(MemberId(1), -59_980)]);
-        assert_eq!(wrong_clocks(&[-60_000, -60_030]), [ClockOff::Mine(-60_000)]);
+        assert_eq!(wrong_clocks(&[-60_000, -60_030]), [ClockOff::Own(-60_000)]);
         assert_eq!(wrong_clocks(&[-40, 15, 9]), []);
         assert_eq!(wrong_clocks(&[-60_000, 60_000, 5, 0]).len(), 2);
     }
@@ -348,7 +348,7 @@ mod tests {
         clock.follow_jump(at(2_000, 501_000));
         assert_eq!(clock.off_ms(), 0);
         clock.follow_jump(at(3_000, 562_000));
-        assert_eq!(clock.wrong_clocks(Mono(1)), [ClockOff::Mine(60_000)]);
+        assert_eq!(clock.wrong_clocks(Mono(1)), [ClockOff::Own(60_000)]);
         clock.follow_jump(at(4_000, 503_000));
         assert_eq!(clock.wrong_clocks(Mono(1)), []);
     }

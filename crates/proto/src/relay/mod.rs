@@ -72,7 +72,7 @@ const JOIN_ANNOUNCE_INTERVAL: Duration = Duration::from_millis(20);
 /// picking another (`T4`).
 const SPREADER_BYTES: usize = 1_300;
 
-/// The messages of one datagram. It fits in [`Config::base_room`], so any path can carry it, and is already
+/// The messages of one datagram. It fits in [`Config::base_max_payload`], so any path can carry it, and is already
 /// charged to the budget.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Datagram {
@@ -154,7 +154,7 @@ impl Relay {
         Relay {
             on: gossip.has_tree(),
             width: gossip.relay_width,
-            max_payload: config.base_room(),
+            max_payload: config.base_max_payload(),
             overhead,
             members_max: config.limits.members_max,
             pace: Pace::new(config.datagram_rate()),

@@ -214,7 +214,9 @@ impl Cluster {
             self.relays[site].poll_datagram(now, &context, &mut self.budgets[site], &mut self.rng)
         {
             assert!(datagram.to != context.me);
-            assert!(datagram.messages.iter().map(message_bytes).sum::<usize>() <= Config::lan().room());
+            assert!(
+                datagram.messages.iter().map(message_bytes).sum::<usize>() <= Config::lan().max_payload()
+            );
             let to = self.members.iter().position(|id| *id == datagram.to).unwrap();
             self.datagrams += 1;
             if !self.rng.chance(self.loss) && !(self.broken)(site, to) {

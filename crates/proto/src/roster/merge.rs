@@ -5,7 +5,9 @@ use std::sync::Arc;
 use super::Roster;
 use super::merged::{GENERATION_AHEAD_MAX, Merged, Refusal};
 use super::shared::shared;
-use crate::member::{Generation, INCARNATION_JUMP_MAX, Incarnation, Liveness, Member, MemberId, live_wins};
+use crate::member::{
+    Generation, INCARNATION_JUMP_MAX, Incarnation, Liveness, Member, MemberId, liveness_wins,
+};
 use crate::time::{Mono, Now, Wall};
 
 /// Maximum replaced IDs remembered. When full, the smallest is evicted, which is effectively random.
@@ -101,7 +103,7 @@ impl Roster {
         if incarnation.0 > known.0.saturating_add(INCARNATION_JUMP_MAX) {
             return Err(Refusal::IncarnationJump);
         }
-        if !live_wins(incarnation, liveness, known, was) {
+        if !liveness_wins(incarnation, liveness, known, was) {
             return Ok(None);
         }
         self.change(now, slot, |s| {

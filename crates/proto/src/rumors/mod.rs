@@ -50,7 +50,7 @@ const PUSHED_SHARE: f64 = 0.7;
 /// share of completed updates from 92% to 100%.
 const RESERVED_FOR_RESPONSES: usize = 2;
 
-/// The messages of one datagram, and its destinations. It fits in [`Config::room`], and is already charged to
+/// The messages of one datagram, and its destinations. It fits in [`Config::max_payload`], and is already charged to
 /// the budget.
 #[derive(Clone, PartialEq, Debug)]
 pub struct DatagramPayload {
@@ -129,7 +129,7 @@ impl Rumors {
     pub fn new(config: &Config) -> Rumors {
         Rumors {
             gossip: config.gossip,
-            max_payload: config.room(),
+            max_payload: config.max_payload(),
             overhead: HEADER_BYTES + config.seal_bytes + DATAGRAM_OVERHEAD,
             hot: HotList::new(&config.limits),
             flush_queues: [FlushQueue::new(Class::Members), FlushQueue::new(Class::Entries)],

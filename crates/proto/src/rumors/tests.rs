@@ -47,7 +47,7 @@ impl Harness {
                 assert!(wire::encode_message(message, &mut bytes, Framing::Datagram));
             }
             assert_eq!(bytes.len(), datagram.messages.iter().map(message_bytes).sum::<usize>());
-            assert!(bytes.len() <= self.config.room() && !datagram.to.contains(&MemberId(1)));
+            assert!(bytes.len() <= self.config.max_payload() && !datagram.to.contains(&MemberId(1)));
             assert_eq!(datagram.to.iter().collect::<BTreeSet<_>>().len(), datagram.to.len());
             sent_datagrams.push(datagram);
         }

@@ -129,7 +129,7 @@ impl Cluster {
                 break;
             };
             let bytes: usize = datagram.messages.iter().map(message_bytes).sum();
-            assert!(bytes > 0 && bytes <= Config::lan().room(), "{bytes}");
+            assert!(bytes > 0 && bytes <= Config::lan().max_payload(), "{bytes}");
             assert!(!datagram.to.is_empty());
             let from = s.roster.my_id();
             for to in datagram.to {

@@ -18,7 +18,7 @@ pub struct HistorySummary {
     /// the second row with the sender's ID.
     pub up: Second,
     /// Number of live members synchronized with the sender within G/2, including the sender.
-    pub living: u16,
+    pub live_count: u16,
     /// When each member was last synchronized with the sender.
     pub table: BTreeMap<MemberId, Second>,
 }
@@ -38,7 +38,7 @@ pub enum Reconciliation {
 
 impl HistorySummary {
     /// Decodes the rows of a HISTORY message.
-    pub fn from_wire(from: MemberId, living: u16, rows: &[(MemberId, Second)]) -> HistorySummary {
+    pub fn from_wire(from: MemberId, live_count: u16, rows: &[(MemberId, Second)]) -> HistorySummary {
         let mut own = rows.iter().filter(|(id, _)| *id == from).map(|(_, t)| *t);
         let (began, up) = (own.next().unwrap_or_default(), own.next().unwrap_or_default());
         let mut table = BTreeMap::new();
@@ -46,7 +46,7 @@ impl HistorySummary {
             let known = table.entry(id).or_insert_with(|| t);
             *known = t.max(*known);
         }
-        HistorySummary { living, began, up, table }
+        HistorySummary { live_count, began, up, table }
     }
 
     /// Whether the sender is in a takeover, which it signals with an empty history: it lists only itself, and
@@ -60,7 +60,7 @@ impl HistorySummary {
         // Repeat `began` in the last row. Without it, some earlier releases fall back to older rules for
         // deciding a conflict.
         let table = [(me, self.began), (me, self.up)].into_iter().chain(rows).chain([(me, self.began)]);
-        Message::History { living: self.living, table: table.collect() }
+        Message::History { live_count: self.live_count, table: table.collect() }
     }
 }
 
@@ -100,7 +100,7 @@ pub fn compare(
             .copied()
             .unwrap_or(MemberId(u64::MAX))
     };
-    let own = (mine.living, kept_running(newest.0, newest.1), smallest(theirs, mine), peer);
-    let other = (theirs.living, kept_running(newest.1, newest.0), smallest(mine, theirs), me);
+    let own = (mine.live_count, kept_running(newest.0, newest.1), smallest(theirs, mine), peer);
+    let other = (theirs.live_count, kept_running(newest.1, newest.0), smallest(mine, theirs), me);
     if own > other { Reconciliation::Win } else { Reconciliation::Lose }
 }

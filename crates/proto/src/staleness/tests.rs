@@ -43,9 +43,9 @@ fn staleness() -> Staleness {
     Staleness::new(&Config::lan(), at(0))
 }
 
-fn summary(living: u16, began: u64, table: &[(u64, u64)]) -> HistorySummary {
+fn summary(live_count: u16, began: u64, table: &[(u64, u64)]) -> HistorySummary {
     let table = table.iter().map(|&(id, t)| (MemberId(id), second(t))).collect();
-    HistorySummary { living, began: second(began), up: second(began), table }
+    HistorySummary { live_count, began: second(began), up: second(began), table }
 }
 
 /// The verdicts that `a` and `b` each compute.
@@ -122,8 +122,8 @@ fn long_gone_common_peer_prevents_a_conflict_only_if_both_were_down() {
 #[test]
 fn summary_round_trips_through_the_wire_format() {
     let mine = HistorySummary { up: second(9), ..summary(3, 7, &[(1, LATE), (2, 5)]) };
-    let Message::History { living, table } = mine.message(MemberId(1)) else { panic!("no HISTORY") };
-    assert_eq!(HistorySummary::from_wire(MemberId(1), living, &table), mine);
+    let Message::History { live_count, table } = mine.message(MemberId(1)) else { panic!("no HISTORY") };
+    assert_eq!(HistorySummary::from_wire(MemberId(1), live_count, &table), mine);
 }
 
 #[test]
@@ -195,7 +195,9 @@ fn history_request_is_answered_but_a_response_is_not() {
     let (ra, rb) = (roster(1, &[2]), roster(2, &[1]));
     let request = a.next_request(at(5), MemberId(2), &ra);
     let take = |m: Option<Message>, from: u64| match m {
-        Some(Message::History { living, table }) => HistorySummary::from_wire(MemberId(from), living, &table),
+        Some(Message::History { live_count, table }) => {
+            HistorySummary::from_wire(MemberId(from), live_count, &table)
+        }
         other => panic!("no HISTORY: {other:?}"),
     };
     let (_, answer) = b.handle_history(at(5), MemberId(1), take(request, 1), &rb);
@@ -421,7 +423,7 @@ fn history_is_old_after_half_the_grace_period_until_a_rejoin() {
 #[derive(Clone, Copy)]
 struct Side {
     id: usize,
-    living: u16,
+    live_count: u16,
     began: u64,
     up: u64,
     synced: [Option<u64>; 7],
@@ -440,12 +442,12 @@ impl Side {
             }
         }
         synced[id] = Some(LATE);
-        Side { id, living: 1 + rng.below(2) as u16, began: oldest.min(up), up, synced }
+        Side { id, live_count: 1 + rng.below(2) as u16, began: oldest.min(up), up, synced }
     }
 
     fn summary(&self) -> HistorySummary {
         let table = (1..7).filter_map(|id| Some((id as u64, self.synced[id]?))).collect::<Vec<_>>();
-        HistorySummary { up: second(self.up), ..summary(self.living, self.began, &table) }
+        HistorySummary { up: second(self.up), ..summary(self.live_count, self.began, &table) }
     }
 }
 
@@ -473,7 +475,7 @@ fn decide(a: &Side, b: &Side) -> (usize, bool) {
     let newest = |of: &Side, with: &Side| (1..7).filter_map(|id| with.synced[id].and(of.synced[id])).max();
     let kept_running =
         |of, other| newest(of, other).unwrap_or(0).saturating_sub(newest(other, of).unwrap_or(0)) > half / 4;
-    let wins = match (a.living, kept_running(a, b)).cmp(&(b.living, kept_running(b, a))) {
+    let wins = match (a.live_count, kept_running(a, b)).cmp(&(b.live_count, kept_running(b, a))) {
         std::cmp::Ordering::Equal => match (1..7).find(seen_only_by_one) {
             Some(id) => is_recent(a.synced[id]),
             None => a.id < b.id,

@@ -76,7 +76,7 @@ pub struct LocalRoots {
     /// Merkle root of the live members.
     pub members: u32,
     /// The number of live members, including this one.
-    pub living: usize,
+    pub live_count: usize,
     /// Merkle root of the entries at the second that the BEAT names, if it can be computed.
     pub entries: Option<u32>,
 }
@@ -85,7 +85,7 @@ pub struct LocalRoots {
 /// member that is still joining has no roots.
 pub fn compare(remote: Option<&Roots>, local: Option<&LocalRoots>) -> (Compared, Compared) {
     let (Some(remote), Some(local)) = (remote, local) else { return (Compared::Not, Compared::Not) };
-    let (a, b) = (usize::from(remote.living), local.living.min(usize::from(u16::MAX)));
+    let (a, b) = (usize::from(remote.live_count), local.live_count.min(usize::from(u16::MAX)));
     let members = if a.abs_diff(b) > 8.max(a.max(b) / 20) {
         Compared::Far
     } else if remote.members == local.members {
@@ -193,7 +193,7 @@ impl Sync {
     /// Creates an idle state machine. `rng` picks the first sequence number.
     pub fn new(config: &Config, rng: &mut Rng) -> Sync {
         Sync {
-            max_payload: config.base_room(),
+            max_payload: config.base_max_payload(),
             datagram_timeout: answer_wait(config.rtt_initial),
             schedule: Schedule::new(config.anti_entropy),
             lag: Lag::default(),

@@ -49,7 +49,7 @@ pub(super) struct Outgoing {
 impl Outgoing {
     pub fn new(config: &Config) -> Outgoing {
         Outgoing {
-            max_payload: config.base_room(),
+            max_payload: config.base_max_payload(),
             overhead: HEADER_BYTES + config.seal_bytes + DATAGRAM_OVERHEAD,
             queue_bytes_max: usize::try_from(config.datagram_rate() / QUEUE_SHARE).unwrap_or(usize::MAX),
             ..Outgoing::default()

@@ -130,7 +130,7 @@ impl Updates {
             actions: VecDeque::new(),
             due: None,
             disabled_rule: None,
-            max_payload: config.base_room(),
+            max_payload: config.base_max_payload(),
             tombstone_lifetime: config.tombstone_lifetime,
         }
     }

@@ -155,7 +155,7 @@ pub struct Roots {
     /// Root of the entry tree as of `settle_secs` before the heartbeat's `clock`.
     pub entries: u32,
     /// Number of live members that the sender knows, including itself. Capped at 65,535.
-    pub living: u16,
+    pub live_count: u16,
 }
 
 /// A heartbeat. It takes 27 B, or 17 B while its sender is joining.
@@ -455,7 +455,7 @@ messages! {
         /// `staleness::HistorySummary` explains those rows. 5 B, and 12 B for each row.
         24 "heard" History {
             /// Number of live members that recently synchronized with the sender.
-            living: u16,
+            live_count: u16,
             /// For each member, the second up to which the sender has all of that member's state.
             table: Vec<(MemberId, Second)> as Rest,
         },
@@ -499,7 +499,7 @@ messages! {
         /// list of [`LEAVING_MAX`] queries may be incomplete. 3 B, and 4 B for each query.
         40 "leaving" Leaving(queries: Vec<u32> as Rest<LEAVING_MAX>),
         /// Checks over a stream that the receiver is running, when none of its datagrams arrive. Answered by
-        /// NOTED.
+        /// CLOCK_REPORT.
         41 "inquiry" Inquiry {
             /// Name of the sender.
             name: Arc<str> as U8,
@@ -508,7 +508,7 @@ messages! {
         } if name_is_valid(name) => Name,
         /// Reports the sender's wall clock. It answers INQUIRY, and accompanies HELLO, WELCOME and some ACKs.
         /// 11 B.
-        42 "inquiry_ack" Noted {
+        42 "inquiry_ack" ClockReport {
             /// The sender's wall clock in milliseconds.
             wall_ms: u64,
         },

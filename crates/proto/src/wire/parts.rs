@@ -47,7 +47,7 @@ layout! {
         [ttl_ms]: u64 as Varint,
     } if !key.is_empty() && (!tombstone || value.is_empty()) => Entry;
 
-    struct Roots { members: u32, entries: u32, living: u16 };
+    struct Roots { members: u32, entries: u32, live_count: u16 };
     struct Beat { seq: u32, clock: Stamp, settle_secs: u8, (once, deaf, !roots), [roots]: Roots };
     struct WalkItem { level: u8, index: u16, children: [u32; 16] } if has_children(*level, *index) => Position;
     struct DiffItem { level: u8, index: u16, bitmap: u16, children: Vec<[u32; 16]> as U8 }

@@ -19,9 +19,9 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use hearsay_proto::border::FromEngine;
 use hearsay_proto::gossip::Gossip;
 use hearsay_proto::log_record::{Fact, LogLevel, LogRecord};
+use hearsay_proto::messenger_interface::FromEngine;
 use hearsay_proto::output::{Event, Output, StreamId};
 use hearsay_proto::time::{Mono, Now};
 use tokio::net::TcpListener;
@@ -244,7 +244,10 @@ impl Driver {
             self.turn(|gossip, now| {
                 // Hold the engine's lock, as `Handle::begin_leave` does, so that the engine receives these
                 // outputs in order.
-                messages.take_for_engine().into_iter().for_each(|wanted| gossip.handle_messages(now, wanted));
+                messages
+                    .take_for_engine()
+                    .into_iter()
+                    .for_each(|wanted| gossip.handle_messenger(now, wanted));
             });
             for (to, plain) in self.messages.take_datagrams() {
                 self.transmit(to, &plain);
@@ -356,7 +359,7 @@ impl Driver {
                     input(gossip, now);
                 }
                 let wait = gather(gossip, now, output, gathered, outputs);
-                for_messenger.extend(gossip.take_for_messages());
+                for_messenger.extend(gossip.take_for_messenger());
                 *records_per_second = gossip.records_per_second(now);
                 wait
             });

@@ -37,7 +37,7 @@ impl Driver {
                         writer.write(batch);
                     }
                 }
-                Output::RefreshLines => self.liveness.schedule_refresh(),
+                Output::RefreshLivenessConnections => self.liveness.schedule_refresh(),
                 Output::CheckPorts(member) => {
                     drop(self.tasks.spawn(liveness::confirm_exit(Arc::clone(&self.shared), member)))
                 }

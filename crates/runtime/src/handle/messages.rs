@@ -129,7 +129,7 @@ impl Handle {
             self.messages
                 .take_for_engine()
                 .into_iter()
-                .for_each(|wanted| gossip.handle_messages(now, wanted));
+                .for_each(|wanted| gossip.handle_messenger(now, wanted));
             Ok(is_busy)
         })?
     }

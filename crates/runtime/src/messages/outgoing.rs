@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hearsay_messages::{Chunk, Malformed, hello};
-use hearsay_proto::border::Peer;
 use hearsay_proto::member::MemberId;
+use hearsay_proto::messenger_interface::Peer;
 use hearsay_proto::wire::{HEADER_BYTES, Header};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;

@@ -161,14 +161,14 @@ async fn begin(
     }
     let forwarded = if interfaces::is_own(address, local) { 0 } else { IS_FORWARDED };
     let noise = if keys.is_empty() { 0 } else { HAS_NOISE };
-    gossip.add_abilities(
+    gossip.add_capabilities(
         HAS_LOCKS
             | noise
             | READS_CONTEXT
             | forwarded
             | if has_liveness_connections { HAS_LIVENESS_CONNECTIONS } else { 0 },
     );
-    gossip.add_abilities(READS_LONG_CONTEXT);
+    gossip.add_capabilities(READS_LONG_CONTEXT);
     getrandom::fill(&mut seed).map_err(|error| Error::System(std::io::Error::other(error)))?;
     let Sockets { udp, tcp, receive_buffer_bytes, send_buffer_bytes, .. } = sockets;
     let udp = test_parts.udp.unwrap_or(udp);

@@ -58,7 +58,7 @@ impl Streams {
         }
     }
 
-    /// Sends INQUIRY and waits for NOTED.
+    /// Sends INQUIRY and waits for CLOCK_REPORT.
     async fn send_inquiry(&self, mut socket: TcpStream) -> Result<(), Failure> {
         let known = self.shared.with(|gossip, _| (gossip.id(), gossip.inquiry()));
         let (me, plain) = known.map_err(|_| Failure::Refused)?;

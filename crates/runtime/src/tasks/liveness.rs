@@ -203,7 +203,7 @@ async fn identify(shared: &Shared, socket: &mut TcpStream, first: u8) -> Option<
 /// Sends `prefix` and this member's identity in one packet.
 async fn send_identity(shared: &Shared, socket: &mut TcpStream, prefix: &[u8]) -> Option<()> {
     let resets = RESETS_ON_KILL && is_within_machine(socket);
-    let plain = shared.with(|gossip, _| gossip.connection_greeting(resets)).ok()?;
+    let plain = shared.with(|gossip, _| gossip.connection_preamble(resets)).ok()?;
     let mut sealed = Vec::new();
     shared.sealer.seal(&plain, &mut sealed).ok()?;
     let length = u16::try_from(sealed.len()).ok()?.to_le_bytes();

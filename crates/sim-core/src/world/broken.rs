@@ -1,8 +1,8 @@
 //! Rules that a trial can break, to show that its checks notice it.
 
 use hearsay_proto::Gossip;
-use hearsay_proto::border::ToEngine;
 use hearsay_proto::member::{Liveness, MemberId};
+use hearsay_proto::messenger_interface::ToEngine;
 
 use super::World;
 

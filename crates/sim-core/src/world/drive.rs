@@ -64,9 +64,9 @@ impl World {
                 Output::Send { stream } => self.send_frame(host, stream, &buf),
                 Output::Close { stream } => self.close_stream(host, stream),
                 Output::Persist(batch) => self.save(host, batch),
-                check @ (Output::RefreshLines | Output::CheckPorts(_) | Output::CheckSeed(_)) => {
-                    checks.push(check)
-                }
+                check @ (Output::RefreshLivenessConnections
+                | Output::CheckPorts(_)
+                | Output::CheckSeed(_)) => checks.push(check),
             }
         }
         self.buf = buf;

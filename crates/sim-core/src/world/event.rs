@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use hearsay_proto::border::Peer;
 use hearsay_proto::member::MemberId;
+use hearsay_proto::messenger_interface::Peer;
 use hearsay_proto::output::SeedCheck;
 use hearsay_proto::output::StreamId;
 use hearsay_proto::time::Mono;

@@ -220,7 +220,9 @@ impl World {
         let runs = self.hosts[host].runs;
         for check in checks {
             match check {
-                Output::RefreshLines => self.queue.push(self.now + SOON, SimEvent::LinesOf(host)),
+                Output::RefreshLivenessConnections => {
+                    self.queue.push(self.now + SOON, SimEvent::LinesOf(host))
+                }
                 Output::CheckPorts(id) => {
                     self.queue.push(self.now, SimEvent::Look { host, runs, id, times: 0 })
                 }

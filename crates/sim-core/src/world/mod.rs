@@ -379,7 +379,7 @@ impl World {
                     (is_proxied, IS_FORWARDED),
                     (has_liveness_connections, HAS_LIVENESS_CONNECTIONS),
                 ];
-                gossip.add_abilities(bits.iter().filter(|(is_so, _)| *is_so).map(|(_, bit)| bit).sum());
+                gossip.add_capabilities(bits.iter().filter(|(is_so, _)| *is_so).map(|(_, bit)| bit).sum());
                 Some(gossip)
             }
             Err(error) => {

@@ -55,8 +55,8 @@ const CASES: [Case; 11] = [
             measure::stalls(config, Stall::Io, 16, time, s.stall_rounds, s.seed).healthy_dead as f64
         },
     ),
-    ("D10 may be deaf", BURSTS, Some(DetectorRule::MayBeDeaf), host_bursts),
-    ("D10 whole", BURSTS, Some(DetectorRule::LastQuestions), host_bursts),
+    ("D10 may be deaf", BURSTS, Some(DetectorRule::IsolationGuard), host_bursts),
+    ("D10 whole", BURSTS, Some(DetectorRule::FinalCheck), host_bursts),
     ("D8 checkers", PARTNERS, Some(DetectorRule::Checkers), partners_too),
     ("D11 sweep", PARTNERS, Some(DetectorRule::Sweep), partners_too),
     (

@@ -5,9 +5,9 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use hearsay_proto::border::ToEngine;
 use hearsay_proto::config::RepairRule;
 use hearsay_proto::entry::Version;
+use hearsay_proto::messenger_interface::ToEngine;
 use hearsay_proto::rng::Rng;
 use hearsay_proto::time::Mono;
 use hearsay_proto::{Config, Event, Gossip};
@@ -89,13 +89,13 @@ impl History {
         let is_busy = self.rng.chance(0.3);
         self.leaving.push((host, self.world.now));
         self.world.command(host, |g, now| {
-            g.handle_messages(now, ToEngine::Busy(is_busy));
+            g.handle_messenger(now, ToEngine::Busy(is_busy));
             g.leave(now, timeout);
         });
         if is_busy {
             self.run(300);
             self.write(host);
-            self.world.command(host, |g, now| g.handle_messages(now, ToEngine::Busy(false)));
+            self.world.command(host, |g, now| g.handle_messenger(now, ToEngine::Busy(false)));
         }
     }
 

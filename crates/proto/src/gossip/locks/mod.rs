@@ -150,7 +150,7 @@ impl Gossip {
         let slept = Time::try_from(slept.as_micros()).unwrap_or(0);
         let more = Duration::from_micros(slept.saturating_sub(self.locking.slept));
         if more >= PAUSE_MIN {
-            self.locking.pause = Some((self.waits_until, more));
+            self.locking.pause = Some((self.wait_deadline, more));
         }
         self.locking.slept = self.locking.slept.max(slept);
     }
@@ -370,7 +370,7 @@ impl Gossip {
         if !had_term {
             self.handle_first_term(now, from);
         }
-        self.notice_dropped_vote(now, voted_in);
+        self.record_dropped_vote(now, voted_in);
     }
 
     /// Forgets a member that is dead or has left.
@@ -424,7 +424,7 @@ impl Gossip {
 
     fn detect_pause(&mut self, now: Now) {
         self.locking.locks.set_synced(self.join.is_ready());
-        let late = now.mono.since(self.waits_until.min(now.mono));
+        let late = now.mono.since(self.wait_deadline.min(now.mono));
         if late >= PAUSE_MIN {
             self.locking.pause = Some((now.mono, late));
         }

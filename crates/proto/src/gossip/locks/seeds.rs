@@ -60,13 +60,13 @@ impl Gossip {
             let has_unresolved = !self.join.knows_seeds() && self.unknown_seeds().iter().any(is_name);
             self.locking.seed_checks.set_unresolved(has_unresolved);
         }
-        let (mut newcomers, vacant_at) = if self.locking.locks.needs_seed_check() {
+        let (mut joining_members, vacant_at) = if self.locking.locks.needs_seed_check() {
             let member_at = |seed| self.join.live_at(seed, &self.roster);
             self.locking.seed_checks.survey(member_at, |seed| self.trusts_refusal(seed))
         } else {
             (Vec::new(), 0)
         };
-        newcomers.retain(|id| self.roster.profile(*id).is_some_and(|p| p.revision & HAS_LOCKS != 0));
+        joining_members.retain(|id| self.roster.profile(*id).is_some_and(|p| p.revision & HAS_LOCKS != 0));
         // A lone member becomes ready late, because a process might still start at its seeds. Locks need not
         // wait for that.
         let is_alone = self.roster.live_count() == 1
@@ -81,7 +81,7 @@ impl Gossip {
             awaits_calls: self.awaits_calls(at),
             sees_all: self.locking.seed_checks.sees_all(),
             vacant_at,
-            newcomers,
+            joining_members,
         }
     }
 

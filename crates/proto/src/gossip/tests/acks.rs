@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::network::{World, address};
 use crate::Config;
-use crate::border::ToEngine;
 use crate::entry::{Entry, Version};
+use crate::messenger_interface::ToEngine;
 use crate::output::{CallError, Event};
 use crate::time::Stamp;
 use crate::wire::{HOP_COLD, Message, PolledKey};
@@ -91,7 +91,7 @@ fn spread_polls_only_while_a_caller_waits() {
     let one = net.command(0, |g, now| g.spread(now, b"k", None, 1, secs(2)).unwrap());
     let two = net.command(0, |g, now| g.spread(now, b"k", None, 2, secs(2)).unwrap());
     let gone = net.command(0, |g, now| g.spread(now, b"k", None, 2, secs(2)).unwrap());
-    net.command(0, |g, _| g.cancel_confirm(gone));
+    net.command(0, |g, _| g.cancel_spread(gone));
     net.run(secs(1));
     assert_eq!((net.confirmed(0, one), net.confirmed(0, two)), (Some((1, 1)), None));
     net.run(ms(1_100));
@@ -143,14 +143,14 @@ fn leave_waits_for_messages_in_flight_until_its_timeout() {
     for finishes in [true, false] {
         let mut net = members(2, 5);
         net.command(1, |g, now| {
-            g.handle_messages(now, ToEngine::Busy(true));
+            g.handle_messenger(now, ToEngine::Busy(true));
             g.leave(now, secs(3));
         });
         net.run(ms(2_000));
         // Writes still work, because a request handler may need them.
         assert!(!left(&net, 1) && net.command(1, |g, now| g.set(now, b"k", b"1"[..].into(), None)).is_ok());
         if finishes {
-            net.command(1, |g, now| g.handle_messages(now, ToEngine::Busy(false)));
+            net.command(1, |g, now| g.handle_messenger(now, ToEngine::Busy(false)));
             assert!(net.run_until(secs(1), |net| left(net, 1)) < ms(900));
         } else {
             net.run(ms(990));

@@ -61,7 +61,7 @@ fn writes_are_backlogged_before_the_queue_of_batches_overflows() {
 fn a_write_during_a_leave_is_sent_immediately_to_the_last_other_member() {
     let mut world = World::joined(2);
     world.command(0, |g, now| {
-        g.for_messages.are_busy = true;
+        g.messenger.is_busy = true;
         g.leave(now, secs(5));
     });
     world.run_until(secs(3), |w| w.liveness(1, "a") == Some(Liveness::Left));

@@ -25,7 +25,7 @@ fn late_heartbeats_are_answered_but_their_entries_and_clocks_are_ignored() {
         let messages = [
             Message::entry(0, entry(&world, "key")),
             beat(1, Stamp::at(long_ago)),
-            Message::Noted { wall_ms: long_ago.0 },
+            Message::ClockReport { wall_ms: long_ago.0 },
         ];
         let plain = encoded(world.id(host), &messages, Framing::Datagram);
         world.command(0, |g, now| g.handle_late_datagram(now, address(host), &plain));

@@ -38,15 +38,15 @@ fn member_without_memory_rejects_growth_notifies_the_writer_and_catches_up_later
         world.run(secs(2));
         assert_eq!([0, 2].map(|host| full_peer_count(&world, host)), [1, 0], "only the writer is notified");
         assert!(world.hosts[1].gossip.health_signals(world.now_of(1)).store_full);
-        world.command(1, Gossip::repeat_refusals);
+        world.command(1, Gossip::repeat_store_full);
     }
     let held = ["new", "longer", "same", "deleted"].map(|key| value(&world, 1, key));
     assert_eq!(held, [None, Some("1".into()), Some("2".into()), None]);
 
     world.command(1, |g, _| g.set_memory_exhausted(false));
-    world.command(1, |g, _| g.forget_refusals());
+    world.command(1, |g, _| g.clear_rejections());
     world.run_until(secs(60), |w| w.hosts[1].gossip.root() == w.hosts[0].gossip.root());
-    world.command(1, Gossip::repeat_refusals);
+    world.command(1, Gossip::repeat_store_full);
     world.run(secs(15));
     assert_eq!((value(&world, 1, "longer"), full_peer_count(&world, 0)), (Some("22".into()), 0));
 }

@@ -46,5 +46,5 @@ fn resumed_member_ignores_clock_readings_queued_during_its_pause() {
     for s in 61..64 {
         while !matches!(gossip.poll_output(later(s), &mut buf), Output::Wait(_)) {}
     }
-    assert_eq!(wrong(gossip, later(63)), [ClockOff::Mine(63_000)]);
+    assert_eq!(wrong(gossip, later(63)), [ClockOff::Own(63_000)]);
 }

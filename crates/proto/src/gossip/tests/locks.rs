@@ -23,7 +23,7 @@ fn seeds(hosts: usize, found: impl Fn(usize) -> Result<bool, String>) -> Vec<See
 
 fn start(world: &mut World, host: usize, hosts: usize) {
     world.command(host, |g, now| {
-        g.add_abilities(HAS_LOCKS);
+        g.add_capabilities(HAS_LOCKS);
         g.join(now, seeds(hosts, |_| Ok(true)));
     });
 }

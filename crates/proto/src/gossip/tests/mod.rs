@@ -569,7 +569,7 @@ fn own_ephemeral_values_are_restored_after_a_new_id_as_soon_as_they_fit() {
         for (key, bytes) in [("big", 60), ("deleted", 2), ("small", 2)] {
             g.set_ephemeral(now, key.as_bytes(), value(&"x".repeat(bytes))).unwrap();
         }
-        g.keep_ephemerals();
+        g.orphan_ephemerals();
         g.store.drop_until(now, Stamp(u64::MAX));
         g.set(now, b"other", value(&"x".repeat(1_004)), None).unwrap();
         assert_eq!(g.delete(now, b"deleted").unwrap(), None);
@@ -600,7 +600,7 @@ fn wrong_clock_emits_clock_off_once_and_is_named_by_all_members() {
     let wrong_clocks = |host: usize| world.hosts[host].gossip.health_signals(world.now_of(host)).clocks;
     assert!(matches!(wrong_clocks(0)[..], [(ClockOff::Member(id, 19_900..=20_100), _)] if id == world.id(2)));
     assert!(matches!(wrong_clocks(1)[..], [(ClockOff::Member(id, 19_900..=20_100), _)] if id == world.id(2)));
-    assert!(matches!(wrong_clocks(2)[..], [(ClockOff::Mine(19_900..=20_100), None)]));
+    assert!(matches!(wrong_clocks(2)[..], [(ClockOff::Own(19_900..=20_100), None)]));
 }
 
 #[test]

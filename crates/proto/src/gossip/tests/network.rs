@@ -216,7 +216,7 @@ impl World {
                         self.put(DELAY, host, Packet::Writable(stream));
                     }
                 }
-                Output::RefreshLines | Output::CheckPorts(_) | Output::CheckSeed(_) => {}
+                Output::RefreshLivenessConnections | Output::CheckPorts(_) | Output::CheckSeed(_) => {}
                 Output::Persist(_) => panic!("nothing is to be saved"),
                 Output::Close { stream } => {
                     if let Some((to, theirs)) = self.hosts[host].streams.remove(&stream) {

@@ -44,7 +44,7 @@ fn response_is_capped_at_eight_datagrams_and_the_rest_is_requested_again() {
     p.sync.handle_message(now, from, &list, None, &mut both);
     let mut offered = 0;
     let mut datagrams = 0;
-    while let Some(SyncAction::Send { messages, .. }) = p.poll_action(now, net.config.room()) {
+    while let Some(SyncAction::Send { messages, .. }) = p.poll_action(now, net.config.max_payload()) {
         datagrams += 1;
         for message in messages {
             if let Message::IHave { ids, .. } = message {
@@ -81,7 +81,7 @@ fn walk_response_depends_only_on_the_view() {
         for _ in 0..2 {
             let mut both = TestReplicas(&mut p.store, &p.roster, &mut p.index);
             p.sync.handle_message(now, from, &walk, None, &mut both);
-            answers.push(p.poll_action(now, net.config.room()).unwrap());
+            answers.push(p.poll_action(now, net.config.max_payload()).unwrap());
         }
         std::mem::swap(&mut p.sync, &mut fresh);
     }

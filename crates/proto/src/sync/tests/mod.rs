@@ -185,7 +185,7 @@ impl Net {
             let of_kind = self.by_kind.entry(kind(message)).or_default();
             *of_kind = (of_kind.0 + 1, of_kind.1 + message_bytes(message) as u64);
         }
-        assert!(bytes <= self.config.room(), "{bytes} B do not fit a datagram");
+        assert!(bytes <= self.config.max_payload(), "{bytes} B do not fit a datagram");
         self.datagrams += 1;
         self.bytes += (bytes + HEAD_BYTES) as u64;
         if self.lose_next.take_if(|like| like(from, &messages)).is_some() {
@@ -198,7 +198,7 @@ impl Net {
     }
 
     fn drain(&mut self, i: usize) {
-        let (now, max_payload) = (self.now(), self.config.room());
+        let (now, max_payload) = (self.now(), self.config.max_payload());
         while let Some(action) = self.peers[i].poll_action(now, max_payload) {
             match action {
                 SyncAction::Send { to, messages } => {
@@ -310,12 +310,15 @@ impl Net {
         let (now, settled) = (self.now(), self.settled());
         let local = |p: &mut Peer| LocalRoots {
             members: p.roster.root(),
-            living: p.roster.live_count(),
+            live_count: p.roster.live_count(),
             entries: p.store.settled_root(now, settled).filter(|_| !p.store.is_full()),
         };
         let own = local(&mut self.peers[a]);
-        let roots =
-            Roots { members: own.members, entries: own.entries.unwrap_or(0), living: own.living as u16 };
+        let roots = Roots {
+            members: own.members,
+            entries: own.entries.unwrap_or(0),
+            live_count: own.live_count as u16,
+        };
         let remote = local(&mut self.peers[b]);
         let (members, entries) = compare(Some(&roots), Some(&remote));
         let comparison = Comparison {

@@ -102,7 +102,7 @@ fn hold_off_doubles_after_each_session_without_a_transfer() {
         holds.ended(at, &session, 0, true, &Findings::default());
         let plan = loop {
             at = at + Duration::from_millis(100);
-            let roots = Roots { members: 0, entries: 1, living: 2 };
+            let roots = Roots { members: 0, entries: 1, live_count: 2 };
             let comparison = Comparison {
                 reads_partial_lists: true,
                 peer: MemberId(1),
@@ -224,7 +224,7 @@ fn a_silent_peer_ends_the_session_and_a_flood_is_dropped() {
     net.loss = 0.0;
     let old = net.settled().minus(30);
     net.receive(0, 1, Message::List { seq: 1, tree: Tree::Entries, settled: old, ranges: Vec::new() });
-    let (now, max_payload) = (net.now(), net.config.room());
+    let (now, max_payload) = (net.now(), net.config.max_payload());
     assert_eq!(
         net.peers[1].poll_action(now, max_payload),
         Some(SyncAction::Send {
@@ -405,7 +405,7 @@ fn a_hold_off_ends_when_its_peer_turns_out_to_be_full() {
     let plan = Plan { tree, peer, settled, root: 0, quick, far, full, reads_partial_lists, at };
     schedule.ended(at, &plan, 0, true, &Findings::default());
     assert!(schedule.is_held(at, tree));
-    let roots = Roots { members: 0, entries: 0, living: 2 };
+    let roots = Roots { members: 0, entries: 0, live_count: 2 };
     let (members, entries) = (Compared::Equal, Compared::Not);
     let comparison =
         Comparison { peer, sent_at: at, roots, settled, members, entries, quick, reads_partial_lists };

@@ -120,7 +120,7 @@ fn beat(roots: Option<Roots>) -> Message {
 fn control_messages_have_their_documented_sizes() {
     let id = Some(MemberId(5));
     let flags = AckFlags { to_beat: true, watched: true, members: Compared::Far, entries: Compared::Differ };
-    assert_eq!(size(beat(Some(Roots { members: 1, entries: 2, living: 3 }))), 27);
+    assert_eq!(size(beat(Some(Roots { members: 1, entries: 2, live_count: 3 }))), 27);
     assert_eq!(size(beat(None)), 17);
     assert_eq!(size(Message::Ack { seq: 1, flags, origin: None }), 8);
     assert_eq!(size(Message::Ack { seq: 1, flags, origin: id }), 16);
@@ -139,7 +139,7 @@ fn control_messages_have_their_documented_sizes() {
     assert_eq!(size(Message::Part { last: true, bytes: vec![1; 9].into() }), 4 + 9);
     assert_eq!(size(Message::Cluster(Cluster { ids: vec![5], ..Cluster::default() })), 12 + 8);
     assert_eq!(size(Message::Leaving(vec![1, 2])), 3 + 8);
-    assert_eq!(size(Message::Noted { wall_ms: 1 }), 11);
+    assert_eq!(size(Message::ClockReport { wall_ms: 1 }), 11);
     let group = |span| RelayGroup { records: 127, span };
     let groups = vec![group(None), group(Some(Span { first: 1, last: 0 }))];
     assert_eq!(size(Message::Relay { number: 1, groups }), 5 + 1 + 9);
@@ -184,7 +184,7 @@ fn claims_and_id_lists_have_their_documented_sizes() {
         assert_eq!(size(Message::Poll(ids(n))), bytes);
         assert_eq!(size(Message::Seen(ids(n))), bytes);
         let table = ids(n).iter().map(|i| (MemberId(u64::from(i.bucket) + 1), Second(i.tag))).collect();
-        assert_eq!(size(Message::History { living: 3, table }), 5 + 12 * usize::from(n));
+        assert_eq!(size(Message::History { live_count: 3, table }), 5 + 12 * usize::from(n));
     }
 }
 

@@ -92,7 +92,7 @@ fn messages() -> Vec<Message> {
     let cluster = Cluster { named: true, known: true, name: 77, ids: vec![1, 2], ..Cluster::default() };
     let children = std::array::from_fn(|n| n as u32 * 0x0101);
     let mut messages = vec![
-        beat(Some(Roots { members: 1, entries: 2, living: 3 })),
+        beat(Some(Roots { members: 1, entries: 2, live_count: 3 })),
         beat(None),
         Message::Ack { seq, flags, origin: None },
         Message::Ack { seq, flags: AckFlags::default(), origin: Some(id) },
@@ -139,7 +139,7 @@ fn messages() -> Vec<Message> {
         Message::Direct { seq, topic: topic.clone(), payload: payload.clone() },
         Message::Done { seq },
         Message::Answer { query: seq, status: AnswerStatus::Error, payload: payload.clone() },
-        Message::History { living: 3, table: vec![(id, settled)] },
+        Message::History { live_count: 3, table: vec![(id, settled)] },
         Message::Part { last: true, bytes: payload.clone() },
         Message::Relay { number: 5, groups },
         Message::Relayed { refused: true, numbers: vec![1, 500] },
@@ -148,7 +148,7 @@ fn messages() -> Vec<Message> {
         Message::Cluster(cluster),
         Message::Leaving(vec![seq, 2]),
         Message::Inquiry { name: "api-1".into(), address: four.1 },
-        Message::Noted { wall_ms: 1_790_000_000_000 },
+        Message::ClockReport { wall_ms: 1_790_000_000_000 },
         Message::NoStream,
         Message::DirectTo { to: id, seq, topic, payload },
         Message::Reserve { key_hash: 7, stamp: Stamp(9 << 16), held: None },

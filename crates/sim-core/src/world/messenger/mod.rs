@@ -13,8 +13,8 @@ use std::time::Duration;
 use hearsay_messages::{
     Chunk, ExchangeEvent, Frame, KINDS, Malformed, Messenger, MessengerAction, Seal, Settings, Sink, hello,
 };
-use hearsay_proto::border::{Peer, VIEW_INTERVAL_MIN, VIEW_TTL, changes_view};
 use hearsay_proto::member::MemberId;
+use hearsay_proto::messenger_interface::{Peer, VIEW_INTERVAL_MIN, VIEW_TTL, changes_view};
 use hearsay_proto::output::Payload;
 use hearsay_proto::rng::Rng;
 use hearsay_proto::time::Mono;
@@ -181,7 +181,7 @@ impl World {
         }
         for wanted in for_engine {
             if !self.drops_wish(&wanted) {
-                self.with(host, |g, now| g.handle_messages(now, wanted));
+                self.with(host, |g, now| g.handle_messenger(now, wanted));
             }
         }
         self.schedule_messenger(host);
@@ -310,7 +310,7 @@ impl World {
     /// Passes what the state machine has for the messenger on to it.
     pub(super) fn handle_engine(&mut self, host: usize) {
         let Some(gossip) = self.hosts[host].gossip.as_mut() else { return };
-        let news = gossip.take_for_messages();
+        let news = gossip.take_for_messenger();
         if news.is_empty() {
             return;
         }

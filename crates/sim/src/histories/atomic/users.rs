@@ -328,7 +328,7 @@ impl Users {
             }
             Step::Begin => {
                 let members = self.world.hosts.iter_mut().filter_map(|host| host.gossip.as_mut());
-                members.for_each(|gossip| gossip.update_without(without));
+                members.for_each(|gossip| gossip.disable_update_rule(without));
                 let begin = |gossip: &mut Gossip, now| {
                     if !gossip.may_lock(now) {
                         gossip.unlock(now, request);

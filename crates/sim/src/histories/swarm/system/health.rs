@@ -48,9 +48,9 @@ pub enum Code {
 fn judge(gossip: &mut Gossip, now: Now) -> Vec<Code> {
     let signals = gossip.health_signals(now);
     if signals.entries_refused > 0 && signals.store_full {
-        gossip.repeat_refusals(now);
+        gossip.repeat_store_full(now);
     } else if signals.entries_refused > 0 {
-        gossip.forget_refusals();
+        gossip.clear_rejections();
     }
     let has_no_group = gossip.bootstrap_problem().is_some() && signals.joined;
     let is_waiting = gossip.awaited_voters(now).is_some_and(|(_, waited)| waited >= AWAITED_VOTERS_DELAY);

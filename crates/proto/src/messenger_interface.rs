@@ -77,7 +77,7 @@ pub enum FromEngine {
     Gone { id: MemberId, left: bool },
 }
 
-/// A request from the messenger, passed to `Gossip::handle_messages`.
+/// A request from the messenger, passed to `Gossip::handle_messenger`.
 #[derive(Clone, PartialEq, Debug)]
 pub enum ToEngine {
     /// Send this message in a datagram, or over one of the engine's streams if it is too large.
