@@ -36,3 +36,9 @@ test('claims find another relay when theirs leaves', async (t) => {
   await relay.leave()
   t.deepEqual(await winners([a, b], 'second relay'), ONCE)
 })
+
+test('claims keep their relay when a batch of requests exceeds valueBytesMax', async (t) => {
+  await using tc = await createPatientCluster(3, { logger: {}, limits: { valueBytesMax: 1_024 } })
+  tc.cut(0, 2)
+  t.deepEqual(await winners(tc.clusters, 'x'.repeat(200)), ONCE)
+})

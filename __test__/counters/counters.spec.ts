@@ -77,11 +77,14 @@ test('sums stay exact through folds, partitions, leaves and restarts from disk',
   for (let step = 0; step < 12; step++, now += DAY / 3) {
     const place = Math.floor(random() * 3)
     const { index, cluster } = places[place] as (typeof places)[number]
+    const dropped = () => members.running.reduce((sum, member) => sum + member.metrics().dropped.fault, 0)
+    const droppedBefore = dropped()
     if (step % 4 === 1) members.isolate(index)
     for (const set of sets()) set.add('hits', 2)
     added += 6
     if (step % 4 === 3) await cluster.leave({ timeoutMs }).then(() => restart(place))
     for (const set of sets()) set.flush()
+    if (step % 4 === 1) await until(() => dropped() > droppedBefore + 3)
     members.heal()
     await allHave(sets(), 'hits', added)
     const folded = Promise.all(sets().map((set) => set.foldIfDue()))

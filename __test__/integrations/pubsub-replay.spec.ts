@@ -1,3 +1,4 @@
+import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { createPubSub } from 'graphql-yoga'
 import { createResumableStreamContext } from 'resumable-stream/generic'
@@ -219,6 +220,8 @@ test.serial(
     t.true((await slow.next()).done)
 
     const again = b.subscribe('posts', { lastEventId })
+    // A slow reader: more of the replay arrives meanwhile than a subscription may buffer of live events.
+    await sleep(100)
     t.deepEqual(
       numbers(await take(again, count)),
       [...Array(count).keys()].map((n) => n + 1),

@@ -77,11 +77,11 @@ function declared() {
 
 /** A comment as wide as those of the sources. */
 function comment(text, indent) {
-  if (indent.length + text.length + 7 <= 140) return `${indent}/** ${text} */\n`
+  if (indent.length + text.length + 7 <= 110) return `${indent}/** ${text} */\n`
   const lines = ['']
   for (const word of text.split(' ')) {
     const line = `${lines.at(-1)} ${word}`
-    if (indent.length + 2 + line.length > 140) lines.push(` ${word}`)
+    if (indent.length + 2 + line.length > 110) lines.push(` ${word}`)
     else lines[lines.length - 1] = line
   }
   return `${indent}/**\n${lines.map((line) => `${indent} *${line}\n`).join('')}${indent} */\n`

@@ -75,7 +75,7 @@ export class Claiming {
       inbound: this.#inbound,
       probe: { ask: 'wants', key: '', id: `${parts.name} /0` } satisfies ClaimRequest,
       relays: () =>
-        readMembers(parts.native().members())
+        (attempt(() => readMembers(parts.native().members())) ?? [])
           .filter((member) => isLive(member) && member.name !== parts.name)
           .map(({ name }) => name),
     })

@@ -15,6 +15,8 @@ const REROUTE_DELAY_MS = 1_000
 const RELAYS_TRIED = 3
 /** Maximum time for which a relay waits for an answer. */
 const RELAY_TIMEOUT_MAX_MS = 20_000
+/** A request that is too large, or whose timeout is short, fails on every route. */
+const CALLER_ERRORS: readonly string[] = ['ERR_HEARSAY_VALUE', 'ERR_HEARSAY_TIMEOUT']
 
 interface RequestOptions {
   timeoutMs: number
@@ -34,7 +36,7 @@ export interface RoutesHost {
   inbound: Inbound
   /** A request that changes nothing. */
   probe: unknown
-  /** The other live members. */
+  /** The other live members; none if this member has stopped. */
   relays(): string[]
 }
 
@@ -80,8 +82,9 @@ export class ClaimRoutes {
       if (!shape(answer)) throw this.#host.inbound.drop()
       return answer
     } catch (error) {
-      const hasRelayFailed = relay !== undefined && !options.signal?.aborted
-      if (hasRelayFailed && this.#relays.get(member) === relay) this.#relays.delete(member)
+      // These errors do not show that the relay has failed. A probe detects one that does not answer.
+      const isCallersFault = options.signal?.aborted || CALLER_ERRORS.includes(codeOf(error))
+      if (!isCallersFault) this.#dropRelay(member, relay)
       throw error
     } finally {
       this.#inFlight.delete(entry)
@@ -113,7 +116,7 @@ export class ClaimRoutes {
     this.#probeBy(member, current).then(
       () => settle(true),
       (error) => {
-        if (current !== undefined && this.#relays.get(member) === current) this.#relays.delete(member)
+        this.#dropRelay(member, current)
         settle(current === undefined && codeOf(error) !== 'ERR_HEARSAY_TIMEOUT')
       },
     )
@@ -122,14 +125,13 @@ export class ClaimRoutes {
 
   /** Random relays, so that repeated probes get past members that cannot forward. */
   #candidates(member: string): string[] {
-    try {
-      const left = this.#host.relays().filter((relay) => relay !== member)
-      const pick = (): string[] => left.splice(Math.floor(Math.random() * left.length), 1)
-      return Array.from({ length: RELAYS_TRIED }, pick).flat()
-    } catch (error) {
-      if (codeOf(error) === 'ERR_HEARSAY_STOPPED') return []
-      throw error
-    }
+    const left = this.#host.relays().filter((relay) => relay !== member)
+    const pick = (): string[] => left.splice(Math.floor(Math.random() * left.length), 1)
+    return Array.from({ length: RELAYS_TRIED }, pick).flat()
+  }
+
+  #dropRelay(member: string, relay: string | undefined): void {
+    if (relay !== undefined && this.#relays.get(member) === relay) this.#reroute(member, undefined)
   }
 
   #reroute(member: string, relay: string | undefined): void {
@@ -152,7 +154,7 @@ export class ClaimRoutes {
       )
       .then((isOver) => {
         this.#rechecking.delete(member)
-        if (isOver) this.#relays.delete(member)
+        if (isOver) this.#reroute(member, undefined)
       })
   }
 
