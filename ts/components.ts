@@ -106,7 +106,8 @@ export class Components {
       check: () => {
         if (host.phase !== 'running') throw stoppedError(host.stopReason)
       },
-      size: () => (host.phase === 'running' ? host.callOr(undefined, (addon) => addon.liveCount()) : undefined),
+      size: () =>
+        host.phase === 'running' ? host.callOr(undefined, (addon) => addon.liveCount()) : undefined,
       failed: (failure) => this.announcer.publish([{ type: 'seedFailed', ...failure }]),
       troubled: () => this.health.update(),
       joinTimeoutMs: options.joinTimeoutMs,

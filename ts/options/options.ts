@@ -70,8 +70,9 @@ export interface ClusterOptions {
     | {
         // <gossip> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
         /**
-         * How updates are gossiped. `'push-pull'` sends a new update in full, and later only its ID so that others can pull it. `'push'`
-         * always sends it in full, and `'pull'` only its ID. Membership changes are always sent in full. Default `'push-pull'`.
+         * How updates are gossiped. `'push-pull'` sends a new update in full, and later only its ID so that
+         * others can pull it. `'push'` always sends it in full, and `'pull'` only its ID. Membership changes
+         * are always sent in full. Default `'push-pull'`.
          */
         mode?: 'push-pull' | 'push' | 'pull' | undefined
         /** Interval between gossip rounds while there are updates to send. 10..60000; default 200. */
@@ -79,8 +80,8 @@ export interface ClusterOptions {
         /** Number of members that are contacted in each round. 1..16; default 3. */
         fanout?: number | undefined
         /**
-         * When a member stops gossiping an update. `'adaptive'` stops after ceil(ln N / 3) + 1 rounds with N members, and `{ feedback,
-         * loss, k }` follows Demers et al. 1987. Default `'adaptive'`.
+         * When a member stops gossiping an update. `'adaptive'` stops after ceil(ln N / 3) + 1 rounds with N
+         * members, and `{ feedback, loss, k }` follows Demers et al. 1987. Default `'adaptive'`.
          */
         rumor?: 'adaptive' | RumorInterest | undefined
         // </gossip>
@@ -91,40 +92,48 @@ export interface ClusterOptions {
     | {
         // <failureDetector> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
         /**
-         * The assumed distribution of heartbeat intervals: `'normal'` as in the phi accrual paper, `'exponential'` as in Cassandra, or
-         * `'pekko'`. With `'exponential'`, phi reaches 8 only after 37 s of silence. Default `'normal'`.
+         * The assumed distribution of heartbeat intervals: `'normal'` as in the phi accrual paper,
+         * `'exponential'` as in Cassandra, or `'pekko'`. With `'exponential'`, phi reaches 8 only after 37 s
+         * of silence. Default `'normal'`.
          */
         model?: PhiModel | undefined
-        /** The phi at which a silent member is probed. With the other defaults, phi reaches 8 after 2.56 s. Above 0; default 8. */
+        /**
+         * The phi at which a silent member is probed. With the other defaults, phi reaches 8 after 2.56 s.
+         * Above 0; default 8.
+         */
         threshold?: number | undefined
         /** Number of recent heartbeat intervals from which phi is computed. 2..10000; default 64. */
         windowSize?: number | undefined
         /** Interval between the heartbeats of one pair of members. 50..600000; default 2000. */
         heartbeatIntervalMs?: number | undefined
         /**
-         * Number of heartbeat partners that each member picks. Monitoring is mutual, so each member has about twice as many watchers.
-         * 1..16; default 2.
+         * Number of heartbeat partners that each member picks. Monitoring is mutual, so each member has about
+         * twice as many watchers. 1..16; default 2.
          */
         partners?: number | undefined
-        /** Lower bound for the standard deviation of heartbeat intervals in the phi formula. 0..600000; default 100. */
+        /**
+         * Lower bound for the standard deviation of heartbeat intervals in the phi formula. 0..600000;
+         * default 100.
+         */
         minStdDevMs?: number | undefined
         /**
-         * Number of unanswered rounds of direct and relayed pings before a member is suspected. A round takes 100 to 250 ms. 1..20; default
-         * 5.
+         * Number of unanswered rounds of direct and relayed pings before a member is suspected. A round takes
+         * 100 to 250 ms. 1..20; default 5.
          */
         probeRounds?: number | undefined
         /**
-         * How long a suspect has to respond before it is declared dead, doubled while only one member suspects it. Detecting a failed host
-         * takes about this plus 1.5 s, and shorter pauses are tolerated (docs/protocol/failure-detection.md#how-patient). 100..3600000;
-         * default 4000 (`local` 2000, `wan` 8000).
+         * How long a suspect has to respond before it is declared dead, doubled while only one member
+         * suspects it. Detecting a failed host takes about this plus 1.5 s, and shorter pauses are tolerated
+         * (docs/protocol/failure-detection.md#how-patient). 100..3600000; default 4000 (`local` 2000, `wan`
+         * 8000).
          */
         patienceMs?: number | undefined
         /** Up to this many live members, every pair exchanges heartbeats. 0..64; default 8. */
         observeAllUpTo?: number | undefined
         /**
-         * Enables liveness connections: idle TCP connections that reveal a killed process within a fraction of a second
-         * (docs/protocol/failure-detection.md#killed-processes). Both ends must enable them. Disable them behind a service mesh sidecar.
-         * Default true.
+         * Enables liveness connections: idle TCP connections that reveal a killed process within a fraction
+         * of a second (docs/protocol/failure-detection.md#killed-processes). Both ends must enable them.
+         * Disable them behind a service mesh sidecar. Default true.
          */
         lines?: boolean | undefined
         // </failureDetector>
@@ -135,11 +144,14 @@ export interface ClusterOptions {
     | {
         // <antiEntropy> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
         /**
-         * Minimum age of the entries that members compare, so that writes in flight do not count as differences. 1000..60000, whole
-         * seconds; default 3000.
+         * Minimum age of the entries that members compare, so that writes in flight do not count as
+         * differences. 1000..60000, whole seconds; default 3000.
          */
         settleMs?: number | undefined
-        /** How long a difference between two members must persist before it is repaired. 100..60000; default 1000. */
+        /**
+         * How long a difference between two members must persist before it is repaired. 100..60000; default
+         * 1000.
+         */
         confirmMs?: number | undefined
         // </antiEntropy>
       }
@@ -149,15 +161,16 @@ export interface ClusterOptions {
     | {
         // <bandwidth> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
         /**
-         * Outgoing limit for membership and state, in bytes per second including headers. Set the same on all members, because each
-         * forwards the others' writes. Unless you set it, UDP uses at most 4 MB/s of it and TCP the rest. Heartbeats count but are never
-         * delayed, and a new member's initial sync has a separate 10 MB/s. If set, it is also the default of `messageBytesPerSecondMax`. At
-         * least 10000; default 250000000 (`wan` 256000).
+         * Outgoing limit for membership and state, in bytes per second including headers. Set the same on all
+         * members, because each forwards the others' writes. Unless you set it, UDP uses at most 4 MB/s of it
+         * and TCP the rest. Heartbeats count but are never delayed, and a new member's initial sync has a
+         * separate 10 MB/s. If set, it is also the default of `messageBytesPerSecondMax`. At least 10000;
+         * default 250000000 (`wan` 256000).
          */
         bytesPerSecondMax?: number | undefined
         /**
-         * Outgoing limit for broadcasts, requests, queries and answers, in bytes per second to all members combined. At least 10000;
-         * default 2000000000.
+         * Outgoing limit for broadcasts, requests, queries and answers, in bytes per second to all members
+         * combined. At least 10000; default 2000000000.
          */
         messageBytesPerSecondMax?: number | undefined
         // </bandwidth>
@@ -188,34 +201,40 @@ export interface ClusterOptions {
     | undefined
   // <top> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
   /**
-   * How long dead and left members stay in the member list. Until then, dead members are contacted periodically so that partitions heal.
-   * 1000..31536000000; default 86400000.
+   * How long dead and left members stay in the member list. Until then, dead members are contacted
+   * periodically so that partitions heal. 1000..31536000000; default 86400000.
    */
   forgetDeadAfterMs?: number | undefined
   /**
-   * How long broadcasts are retained. A member that is unreachable for less than this receives the ones it missed. 1000..3600000; default
-   * 60000.
+   * How long broadcasts are retained. A member that is unreachable for less than this receives the ones it
+   * missed. 1000..3600000; default 60000.
    */
   broadcastRetentionMs?: number | undefined
-  /** How long `start` and `join` wait for another member's state. Joining then continues in the background. 10..600000; default 1000. */
+  /**
+   * How long `start` and `join` wait for another member's state. Joining then continues in the background.
+   * 10..600000; default 1000.
+   */
   joinTimeoutMs?: number | undefined
   // </top>
   /** Distributed locks and leader election. */
   locks?:
     | {
         // <locks> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
-        /** A process whose event loop is blocked for this long releases its locks (docs/locks.md). 1000..86400000; default 30000. */
+        /**
+         * A process whose event loop is blocked for this long releases its locks (docs/locks.md).
+         * 1000..86400000; default 30000.
+         */
         blockedMaxMs?: number | undefined
         /**
-         * Treats a member that has been dead this long as exited, so that locks recover after most voters' hosts are lost
-         * (docs/locks.md#when-no-lock-is-granted). During a longer partition, two members can then hold the same lock. 10000..31536000000;
-         * default never.
+         * Treats a member that has been dead this long as exited, so that locks recover after most voters'
+         * hosts are lost (docs/locks.md#when-no-lock-is-granted). During a longer partition, two members can
+         * then hold the same lock. 10000..31536000000; default never.
          */
         presumeDeadAfterMs?: number | undefined
         /**
-         * With `'auto'`, the first member that needs a lock bootstraps the group of voters. With `'manual'`, only
-         * `cluster.bootstrapLocks()` does, which rules out a split brain (docs/locks.md#bootstrap-manually). Set the same on all members.
-         * Default `'auto'`.
+         * With `'auto'`, the first member that needs a lock bootstraps the group of voters. With `'manual'`,
+         * only `cluster.bootstrapLocks()` does, which rules out a split brain
+         * (docs/locks.md#bootstrap-manually). Set the same on all members. Default `'auto'`.
          */
         bootstrap?: 'auto' | 'manual' | undefined
         // </locks>
@@ -231,26 +250,30 @@ export interface ClusterOptions {
 export interface Limits {
   // <limits> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
   /**
-   * Maximum size of the member list, including dead and left members. The longest departed are evicted first. With this many live members,
-   * no more can join. 2..65535; default 16384.
+   * Maximum size of the member list, including dead and left members. The longest departed are evicted first.
+   * With this many live members, no more can join. 2..65535; default 16384.
    */
   membersMax?: number | undefined
   /**
-   * Maximum size of a state key in bytes. The prefix that hearsay adds for claims, sessions and namespaces counts too. 1..512; default 512.
+   * Maximum size of a state key in bytes. The prefix that hearsay adds for claims, sessions and namespaces
+   * counts too. 1..512; default 512.
    */
   keyBytesMax?: number | undefined
   /** Maximum size of an encoded value, message or answer in bytes. 1..16777216; default 1048576. */
   valueBytesMax?: number | undefined
   /**
-   * Maximum number of state entries; further entries are rejected. Deleted and expired keys count for a day, and use about 0.2 kB of memory
-   * each. At least 1; default 16000000.
+   * Maximum number of state entries; further entries are rejected. Deleted and expired keys count for a day,
+   * and use about 0.2 kB of memory each. At least 1; default 16000000.
    */
   entriesMax?: number | undefined
-  /** Maximum total size of state keys and values in bytes; further writes are rejected. At least 1024; default 4294967296. */
+  /**
+   * Maximum total size of state keys and values in bytes; further writes are rejected. At least 1024; default
+   * 4294967296.
+   */
   storeBytesMax?: number | undefined
   /**
-   * Maximum size of a UDP datagram in bytes. The default fits every network path. Larger datagrams are sent only where MTU probes succeed
-   * (docs/networking.md#mtu). 1200..65000; default 1232.
+   * Maximum size of a UDP datagram in bytes. The default fits every network path. Larger datagrams are sent
+   * only where MTU probes succeed (docs/networking.md#mtu). 1200..65000; default 1232.
    */
   datagramBytesMax?: number | undefined
   // </limits>

@@ -1,5 +1,5 @@
-//! The tree and the store at 10^6 keys, as ratios to a hash of 64 bytes measured in the same run: figures that carry over to
-//! another machine. Rows of the tree have limits; `-- --keys 100000` is a smaller store.
+//! The tree and the store at 10^6 keys, as ratios to a hash of 64 bytes measured in the same run: figures
+//! that carry over to another machine. Rows of the tree have limits; `-- --keys 100000` is a smaller store.
 
 #![allow(clippy::unwrap_used)]
 
@@ -80,8 +80,8 @@ impl Bench {
         })
     }
 
-    /// Samples of `count` runs, each beside a hash measured just before it. Others on the machine can only add to either, so
-    /// the least counts; all of them if the state that is measured grows.
+    /// Samples of `count` runs, each beside a hash measured just before it. Others on the machine can only
+    /// add to either, so the least counts; all of them if the state that is measured grows.
     fn row(&mut self, what: &str, most: Option<f64>, grows: bool, count: u64, mut run: impl FnMut(u64)) {
         let (mut times, mut hashes) = (Vec::new(), Vec::new());
         for sample in 0..SAMPLES {

@@ -1,5 +1,5 @@
-//! The stand-alone tools against the hash of one 64-byte block, the unit in which hash trees are best compared:
-//! divide a figure by `hash/64B` to carry it to another machine.
+//! The stand-alone tools against the hash of one 64-byte block, the unit in which hash trees are best
+//! compared: divide a figure by `hash/64B` to carry it to another machine.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,6 +1,7 @@
 //! Bounded model checking of the real lock state machines (`docs/protocol/locks.md`).
 //!
-//! [`World`] runs them on a deterministic network. [`Bounds::search`] uses Stateright to try every placement of a few faults in such a run.
+//! [`World`] runs them on a deterministic network. [`Bounds::search`] uses Stateright to try every placement
+//! of a few faults in such a run.
 
 #![forbid(unsafe_code)]
 

@@ -1,6 +1,7 @@
 //! The Stateright model: every placement of a bounded number of faults in a run of the [`World`].
 //!
-//! A fault can occur in every round that decides a term or a grant, and at each of [`DELAYS`] after the previous fault.
+//! A fault can occur in every round that decides a term or a grant, and at each of [`DELAYS`] after the
+//! previous fault.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -53,8 +54,8 @@ pub struct Bounds {
     pub kinds: Vec<Fault>,
     /// Members save their votes, and restart with them.
     pub has_storage: bool,
-    /// Heals all partitions at the end of each run, and checks that locks become available. Holds only if `has_storage` is set and every
-    /// machine runs a process at the end.
+    /// Heals all partitions at the end of each run, and checks that locks become available. Holds only if
+    /// `has_storage` is set and every machine runs a process at the end.
     pub checks_recovery: bool,
     /// A protocol rule to switch off.
     pub without: Option<LockRule>,
@@ -199,7 +200,8 @@ impl Model for Search {
     type State = State;
     type Action = Step;
 
-    /// Either the coordinator or another voter requests the lock first, and then all others do. No member releases it.
+    /// Either the coordinator or another voter requests the lock first, and then all others do. No member
+    /// releases it.
     fn init_states(&self) -> Vec<State> {
         let Bounds { members, joins, copy_secs, faults, has_storage, without, .. } = self.0;
         let begin = |first: usize| {

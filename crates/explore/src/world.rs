@@ -1,5 +1,5 @@
-//! Machines that compete for one lock, with a network, a clock and a failure detector that never reports a false exit. Between two faults
-//! everything is deterministic.
+//! Machines that compete for one lock, with a network, a clock and a failure detector that never reports a
+//! false exit. Between two faults everything is deterministic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -17,7 +17,8 @@ const ROUND: Time = 10 * MS;
 const GOSSIP: Time = 250 * MS;
 /// Time until an unreachable member counts as dead.
 const DEAD_AFTER: Time = 5 * SECOND;
-/// Time until a member that is not a seed has called a restarted seed, and until it would have found the seed without calls (`L17`).
+/// Time until a member that is not a seed has called a restarted seed, and until it would have found the seed
+/// without calls (`L17`).
 const CALLED_AFTER: Time = 500 * MS;
 const CONTACTED_AFTER: Time = 5 * SECOND;
 /// How long a founder waits for calls.
@@ -38,11 +39,13 @@ pub struct World {
     pub loses: Loss,
     /// The number of machines, from the first, that are seeds; by default all.
     pub seeds: usize,
-    /// Two members have held the lock at the same time. Those of different groups do not count if [`World::may_split`].
+    /// Two members have held the lock at the same time. Those of different groups do not count if
+    /// [`World::may_split`].
     pub two_holders: bool,
     /// A group has granted a token that was not above all its earlier ones.
     pub token_decreased: bool,
-    /// A term has named an unsynced voter other than its coordinator. The last voter may hand over to an unsynced member when it leaves.
+    /// A term has named an unsynced voter other than its coordinator. The last voter may hand over to an
+    /// unsynced member when it leaves.
     pub unsynced_voter: bool,
     /// How long a process that starts from now on needs to copy the state. Meanwhile it requests no lock.
     pub copy_time: Time,
@@ -65,7 +68,8 @@ pub struct World {
 }
 
 impl World {
-    /// A cluster whose first member has bootstrapped a group and is its coordinator. No member wants the lock yet.
+    /// A cluster whose first member has bootstrapped a group and is its coordinator. No member wants the lock
+    /// yet.
     pub fn new(members: usize, has_storage: bool, without: Option<LockRule>) -> World {
         let mut world = World {
             now: START,
@@ -98,8 +102,8 @@ impl World {
         world
     }
 
-    /// Whether the faults so far violate the assumption under which a cluster has one group: most seeds have restarted, and there was a
-    /// partition.
+    /// Whether the faults so far violate the assumption under which a cluster has one group: most seeds have
+    /// restarted, and there was a partition.
     fn may_split(&self) -> bool {
         let seeds = self.seeds.min(self.machines.len());
         self.was_partitioned && (0..seeds).filter(|at| self.restarted >> at & 1 == 1).count() * 2 > seeds
@@ -215,7 +219,8 @@ impl World {
         }
     }
 
-    /// A process learns which processes run on the reachable machines, and which have exited there. The others count as dead after a while.
+    /// A process learns which processes run on the reachable machines, and which have exited there. The
+    /// others count as dead after a while.
     fn gossip(&mut self, at: usize) {
         let Some(mut process) = self.machines[at].process.take() else { return };
         let (now, side, me) = (self.now, self.machines[at].side, process.id);
@@ -262,7 +267,8 @@ impl World {
         self.input(at, |_, _| {});
     }
 
-    /// Whether the processes on two machines can know each other. A new seed does not know where the other members are.
+    /// Whether the processes on two machines can know each other. A new seed does not know where the other
+    /// members are.
     fn have_met(&self, one: usize, other: usize) -> bool {
         let (seed, member) = (one.min(other), one.max(other));
         let delay = if self.config.lacks(LockRule::CallSeeds) { CONTACTED_AFTER } else { CALLED_AFTER };

@@ -1,4 +1,5 @@
-//! Scripted runs that need more faults or members than a search can cover. Each safety case also runs with its rule switched off.
+//! Scripted runs that need more faults or members than a search can cover. Each safety case also runs with
+//! its rule switched off.
 
 #![allow(clippy::unwrap_used)]
 
@@ -29,7 +30,8 @@ fn assert_recovers(world: &mut World, limit: Time) {
     assert!(!world.two_holders && !world.token_decreased);
 }
 
-/// The coordinator decides on five voters. The voter on machine 1 misses that term, and sees the coordinator exit while it is certain of the voters.
+/// The coordinator decides on five voters. The voter on machine 1 misses that term, and sees the coordinator
+/// exit while it is certain of the voters.
 fn miss_new_voters(has_storage: bool, without: Option<LockRule>) -> World {
     let mut world = World::new(3, has_storage, without);
     (3..6).for_each(|at| world.start(at, NEVER));
@@ -49,7 +51,8 @@ fn heirs_that_exited_late_do_not_rule_out_a_later_term() {
         let mut world = miss_new_voters(false, without);
         world.want(3, 0);
         world.run_for(25 * SECOND);
-        // A rolling update replaces the three new voters on other machines. Only then does the outdated voter learn of their exits.
+        // A rolling update replaces the three new voters on other machines. Only then does the outdated voter
+        // learn of their exits.
         for old in 3..6 {
             world.start(old + 3, 0);
             world.run_for(4 * SECOND);
@@ -67,8 +70,8 @@ fn heirs_that_exited_late_do_not_rule_out_a_later_term() {
     assert_recovers(&mut world, 10 * SECOND);
 }
 
-/// The coordinator and one voter exit after they accepted a term with two more voters. No member has heard that it was decided. Those two exit
-/// as well, and the voter on machine 2 sees all of it a minute later.
+/// The coordinator and one voter exit after they accepted a term with two more voters. No member has heard
+/// that it was decided. Those two exit as well, and the voter on machine 2 sees all of it a minute later.
 fn lose_voters_and_heirs(has_storage: bool, without: Option<LockRule>) -> World {
     let mut world = World::new(3, has_storage, without);
     (3..5).for_each(|at| world.start(at, NEVER));
@@ -107,8 +110,8 @@ fn an_operator_can_give_up_an_heir() {
     assert_recovers(&mut world, 12 * SECOND);
 }
 
-/// The coordinator decides on five voters and exits. Only the member on machine 5, which does not vote, hears of that term and is then
-/// partitioned. The other old voter, on machine 1, is about to revive the group.
+/// The coordinator decides on five voters and exits. Only the member on machine 5, which does not vote, hears
+/// of that term and is then partitioned. The other old voter, on machine 1, is about to revive the group.
 fn hide_new_voters(without: Option<LockRule>) -> World {
     let mut world = World::new(2, false, without);
     (2..6).for_each(|at| world.start(at, NEVER));
@@ -193,8 +196,8 @@ fn restarted_voters_report_a_term_that_the_survivor_has_missed() {
     assert!(!restart(Some(LockRule::SavedTerms)).run_until(60 * SECOND, World::has_recovered));
 }
 
-/// The voter on machine 2 is partitioned. The other two elect two newcomers that it has never heard of, and are killed. One of the newcomers
-/// holds the lock.
+/// The voter on machine 2 is partitioned. The other two elect two newcomers that it has never heard of, and
+/// are killed. One of the newcomers holds the lock.
 fn replace_voters_unseen(has_storage: bool, without: Option<LockRule>) -> World {
     let mut world = World::new(3, has_storage, without);
     world.machines[2].side = 1;

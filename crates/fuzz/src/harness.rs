@@ -39,7 +39,8 @@ thread_local! {
     static PLACE: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// Runs `run` on `input`; the panic's message if it panics. Panics of the calling thread are not printed meanwhile.
+/// Runs `run` on `input`; the panic's message if it panics. Panics of the calling thread are not printed
+/// meanwhile.
 pub fn attempt(run: fn(&[u8]), input: &[u8]) -> Result<(), String> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {

@@ -201,7 +201,8 @@ impl Trial {
         self.world.step(until);
     }
 
-    /// Time passes by the script, and nothing runs meanwhile: none, a little, a while, a day, or a step of the wall clock alone.
+    /// Time passes by the script, and nothing runs meanwhile: none, a little, a while, a day, or a step of
+    /// the wall clock alone.
     fn pass(&mut self, script: &mut Script<'_>) {
         let time = match script.byte() {
             0..=99 => Duration::from_millis(u64::from(script.byte())),
@@ -228,7 +229,8 @@ impl Trial {
         }
     }
 
-    /// A packet made by the script: arbitrary bytes, or valid ones, or damaged ones, from a small population of senders.
+    /// A packet made by the script: arbitrary bytes, or valid ones, or damaged ones, from a small population
+    /// of senders.
     fn packet(&mut self, host: usize, script: &mut Script<'_>, framing: Framing) -> Vec<u8> {
         let how = script.byte();
         if how < 20 {
@@ -247,7 +249,8 @@ impl Trial {
         bytes
     }
 
-    /// A stranger with the id and name of number `n` greets the first member, and comes back with the cookie it is challenged with.
+    /// A stranger with the id and name of number `n` greets the first member, and comes back with the cookie
+    /// it is challenged with.
     fn introduce(&mut self, n: u8) {
         let id = MemberId(u64::from(n));
         let profile = Profile {
@@ -405,8 +408,8 @@ pub fn single(data: &[u8]) -> Reach {
     })
 }
 
-/// Two members that join, write and leave, and a network that delivers, loses, repeats, reorders and damages, all by the
-/// script.
+/// Two members that join, write and leave, and a network that delivers, loses, repeats, reorders and damages,
+/// all by the script.
 pub fn pair(data: &[u8]) -> Reach {
     let mut script = Script(data);
     Trial::new(2, script.byte()).play(&mut script, |trial, script| match script.byte() {

@@ -1,5 +1,6 @@
-//! The frames of message streams. A [`Messenger`] gets well-formed frames with arbitrary numbers, and damaged ones, from members that have
-//! authenticated. The tag of a record has the step in its low four bits and the member in its high four.
+//! The frames of message streams. A [`Messenger`] gets well-formed frames with arbitrary numbers, and damaged
+//! ones, from members that have authenticated. The tag of a record has the step in its low four bits and the
+//! member in its high four.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -213,7 +214,8 @@ impl Host {
     }
 }
 
-/// Plays an input. Panics if the messenger does, delivers a topic that it never subscribed to, or sends what does not decode.
+/// Plays an input. Panics if the messenger does, delivers a topic that it never subscribed to, or sends what
+/// does not decode.
 pub fn play(data: &[u8]) -> Reach {
     let mut host = Host::new();
     for (tag, bytes) in records(data).take(STEPS_MAX) {

@@ -1,5 +1,6 @@
-//! The input format of targets that take several byte strings: `tag u8 | length u16 | bytes`, repeated. Any bytes are a valid input, and
-//! the strings stand in it unchanged, so that a coverage-guided fuzzer can mutate them.
+//! The input format of targets that take several byte strings: `tag u8 | length u16 | bytes`, repeated. Any
+//! bytes are a valid input, and the strings stand in it unchanged, so that a coverage-guided fuzzer can
+//! mutate them.
 
 use crate::maker::Maker;
 use crate::mutate::mutate;

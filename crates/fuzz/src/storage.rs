@@ -1,5 +1,5 @@
-//! The storage reader. Each record of the input is the body of one batch, and gets a valid checksum, so that damage reaches the decoder of
-//! rows. Rows that are read go on to a starting member.
+//! The storage reader. Each record of the input is the body of one batch, and gets a valid checksum, so that
+//! damage reaches the decoder of rows. Rows that are read go on to a starting member.
 
 #![allow(clippy::unwrap_used, reason = "a target reports a failure by a panic")]
 

@@ -100,8 +100,8 @@ fn seed_of(data: &[u8]) -> u64 {
     })
 }
 
-/// Arbitrary valid messages (the bytes are the seed) survive the way through both framings; cut anywhere but between
-/// messages, they are refused.
+/// Arbitrary valid messages (the bytes are the seed) survive the way through both framings; cut anywhere but
+/// between messages, they are refused.
 pub fn round_trip(data: &[u8]) {
     let mut maker = Maker::new(seed_of(data));
     let header = maker.header();
@@ -138,8 +138,8 @@ pub fn gossip_pair(data: &[u8]) {
     pair(data);
 }
 
-/// Has a bug on purpose: it walks the messages of a datagram and trusts their lengths. A harness that does not find it
-/// finds nothing.
+/// Has a bug on purpose: it walks the messages of a datagram and trusts their lengths. A harness that does
+/// not find it finds nothing.
 pub fn canary(data: &[u8]) {
     let mut rest = data.get(HEADER_BYTES..).unwrap_or_default();
     while let [_, low, high, ..] = rest {

@@ -148,8 +148,8 @@ fn the_maker_makes_messages_of_all_kinds() {
     }
 }
 
-/// Over 250 scripts: runs that end with others known; runs that end with keys; datagrams of known members; frames; suspicions
-/// and deaths.
+/// Over 250 scripts: runs that end with others known; runs that end with keys; datagrams of known members;
+/// frames; suspicions and deaths.
 fn reach(run: fn(&[u8]) -> Reach) -> [u64; 5] {
     (0..250).map(|seed| run(&scripts(&mut Maker::new(seed)))).fold([0; 5], |sum, r| {
         let of = [u64::from(r.members > 1), u64::from(r.keys > 0), r.datagrams, r.frames, r.deaths];

@@ -12,7 +12,8 @@ use crate::world::{SOCKET_BYTES, Stall, World};
 /// The first key of a [`Fault::Fill`].
 pub const FILL_KEYS: u32 = 100_000;
 
-/// A fault, its end, or a write. Those that name a host which does not exist are ignored, so that a schedule works with fewer hosts, too.
+/// A fault, its end, or a write. Those that name a host which does not exist are ignored, so that a schedule
+/// works with fewer hosts, too.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "fault")]
 pub enum Fault {
@@ -147,8 +148,8 @@ pub fn key_name(key: u32) -> String {
     format!("k/{key}")
 }
 
-/// The value that a host writes to a key as its `value`-th. It names its writer, so that [`is_a_value`] finds values that nobody has
-/// written.
+/// The value that a host writes to a key as its `value`-th. It names its writer, so that [`is_a_value`] finds
+/// values that nobody has written.
 pub fn value_bytes(host: usize, key: u32, value: u32, bytes: usize) -> Arc<[u8]> {
     let mut text = format!("{host}.{key}.{value}.{bytes}.").into_bytes();
     let from = text.len();
@@ -199,7 +200,8 @@ impl Network {
         (self.loss, self.duplicate, self.reorder) = (Loss::Independent(0.0), 0.0, 0.0);
     }
 
-    /// Draws the delay, and which shares of datagrams are lost, arrive twice, and are held back: one of `reorder`.
+    /// Draws the delay, and which shares of datagrams are lost, arrive twice, and are held back: one of
+    /// `reorder`.
     pub fn draw_quality(&mut self, rng: &mut Rng, reorder: &[f64]) {
         self.delay = Duration::from_secs_f64([0.3, 1.5, 10.0, 45.0][rng.below(4)] / 1e3);
         self.delay_deviation = self.delay / 4;

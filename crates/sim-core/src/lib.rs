@@ -1,7 +1,9 @@
-//! The hearsay protocol in virtual time: N state machines, one seeded network, recorded faults, invariants at every step.
+//! The hearsay protocol in virtual time: N state machines, one seeded network, recorded faults, invariants at
+//! every step.
 //!
-//! [`world::World`] does for all members what the runtime's driver does for one: it gives inputs to a [`hearsay_proto::Gossip`] and carries
-//! out its outputs. Two runs with the same seed give byte-identical traces.
+//! [`world::World`] does for all members what the runtime's driver does for one: it gives inputs to a
+//! [`hearsay_proto::Gossip`] and carries out its outputs. Two runs with the same seed give byte-identical
+//! traces.
 
 pub mod fault;
 pub mod network;

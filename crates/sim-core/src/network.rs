@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 pub enum Loss {
     /// Each datagram is lost with this probability, independently of others.
     Independent(f64),
-    /// Datagrams of a link are lost in bursts (Gilbert-Elliott), each direction on its own: this mean share, in bursts of this mean length in
-    /// packets.
+    /// Datagrams of a link are lost in bursts (Gilbert-Elliott), each direction on its own: this mean share,
+    /// in bursts of this mean length in packets.
     LinkBursts { share: f64, length: f64 },
     /// Datagrams to a host are lost in such bursts, whoever sends them.
     HostBursts { share: f64, length: f64 },
@@ -107,7 +107,8 @@ impl Network {
         }
     }
 
-    /// Like [`Network::partition`], but datagrams pass from a group to a higher one. Streams do not, because they need both directions.
+    /// Like [`Network::partition`], but datagrams pass from a group to a higher one. Streams do not, because
+    /// they need both directions.
     pub fn partition_one_way(&mut self, group_of: impl Fn(usize) -> u32) {
         self.partition(group_of);
         self.upwards = true;
@@ -150,7 +151,8 @@ impl Network {
         if own > 0.0 { own.min(STREAM_BYTES_PER_SECOND) } else { STREAM_BYTES_PER_SECOND }
     }
 
-    /// Queues a packet of this size at a host's uplink. Returns the time until it has left, or none if the queue is full.
+    /// Queues a packet of this size at a host's uplink. Returns the time until it has left, or none if the
+    /// queue is full.
     pub fn enter_uplink(&mut self, now: Mono, host: usize, bytes: usize) -> Option<Duration> {
         let link = &mut self.uplinks[host];
         if link.bytes_per_second <= 0.0 {
@@ -164,7 +166,8 @@ impl Network {
         Some(link.free_at.since(now))
     }
 
-    /// Ends partitions, cuts, [`Network::deafen`] and [`Network::mute`]. Loss, duplication and reordering stay.
+    /// Ends partitions, cuts, [`Network::deafen`] and [`Network::mute`]. Loss, duplication and reordering
+    /// stay.
     pub fn heal(&mut self) {
         self.group.fill(0);
         self.upwards = false;
@@ -207,8 +210,8 @@ impl Network {
 
     /// Draws whether a packet is lost, and advances the burst state of its link or host.
     pub fn draw_lost(&mut self, rng: &mut Rng, from: usize, to: usize) -> bool {
-        // In the bad state all packets are lost. For a mean loss p and a mean burst length L, that state is left with probability 1/L and
-        // entered with p / (L (1 - p)).
+        // In the bad state all packets are lost. For a mean loss p and a mean burst length L, that state is
+        // left with probability 1/L and entered with p / (L (1 - p)).
         let step = |bad: bool, share: f64, length: f64, rng: &mut Rng| {
             if bad { !rng.chance(1.0 / length) } else { rng.chance(share / (length * (1.0 - share))) }
         };

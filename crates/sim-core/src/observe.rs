@@ -68,8 +68,8 @@ pub struct Answers {
 }
 
 impl World {
-    /// Lets a member ask those with these tags under the topic `q`, and all responders answer at once. Waits for the end of the query, for twice
-    /// its timeout at most.
+    /// Lets a member ask those with these tags under the topic `q`, and all responders answer at once. Waits
+    /// for the end of the query, for twice its timeout at most.
     pub fn ask_all(&mut self, host: usize, filter: &Tags, timeout: Duration, every: Duration) -> Answers {
         let (start, mut read, mut answers) = (self.now, self.message_events.len(), Answers::default());
         if self.query(host, "q", b"?", filter, timeout).is_none() {
@@ -125,12 +125,14 @@ impl World {
         self.up().filter(|&host| self.get(host, key).is_none()).count()
     }
 
-    /// Whether a cluster that is cut in two has noticed it: each member sees the living ones of its own side. The first `cut` hosts are one.
+    /// Whether a cluster that is cut in two has noticed it: each member sees the living ones of its own side.
+    /// The first `cut` hosts are one.
     pub fn is_buried(&self, cut: usize) -> bool {
         self.all_see(|host| if host < cut { cut } else { self.hosts.len() - cut })
     }
 
-    /// Whether each member that is up sees as many living ones as `expected` says for its host. All count themselves.
+    /// Whether each member that is up sees as many living ones as `expected` says for its host. All count
+    /// themselves.
     pub fn all_see(&self, expected: impl Fn(usize) -> usize) -> bool {
         self.members().all(|(host, gossip)| gossip.live_count() == expected(host))
     }
@@ -200,7 +202,8 @@ impl World {
             .map(move |told| told.at.since(since).as_secs_f64())
     }
 
-    /// Passes each datagram that hosts send from now on to `note`, which collects what the caller wants to know.
+    /// Passes each datagram that hosts send from now on to `note`, which collects what the caller wants to
+    /// know.
     pub fn collect_sent<T: Default + 'static>(
         &mut self,
         note: impl Fn(&mut T, &Sent<'_>) + 'static,

@@ -14,7 +14,8 @@ pub struct Queue<E> {
 }
 
 impl<E> Queue<E> {
-    /// The seed decides the order of events at the same time. Without one they keep the order in which they were pushed.
+    /// The seed decides the order of events at the same time. Without one they keep the order in which they
+    /// were pushed.
     pub fn new(seed: Option<u64>) -> Queue<E> {
         let rng = seed.map(|seed| Rng::from_number(seed ^ 0x0074_6965));
         Queue { events: BTreeMap::new(), ties: 0, rng }

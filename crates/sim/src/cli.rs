@@ -40,11 +40,13 @@ pub enum Command {
     Rumor(UpdateOptions),
     /// Randomized test of membership and state; prints a failure with its shrunk schedule
     ///
-    /// --members N runs only the seeds that draw at most N members. Rules for --without: lists, whole, lifetimes.
+    /// --members N runs only the seeds that draw at most N members. Rules for --without: lists, whole,
+    /// lifetimes.
     Swarm {
         /// Members use state, updates, locks and messages together, under deployments, limits and load
         ///
-        /// Rules for --without: call-seeds, await-calls, synced-voters, saved-voters, collect, all-live, resume, numbers, health.
+        /// Rules for --without: call-seeds, await-calls, synced-voters, saved-voters, collect, all-live,
+        /// resume, numbers, health.
         #[arg(long)]
         system: bool,
         /// Most runs that shrinking a failure may take
@@ -59,8 +61,8 @@ pub enum Command {
     },
     /// Randomized test of broadcasts, direct messages, requests and queries
     ///
-    /// With --members N, members forward broadcasts as in a large cluster. Rules for --without: retention, numbers, repair, bound,
-    /// farewell, refusals, and with --members 12 judging.
+    /// With --members N, members forward broadcasts as in a large cluster. Rules for --without: retention,
+    /// numbers, repair, bound, farewell, refusals, and with --members 12 judging.
     Messages {
         /// Broadcasts carry trace context
         #[arg(long)]
@@ -112,9 +114,10 @@ pub enum Command {
         keys: Option<usize>,
         /// Runs only the rows with this name
         ///
-        /// detector: idle, killed, crash, preset, blow, loss, split, stall. rumors: single, sustained, overload, burst. sync: repair,
-        /// scattered, load, churn. heal: halves, 10/90, three ways, bridge, one way, flapping. join: mass-64, mass-300, mass-580, burst,
-        /// restart, rolling, one, split, name, sleep. ring: balance, move, heal.
+        /// detector: idle, killed, crash, preset, blow, loss, split, stall. rumors: single, sustained,
+        /// overload, burst. sync: repair, scattered, load, churn. heal: halves, 10/90, three ways, bridge,
+        /// one way, flapping. join: mass-64, mass-300, mass-580, burst, restart, rolling, one, split, name,
+        /// sleep. ring: balance, move, heal.
         #[arg(long)]
         only: Option<String>,
     },
@@ -236,7 +239,8 @@ pub struct Options {
     /// Switches a protocol rule off; a randomized test then succeeds only if its checks fail
     #[arg(long, global = true, value_name = "RULE")]
     without: Option<String>,
-    /// Prints each datagram, decision and event of this host, counted from 0; in `locks` and `atomic`, each step
+    /// Prints each datagram, decision and event of this host, counted from 0; in `locks` and `atomic`, each
+    /// step
     #[arg(long, global = true, value_name = "HOST")]
     pub trace: Option<usize>,
     #[arg(long, global = true, default_value_t = 2)]

@@ -1,6 +1,7 @@
-//! The large model, for clusters that are too large for a [`hearsay_proto::Gossip`] of each member. It runs only the protocol's code that
-//! spreads updates, [`Relay`] and [`Rumors`]. All members share one membership table, and there is neither failure detection nor
-//! anti-entropy. Sizes of datagrams, bandwidth limit, delays and losses are as in the other simulations.
+//! The large model, for clusters that are too large for a [`hearsay_proto::Gossip`] of each member. It runs
+//! only the protocol's code that spreads updates, [`Relay`] and [`Rumors`]. All members share one membership
+//! table, and there is neither failure detection nor anti-entropy. Sizes of datagrams, bandwidth limit,
+//! delays and losses are as in the other simulations.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
@@ -110,8 +111,9 @@ fn at(mono: Mono) -> Now {
     Now { mono, wall: Wall(mono.0 / 1_000_000) }
 }
 
-/// The membership table that all members share. A table belongs to one member, which it never draws. So that all can use it, it belongs to
-/// an additional one that has left. Therefore a member sometimes draws itself, and then sends nothing.
+/// The membership table that all members share. A table belongs to one member, which it never draws. So that
+/// all can use it, it belongs to an additional one that has left. Therefore a member sometimes draws itself,
+/// and then sends nothing.
 pub fn roster(members: usize) -> Roster {
     let hasher = RecordHasher::new("lean");
     let nobody = member(members as u64);

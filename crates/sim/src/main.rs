@@ -35,7 +35,8 @@ impl Options {
         }
     }
 
-    /// Prints the result of a randomized test. With a rule switched off it must have failed, or its checks would prove nothing.
+    /// Prints the result of a randomized test. With a rule switched off it must have failed, or its checks
+    /// would prove nothing.
     fn sum_up(&self, summary: &Summary, is_broken: bool) -> bool {
         self.print(summary, || summary.to_string());
         (summary.failed > 0) == is_broken

@@ -1,4 +1,5 @@
-//! A store of sessions with default options, at a hundredth of 500 new ones a second: where it levels off, and what an entry costs.
+//! A store of sessions with default options, at a hundredth of 500 new ones a second: where it levels off,
+//! and what an entry costs.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -46,7 +47,8 @@ fn key(prefix: char, id: usize) -> Vec<u8> {
     [NAMESPACED, format!("express-session\0{prefix}{id:032x}").as_bytes()].concat()
 }
 
-/// One second: new sessions, a touch of those that are five minutes old, and a logout of every fifth one that is ten minutes old.
+/// One second: new sessions, a touch of those that are five minutes old, and a logout of every fifth one that
+/// is ten minutes old.
 fn serve(world: &mut World, second: usize) {
     let ids = |age: usize| {
         let logins = second.checked_sub(age).into_iter();

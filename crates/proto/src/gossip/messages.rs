@@ -1,5 +1,5 @@
-//! The engine's side of the interface to the messenger. `messenger_interface.rs` explains why they are separate state
-//! machines.
+//! The engine's side of the interface to the messenger. `messenger_interface.rs` explains why they are
+//! separate state machines.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

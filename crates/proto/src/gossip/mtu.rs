@@ -14,8 +14,8 @@ const PROBE_BYTES: usize = 7 + 3;
 
 impl Gossip {
     /// The maximum payload of a datagram to this address, in bytes. Call it only if
-    /// [`Config::base_max_payload`](crate::Config::base_max_payload) is too small, because the first call for an address
-    /// starts MTU discovery.
+    /// [`Config::base_max_payload`](crate::Config::base_max_payload) is too small, because the first call for
+    /// an address starts MTU discovery.
     pub(super) fn max_payload_to(&mut self, to: SocketAddr) -> usize {
         let bytes = self.mtu.bytes_max_to(to, &mut self.rng);
         bytes.saturating_sub(self.config.seal_bytes + HEADER_BYTES)

@@ -72,8 +72,8 @@ const JOIN_ANNOUNCE_INTERVAL: Duration = Duration::from_millis(20);
 /// picking another (`T4`).
 const SPREADER_BYTES: usize = 1_300;
 
-/// The messages of one datagram. It fits in [`Config::base_max_payload`], so any path can carry it, and is already
-/// charged to the budget.
+/// The messages of one datagram. It fits in [`Config::base_max_payload`], so any path can carry it, and is
+/// already charged to the budget.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Datagram {
     pub to: MemberId,

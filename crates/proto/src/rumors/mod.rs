@@ -50,8 +50,8 @@ const PUSHED_SHARE: f64 = 0.7;
 /// share of completed updates from 92% to 100%.
 const RESERVED_FOR_RESPONSES: usize = 2;
 
-/// The messages of one datagram, and its destinations. It fits in [`Config::max_payload`], and is already charged to
-/// the budget.
+/// The messages of one datagram, and its destinations. It fits in [`Config::max_payload`], and is already
+/// charged to the budget.
 #[derive(Clone, PartialEq, Debug)]
 pub struct DatagramPayload {
     /// The destinations, which all get the same messages. Never empty.

@@ -33,7 +33,8 @@ impl MissingValues {
         self.blocked.remove(&key_hash);
     }
 
-    /// The number of blocked keys. `stored` returns a key's version; if that has changed, a value has arrived.
+    /// The number of blocked keys. `stored` returns a key's version; if that has changed, a value has
+    /// arrived.
     pub(super) fn count(&self, now: Mono, stored: impl Fn(u64) -> Option<Version>) -> usize {
         let is_blocked = |key_hash, at, version| now < at + REPORT_TTL && stored(key_hash) == version;
         self.blocked.iter().filter(|(key_hash, (at, version))| is_blocked(**key_hash, *at, *version)).count()

@@ -1,4 +1,5 @@
-//! Runs `simulate()` of the TypeScript API: one scenario with the settings of the user. The figures are returned as JSON.
+//! Runs `simulate()` of the TypeScript API: one scenario with the settings of the user. The figures are
+//! returned as JSON.
 
 mod failures;
 mod spread;
@@ -57,7 +58,8 @@ pub struct Request {
     pub duplicate: f64,
     /// Share of datagrams held back by up to 50 ms.
     pub reorder: f64,
-    /// Mean one-way delay of the network. Its standard deviation is a third of it, and a fifth if the delay is above 1 ms.
+    /// Mean one-way delay of the network. Its standard deviation is a third of it, and a fifth if the delay
+    /// is above 1 ms.
     pub delay: Duration,
     /// Tags of every member.
     pub tags: Tags,
@@ -160,7 +162,8 @@ impl Bench {
     }
 }
 
-/// Runs a simulation. Returns the figures as JSON, or none if `stop` was set meanwhile. Two runs of one request give the same text.
+/// Runs a simulation. Returns the figures as JSON, or none if `stop` was set meanwhile. Two runs of one
+/// request give the same text.
 pub fn run(request: &Request, stop: Arc<AtomicBool>) -> Option<String> {
     let &Request { members, seed, loss, scenario: (kind, scenario), .. } = request;
     let mut bench = Bench::new(request, stop);

@@ -56,8 +56,8 @@ impl Bench {
         )
     }
 
-    /// Measures how something spreads again and again. `act` lets a host write or send it, and returns what `has` needs to tell whether
-    /// another host has it.
+    /// Measures how something spreads again and again. `act` lets a host write or send it, and returns what
+    /// `has` needs to tell whether another host has it.
     fn spread<T>(
         &mut self,
         act: impl Fn(&mut World, usize, usize) -> T,

@@ -24,7 +24,8 @@ pub enum Broken {
     Mail,
     /// Members leave before the others have their broadcasts, and nobody hears how far their logs went.
     Farewell,
-    /// Members that have told of their leave write to no stream any more, so they do not refuse the requests that come meanwhile.
+    /// Members that have told of their leave write to no stream any more, so they do not refuse the requests
+    /// that come meanwhile.
     Refusals,
 }
 

@@ -9,8 +9,8 @@ use hearsay_proto::time::Mono;
 
 use super::Host;
 
-/// Fewest events of a host between two audits, which compare its whole state with one that is built anew. In large clusters there are 4
-/// events for each member.
+/// Fewest events of a host between two audits, which compare its whole state with one that is built anew. In
+/// large clusters there are 4 events for each member.
 const AUDIT_EVERY: u64 = 512;
 
 /// The last report of a host to its user about one member.
@@ -26,15 +26,15 @@ pub struct Checker {
     pub trusts_members: bool,
     /// Violations, oldest first, at most a hundred.
     pub failures: Vec<String>,
-    /// For each host its beliefs about other members. 'Alive at incarnation 0' is left out, because it forbids nothing: so an idle cluster
-    /// needs no memory here.
+    /// For each host its beliefs about other members. 'Alive at incarnation 0' is left out, because it
+    /// forbids nothing: so an idle cluster needs no memory here.
     beliefs: Vec<BTreeMap<MemberId, Belief>>,
     /// For each host the id and the last incarnation of its member.
     own: Vec<(MemberId, Incarnation)>,
     /// For each host the keys of ephemeral values, as the events of its replica report them.
     pub ephemeral_keys: Vec<BTreeSet<Key>>,
-    /// For each host the values with a lifetime that it has told its user of, by key: the version, and when the lifetime ends, in wall-clock
-    /// milliseconds.
+    /// For each host the values with a lifetime that it has told its user of, by key: the version, and when
+    /// the lifetime ends, in wall-clock milliseconds.
     pub limited: Vec<BTreeMap<Key, (Version, u64)>>,
     steps: Vec<u64>,
     second_bytes_max: u64,
@@ -69,7 +69,8 @@ impl Checker {
         }
     }
 
-    /// Records that the process of a host has started, so that what its predecessor reported does not count any more.
+    /// Records that the process of a host has started, so that what its predecessor reported does not count
+    /// any more.
     pub fn started(&mut self, host: usize) {
         self.beliefs[host].clear();
         self.own[host] = (MemberId::NONE, Incarnation(0));
@@ -77,7 +78,8 @@ impl Checker {
         self.limited[host].clear();
     }
 
-    /// Checks an event that a host reports to its user: the state of a member may only change as the merge rules allow.
+    /// Checks an event that a host reports to its user: the state of a member may only change as the merge
+    /// rules allow.
     pub fn check_event(&mut self, host: usize, at: Mono, event: &Event) {
         let (member, liveness) = match event {
             Event::MemberJoined(m) | Event::MemberUpdated(m) => (m, m.liveness),
@@ -117,7 +119,8 @@ impl Checker {
             self.fail(format!("host {host} at {at:?}: incarnation of {name} fell from {old:?} to {new:?}"));
         }
         let came_back = matches!(event, Event::MemberRefuted(_) | Event::MemberRevived(_));
-        // A member that is alone (`D14`) may withdraw a death at the same incarnation, because no other member has heard of it.
+        // A member that is alone (`D14`) may withdraw a death at the same incarnation, because no other
+        // member has heard of it.
         if came_back && old.liveness == Liveness::Suspect && new.incarnation <= old.incarnation {
             self.fail(format!("host {host} at {at:?}: {name} came back at the same incarnation {old:?}"));
         }
@@ -126,7 +129,8 @@ impl Checker {
         }
     }
 
-    /// Remembers a value until it is replaced. That its lifetime has ended is no reason to forget it: the host's clock may be ahead.
+    /// Remembers a value until it is replaced. That its lifetime has ended is no reason to forget it: the
+    /// host's clock may be ahead.
     fn record_limited(&mut self, host: usize, entry: &Entry) {
         match entry.ttl_ms {
             Some(_) if entry.tombstone => {}

@@ -1,5 +1,5 @@
-//! A simulated disk. A batch takes some time, and is written completely or not at all. A batch that is being written during a crash may be
-//! lost.
+//! A simulated disk. A batch takes some time, and is written completely or not at all. A batch that is being
+//! written during a crash may be lost.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -82,7 +82,8 @@ impl Disk {
         }
     }
 
-    /// Records that the process has ended. A batch that was being written may be on the disk afterwards or not.
+    /// Records that the process has ended. A batch that was being written may be on the disk afterwards or
+    /// not.
     pub(super) fn crash(&mut self) {
         if let Some(batch) = self.under_way.take()
             && !self.is_full
@@ -169,7 +170,8 @@ impl World {
         }
     }
 
-    /// Saves all changes of a member immediately, as the runtime does at the end of a leave. A full disk saves nothing.
+    /// Saves all changes of a member immediately, as the runtime does at the end of a leave. A full disk
+    /// saves nothing.
     pub fn flush(&mut self, host: usize) {
         let now = self.clock(host);
         let h = &mut self.hosts[host];

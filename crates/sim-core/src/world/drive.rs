@@ -1,5 +1,5 @@
-//! The driver of all hosts. As the driver of the runtime does, it gives a state machine one input, and then carries out its outputs until
-//! `Wait`.
+//! The driver of all hosts. As the driver of the runtime does, it gives a state machine one input, and then
+//! carries out its outputs until `Wait`.
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
@@ -82,8 +82,8 @@ impl World {
         self.check_exits(host);
     }
 
-    /// Sets the timer of a host. For each host, only one timer event is in the queue, that of the earliest deadline. When it comes, a later
-    /// deadline is queued.
+    /// Sets the timer of a host. For each host, only one timer event is in the queue, that of the earliest
+    /// deadline. When it comes, a later deadline is queued.
     pub(super) fn set_timer(&mut self, host: usize, at: Mono) {
         let h = &mut self.hosts[host];
         h.timer = at;
@@ -93,8 +93,8 @@ impl World {
         }
     }
 
-    /// Counts bytes that a host sends, for the busiest second. The pages by which newcomers copy the state (`streamed`) are counted
-    /// separately, because their rate is limited separately.
+    /// Counts bytes that a host sends, for the busiest second. The pages by which newcomers copy the state
+    /// (`streamed`) are counted separately, because their rate is limited separately.
     pub(super) fn account(&mut self, host: usize, wire_bytes: usize, streamed: bool) {
         let second = self.now.0 / 1_000_000_000;
         let h = &mut self.hosts[host];
@@ -284,7 +284,8 @@ impl World {
         }
     }
 
-    /// Lets a slow host take its next datagram after the time that it needs for one, and a busy one all of them when it reads next.
+    /// Lets a slow host take its next datagram after the time that it needs for one, and a busy one all of
+    /// them when it reads next.
     pub(super) fn take_later(&mut self, host: usize) {
         let h = &mut self.hosts[host];
         if !h.is_take_queued && !h.is_stalled() && (h.is_busy || !h.socket.is_empty()) {

@@ -12,8 +12,9 @@ use hearsay_proto::time::Mono;
 
 use super::messenger::LostStream;
 
-/// An event of the simulation. `conn` is the index of a connection, and `forward` means the direction away from the host that opened it.
-/// `runs` tells which process of the host the event is for: if another one runs by then, nothing happens.
+/// An event of the simulation. `conn` is the index of a connection, and `forward` means the direction away
+/// from the host that opened it. `runs` tells which process of the host the event is for: if another one runs
+/// by then, nothing happens.
 pub(super) enum SimEvent {
     /// The timers of a host run.
     Timer(u32),
@@ -49,8 +50,8 @@ pub(super) enum SimEvent {
     MessengerTick(usize),
     /// A host opens a stream of messages.
     MessageDial { host: usize, runs: u64, peer: Peer, stream: u64, since: Mono },
-    /// The next frame of a stream of messages arrives: with `forth` at the end that accepted the stream, otherwise at the end that opened
-    /// it.
+    /// The next frame of a stream of messages arrives: with `forth` at the end that accepted the stream,
+    /// otherwise at the end that opened it.
     MessageFrame { stream: u64, forth: bool },
     /// One end has closed a stream of messages.
     MessageStreamEnd { stream: u64, since: Mono },

@@ -1,5 +1,6 @@
-//! Checks in every simulation that no running member counts as exited at another one (`L14`). The exceptions are those of
-//! `docs/protocol/exit-evidence.md`: an operator gave the member up, or it has lost its address and counts as exited for revival only.
+//! Checks in every simulation that no running member counts as exited at another one (`L14`). The exceptions
+//! are those of `docs/protocol/exit-evidence.md`: an operator gave the member up, or it has lost its address
+//! and counts as exited for revival only.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,8 @@ pub(super) struct Exits {
 }
 
 impl World {
-    /// Calls `forceLeave` on `host` for each process of `other` that it knows. Returns whether there was one, and all calls succeeded.
+    /// Calls `forceLeave` on `host` for each process of `other` that it knows. Returns whether there was one,
+    /// and all calls succeeded.
     pub fn give_up(&mut self, host: usize, other: usize) -> bool {
         let known = self.instances_of(host, other);
         self.exits.given_up.extend(&known);

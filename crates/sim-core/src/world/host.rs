@@ -17,7 +17,8 @@ pub const SOCKET_BYTES: usize = 212_992;
 /// Bytes of the buffer that a kernel uses for each datagram in addition to its content.
 pub const SOCKET_OVERHEAD: usize = 640;
 
-/// An event about a member. Joins and updates are not recorded, because they would need most of the memory of a large simulation.
+/// An event about a member. Joins and updates are not recorded, because they would need most of the memory of
+/// a large simulation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MemberEvent {
     /// The member is suspected to be dead.

@@ -1,5 +1,5 @@
-//! Lines between hosts (`D16`), as the runtime keeps them: opened, closed by the kernel of a killed process, and followed by a look at its
-//! ports. Only packets that the network lets through count.
+//! Lines between hosts (`D16`), as the runtime keeps them: opened, closed by the kernel of a killed process,
+//! and followed by a look at its ports. Only packets that the network lets through count.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -147,7 +147,8 @@ impl World {
         its.into_iter().map(|(from, to)| if from == end { to } else { from }).collect()
     }
 
-    /// The kernel of a host closes its lines, as the process has ended. A member that has left said so on them before.
+    /// The kernel of a host closes its lines, as the process has ended. A member that has left said so on
+    /// them before.
     pub(super) fn end_lines(&mut self, host: usize) {
         let Some(id) = self.id_of(host) else { return };
         let has_left = self.gossip(host).is_none_or(Gossip::has_left);
@@ -164,7 +165,8 @@ impl World {
         }
     }
 
-    /// A proxy ends through which everything reaches this host: its lines are closed and its ports refuse, but its process lives.
+    /// A proxy ends through which everything reaches this host: its lines are closed and its ports refuse,
+    /// but its process lives.
     pub fn end_proxy(&mut self, host: usize) {
         let Some(id) = self.id_of(host) else { return };
         self.network.partition(|other| u32::from(other == host));

@@ -44,8 +44,9 @@ use streams::Conn;
 pub const EPOCH_MS: u64 = 1_767_225_600_000;
 const PORT: u16 = 7946;
 
-/// From more hosts than this on, members that are busy read their sockets only every [`READ_EVERY`], as the runtime lets them. So thousands
-/// of them can be simulated; smaller clusters do without, and show the protocol alone.
+/// From more hosts than this on, members that are busy read their sockets only every [`READ_EVERY`], as the
+/// runtime lets them. So thousands of them can be simulated; smaller clusters do without, and show the
+/// protocol alone.
 pub const LARGE: usize = 1_000;
 /// Time between two reads of a busy member.
 const READ_EVERY: Duration = Duration::from_millis(10);
@@ -54,11 +55,12 @@ const BUSY: (f64, f64) = (250.0, 150.0);
 
 /// Marks an address that no host has any more.
 const NOBODY: u32 = u32::MAX;
-/// While a member knows no other, it resolves its seeds again after this time, and then after pauses that grow by half each time, up to
-/// [`RESOLVE_PAUSE_MAX`].
+/// While a member knows no other, it resolves its seeds again after this time, and then after pauses that
+/// grow by half each time, up to [`RESOLVE_PAUSE_MAX`].
 const RESOLVE_PAUSE: Duration = Duration::from_secs(5);
 const RESOLVE_PAUSE_MAX: Duration = Duration::from_secs(10);
-/// While a member knows others, it waits this long for each living member, and at least [`RESOLVE_PAUSE_MAX`].
+/// While a member knows others, it waits this long for each living member, and at least
+/// [`RESOLVE_PAUSE_MAX`].
 const RESOLVE_PER_MEMBER: Duration = Duration::from_millis(250);
 
 /// Is called for each datagram sent, with the time, the sending host, the destination and the plain bytes.
@@ -67,7 +69,8 @@ pub type Tap = Box<dyn FnMut(Mono, usize, SocketAddr, &[u8])>;
 /// Is called for each event that a member reports to its user, with the time and the host.
 pub type EventListener = Box<dyn FnMut(Mono, usize, &Event)>;
 
-/// Sees the plain bytes of each datagram, and of each frame and chunk on a stream, before they are under way, and may change them.
+/// Sees the plain bytes of each datagram, and of each frame and chunk on a stream, before they are under way,
+/// and may change them.
 pub type Meddler = Box<dyn FnMut(Way, &mut Vec<u8>)>;
 
 /// What a [`Meddler`] sees.
@@ -108,18 +111,21 @@ pub struct World {
     pub checker: Checker,
     /// What members reported to their users about other members, oldest first.
     pub member_events: Vec<Observation>,
-    /// Whether `member_events` is wanted. In a large cluster that is cut in two it has tens of millions of events.
+    /// Whether `member_events` is wanted. In a large cluster that is cut in two it has tens of millions of
+    /// events.
     pub notes_members: bool,
-    /// In a cluster of up to this many members, a broadcast goes from its sender to each of them, and otherwise along a tree. None means
-    /// the default.
+    /// In a cluster of up to this many members, a broadcast goes from its sender to each of them, and
+    /// otherwise along a tree. None means the default.
     pub fanout: Option<usize>,
     /// Whether broadcasts go only where somebody subscribes.
     pub interest: bool,
     /// The rule that members break on purpose.
     pub broken: Option<Broken>,
-    /// What members reported to their users about broadcasts, queries, mail, confirmations and heals, with time and host, oldest first.
+    /// What members reported to their users about broadcasts, queries, mail, confirmations and heals, with
+    /// time and host, oldest first.
     pub message_events: Vec<(Mono, u32, Event)>,
-    /// Most bytes that wait for one member, in place of 64 MiB. Callers are told to wait from a sixteenth of it on.
+    /// Most bytes that wait for one member, in place of 64 MiB. Callers are told to wait from a sixteenth of
+    /// it on.
     pub queue_bytes: Option<usize>,
     /// Hosts that were told that too much waits, and not yet that they may go on.
     pub backlogged: BTreeSet<usize>,
@@ -139,11 +145,13 @@ pub struct World {
     pub locks: bool,
     /// Number of the host that is reached through a proxy, and tells the others so.
     pub proxied: Option<usize>,
-    /// What members reported to their users about locks and leaving, with time and host. Whoever reads them takes them out.
+    /// What members reported to their users about locks and leaving, with time and host. Whoever reads them
+    /// takes them out.
     pub lock_events: Vec<(Mono, usize, Event)>,
     /// Names of members are padded to this length, which makes their records large.
     pub name_bytes: usize,
-    /// Whether each process has a name of its own, as by default. Otherwise a restarted process has the name of its predecessor.
+    /// Whether each process has a name of its own, as by default. Otherwise a restarted process has the name
+    /// of its predecessor.
     pub random_names: bool,
     /// Tags of members that are started without any.
     pub tags: Tags,
@@ -233,7 +241,8 @@ impl World {
         self.at_address.get(address_number(address)?).filter(|&&h| h != NOBODY).map(|&h| h as usize)
     }
 
-    /// Lets two hosts exchange their addresses. The streams of both break, and running processes are told their new address.
+    /// Lets two hosts exchange their addresses. The streams of both break, and running processes are told
+    /// their new address.
     pub fn swap_addresses(&mut self, a: usize, b: usize) {
         for host in [a, b] {
             self.leave_address(host);
@@ -269,8 +278,9 @@ impl World {
         self.tell_address(host);
     }
 
-    /// Takes the network from the running process of `host`, which does not notice, and gives its address to `to`, whose process is down.
-    /// That happens when a container is disconnected, or a floating address moves. [`World::reconnect`] ends it.
+    /// Takes the network from the running process of `host`, which does not notice, and gives its address to
+    /// `to`, whose process is down. That happens when a container is disconnected, or a floating address
+    /// moves. [`World::reconnect`] ends it.
     pub fn take_address(&mut self, host: usize, to: usize) {
         self.network.deafen(host);
         self.network.mute(host);
@@ -316,7 +326,8 @@ impl World {
         format!("m{host}")
     }
 
-    /// Name of the member that runs on a host, which differs from [`World::name`] with [`World::random_names`].
+    /// Name of the member that runs on a host, which differs from [`World::name`] with
+    /// [`World::random_names`].
     pub fn running_name(&self, host: usize) -> String {
         let me = self.hosts.get(host).and_then(|host| host.gossip.as_ref()?.me());
         me.filter(|_| self.random_names).map_or_else(|| World::name(host), |me| me.name().to_string())
@@ -458,7 +469,8 @@ impl World {
         self.end_message_streams_of(host);
     }
 
-    /// Lets a host lose its power or its network for good. Nobody answers at its address, and nothing closes its connections.
+    /// Lets a host lose its power or its network for good. Nobody answers at its address, and nothing closes
+    /// its connections.
     pub fn vanish(&mut self, host: usize) {
         self.take_lines(host);
         self.hosts[host].clear();
@@ -478,7 +490,8 @@ impl World {
         }
     }
 
-    /// Continues a stalled process: datagrams that were held back leave, then the socket is drained, then timers run.
+    /// Continues a stalled process: datagrams that were held back leave, then the socket is drained, then
+    /// timers run.
     pub fn resume(&mut self, host: usize) {
         if self.hosts[host].is_asleep() || self.hosts[host].stall.take().is_none() {
             return;
@@ -498,8 +511,8 @@ impl World {
         }
     }
 
-    /// Puts the computer of a host to sleep: nothing runs, its monotonic clock stands still, datagrams to it are lost, and its streams
-    /// break.
+    /// Puts the computer of a host to sleep: nothing runs, its monotonic clock stands still, datagrams to it
+    /// are lost, and its streams break.
     pub fn sleep(&mut self, host: usize) {
         if self.is_up(host) && !self.hosts[host].is_asleep() {
             self.stall(host, Stall::Cpu);
@@ -564,7 +577,8 @@ impl World {
         while self.step(until) {}
     }
 
-    /// Runs until `done` is true, which is checked at intervals of `every`. Returns the time that took, or none after `at_most`.
+    /// Runs until `done` is true, which is checked at intervals of `every`. Returns the time that took, or
+    /// none after `at_most`.
     pub fn run_until(
         &mut self,
         at_most: Duration,
@@ -583,7 +597,8 @@ impl World {
         }
     }
 
-    /// Runs as [`World::run_until`] does. Returns the seconds since `from`, or infinity if `done` was never true.
+    /// Runs as [`World::run_until`] does. Returns the seconds since `from`, or infinity if `done` was never
+    /// true.
     pub fn seconds_until(
         &mut self,
         from: Mono,

@@ -41,7 +41,8 @@ impl From<ExchangeEvent<'_>> for RequestEvent {
 }
 
 impl World {
-    /// Finds a member, and calls the messenger of a host with it. None if the process is down, or if the call is refused.
+    /// Finds a member, and calls the messenger of a host with it. None if the process is down, or if the call
+    /// is refused.
     fn call_member<R>(
         &mut self,
         host: usize,
@@ -58,7 +59,8 @@ impl World {
         self.lock_messenger(host, |messenger, now| call(messenger, now, &member))?.ok()
     }
 
-    /// Sends a message to another host, and returns its number. None if the process is down, or if the message is refused.
+    /// Sends a message to another host, and returns its number. None if the process is down, or if the
+    /// message is refused.
     pub fn send(
         &mut self,
         host: usize,
@@ -77,7 +79,8 @@ impl World {
         self.lock_messenger(host, |messenger, _| messenger.respond(topic).is_ok()) == Some(true)
     }
 
-    /// Asks all members with these tags, and returns the number of the query. None if the process is down, or if the query is refused.
+    /// Asks all members with these tags, and returns the number of the query. None if the process is down, or
+    /// if the query is refused.
     pub fn query(
         &mut self,
         host: usize,
@@ -101,7 +104,8 @@ impl World {
         });
     }
 
-    /// Asks another host, and returns the number of the request. None if the process is down, or if the request is refused.
+    /// Asks another host, and returns the number of the request. None if the process is down, or if the
+    /// request is refused.
     pub fn ask(&mut self, host: usize, to: usize, payload: &[u8], timeout: Duration) -> Option<u64> {
         let asked = self.call_member(host, to, |messenger, now, member| {
             messenger.request(now, (member.id(), Arc::clone(member.name())), "ask", payload, timeout)

@@ -12,7 +12,8 @@ use hearsay_proto::wire::HEADER_BYTES;
 use super::event::SimEvent;
 use super::{Way, World};
 
-/// After this time a kernel gives up a connection whose other end does not answer. In reality it takes minutes.
+/// After this time a kernel gives up a connection whose other end does not answer. In reality it takes
+/// minutes.
 const BROKEN_AFTER: Duration = Duration::from_secs(5);
 /// A lost segment is sent again after this time.
 const RETRANSMIT: Duration = Duration::from_millis(200);
@@ -79,7 +80,8 @@ impl World {
     }
 
     pub(super) fn send_frame(&mut self, host: usize, stream: StreamId, plain: &[u8]) {
-        // Pages, by which newcomers copy the state, have their own limit. So have all frames if there are bulk transfers.
+        // Pages, by which newcomers copy the state, have their own limit. So have all frames if there are
+        // bulk transfers.
         let has_own_rate = plain.get(HEADER_BYTES) == Some(&PAGE) || self.config.bulk_rate().is_some();
         self.count_frame(host, plain.len(), has_own_rate);
         let Some(&(conn, forward)) = self.by_stream.get(&(host, stream)) else { return };
@@ -98,7 +100,8 @@ impl World {
         self.queue.push(arrives, SimEvent::Frame { conn, forward });
     }
 
-    /// Draws the time that a frame needs to its receiver, with the repetition of lost segments, but without the time to send its bytes.
+    /// Draws the time that a frame needs to its receiver, with the repetition of lost segments, but without
+    /// the time to send its bytes.
     pub(super) fn frame_delay(&mut self, from: usize, to: usize, bytes: usize) -> Duration {
         let mut delay = self.network.draw_delay(&mut self.net_rng);
         for _ in 0..bytes / SEGMENT_BYTES + 1 {
@@ -109,7 +112,8 @@ impl World {
         delay
     }
 
-    /// Counts a frame of this length as sent by a host. `has_own_rate`: the rate of such frames is limited separately.
+    /// Counts a frame of this length as sent by a host. `has_own_rate`: the rate of such frames is limited
+    /// separately.
     pub(super) fn count_frame(&mut self, host: usize, bytes: usize, has_own_rate: bool) {
         self.hosts[host].stream_bytes += bytes as u64;
         let segments = bytes / SEGMENT_BYTES + 1;

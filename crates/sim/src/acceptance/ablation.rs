@@ -38,8 +38,8 @@ impl Scale {
     }
 }
 
-/// Number and name of a rule, what is measured with it and without it, the rule (none: the fifth round of probes), and the measurement, whose
-/// figure is smaller with the rule.
+/// Number and name of a rule, what is measured with it and without it, the rule (none: the fifth round of
+/// probes), and the measurement, whose figure is smaller with the rule.
 type Case = (&'static str, &'static str, Option<DetectorRule>, fn(&Scale, Config) -> f64);
 
 const BURSTS: &str = "false deaths, host bursts of 20, 20 %";
@@ -115,8 +115,8 @@ fn seed_bytes(s: &Scale, config: Config) -> f64 {
     world.hosts[0].sent_bytes() as f64
 }
 
-/// A claim of only one accuser is spread a second time. Otherwise a member that missed it would start to wait only when the others declare the
-/// death.
+/// A claim of only one accuser is spread a second time. Otherwise a member that missed it would start to wait
+/// only when the others declare the death.
 fn burial(s: &Scale, config: Config) -> f64 {
     let half = s.members_large / 2;
     let bury = |seed| {
@@ -167,7 +167,8 @@ mod tests {
 
     #[test]
     fn the_deaf_flag_gets_the_deaf_buried() {
-        // With few failures, the 99th percentile is the longest time, which changes by 1.5 s with other random numbers.
+        // With few failures, the 99th percentile is the longest time, which changes by 1.5 s with other
+        // random numbers.
         assert_improves(&Scale { blows: 48, ..Scale::small(1) }, "D15 deaf flag", 1.15);
     }
 }

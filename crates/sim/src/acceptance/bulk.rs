@@ -1,4 +1,5 @@
-//! Newcomers copy a large replica: how long that takes, how many bytes it costs beyond the records, and whether it delays heartbeats.
+//! Newcomers copy a large replica: how long that takes, how many bytes it costs beyond the records, and
+//! whether it delays heartbeats.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -25,8 +26,8 @@ const IDLE: Duration = Duration::from_secs(20);
 /// A copy that takes longer than this has failed.
 const COPY_TIMEOUT: Duration = Duration::from_secs(1_800);
 
-/// For each host, when it sent its last regular heartbeat, and the longest time between two of them. A host that receives heartbeats from
-/// all others sends none, and is missing here.
+/// For each host, when it sent its last regular heartbeat, and the longest time between two of them. A host
+/// that receives heartbeats from all others sends none, and is missing here.
 type Beats = Rc<RefCell<BTreeMap<usize, (Mono, Duration)>>>;
 
 fn watch_beats(world: &mut World) -> Beats {

@@ -48,7 +48,8 @@ fn idle(scale: &Scale, members: usize, tasks: &mut Vec<Task>) {
     }
 }
 
-/// A failure that is repeated, and how soon it must be noticed. Times are a median and a 99th percentile, in s.
+/// A failure that is repeated, and how soon it must be noticed. Times are a median and a 99th percentile, in
+/// s.
 struct Case {
     name: &'static str,
     what: &'static str,
@@ -128,8 +129,8 @@ fn blows(scale: &Scale, members: usize) -> Vec<Case> {
     if members != 100 {
         return cases;
     }
-    // The median of 2 s and of 8 s, and the WAN rows of 4 s have bounds of their own. The bounds of the `wan` preset, 8 s of patience and
-    // 40 ms one way, are those of 4 s and four seconds more.
+    // The median of 2 s and of 8 s, and the WAN rows of 4 s have bounds of their own. The bounds of the `wan`
+    // preset, 8 s of patience and 40 ms one way, are those of 4 s and four seconds more.
     let patient = |seconds| {
         let mut config = Config::lan();
         config.detector.patience = Duration::from_secs(seconds);

@@ -13,8 +13,8 @@ use crate::world::{MemberEvent, World};
 
 /// This long after the heal, traffic must be as low as before the partition.
 const IDLE_AFTER: Duration = Duration::from_secs(30);
-/// Idle traffic is measured for this long, before and after. Members that wait longest between two anti-entropy sessions have three of them
-/// in this time.
+/// Idle traffic is measured for this long, before and after. Members that wait longest between two
+/// anti-entropy sessions have three of them in this time.
 const IDLE_OVER: Duration = Duration::from_secs(30);
 /// Most traffic that counts as idle again, as a multiple of the traffic before.
 const IDLE_AGAIN: f64 = 1.25;
@@ -79,7 +79,8 @@ struct Split {
     time: Duration,
     /// Share of datagrams lost, all the time.
     loss: f64,
-    /// Keys that only one side writes, for each side. In addition, all sides write a tenth as many common keys.
+    /// Keys that only one side writes, for each side. In addition, all sides write a tenth as many common
+    /// keys.
     keys: usize,
     /// Longest allowed times to full views and to equal roots, s.
     required: (f64, f64),
@@ -111,7 +112,8 @@ impl Split {
         written
     }
 
-    /// Cuts the cluster apart, writes on all sides, heals it, and adds what that took and cost until the cluster is idle.
+    /// Cuts the cluster apart, writes on all sides, heals it, and adds what that took and cost until the
+    /// cluster is idle.
     fn heal(&self, row: Row, seed: u64) -> Row {
         let mut world = low_bandwidth_cluster(self.members, 0, seed);
         world.network.loss = Loss::Independent(self.loss);

@@ -44,7 +44,8 @@ fn stays_whole(world: &mut World, after: Duration) {
     }
 }
 
-/// All members start within 2 s and join by one seed. `required`: the seconds to full views, and the MB that the seed may send.
+/// All members start within 2 s and join by one seed. `required`: the seconds to full views, and the MB that
+/// the seed may send.
 fn mass_join(row: Row, record_bytes: usize, loss: f64, required: (f64, f64), seed: u64) -> Row {
     let members = row.members;
     let settings = Settings { loss, config: low_bandwidth(), ..Settings::lan(members, seed) };
@@ -63,8 +64,9 @@ fn mass_join(row: Row, record_bytes: usize, loss: f64, required: (f64, f64), see
         .failures(world.checker.failures)
 }
 
-/// A seed runs, and all others start within 50 ms. Newcomers admit each other before they know all members themselves. Even so, all must be
-/// known to all before anti-entropy finds a difference. Returns the time from the first start to full views, in s.
+/// A seed runs, and all others start within 50 ms. Newcomers admit each other before they know all members
+/// themselves. Even so, all must be known to all before anti-entropy finds a difference. Returns the time
+/// from the first start to full views, in s.
 fn burst(members: usize, seed: u64) -> f64 {
     let mut world = Settings::lan(members, seed).world();
     world.start(0, &[]);
@@ -130,7 +132,8 @@ fn rolling(members: usize, rounds: usize, every: Duration, down: Duration, seed:
         .failures(world.checker.failures)
 }
 
-/// One member after the other joins an idle cluster. Measures the time until all members know it and it knows all.
+/// One member after the other joins an idle cluster. Measures the time until all members know it and it knows
+/// all.
 fn one_join(members: usize, count: usize, required: f64, seed: u64) -> Row {
     let mut world = low_bandwidth_cluster(members, count, seed);
     let mut times = Vec::new();
@@ -147,8 +150,9 @@ fn one_join(members: usize, count: usize, required: f64, seed: u64) -> Row {
         .failures(world.checker.failures)
 }
 
-/// A member joins one side of a partition. After the heal all must know it. If `taken`, a member on the other side has the same name: then
-/// the older run stops with a name conflict, and nobody is declared dead by mistake.
+/// A member joins one side of a partition. After the heal all must know it. If `taken`, a member on the other
+/// side has the same name: then the older run stops with a name conflict, and nobody is declared dead by
+/// mistake.
 fn split_join(members: usize, taken: bool, required: (f64, f64), seed: u64) -> Row {
     let mut world = low_bandwidth_cluster(members, 1, seed);
     let half = members / 2;
@@ -189,8 +193,8 @@ fn split_join(members: usize, taken: bool, required: (f64, f64), seed: u64) -> R
         .failures(world.checker.failures)
 }
 
-/// A newcomer with the name of a living member must stop, and one with the name of a crashed member takes it over. Other members must not
-/// be disturbed.
+/// A newcomer with the name of a living member must stop, and one with the name of a crashed member takes it
+/// over. Other members must not be disturbed.
 fn name(members: usize, seed: u64) -> Row {
     let mut world = low_bandwidth_cluster(members, 2, seed);
     let (first, second, owner) = (members, members + 1, members / 2);
@@ -218,7 +222,8 @@ fn name(members: usize, seed: u64) -> Row {
         .failures(world.checker.failures)
 }
 
-/// A computer sleeps: its monotonic clock stands still, and the wall clock goes on. Afterwards all members must know each other again.
+/// A computer sleeps: its monotonic clock stands still, and the wall clock goes on. Afterwards all members
+/// must know each other again.
 fn sleep(members: usize, asleep: Duration, required: (f64, f64), seed: u64) -> Row {
     let mut world = low_bandwidth_cluster(members, 0, seed);
     let host = members / 2;

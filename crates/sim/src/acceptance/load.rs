@@ -13,7 +13,8 @@ use crate::world::World;
 /// Updates per second from which on runs are shorter, because ten times as much is sent.
 const BUSY_RATE: f64 = 5.0;
 
-/// Measures what one member sends while random members write values of 64 bytes to new keys at this rate in the whole cluster.
+/// Measures what one member sends while random members write values of 64 bytes to new keys at this rate in
+/// the whole cluster.
 fn measure(members: usize, updates_per_second: f64, seconds: f64, seed: u64) -> Row {
     let mut world = settled_cluster(members, 0, seed, Config::lan(), false);
     let mut rng = Rng::from_number(seed ^ 0x6c6f_6164);
@@ -45,13 +46,15 @@ fn measure(members: usize, updates_per_second: f64, seconds: f64, seed: u64) -> 
         .failures(world.checker.failures)
 }
 
-/// The table of `hearsay-sim load`: what members send at these rates of updates. The load of an idle member, and what one update adds to it,
-/// must be the same for all numbers of members: within 10 % of the middle between the smallest and the largest value.
+/// The table of `hearsay-sim load`: what members send at these rates of updates. The load of an idle member,
+/// and what one update adds to it, must be the same for all numbers of members: within 10 % of the middle
+/// between the smallest and the largest value.
 pub fn table_of(sizes: &[usize], rates: &[f64], seconds: f64, seed: u64, threads: usize) -> Vec<Row> {
     let mut tasks = Vec::new();
     for &rate in rates {
         for &members in sizes {
-            // About the same number of member-seconds for all sizes. A tenth of it at high rates, where ten times as much is sent.
+            // About the same number of member-seconds for all sizes. A tenth of it at high rates, where ten
+            // times as much is sent.
             let seconds = match rate >= BUSY_RATE {
                 false => (seconds * 1_000.0 / members as f64).clamp(10.0, 600.0),
                 true => (seconds * 100.0 / members as f64).clamp(5.0, 60.0),
@@ -62,7 +65,8 @@ pub fn table_of(sizes: &[usize], rates: &[f64], seconds: f64, seed: u64, threads
     }
     let rows = super::run(tasks, threads, |row| eprintln!("{row}"));
     let loads: Vec<[f64; 3]> = rows.iter().map(|row| [0, 1, 2].map(|i| row.figures[i].value)).collect();
-    // What the rows of one rate have in common: the load if nobody writes, and otherwise what one update adds to it.
+    // What the rows of one rate have in common: the load if nobody writes, and otherwise what one update adds
+    // to it.
     let common = |row: usize| {
         let (rate, [bytes, datagrams, copies]) = (rates[row / sizes.len()], loads[row]);
         let [idle_bytes, idle_datagrams, _] = loads[row % sizes.len()];

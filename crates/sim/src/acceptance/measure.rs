@@ -56,7 +56,8 @@ pub struct Series {
     pub first_suspicion: Quantiles,
     /// Until the last healthy member knows of the death.
     pub last_member: Quantiles,
-    /// Failures of which some healthy member did not know after two minutes, or after whose end the views did not become equal.
+    /// Failures of which some healthy member did not know after two minutes, or after whose end the views did
+    /// not become equal.
     pub unfinished: usize,
     /// Violated invariants.
     pub failures: Vec<String>,
@@ -82,13 +83,14 @@ pub(super) fn low_bandwidth() -> Config {
     Config { bytes_per_second_max: LOW_BANDWIDTH, ..Config::lan() }
 }
 
-/// `members` members with full views on a clean local network with [`low_bandwidth`], and `spare` hosts that are down.
+/// `members` members with full views on a clean local network with [`low_bandwidth`], and `spare` hosts that
+/// are down.
 pub(super) fn low_bandwidth_cluster(members: usize, spare: usize, seed: u64) -> World {
     settled_cluster(members, spare, seed, low_bandwidth(), false)
 }
 
-/// `members` members with full views and `spare` hosts that are down, on a network that loses nothing yet. With `wan`, a datagram takes
-/// 40 +- 8 ms instead of 0.3 ms.
+/// `members` members with full views and `spare` hosts that are down, on a network that loses nothing yet.
+/// With `wan`, a datagram takes 40 +- 8 ms instead of 0.3 ms.
 pub fn settled_cluster(members: usize, spare: usize, seed: u64, config: Config, wan: bool) -> World {
     let mut world = World::new(seed, members + spare, config);
     if wan {
@@ -211,7 +213,8 @@ pub fn quiet(config: Config, members: usize, loss: Loss, member_hours: f64, seed
     }
 }
 
-/// Payload bytes per member and second by kind of message, while nobody fails; "datagrams" stands for headers and seals.
+/// Payload bytes per member and second by kind of message, while nobody fails; "datagrams" stands for headers
+/// and seals.
 pub fn traffic(settings: &Settings, member_hours: f64) -> Row {
     let &Settings { members, seed, loss, .. } = settings;
     let mut world = settled_cluster(members, 0, seed, Config::lan(), false);
@@ -233,8 +236,8 @@ pub fn traffic(settings: &Settings, member_hours: f64) -> Row {
     kinds.iter().fold(row, |row, (kind, &bytes)| row.shown(kind, bytes as f64 / member_hours / 3_600.0))
 }
 
-/// How often a member held something of another one that no other member held of it at the time. Each change has the other one, the member,
-/// and whether it holds that from now on.
+/// How often a member held something of another one that no other member held of it at the time. Each change
+/// has the other one, the member, and whether it holds that from now on.
 pub fn incidents(changes: impl Iterator<Item = (u32, u32, bool)>) -> usize {
     let mut holders: BTreeMap<u32, BTreeSet<u32>> = BTreeMap::new();
     let mut count = 0;

@@ -24,7 +24,8 @@ pub struct Scale {
     pub sizes: Vec<usize>,
     /// Crashes simulated for each row. A fifth of them for 1,000 members, and one for more.
     pub crashes: usize,
-    /// Other failures simulated for each row, such as a member that receives nothing. Also fewer for 1,000 members and more.
+    /// Other failures simulated for each row, such as a member that receives nothing. Also fewer for 1,000
+    /// members and more.
     pub blows: usize,
     /// Member-hours for figures about false deaths and suspicions.
     pub member_hours: f64,

@@ -1,4 +1,5 @@
-//! What a shorter `patience` costs: how soon a host that vanished is dead for all, and which living members are declared dead.
+//! What a shorter `patience` costs: how soon a host that vanished is dead for all, and which living members
+//! are declared dead.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The hash ring: how evenly it divides keys, how many keys a join moves, and what a partition and its heal change.
+//! The hash ring: how evenly it divides keys, how many keys a join moves, and what a partition and its heal
+//! change.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,9 +13,11 @@ use crate::table::Row;
 use crate::world::World;
 
 const VIRTUAL_NODES: u32 = 100;
-/// Number of names from whose shares one figure is computed. The relative error of the figure is 1/sqrt(2 x names).
+/// Number of names from whose shares one figure is computed. The relative error of the figure is 1/sqrt(2 x
+/// names).
 const NAMES: usize = 20_000;
-/// Number of joins from which one figure is computed, because what a single join moves varies by 1/sqrt(`VIRTUAL_NODES`).
+/// Number of joins from which one figure is computed, because what a single join moves varies by
+/// 1/sqrt(`VIRTUAL_NODES`).
 const JOINS: usize = 100;
 const KEYS: u32 = 20_000;
 const PARTITION: Duration = Duration::from_secs(30);
@@ -97,8 +100,8 @@ impl Follower {
     }
 }
 
-/// The cluster is cut in halves for half a minute. Meanwhile the rings of each side must be equal. Afterwards all rings must be as before,
-/// and each member of the other side must have been removed once and added once.
+/// The cluster is cut in halves for half a minute. Meanwhile the rings of each side must be equal. Afterwards
+/// all rings must be as before, and each member of the other side must have been removed once and added once.
 fn heal(members: usize, seed: u64) -> Row {
     let mut world = low_bandwidth_cluster(members, 0, seed);
     let half = members / 2;

@@ -26,7 +26,8 @@ pub(super) fn add(scale: &Scale, tasks: &mut Vec<Task>) {
 }
 
 fn singles(scale: &Scale, members: usize, tasks: &mut Vec<Task>) {
-    // The loss, whether delays are those of a WAN, and the longest allowed mean time until all members have an update, in ms.
+    // The loss, whether delays are those of a WAN, and the longest allowed mean time until all members have
+    // an update, in ms.
     let cases = match members {
         10 => vec![(0.0, false, 1.0), (0.05, false, 3.0)],
         100 => vec![
@@ -51,8 +52,8 @@ fn singles(scale: &Scale, members: usize, tasks: &mut Vec<Task>) {
         push(tasks, "single", members as f64 * count as f64, move || {
             let place = if wan { " WAN" } else { "" };
             let what = format!("one update{place}, loss {} %", loss * 100.0);
-            // A copy is sent again if it or its acknowledgement is lost, so about 1 / (1 - loss)^2 copies are needed. A few more are sent
-            // where another member steps in for one that does not answer.
+            // A copy is sent again if it or its acknowledgement is lost, so about 1 / (1 - loss)^2 copies are
+            // needed. A few more are sent where another member steps in for one that does not answer.
             let copies = if loss > 0.1 { 2.3 } else { 1.0 + 4.0 * loss };
             // At 20 % loss, anti-entropy brings a few updates in a thousand.
             let late = if loss > 0.1 { count.div_ceil(50) } else { 0 };

@@ -19,7 +19,8 @@ const APART: Duration = Duration::from_secs(20);
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// Of this many keys one is written again.
 const EVERY: usize = 10;
-/// Least number of keys repaired in a second. It is required only where at least [`RATE_FROM_KEYS`] keys differ.
+/// Least number of keys repaired in a second. It is required only where at least [`RATE_FROM_KEYS`] keys
+/// differ.
 const RATE_MIN: f64 = 200_000.0;
 const RATE_FROM_KEYS: f64 = 20_000.0;
 /// Most bytes and most requests for each repaired key. The record of a key alone has 124 B.
@@ -46,7 +47,8 @@ struct Repair {
     bytes: usize,
 }
 
-/// Whether a message belongs to an anti-entropy session for entries. After a cut, the lists of members may be compared as well.
+/// Whether a message belongs to an anti-entropy session for entries. After a cut, the lists of members may be
+/// compared as well.
 fn is_repair(message: &Message) -> bool {
     matches!(
         message,
@@ -143,7 +145,8 @@ pub(super) fn rows(seed: u64, keys: usize) -> Vec<Row> {
     rows
 }
 
-/// What it takes to repair values that are too long for datagrams, and all of which differ. They may use the whole bandwidth.
+/// What it takes to repair values that are too long for datagrams, and all of which differ. They may use the
+/// whole bandwidth.
 fn long_values(seed: u64, keys: usize) -> Row {
     let config = Config { bytes_per_second_max: LIMIT, ..Config::lan() };
     let mut world = two_members(seed, keys, LONG_BYTES, config);

@@ -1,4 +1,5 @@
-//! Measures anti-entropy: how soon a missed entry arrives, what a difference costs, and how many sessions find nothing.
+//! Measures anti-entropy: how soon a missed entry arrives, what a difference costs, and how many sessions
+//! find nothing.
 
 use std::time::Duration;
 
@@ -11,8 +12,8 @@ use crate::network::Loss;
 use crate::stats::Quantiles;
 use crate::table::Row;
 
-/// Makes one member of 100 miss an entry, again and again. Measures the time from the moment when the entry is 3 s old, and so is compared,
-/// until the member has it.
+/// Makes one member of 100 miss an entry, again and again. Measures the time from the moment when the entry
+/// is 3 s old, and so is compared, until the member has it.
 fn repairs(loss: f64, count: usize, seed: u64) -> Row {
     const MEMBERS: usize = 100;
     let mut world = settled_cluster(MEMBERS, 0, seed, Config::lan(), false);
@@ -45,8 +46,9 @@ fn repairs(loss: f64, count: usize, seed: u64) -> Row {
         .failures(world.checker.failures)
 }
 
-/// In every 10 s one member joins and another one crashes, at random moments. A newcomer that joins while a member is suspected declares
-/// that member dead later than the others do (`D9`). Until it does, sessions with the newcomer find nothing to exchange.
+/// In every 10 s one member joins and another one crashes, at random moments. A newcomer that joins while a
+/// member is suspected declares that member dead later than the others do (`D9`). Until it does, sessions
+/// with the newcomer find nothing to exchange.
 fn churn(members: usize, rounds: usize, seed: u64) -> Row {
     let mut world = settled_cluster(members, rounds, seed, Config::lan(), false);
     let mut rng = Rng::from_number(seed ^ 0xc0);
@@ -104,7 +106,8 @@ fn load(members: usize, seconds: usize, loss: f64, seed: u64) -> Row {
 
 pub(super) fn add(scale: &Scale, tasks: &mut Vec<Task>) {
     let seed = scale.seed;
-    // The numbers of missed entries and of keys; members that write all the time, and for how many seconds; members and rounds of churn.
+    // The numbers of missed entries and of keys; members that write all the time, and for how many seconds;
+    // members and rounds of churn.
     let (losses, keys, (members, seconds), churns) = if scale.few {
         (5, 10_000, (20, 4), vec![(100, 40)])
     } else {

@@ -1,9 +1,10 @@
-//! Random histories of writes and deletes in small clusters with splits, absences beyond the life of tombstones, restarts (half
-//! of the histories with disks) and clocks that are off. No member that has seen a delete may see the deleted value again, unless
-//! it was told that it rejoined.
+//! Random histories of writes and deletes in small clusters with splits, absences beyond the life of
+//! tombstones, restarts (half of the histories with disks) and clocks that are off. No member that has seen a
+//! delete may see the deleted value again, unless it was told that it rejoined.
 //!
-//! With [`Style::ttls`] the keys have short tombstones (`S10`). Even keys always get the same TTL, and the rule above holds for them. Odd keys
-//! get any TTL or none. One of their values may appear after a newer write only if neither this member nor that writer had seen it.
+//! With [`Style::ttls`] the keys have short tombstones (`S10`). Even keys always get the same TTL, and the
+//! rule above holds for them. Odd keys get any TTL or none. One of their values may appear after a newer
+//! write only if neither this member nor that writer had seen it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -40,11 +41,13 @@ const EQUAL_WITHIN: Duration = Duration::from_secs(180);
 #[derive(Default)]
 struct Seen {
     newest: Vec<BTreeMap<Key, (Version, bool)>>,
-    /// Every value that anybody was told of. A delete under the version of a value is nobody's: it was dropped at a rejoining.
+    /// Every value that anybody was told of. A delete under the version of a value is nobody's: it was
+    /// dropped at a rejoining.
     values: BTreeSet<(Key, Version)>,
     /// The values that each host's process was told of.
     values_at: Vec<BTreeSet<(Key, Version)>>,
-    /// For each write of an odd key with short tombstones, the values of that key that its writer had been told of.
+    /// For each write of an odd key with short tombstones, the values of that key that its writer had been
+    /// told of.
     known_to_writer: BTreeMap<(Key, Version), BTreeSet<Version>>,
     has_rejoined: Vec<bool>,
     back: Vec<String>,
@@ -281,7 +284,8 @@ impl History {
     }
 }
 
-/// The histories of these seeds on so many threads. With a rule off, only values that came back count as failures.
+/// The histories of these seeds on so many threads. With a rule off, only values that came back count as
+/// failures.
 pub fn run(seeds: Range<u64>, style: Style, threads: usize) -> Summary {
     play(seeds, threads, false, |seed| {
         let (mut figures, [back, mut faults]) = draw(seed, style).run(style);

@@ -1,5 +1,5 @@
-//! Checks that a cluster has one group of voters (`L17`). A second group is excused only by the injected faults, never by what the members
-//! made of them.
+//! Checks that a cluster has one group of voters (`L17`). A second group is excused only by the injected
+//! faults, never by what the members made of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -37,7 +37,8 @@ impl Groups {
         self.founded_at.entry(term.group).or_insert(now);
     }
 
-    /// Whether an injected fault could hide running members from the founder of this group, at its bootstrap or since.
+    /// Whether an injected fault could hide running members from the founder of this group, at its bootstrap
+    /// or since.
     pub fn is_excused(&mut self, world: &World, group: u64) -> bool {
         self.record_faults(world);
         let founded_at = self.founded_at.get(&group).copied().unwrap_or(world.now);

@@ -1,5 +1,6 @@
-//! Random histories in which members write and leave at once: alone, together, or one just after the other. A member that stays must have
-//! each write, unless a leave has counted it as unconfirmed, and that may happen only if its time was short (`J5`).
+//! Random histories in which members write and leave at once: alone, together, or one just after the other. A
+//! member that stays must have each write, unless a leave has counted it as unconfirmed, and that may happen
+//! only if its time was short (`J5`).
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -57,7 +58,8 @@ impl History {
         }
     }
 
-    /// Writes some entries of one kind: small, large, too many to spread, defaults, or of keys that others write too.
+    /// Writes some entries of one kind: small, large, too many to spread, defaults, or of keys that others
+    /// write too.
     fn write(&mut self, host: usize) {
         let kind = self.rng.below(6);
         let (count, bytes) = match kind {
@@ -179,7 +181,8 @@ pub fn unconfirmed(world: &mut World) -> Rc<RefCell<usize>> {
     })
 }
 
-/// Runs one history, in which members do `without` a rule. Prints what the host `traced` does. Returns the figures, and what went wrong.
+/// Runs one history, in which members do `without` a rule. Prints what the host `traced` does. Returns the
+/// figures, and what went wrong.
 pub fn run(seed: u64, without: Option<RepairRule>, traced: Option<usize>) -> (Figures, Option<String>) {
     let mut rng = Rng::from_number(seed ^ 0x6c65_6176);
     let mut config = Config::lan();

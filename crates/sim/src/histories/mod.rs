@@ -75,8 +75,9 @@ impl fmt::Display for Summary {
     }
 }
 
-/// Plays one history for each seed, on `threads` threads, and prints each failure at once. `history` returns figures, and what went wrong.
-/// With `is_broken`, a rule is switched off, which the first failure shows. Then no further history begins.
+/// Plays one history for each seed, on `threads` threads, and prints each failure at once. `history` returns
+/// figures, and what went wrong. With `is_broken`, a rule is switched off, which the first failure shows.
+/// Then no further history begins.
 pub fn play(
     seeds: impl Iterator<Item = u64>,
     threads: usize,

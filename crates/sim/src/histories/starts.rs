@@ -1,5 +1,6 @@
-//! Random histories in which members start again, mostly with their disks, while others write. Whoever becomes ready must have what
-//! all ready members had when it started. In the end all start again together, and must have what the last one had (`J1`).
+//! Random histories in which members start again, mostly with their disks, while others write. Whoever
+//! becomes ready must have what all ready members had when it started. In the end all start again together,
+//! and must have what the last one had (`J1`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,7 +26,8 @@ const DISK_LATENCY: Duration = Duration::from_millis(5);
 struct History {
     world: World,
     rng: Rng,
-    /// Hosts that have started and are not ready yet: when each started, and the version of each key that it must have then.
+    /// Hosts that have started and are not ready yet: when each started, and the version of each key that it
+    /// must have then.
     starting: BTreeMap<usize, (Mono, Vec<Option<Version>>)>,
     figures: Figures,
 }
@@ -52,7 +54,8 @@ impl History {
     fn due(&self) -> Vec<Option<Version>> {
         let ready = self.ready();
         let oldest = |key| ready.iter().map(|other| self.version(*other, key)).min().flatten();
-        // What a member whose clock is ahead has just written lies in the future of the others, and of those who start with this one.
+        // What a member whose clock is ahead has just written lies in the future of the others, and of those
+        // who start with this one.
         let first = self.starting.values().map(|(since, _)| *since).min().unwrap_or(self.world.now);
         let slowest = (0..self.world.hosts.len()).map(|other| self.world.clock(other).wall.0).min();
         let wall = slowest.unwrap_or(0).saturating_sub(self.world.now.since(first).as_millis() as u64);
@@ -131,7 +134,8 @@ impl History {
         let (away_ms, pause_ms) = ([10, 1_000, 10_000][self.rng.below(3)], [5, 300][self.rng.below(2)]);
         self.run(away_ms)?;
         self.write(pause_ms)?;
-        // Those that are let in late also miss the versions that replace the due ones. By then these are past on all clocks.
+        // Those that are let in late also miss the versions that replace the due ones. By then these are past
+        // on all clocks.
         let is_late = self.rng.chance(0.3);
         self.run(if is_late { 6_000 } else { 300 })?;
         self.world.network.partition(|host| u32::from(is_late && ended.contains(&host)));
@@ -189,7 +193,8 @@ impl History {
     }
 }
 
-/// Runs one history, in which members do `without` a rule. Prints what the host `traced` does. Returns the figures, and what went wrong.
+/// Runs one history, in which members do `without` a rule. Prints what the host `traced` does. Returns the
+/// figures, and what went wrong.
 pub fn run(seed: u64, without: Option<RepairRule>, traced: Option<usize>) -> (Figures, Option<String>) {
     let mut rng = Rng::from_number(seed ^ 0x7374_6172);
     let mut config = Config::lan();

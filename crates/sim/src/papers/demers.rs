@@ -1,4 +1,5 @@
-//! Repeats tables 1 to 3 of Demers et al. 1987 (n = 1000) with the code by which `gossip.rumor` loses interest.
+//! Repeats tables 1 to 3 of Demers et al. 1987 (n = 1000) with the code by which `gossip.rumor` loses
+//! interest.
 
 use hearsay_proto::config::Loss;
 use hearsay_proto::rng::Rng;
@@ -10,12 +11,12 @@ use crate::table::Row;
 
 const SITES: usize = 1_000;
 
-/// One row of a table: k, the values that the paper prints (s, m, t_ave, t_last), and exact values of s, m and t_last, each with the unit
-/// of its last known digit.
+/// One row of a table: k, the values that the paper prints (s, m, t_ave, t_last), and exact values of s, m
+/// and t_last, each with the unit of its last known digit.
 type Printed = (u8, [f64; 4], [(f64, f64); 3]);
 
-/// Exact t_last for k = 1 in table 2. There only one site at a time spreads the rumor, until it contacts a site that knows it. So the
-/// expected number of cycles is that of the birthday problem.
+/// Exact t_last for k = 1 in table 2. There only one site at a time spreads the rumor, until it contacts a
+/// site that knows it. So the expected number of cycles is that of the birthday problem.
 fn walker() -> f64 {
     let (mut walks_on, mut exact) = (1.0, 0.0);
     for known in 1..SITES {
@@ -51,8 +52,8 @@ fn printed(table: u8) -> Vec<Printed> {
     }
 }
 
-/// Repeats table 1, 2 or 3. Residue, traffic and t_last must be within 4 standard errors of the exact values; t_ave is only printed. All
-/// exact values are multiplied by `factor`, to test that wrong ones are noticed.
+/// Repeats table 1, 2 or 3. Residue, traffic and t_last must be within 4 standard errors of the exact values;
+/// t_ave is only printed. All exact values are multiplied by `factor`, to test that wrong ones are noticed.
 pub fn rows(table: u8, effort: &Effort, factor: f64) -> Vec<Row> {
     let (name, feedback, loss, direction) = match table {
         1 => ("push, feedback, counter", true, Loss::Counter, Direction::Push),
@@ -70,12 +71,13 @@ pub fn rows(table: u8, effort: &Effort, factor: f64) -> Vec<Row> {
         let (residue, traffic, last) =
             (of(|f| f.residue), of(|f| f.traffic), of(|f| f64::from(f.last_delay)));
         let is_near = |(mean, error): (f64, f64), (value, unit): (f64, f64)| {
-            // A residue of 4e-6 is one site in 250 runs. If no run left a site, the sample has no deviation, so the error is computed from
-            // the expected value.
+            // A residue of 4e-6 is one site in 250 runs. If no run left a site, the sample has no deviation,
+            // so the error is computed from the expected value.
             let least = if value < 1e-5 { (value / (count * SITES) as f64).sqrt() } else { 0.0 };
             (mean - value * factor).abs() <= 4.0 * error.max(least) + unit / 2.0
         };
-        // The printed and the exact t_last differ by up to 0.2, since the printed one is a sample's. Either may match.
+        // The printed and the exact t_last differ by up to 0.2, since the printed one is a sample's. Either
+        // may match.
         let is_last_near = is_near(last, exact[2]) || is_near(last, (t_last, exact[2].1));
         Row::new(format!("demers-{table} {name} k={k}"), SITES, format!("{count} runs"))
             .figure("s", residue.0, s.to_string(), is_near(residue, exact[0]))

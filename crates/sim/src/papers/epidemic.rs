@@ -1,5 +1,5 @@
-//! Spreads one rumor in synchronous cycles, as Demers et al. (1987) count them. The protocol's own [`Rule`] decides when a site loses
-//! interest.
+//! Spreads one rumor in synchronous cycles, as Demers et al. (1987) count them. The protocol's own [`Rule`]
+//! decides when a site loses interest.
 
 use hearsay_proto::rng::Rng;
 use hearsay_proto::rumors::demers::{Outcome, Rule};
@@ -20,7 +20,8 @@ pub struct Figures {
     pub residue: f64,
     /// Rumors sent per site: m.
     pub traffic: f64,
-    /// Mean cycle in which a site got the rumor: t_ave. The first site, and sites that never got it, do not count.
+    /// Mean cycle in which a site got the rumor: t_ave. The first site, and sites that never got it, do not
+    /// count.
     pub mean_delay: f64,
     /// Cycle in which the last site got the rumor: t_last.
     pub last_delay: u32,
@@ -34,8 +35,8 @@ enum Site {
     Removed,
 }
 
-/// Spreads one rumor from site 0 until no site is infective any more. In each cycle a site contacts a random other one. A site that gets the
-/// rumor spreads it from the next cycle on.
+/// Spreads one rumor from site 0 until no site is infective any more. In each cycle a site contacts a random
+/// other one. A site that gets the rumor spreads it from the next cycle on.
 pub fn run(count: usize, rule: Rule, direction: Direction, rng: &mut Rng) -> Figures {
     let mut sites = vec![Site::Susceptible; count];
     sites[0] = Site::Infective(0);

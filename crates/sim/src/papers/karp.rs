@@ -1,5 +1,6 @@
-//! Repeats the median-counter algorithm of Karp, Schindelhauer, Shenker and Vöcking (FOCS 2000): push-pull with one call per site and
-//! round. It needs log3 n + O(ln ln n) rounds and O(n ln ln n) transmissions, and every site stops by itself.
+//! Repeats the median-counter algorithm of Karp, Schindelhauer, Shenker and Vöcking (FOCS 2000): push-pull
+//! with one call per site and round. It needs log3 n + O(ln ln n) rounds and O(n ln ln n) transmissions, and
+//! every site stops by itself.
 
 use hearsay_proto::rng::Rng;
 
@@ -33,8 +34,8 @@ fn run(sites: usize, counter_max: u32, rng: &mut Rng) -> Run {
     let mut states = vec![State::A; sites];
     states[0] = State::B(1);
     let (mut rounds, mut all, mut sent) = (0, None, 0u64);
-    // For each site in this round: calls for a higher counter minus those against it, and whether it got the rumor from a site in state B,
-    // and in state C.
+    // For each site in this round: calls for a higher counter minus those against it, and whether it got the
+    // rumor from a site in state B, and in state C.
     let mut votes = vec![(0i32, false, false); sites];
     while states.iter().any(|s| matches!(s, State::B(_) | State::C(_))) {
         rounds += 1;
@@ -73,8 +74,8 @@ fn run(sites: usize, counter_max: u32, rng: &mut Rng) -> Run {
     Run { rounds: all, silent: rounds, sent }
 }
 
-/// Requires that the rumor reaches all sites, within 10 % of log3 n + 1.45 ln ln n rounds, and that the transmissions grow as n ln ln n, to
-/// within 25 %.
+/// Requires that the rumor reaches all sites, within 10 % of log3 n + 1.45 ln ln n rounds, and that the
+/// transmissions grow as n ln ln n, to within 25 %.
 pub fn rows(effort: &Effort) -> Vec<Row> {
     let sizes = effort.sizes();
     let log_log = |n: usize| (n as f64).ln().ln();

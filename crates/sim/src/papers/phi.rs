@@ -1,10 +1,11 @@
-//! Repeats the experiment of the phi paper (Hayashibara, Defago, Yared, Katayama, "The phi accrual failure detector", JAIST IS-RR-2004-010,
-//! section V) on a synthetic trace.
+//! Repeats the experiment of the phi paper (Hayashibara, Defago, Yared, Katayama, "The phi accrual failure
+//! detector", JAIST IS-RR-2004-010, section V) on a synthetic trace.
 //!
-//! The trace is drawn from the statistics that the paper prints: one heartbeat each 103.5 ms for seven days, the histogram of arrival
-//! intervals (figure 6), the lengths of the loss bursts (figure 5), and a mean round trip of 283.3 ms. The detector is `hearsay_proto::phi`
-//! with a window of 1,000. Above phi 8 the paper's curves do not follow a normal distribution. So only values up to 8 are compared, with
-//! those that an exactly computed normal distribution gives on such a trace.
+//! The trace is drawn from the statistics that the paper prints: one heartbeat each 103.5 ms for seven days,
+//! the histogram of arrival intervals (figure 6), the lengths of the loss bursts (figure 5), and a mean round
+//! trip of 283.3 ms. The detector is `hearsay_proto::phi` with a window of 1,000. Above phi 8 the paper's
+//! curves do not follow a normal distribution. So only values up to 8 are compared, with those that an
+//! exactly computed normal distribution gives on such a trace.
 
 use std::time::Duration;
 
@@ -22,8 +23,9 @@ const WINDOW: usize = 1_000;
 const TRANSIT_S: f64 = 0.1417;
 const PERIOD_MS: f64 = 103.5;
 
-/// The phi at which a suspicion starts, with the expected results: the detection time by an exactly computed normal distribution in s, the
-/// mistakes per second by the same where known, and both as the paper's figures 8 and 9 show them.
+/// The phi at which a suspicion starts, with the expected results: the detection time by an exactly computed
+/// normal distribution in s, the mistakes per second by the same where known, and both as the paper's figures
+/// 8 and 9 show them.
 const EXPECTED: [(f64, f64, Option<f64>, [f64; 2]); 6] = [
     (0.5, 0.251, None, [0.251, 0.2375]),
     (1.0, 0.260, Some(0.053), [0.259, 0.0872]),
@@ -33,7 +35,8 @@ const EXPECTED: [(f64, f64, Option<f64>, [f64; 2]); 6] = [
     (8.0, 0.310, Some(0.018), [0.305, 0.0221]),
 ];
 
-/// How many heartbeats were lost in a row, and how often that happened: single losses by figure 6, 2 to 26 by figure 5.
+/// How many heartbeats were lost in a row, and how often that happened: single losses by figure 6, 2 to 26 by
+/// figure 5.
 const BURSTS: [(u32, u32); 20] = [
     (1, 7_290),
     (2, 462),
@@ -58,11 +61,13 @@ const BURSTS: [(u32, u32); 20] = [
 ];
 /// Four of the five longest bursts. The fifth, 495, is in [`BURSTS`].
 const LONGEST: [u32; 4] = [503, 621, 819, 1_093];
-/// Further bursts, of 34 to 495 heartbeats, whose single lengths the paper does not print. Their sum follows from the total loss.
+/// Further bursts, of 34 to 495 heartbeats, whose single lengths the paper does not print. Their sum follows
+/// from the total loss.
 const LONG_COUNT: u32 = 43;
 const LOST: u32 = 5_845_712 - RECEIVED as u32;
 
-/// Number of arrival intervals in the bins that are 1, 2, ... ms below the most frequent interval, and as many above it (figure 6).
+/// Number of arrival intervals in the bins that are 1, 2, ... ms below the most frequent interval, and as
+/// many above it (figure 6).
 const SIDE_BINS: [u32; 21] = [
     70_000, 14_000, 8_000, 3_800, 1_450, 700, 400, 300, 275, 275, 275, 275, 275, 275, 275, 275, 275, 275,
     275, 275, 275,
@@ -107,7 +112,8 @@ pub fn trace(seed: u64) -> Vec<f64> {
     intervals
 }
 
-/// Runs the detector over a trace. Detection times may differ from the expected ones by 5 %, and mistakes by 20 %.
+/// Runs the detector over a trace. Detection times may differ from the expected ones by 5 %, and mistakes by
+/// 20 %.
 pub fn rows(intervals: &[f64]) -> Vec<Row> {
     let mut window = ArrivalWindow::new(WINDOW);
     let mut mistakes = [0u64; EXPECTED.len()];

@@ -19,11 +19,13 @@ pub struct Spread {
     pub rounds: f64,
     /// Copies of the rumor sent per site, if the side that calls sends or asks, but not both.
     pub copies: f64,
-    /// Copies of the rumor sent per site, if in each call both sides send it when they know it (as Karp et al. count).
+    /// Copies of the rumor sent per site, if in each call both sides send it when they know it (as Karp et
+    /// al. count).
     pub both_ways: f64,
 }
 
-/// Each site that calls others calls `peers` random ones per round. What a site learns in a round counts from the next one on.
+/// Each site that calls others calls `peers` random ones per round. What a site learns in a round counts from
+/// the next one on.
 pub fn spread(sites: usize, way: Callers, peers: usize, rng: &mut Rng) -> Spread {
     let mut knows = vec![false; sites];
     let mut order: Vec<usize> = (0..sites).collect();

@@ -1,5 +1,5 @@
-//! Serf's formula for the share of members that know an update after r rounds, 1 / (1 + (n + 1) e^(-f (1 - loss) (1 - failed) r / 2)), its
-//! published table, and the times of hearsay beside it.
+//! Serf's formula for the share of members that know an update after r rounds, 1 / (1 + (n + 1) e^(-f (1 -
+//! loss) (1 - failed) r / 2)), its published table, and the times of hearsay beside it.
 
 use hearsay_proto::Config;
 
@@ -20,7 +20,8 @@ pub fn share(members: f64, peers: f64, loss: f64, rounds: f64) -> f64 {
     1.0 / (1.0 + (members + 1.0) * (-peers * (1.0 - loss) * rounds / 2.0).exp())
 }
 
-/// Share of the members that know an update this many milliseconds after the write, with serf's settings for a LAN.
+/// Share of the members that know an update this many milliseconds after the write, with serf's settings for
+/// a LAN.
 pub fn share_after(members: f64, ms: f64) -> f64 {
     share(members, PEERS, 0.0, ms / 1e3 / ROUND_S)
 }
@@ -59,7 +60,8 @@ pub fn rows(effort: &Effort) -> Vec<Row> {
             let name = format!("s to {} %", share * 100.0);
             let formula = rounds_until(n as f64, PEERS, loss, share) * ROUND_S;
             serf = serf.figure(&name, formula, seconds.to_string(), (formula - seconds).abs() < 0.05);
-            // If half of all datagrams are lost, rumors miss some members. Anti-entropy would reach them, but the large model has none.
+            // If half of all datagrams are lost, rumors miss some members. Anti-entropy would reach them, but
+            // the large model has none.
             let is_required = loss <= 0.2 || share <= 0.5;
             let times = spreads.iter().map(|spread| spread.reached_ms(share) / 1e3).collect();
             let most = if is_required { seconds } else { f64::INFINITY };

@@ -53,8 +53,9 @@ pub(super) fn rows(effort: &Effort) -> Vec<Row> {
     of_rounds(effort).into_iter().chain(of_the_protocol(effort)).collect()
 }
 
-/// Checks the model of rounds against the reference values. Mean and median rounds must be within 10 %, and up to 10,000 members the copies
-/// as well. A median may also be half a round off, since rounds are whole numbers.
+/// Checks the model of rounds against the reference values. Mean and median rounds must be within 10 %, and
+/// up to 10,000 members the copies as well. A median may also be half a round off, since rounds are whole
+/// numbers.
 pub(super) fn of_rounds(effort: &Effort) -> Vec<Row> {
     let mut rows = Vec::new();
     for (size, n) in effort.sizes().into_iter().enumerate() {
@@ -69,7 +70,8 @@ pub(super) fn of_rounds(effort: &Effort) -> Vec<Row> {
             let rounds: Vec<f64> = spreads.iter().map(|spread| spread.rounds).collect();
             let (mean_rounds, error) = mean_and_error(&rounds);
             let median = Quantiles::of(rounds).median;
-            // The reference median is a whole number, so the true middle may be half a round off in either direction.
+            // The reference median is a whole number, so the true middle may be half a round off in either
+            // direction.
             let is_near = |value: f64| (value - expected).abs() <= (0.1 * expected).max(0.5);
             let mut row = Row::new(format!("spread {way:?} f={peers}"), n, format!("{runs} runs")).figure(
                 "median rounds",
@@ -96,7 +98,8 @@ pub(super) fn of_rounds(effort: &Effort) -> Vec<Row> {
     rows
 }
 
-/// A configuration that tells `peers` members in each round, and loses interest so slowly that all members get the update.
+/// A configuration that tells `peers` members in each round, and loses interest so slowly that all members
+/// get the update.
 fn persistent(mode: Mode, peers: usize) -> Config {
     let mut config = Config::lan();
     config.gossip.mode = mode;
@@ -106,8 +109,9 @@ fn persistent(mode: Mode, peers: usize) -> Config {
     config
 }
 
-/// Checks the protocol's rumors, one write at a time, in the [`large_model`]. Until all members know an update, they may need at most 1.1
-/// times the rounds that the reference values have for the same number of calls.
+/// Checks the protocol's rumors, one write at a time, in the [`large_model`]. Until all members know an
+/// update, they may need at most 1.1 times the rounds that the reference values have for the same number of
+/// calls.
 pub(super) fn of_the_protocol(effort: &Effort) -> Vec<Row> {
     let mut rows = Vec::new();
     for (size, n) in effort.sizes().into_iter().enumerate() {
@@ -149,8 +153,8 @@ pub(super) fn of_the_protocol(effort: &Effort) -> Vec<Row> {
 /// Updates from which each curve is computed.
 const PLOTTED: u64 = 20;
 
-/// Plots the share of the members that have an update against the time since it was written: along the relay tree, by rumors alone (mode
-/// `push`), and by serf's formula.
+/// Plots the share of the members that have an update against the time since it was written: along the relay
+/// tree, by rumors alone (mode `push`), and by serf's formula.
 pub fn plot(seed: u64) -> Plot {
     // Ten points for each power of ten, from 0.1 ms to 10 s.
     let times: Vec<f64> = (-10..=40).map(|tenth| 10f64.powf(f64::from(tenth) / 10.0)).collect();

@@ -32,7 +32,8 @@ const BOTTOM: f64 = 48.0;
 /// Okabe and Ito's palette.
 const COLOURS: [&str; 7] = ["#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#444444"];
 
-/// Distance between two ticks of an axis up to `most`: 1, 2 or 5 times a power of ten, so that there are at most eight ticks.
+/// Distance between two ticks of an axis up to `most`: 1, 2 or 5 times a power of ten, so that there are at
+/// most eight ticks.
 fn step(most: f64) -> f64 {
     let power = 10f64.powf((most / 8.0).max(1e-9).log10().floor());
     [1.0, 2.0, 5.0, 10.0].map(|m| m * power).into_iter().find(|s| most / s <= 8.0).unwrap_or(power * 10.0)
@@ -113,7 +114,8 @@ mod tests {
         let svg = plot.svg();
         assert!(svg.starts_with("<svg") && svg.ends_with("</svg>\n"));
         assert_eq!((svg.matches("stroke-width").count(), svg.matches("dasharray").count()), (4, 2));
-        // The curve begins at the left end with the value 4 and ends at the right end with 34.5; the axis ends at 35.
+        // The curve begins at the left end with the value 4 and ends at the right end with 34.5; the axis
+        // ends at 35.
         assert!(svg.contains("M56.0 280.0L450.0 36.0"), "{svg}");
     }
 }

@@ -20,7 +20,8 @@ const BROADCASTS_EACH: usize = 25;
 /// Broadcasts of each sender while some members are cut off.
 const BROADCASTS_EACH_WHILE_CUT: usize = 10;
 
-/// The broadcasts that arrived: for each receiving host and sender their numbers and times, in order of arrival.
+/// The broadcasts that arrived: for each receiving host and sender their numbers and times, in order of
+/// arrival.
 #[derive(Default)]
 struct Heard {
     at: BTreeMap<(u32, String), Vec<(Mono, usize)>>,
@@ -49,9 +50,9 @@ impl Heard {
     }
 }
 
-/// All members subscribe. Four members broadcast 25 times each, in turn, one each 50 ms. Then a tenth of the others is cut off for 10 s,
-/// while each sender broadcasts ten more times. Every other member must get each broadcast exactly once, in the order of its sender. At
-/// last `reached` is called for one more broadcast.
+/// All members subscribe. Four members broadcast 25 times each, in turn, one each 50 ms. Then a tenth of the
+/// others is cut off for 10 s, while each sender broadcasts ten more times. Every other member must get each
+/// broadcast exactly once, in the order of its sender. At last `reached` is called for one more broadcast.
 pub fn broadcast(settings: &Settings) -> Row {
     let mut world = settings.cluster();
     for host in 0..settings.members {
@@ -150,8 +151,9 @@ fn say(world: &mut World, host: usize, number: usize) {
     }
 }
 
-/// Random members make twenty queries, one after the other. Every second query asks only members with the tag `role: db`, which every third
-/// member has. Hosts whose number ends in 7 have no responder. Each of the others must be asked exactly once, and its answer must arrive.
+/// Random members make twenty queries, one after the other. Every second query asks only members with the tag
+/// `role: db`, which every third member has. Hosts whose number ends in 7 have no responder. Each of the
+/// others must be asked exactly once, and its answer must arrive.
 pub fn query(settings: &Settings) -> Row {
     const QUERIES: usize = 20;
     let mut world = settings.cluster();

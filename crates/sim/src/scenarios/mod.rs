@@ -1,4 +1,5 @@
-//! The scenarios of the command line, with what they measure. Each one is determined by its seed, and also reports violated invariants.
+//! The scenarios of the command line, with what they measure. Each one is determined by its seed, and also
+//! reports violated invariants.
 
 mod leave;
 mod messaging;
@@ -81,7 +82,8 @@ impl Settings {
         Row::new(scenario, self.members, format!("seed {}, loss {} %", self.seed, self.loss * 100.0))
     }
 
-    /// A cluster in which all know each other. Its members join within 2 s, or have done so before if there are more than [`LARGE`].
+    /// A cluster in which all know each other. Its members join within 2 s, or have done so before if there
+    /// are more than [`LARGE`].
     fn cluster(&self) -> World {
         let mut world = self.world();
         if self.members > LARGE {
@@ -92,7 +94,8 @@ impl Settings {
         world
     }
 
-    /// Starts all members within `within`; they join by host 0. Waits for full views, and returns the time since the first start.
+    /// Starts all members within `within`; they join by host 0. Waits for full views, and returns the time
+    /// since the first start.
     pub fn joined(&self, world: &mut World, within: Duration) -> Option<Duration> {
         let start = world.now;
         world.start_all(within);
@@ -107,7 +110,8 @@ fn ms(time: Option<Duration>) -> f64 {
     time.map_or(f64::INFINITY, |time| time.as_secs_f64() * 1e3)
 }
 
-/// All members join by one seed within 2 s. Then the idle load is measured for 60 s, and one of them starts again.
+/// All members join by one seed within 2 s. Then the idle load is measured for 60 s, and one of them starts
+/// again.
 pub fn join(settings: &Settings) -> Row {
     let mut world = settings.world();
     let full = settings.joined(&mut world, Duration::from_secs(2));
@@ -186,8 +190,8 @@ fn kill(world: &mut World, victims: &[usize]) {
     world.run(Duration::from_secs(2));
 }
 
-/// `Settings::apart` members are cut off from the others for 60 s. Each side writes 50 keys of its own and 10 that the other side writes, too.
-/// Then the partition heals.
+/// `Settings::apart` members are cut off from the others for 60 s. Each side writes 50 keys of its own and 10
+/// that the other side writes, too. Then the partition heals.
 pub fn partition_heal(settings: &Settings) -> Row {
     let mut world = settings.cluster();
     world.notes_members = false;

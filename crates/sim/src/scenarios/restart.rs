@@ -1,5 +1,5 @@
-//! Restarts of members with disks. First all restart together, and find each other by the addresses on their disks. Then one member
-//! restarts alone, and needs only what has changed.
+//! Restarts of members with disks. First all restart together, and find each other by the addresses on their
+//! disks. Then one member restarts alone, and needs only what has changed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,8 +28,8 @@ fn name(key: usize) -> String {
     format!("k/{key:05}")
 }
 
-/// Crashes a host, changes keys, and starts the host again, with its disk or an empty one. Returns the time to equal roots, and the bytes
-/// that all sent.
+/// Crashes a host, changes keys, and starts the host again, with its disk or an empty one. Returns the time
+/// to equal roots, and the bytes that all sent.
 fn return_of(world: &mut World, host: usize, round: u32, empty: bool) -> (f64, f64) {
     let seed = (host + 1) % world.hosts.len();
     world.crash(host);
@@ -50,7 +50,8 @@ fn return_of(world: &mut World, host: usize, round: u32, empty: bool) -> (f64, f
     (ms(time), (world.bytes_sent() - before) as f64)
 }
 
-/// All members crash at once and start again within a second, without seeds. Then a single member restarts twice.
+/// All members crash at once and start again within a second, without seeds. Then a single member restarts
+/// twice.
 pub fn restart(settings: &Settings) -> Row {
     let mut world = settings.world();
     world.add_disks(LATENCY);

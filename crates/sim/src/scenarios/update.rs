@@ -86,7 +86,8 @@ impl Updates {
         world
     }
 
-    /// Writes the updates, and measures how long they take and what they cost. Bytes have IP and UDP headers, and are those beyond the idle load.
+    /// Writes the updates, and measures how long they take and what they cost. Bytes have IP and UDP headers,
+    /// and are those beyond the idle load.
     pub fn run(&self) -> Row {
         let mut world = self.world();
         let arrivals =
@@ -104,8 +105,8 @@ impl Updates {
             arrivals.borrow_mut().insert(key.clone(), (world.now, Vec::new()));
             world.set(writer, &key, vec![7; self.value_bytes]);
             if tagged < self.tags && (number + 1) * self.tags >= (tagged + 1) * self.count {
-                // The members change their tags in turn: if one did so twice in a row, the newer record would replace the older one on its
-                // way.
+                // The members change their tags in turn: if one did so twice in a row, the newer record would
+                // replace the older one on its way.
                 let host = tagged % living;
                 let update = format!("{}/{tagged}", World::name(host));
                 arrivals.borrow_mut().insert(update, (world.now, Vec::new()));

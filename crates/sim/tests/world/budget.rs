@@ -1,4 +1,5 @@
-//! Tests the bandwidth limit: no member may send more than 1.3 times the limit in any second, also with bursts and large records.
+//! Tests the bandwidth limit: no member may send more than 1.3 times the limit in any second, also with
+//! bursts and large records.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -105,7 +106,8 @@ fn writes_beyond_what_the_budget_carries_are_told_so_and_others_never() {
     let mut world = World::new(5, MEMBERS, config);
     world.start_whole(MEMBERS);
     world.run(Duration::from_secs(5));
-    // An update costs each member some 250 bytes. So 60 a second need a quarter of the limit, and 1,500 six times as much as it allows.
+    // An update costs each member some 250 bytes. So 60 a second need a quarter of the limit, and 1,500 six
+    // times as much as it allows.
     let mut written = 0;
     let mut told = [0, 0];
     for (phase, per_second) in [60, 1_500].into_iter().enumerate() {
@@ -115,7 +117,8 @@ fn writes_beyond_what_the_budget_carries_are_told_so_and_others_never() {
             let done = world.command(written % MEMBERS, |g, now| g.set(now, key.as_bytes(), value, None));
             let Some(Ok(done)) = done else { panic!("{done:?}") };
             written += 1;
-            // Only the last quarter of each phase counts: a backlog is reported when the waiting records are old enough.
+            // Only the last quarter of each phase counts: a backlog is reported when the waiting records are
+            // old enough.
             told[phase] += usize::from(done.backlogged && number >= per_second * 6);
             world.run(Duration::from_secs(1) / per_second as u32);
         }
@@ -135,7 +138,8 @@ fn large_writes_beyond_what_the_budget_carries_are_told_so_and_others_never() {
         let mut world = World::new(6, 3, small());
         world.start_whole(3);
         world.run(Duration::from_secs(5));
-        // Each costs the writer some 25 kB, or twice as much: a fifth of the limit, or twice the limit and more.
+        // Each costs the writer some 25 kB, or twice as much: a fifth of the limit, or twice the limit and
+        // more.
         for number in 0..8_000 / pause {
             let value: Arc<[u8]> = vec![7; 25_000].into();
             let key = format!("key/{number}");
@@ -148,7 +152,8 @@ fn large_writes_beyond_what_the_budget_carries_are_told_so_and_others_never() {
     assert!(told[0] == 0 && told[1] >= 75, "{told:?} of 4 and 80");
 }
 
-/// Host 0 makes a small write each 50 ms. Returns the ms until 90 % of the members, and until all of them, have each write.
+/// Host 0 makes a small write each 50 ms. Returns the ms until 90 % of the members, and until all of them,
+/// have each write.
 fn small_updates(world: &mut World) -> [Vec<f64>; 2] {
     const WRITES: usize = 80;
     let members = world.hosts.len();
@@ -211,8 +216,8 @@ fn small_rumors_and_the_detector_are_not_delayed_by_large_records() {
         let all = world
             .run_until(Duration::from_secs(120), Duration::from_millis(100), |w| w.up().all(|h| has(w, h)));
         println!("1 MB at all {MEMBERS} after {:.1} s", all.unwrap_or_default().as_secs_f64() + 6.2);
-        // At the limit, a member needs 4.1 s to send one copy. If 30 members got it one after the other, each from a member that has all of
-        // it, that would take more than 20 s.
+        // At the limit, a member needs 4.1 s to send one copy. If 30 members got it one after the other, each
+        // from a member that has all of it, that would take more than 20 s.
         assert!(all.is_some_and(|more| more.as_secs_f64() + 6.2 <= 14.0), "{all:?}");
         kept(&world, SMALL);
     }
@@ -255,7 +260,8 @@ fn large_messages_keep_to_the_rate_of_messages_and_do_not_hold_up_small_ones() {
     let (one, two, small) = (arrived(1), arrived(2), arrived(3));
     println!("two of 500 kB: {one:.2}, {two:.2} s; one of 20 kB begun at 0.3 s: {small:.2} s");
     let last = one.max(two);
-    // A quarter of a second's bytes and one message may leave at once. The other large one must wait for its turn.
+    // A quarter of a second's bytes and one message may leave at once. The other large one must wait for its
+    // turn.
     assert!(last >= 500_000.0 / SMALL as f64 - 0.25, "{one} {two}");
     // Nothing is sent a second time while it still waits for its turn.
     assert!(last <= 1_000_000.0 / SMALL as f64 + 0.5, "{one} {two}");

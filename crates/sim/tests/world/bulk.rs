@@ -1,4 +1,5 @@
-//! Tests bulk transfers: batches of writes (`T15`-`T18`) and anti-entropy over streams (`S9`). Times are virtual.
+//! Tests bulk transfers: batches of writes (`T15`-`T18`) and anti-entropy over streams (`S9`). Times are
+//! virtual.
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 
@@ -194,8 +195,8 @@ fn no_batches_are_sent_in_a_wan_or_beside_a_member_without_the_tree() {
     }
 }
 
-/// Two members with `keys` keys, of which `writer` has written these again or anew during a partition. Returns how long the repair took
-/// from its first request, and the records that it moved.
+/// Two members with `keys` keys, of which `writer` has written these again or anew during a partition.
+/// Returns how long the repair took from its first request, and the records that it moved.
 fn repair(
     keys: usize,
     writer: usize,

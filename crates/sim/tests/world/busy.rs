@@ -94,7 +94,8 @@ impl Busy {
         self.world.network.heal();
     }
 
-    /// Asserts that the host gets the deletes within 10 s of the heal, and may then take locks within 15 s, long before it would stop waiting.
+    /// Asserts that the host gets the deletes within 10 s of the heal, and may then take locks within 15 s,
+    /// long before it would stop waiting.
     fn expect_repair(&mut self, absent: usize) {
         self.miss_deletes(absent);
         let what = format!("host {absent} at {} writes a second, {:?}", self.per_second, self.writes);
@@ -188,7 +189,8 @@ fn slow_roots_that_differ_under_load_do_not_delay_a_repair() {
     let (repair, all) = (busy.world.sum(|metrics| metrics.sync.bytes_sent), busy.world.bytes_sent());
     println!("{repair} of {all} bytes for repair, {} useless sessions", busy.world.useless_sessions());
     assert!(busy.world.useless_sessions() > 5 && repair * 50 < all, "{repair} of {all} bytes");
-    // Host 2 rejects what it cannot store, so it misses the key without a partition, which would make sessions start immediately.
+    // Host 2 rejects what it cannot store, so it misses the key without a partition, which would make
+    // sessions start immediately.
     busy.world.command(2, |gossip, _| gossip.set_memory_exhausted(true));
     busy.world.write(0, "missed", *b"1");
     busy.run(SECOND * 2);

@@ -105,7 +105,8 @@ fn they_go_with_a_leave_and_with_a_restart_that_has_a_disk() {
     world.crash(4);
     world.start(4, &[0]);
     all_show(&mut world, &[0, 1, 2, 4], 0, SECOND * 30);
-    // A member that restarts from its disk shows the ephemeral values of others as soon as it knows these members.
+    // A member that restarts from its disk shows the ephemeral values of others as soon as it knows these
+    // members.
     lend(&mut world, 0, 5);
     world.run(SECOND * 5);
     world.crash(1);
@@ -121,7 +122,8 @@ fn they_outlast_their_lifetime_while_the_writer_lives() {
     world.run(LIFETIME * 4);
     all_show(&mut world, &[0, 1, 2, 3, 4], 200, SECOND * 30);
     assert!(world.run_until(SECOND * 30, LOOK, World::roots_equal).is_some());
-    // The writer prolongs its values now and then. A write by another member from before that still wins, even if it arrives later.
+    // The writer prolongs its values now and then. A write by another member from before that still wins,
+    // even if it arrives later.
     world.network.partition(|host| u32::from(host >= 3));
     world.run(SECOND);
     world.command(0, |g, now| g.set(now, b"of/4/9", b"later"[..].into(), None).unwrap());

@@ -1,4 +1,5 @@
-//! Tests that separate clusters stay apart unless seeds join them (`J9`), and that members follow seeds that move (`J4`).
+//! Tests that separate clusters stay apart unless seeds join them (`J9`), and that members follow seeds that
+//! move (`J4`).
 
 use std::collections::BTreeSet;
 use std::time::Duration;

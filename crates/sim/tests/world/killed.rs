@@ -50,7 +50,8 @@ fn a_firewall_that_refuses_for_some_seconds_kills_nobody() {
                 if resets {
                     (0..apart).for_each(|host| world.reset_lines(host));
                 }
-                // One process does end. Its witnesses must not take the members behind the firewall for dead, too.
+                // One process does end. Its witnesses must not take the members behind the firewall for dead,
+                // too.
                 world.crash(MEMBERS - 1);
                 world.run(Duration::from_secs(4));
                 world.network.heal();

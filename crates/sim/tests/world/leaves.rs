@@ -32,8 +32,8 @@ fn leave(members: usize, leavers: usize, count: usize, bytes: usize) -> (Duratio
     leave_with(Config::lan(), members, leavers, count, bytes)
 }
 
-/// The first `leavers` of `members` each write `count` values of `bytes` and leave together. Returns how long that takes, how many writes
-/// they report as unconfirmed, and how many no other member has.
+/// The first `leavers` of `members` each write `count` values of `bytes` and leave together. Returns how long
+/// that takes, how many writes they report as unconfirmed, and how many no other member has.
 fn leave_with(
     config: Config,
     members: usize,
@@ -108,7 +108,8 @@ fn writes_of_a_member_that_is_cut_off_are_counted() {
     }
 }
 
-/// Host 0 hands its write to host 1, and is cut off before it can tell of its leave. Host 1 leaves at once as well.
+/// Host 0 hands its write to host 1, and is cut off before it can tell of its leave. Host 1 leaves at once as
+/// well.
 #[test]
 fn an_heir_hands_on_what_it_took_although_it_has_not_heard_of_the_leave() {
     let mut world = World::new(1, 3, Config::lan());

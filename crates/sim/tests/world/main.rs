@@ -1,5 +1,5 @@
-//! Tests of whole clusters in the simulator. They are one program, because each further one would compile much of the simulator again.
-//! `memory.rs` has its own, because it counts all allocations of its process.
+//! Tests of whole clusters in the simulator. They are one program, because each further one would compile
+//! much of the simulator again. `memory.rs` has its own, because it counts all allocations of its process.
 
 mod budget;
 mod bulk;

@@ -56,7 +56,8 @@ fn a_broken_rule_is_noticed() {
     }
 }
 
-/// Three of 100 members subscribe, two keep what the sender says, and one in each of up to four blocks passes it on.
+/// Three of 100 members subscribe, two keep what the sender says, and one in each of up to four blocks passes
+/// it on.
 #[test]
 fn in_large_clusters_broadcasts_go_only_where_somebody_subscribes() {
     let (receive, bytes) = ("members that receive one", "bytes for one of 1,000 B");

@@ -35,7 +35,8 @@ struct Sent {
     hot: i64,
 }
 
-/// Makes twenty small writes and a large one at this loss. Afterwards all members must have the same state, and stop sending rumors.
+/// Makes twenty small writes and a large one at this loss. Afterwards all members must have the same state,
+/// and stop sending rumors.
 fn converges(what: &str, world: &mut World, loss: f64) -> Sent {
     let members = world.hosts.len();
     world.start_whole(members);
@@ -79,7 +80,8 @@ fn each_mode_and_each_loss_of_interest_converges() {
                 let sent = converges(&what, &mut world, loss);
                 assert_eq!(sent.hot, 0, "{what}: rumors grow cold");
                 match mode {
-                    // At least 19 small records go to 19 others each. Only the large record is announced by its id.
+                    // At least 19 small records go to 19 others each. Only the large record is announced by
+                    // its id.
                     Mode::Push => assert!(sent.ids < sent.records, "{what}: {sent:?}"),
                     Mode::Pull => assert!(sent.ids > sent.records, "{what}: {sent:?}"),
                     Mode::PushPull => assert!(sent.records > 0 && sent.ids > 0, "{what}: {sent:?}"),
@@ -101,7 +103,8 @@ fn members_of_different_modes_converge() {
     }
 }
 
-/// With `feedback`, members stop spreading a rumor after useless contacts. Members that do not count such contacts must report them, too.
+/// With `feedback`, members stop spreading a rumor after useless contacts. Members that do not count such
+/// contacts must report them, too.
 #[test]
 fn feedback_comes_from_members_that_do_not_count_it() {
     let feedback = Interest::Demers { feedback: true, loss: Loss::Counter, k: 1 };

@@ -1,4 +1,5 @@
-//! Tests differences that rumors do not repair any more, so that anti-entropy and the failure detector have to.
+//! Tests differences that rumors do not repair any more, so that anti-entropy and the failure detector have
+//! to.
 
 use std::time::Duration;
 
@@ -13,8 +14,8 @@ fn is_whole(world: &World) -> bool {
 
 #[test]
 fn a_newer_small_value_replaces_an_older_large_one_whoever_begins_the_session() {
-    // Of two members only one sends heartbeats, and so begins anti-entropy sessions. Therefore each of them writes first once, and the
-    // partition is short or long.
+    // Of two members only one sends heartbeats, and so begins anti-entropy sessions. Therefore each of them
+    // writes first once, and the partition is short or long.
     for (older, apart) in [(0, 3), (1, 3), (0, 20), (1, 20)] {
         let mut world = World::new(7, 2, Config::lan());
         world.start_whole(2);
@@ -39,7 +40,8 @@ fn a_newer_small_value_replaces_an_older_large_one_whoever_begins_the_session() 
 
 #[test]
 fn members_that_exchanged_all_their_addresses_find_each_other() {
-    // Each member sends to the old addresses of the others. So it reaches the wrong member, and nobody learns a new address.
+    // Each member sends to the old addresses of the others. So it reaches the wrong member, and nobody learns
+    // a new address.
     let mut world = World::new(7, 3, Config::lan());
     world.start_whole(3);
     world.run(SECOND * 3);
@@ -53,8 +55,8 @@ fn members_that_exchanged_all_their_addresses_find_each_other() {
 
 #[test]
 fn one_that_takes_over_a_dead_members_address_does_not_keep_it_alive() {
-    // Host 5 is cut off while the others notice the death of host 4. It must notice it by itself, although its PINGs to host 4 now reach
-    // host 2.
+    // Host 5 is cut off while the others notice the death of host 4. It must notice it by itself, although
+    // its PINGs to host 4 now reach host 2.
     let mut world = World::new(7, 6, Config::lan());
     world.start_whole(6);
     world.run(SECOND * 3);
@@ -69,8 +71,8 @@ fn one_that_takes_over_a_dead_members_address_does_not_keep_it_alive() {
 
 #[test]
 fn one_that_was_away_learns_that_a_later_run_of_a_name_has_left() {
-    // While host 3 is cut off, host 5 restarts and leaves. Host 3 still knows the earlier run, and anti-entropy compares only living
-    // members.
+    // While host 3 is cut off, host 5 restarts and leaves. Host 3 still knows the earlier run, and
+    // anti-entropy compares only living members.
     let mut world = World::new(7, 12, Config::lan());
     world.start_whole(12);
     world.run(SECOND * 3);

@@ -1,5 +1,5 @@
-//! A member comes back after it was away for longer than tombstones live (`S7`): from the other side of a partition, or by a restart from
-//! its disk.
+//! A member comes back after it was away for longer than tombstones live (`S7`): from the other side of a
+//! partition, or by a restart from its disk.
 
 use std::time::Duration;
 
@@ -34,8 +34,8 @@ fn key(n: usize) -> Vec<u8> {
     format!("key/{n:03}").into_bytes()
 }
 
-/// One member is away for `share` times the lifetime of tombstones. With `disk` it crashes and restarts from its disk, otherwise it is cut
-/// off. `stale_check` switches rule `S7` on.
+/// One member is away for `share` times the lifetime of tombstones. With `disk` it crashes and restarts from
+/// its disk, otherwise it is cut off. `stale_check` switches rule `S7` on.
 fn returning(seed: u64, members: usize, share: f64, disk: bool, stale_check: bool) -> Returned {
     let last = members - 1;
     let mut config = Config::local();
@@ -56,8 +56,8 @@ fn returning(seed: u64, members: usize, share: f64, disk: bool, stale_check: boo
         world.command(n % members, |g, now| g.set(now, &key(n), key(n).into(), None));
         world.run(Duration::from_millis(50));
     }
-    // Afterwards all entries are older than tombstones live. So only the time of the last synchronisation tells whether they may still be
-    // valid.
+    // Afterwards all entries are older than tombstones live. So only the time of the last synchronisation
+    // tells whether they may still be valid.
     world.run(LIFETIME);
     if disk {
         world.crash(last);
@@ -103,7 +103,8 @@ fn who_returns_after_g_drops_its_past_and_brings_nothing_back() {
     }
 }
 
-/// With two members, neither sees more members than the other. The one that went on running has the newer state.
+/// With two members, neither sees more members than the other. The one that went on running has the newer
+/// state.
 #[test]
 fn of_two_members_the_one_that_was_down_drops_its_past() {
     for seed in 1..=6 {

@@ -88,7 +88,8 @@ fn restarts_bring_the_state_back() {
         let row = well(
             row.limit("ms from the first start to full views", 4_000.0).limit("bytes per member", 20_000.0),
         );
-        // A full copy has 3,000 entries of at least 104 B. A member that comes back with its disk must need far less for 30 changes.
+        // A full copy has 3,000 entries of at least 104 B. A member that comes back with its disk must need
+        // far less for 30 changes.
         let copy = row.value("bytes with an empty disk");
         assert!(copy >= 312_000.0 && row.value("bytes for it") * 10.0 <= copy, "{row}");
     }

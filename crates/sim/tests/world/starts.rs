@@ -32,7 +32,8 @@ fn a_broken_rule_is_noticed() {
     }
 }
 
-/// In both a member compares its entries with those of one that has just become ready, and has missed a version as well.
+/// In both a member compares its entries with those of one that has just become ready, and has missed a
+/// version as well.
 #[test]
 fn a_member_that_has_skipped_versions_makes_nobody_ready_without_them() {
     for seed in [29_001_146, 29_002_131] {

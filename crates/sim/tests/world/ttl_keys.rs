@@ -1,5 +1,5 @@
-//! An application that writes 500 new keys a second with a TTL of 30 minutes, scaled to a hundredth: 5 keys a second, and a hundredth of
-//! the default limits. All other options are the defaults.
+//! An application that writes 500 new keys a second with a TTL of 30 minutes, scaled to a hundredth: 5 keys a
+//! second, and a hundredth of the default limits. All other options are the defaults.
 
 #![allow(clippy::unwrap_used)]
 

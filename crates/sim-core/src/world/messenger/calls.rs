@@ -8,7 +8,8 @@ use crate::world::World;
 use crate::world::checksum::Checksum;
 
 impl World {
-    /// Broadcasts a message to all other members. Returns its number in the log of its sender; none if the sender is down or has left.
+    /// Broadcasts a message to all other members. Returns its number in the log of its sender; none if the
+    /// sender is down or has left.
     pub fn publish(&mut self, host: usize, topic: &str, payload: &[u8]) -> Option<u64> {
         self.publish_traced(host, topic, (payload, &[]))
     }
@@ -39,7 +40,8 @@ impl World {
         self.lock_messenger(host, |messenger, _| messenger.unsubscribe(topic));
     }
 
-    /// Waits until all members that live now have a broadcast of this host. The event `Confirmed` with the returned number follows.
+    /// Waits until all members that live now have a broadcast of this host. The event `Confirmed` with the
+    /// returned number follows.
     pub fn wait_for_delivery(&mut self, host: usize, number: u64, timeout: Duration) -> Option<u64> {
         self.read_view(host);
         self.lock_messenger(host, |messenger, now| messenger.wait_for_delivery(now, number, timeout))?

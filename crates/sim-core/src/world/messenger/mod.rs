@@ -1,5 +1,5 @@
-//! Carries broadcasts and direct messages between hosts, as the runtime does. Each host keeps the messages of its member in a [`Messenger`]
-//! and sends them over streams to the messengers of other hosts.
+//! Carries broadcasts and direct messages between hosts, as the runtime does. Each host keeps the messages of
+//! its member in a [`Messenger`] and sends them over streams to the messengers of other hosts.
 
 mod calls;
 mod trouble;
@@ -32,12 +32,14 @@ const WINDOW_BYTES: usize = 256 << 10;
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// The opener gives a stream up if no frame could pass it for this long. Its kernel goes on trying.
 const BREAK_AFTER: Duration = Duration::from_secs(15);
-/// Longest pause between two tries of a kernel to send what a blocked connection has held for long, and when it gives up.
+/// Longest pause between two tries of a kernel to send what a blocked connection has held for long, and when
+/// it gives up.
 const BACK_OFF: Duration = Duration::from_secs(120);
 const GIVE_UP_AFTER: Duration = Duration::from_secs(900);
 /// An attempt to open a stream fails after this.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Probability that a stream breaks at once when the network is cut. Otherwise it goes on if the network heals in time.
+/// Probability that a stream breaks at once when the network is cut. Otherwise it goes on if the network
+/// heals in time.
 const BREAK_CHANCE: f64 = 0.3;
 /// Time to hand something from one thread of a process to another.
 const HAND_OVER: Duration = Duration::from_micros(20);
@@ -170,7 +172,8 @@ impl World {
         Some(result)
     }
 
-    /// Writes frames to streams that are ready, passes messages for the state machine on to it, and schedules the next tick of the messenger.
+    /// Writes frames to streams that are ready, passes messages for the state machine on to it, and schedules
+    /// the next tick of the messenger.
     fn follow_messenger(&mut self, host: usize) {
         let Some(own) = self.hosts[host].messenger.as_mut() else { return };
         let (ready, for_engine) = (own.messenger.take_ready(), own.messenger.take_for_engine());
@@ -345,7 +348,8 @@ impl World {
         let target = self.host_at(peer.address).filter(|&to| self.streams_pass(host, to));
         let awake = |host: usize| !self.hosts[host].is_stalled() && !self.hosts[host].has_vanished;
         let Some(to) = target.filter(|&to| awake(to) && awake(host)) else {
-            // The attempt goes on for a while: the kernel accepts connections for a stalled process, and sends lost packets again.
+            // The attempt goes on for a while: the kernel accepts connections for a stalled process, and
+            // sends lost packets again.
             if self.now.since(since) > CONNECT_TIMEOUT {
                 self.report_stream_end(host, runs, LostStream::Opened(peer.id, stream));
             } else {
@@ -367,7 +371,8 @@ impl World {
         };
         let acceptor = End { host: to, runs: self.hosts[to].runs, id, stream: theirs };
         if id != peer.id {
-            // Another member answers at this address, such as a later run of the expected one, so the opener closes the stream.
+            // Another member answers at this address, such as a later run of the expected one, so the opener
+            // closes the stream.
             self.report_stream_end(host, runs, LostStream::Opened(peer.id, stream));
             return self.report_stream_end(to, acceptor.runs, LostStream::Accepted(opener.id, theirs));
         }
@@ -431,7 +436,8 @@ impl World {
         }
     }
 
-    /// Delivers the next frame of this direction, or tries again later if the network or one of the processes does not let it pass.
+    /// Delivers the next frame of this direction, or tries again later if the network or one of the processes
+    /// does not let it pass.
     pub(super) fn deliver_message_frame(&mut self, stream: u64, forth: bool) {
         let Some(own) = self.message_streams.all.get(&stream).filter(|own| forth || !own.is_orphan) else {
             return;
@@ -473,7 +479,8 @@ impl World {
         self.queue.push(now + pause, SimEvent::MessageFrame { stream, forth });
     }
 
-    /// The opener of a stream gives it up or has ended. Its kernel still sends what the stream has taken, however late.
+    /// The opener of a stream gives it up or has ended. Its kernel still sends what the stream has taken,
+    /// however late.
     fn give_up_stream(&mut self, stream: u64) {
         let Some(own) = self.message_streams.all.get_mut(&stream).filter(|own| !own.forth.is_empty()) else {
             return self.end_message_stream(stream);
@@ -628,8 +635,8 @@ impl World {
         }
     }
 
-    /// Ends the streams of a host whose process has ended or whose address has changed. What it has sent before still arrives on some of
-    /// them.
+    /// Ends the streams of a host whose process has ended or whose address has changed. What it has sent
+    /// before still arrives on some of them.
     pub(super) fn end_message_streams_of(&mut self, host: usize) {
         let ends: Vec<(u64, Mono)> = self
             .message_streams

@@ -3,7 +3,8 @@
 use crate::world::World;
 
 impl World {
-    /// Lets no stream of messages between two hosts carry anything until [`World::pass_streams`], though datagrams pass.
+    /// Lets no stream of messages between two hosts carry anything until [`World::pass_streams`], though
+    /// datagrams pass.
     pub fn block_streams(&mut self, a: usize, b: usize) {
         self.message_streams.blocked.insert((a.min(b), a.max(b)));
     }

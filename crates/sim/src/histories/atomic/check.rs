@@ -1,7 +1,8 @@
 //! Checks the calls on one key for linearizability.
 //!
-//! Each change creates a state with a number of its own, whose parent is the state that it read. The calls are linearizable if the results of
-//! all that have resolved lie on one path of that tree, and if each has read a state at or below the last result before its invocation.
+//! Each change creates a state with a number of its own, whose parent is the state that it read. The calls
+//! are linearizable if the results of all that have resolved lie on one path of that tree, and if each has
+//! read a state at or below the last result before its invocation.
 
 /// Number of a state; 0 is the key before its first write.
 pub type State = usize;
@@ -39,7 +40,8 @@ impl Register {
         state == earlier
     }
 
-    /// A call has resolved with `result`, which is `read` if it changed nothing. `head` is [`Register::head`] at its invocation.
+    /// A call has resolved with `result`, which is `read` if it changed nothing. `head` is [`Register::head`]
+    /// at its invocation.
     pub fn resolve(&mut self, head: State, read: State, result: State) -> Result<(), String> {
         if !self.includes(read, head) {
             return Err(format!("stale read: state {read} lacks state {head}, confirmed before the call"));

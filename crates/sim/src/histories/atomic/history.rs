@@ -1,4 +1,5 @@
-//! One randomized test: callers update two keys while faults strike, most of them at a chosen step of a round.
+//! One randomized test: callers update two keys while faults strike, most of them at a chosen step of a
+//! round.
 
 use std::time::Duration;
 

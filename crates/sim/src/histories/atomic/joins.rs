@@ -1,4 +1,5 @@
-//! Tests of members that have not finished joining: they copy a large state slowly, while faults strike the members that have it.
+//! Tests of members that have not finished joining: they copy a large state slowly, while faults strike the
+//! members that have it.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ const DOCUMENTS: usize = 400;
 const DOCUMENT_BYTES: usize = 10_000;
 const UPLINK: f64 = 400_000.0;
 
-/// The first `members` hosts have a large state and slow uplinks. If `is_used`, each key has a confirmed update.
+/// The first `members` hosts have a large state and slow uplinks. If `is_used`, each key has a confirmed
+/// update.
 fn with_large_state(seed: u64, members: usize, config: Config, is_used: bool) -> Users {
     let mut users = Users::new(seed, members + 4, members, config);
     users.run_for(SECOND * 3);
@@ -152,7 +154,8 @@ fn a_growing_cluster_grants_locks_while_new_members_copy_the_state() {
     }
 }
 
-/// Members join at random times, and those with the state are paused or partitioned meanwhile. Returns the first violation.
+/// Members join at random times, and those with the state are paused or partitioned meanwhile. Returns the
+/// first violation.
 fn join_under_faults(seed: u64, config: Config) -> Option<String> {
     let members = 1 + (seed % 3) as usize;
     let mut users = with_large_state(seed, members, config, true);

@@ -1,4 +1,5 @@
-//! Randomized tests of `state.update` over the real locks, failure detector and store, checked for linearizability.
+//! Randomized tests of `state.update` over the real locks, failure detector and store, checked for
+//! linearizability.
 
 mod check;
 mod history;

@@ -1,5 +1,5 @@
-//! One randomized test of deployments: all members restart from disk in any order (`U12`), or all seeds restart beside running members
-//! (`L17`). There is no partition, so every update must be linearizable.
+//! One randomized test of deployments: all members restart from disk in any order (`U12`), or all seeds
+//! restart beside running members (`L17`). There is no partition, so every update must be linearizable.
 
 use std::time::Duration;
 

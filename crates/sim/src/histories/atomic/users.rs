@@ -1,4 +1,5 @@
-//! Callers of `state.update`: they take the steps of `ts/state/round.ts`, with delays between them, and report to the checker.
+//! Callers of `state.update`: they take the steps of `ts/state/round.ts`, with delays between them, and
+//! report to the checker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -296,7 +297,8 @@ impl Users {
         }
     }
 
-    /// Lets a call take its next step, even if its process is paused: user code can be the first to run when a process resumes.
+    /// Lets a call take its next step, even if its process is paused: user code can be the first to run when
+    /// a process resumes.
     pub fn take_step(&mut self, number: u64) {
         let Some(mut call) = self.calls.remove(&number) else { return };
         self.note(|| format!("call {number}: {call:?}"));

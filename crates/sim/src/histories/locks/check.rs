@@ -1,4 +1,5 @@
-//! Checks the locks from outside, on a perfect clock: which member holds what, which tokens were given, and which terms were decided.
+//! Checks the locks from outside, on a perfect clock: which member holds what, which tokens were given, and
+//! which terms were decided.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,8 @@ pub struct Holding {
     pub request: u64,
     pub token: u64,
     group: u64,
-    /// The holder's process stands still. If others got the lock meanwhile, it must end before the process does anything else.
+    /// The holder's process stands still. If others got the lock meanwhile, it must end before the process
+    /// does anything else.
     paused: bool,
 }
 
@@ -32,13 +34,17 @@ pub struct Checker {
     terms: BTreeMap<(u64, u64), Term>,
     /// Whether two groups were founded by members that could not see each other.
     pub apart: bool,
-    /// All members have the same seeds, so a key may have two holders only if one of their groups is in `founded_anew`.
+    /// All members have the same seeds, so a key may have two holders only if one of their groups is in
+    /// `founded_anew`.
     pub same_seeds: bool,
-    /// Groups that were founded beside another one by members that nobody can tell from the first ones of a cluster (`L17`).
+    /// Groups that were founded beside another one by members that nobody can tell from the first ones of a
+    /// cluster (`L17`).
     pub founded_anew: BTreeSet<u64>,
-    /// Whether a wall clock was set. Tokens of a new group then may be smaller than those of one that everybody has forgotten (`L11`).
+    /// Whether a wall clock was set. Tokens of a new group then may be smaller than those of one that
+    /// everybody has forgotten (`L11`).
     pub clocks_set: bool,
-    /// When two groups became one. A grant that one of them sent shortly before may arrive later, with a token of that group.
+    /// When two groups became one. A grant that one of them sent shortly before may arrive later, with a
+    /// token of that group.
     merged: Option<Mono>,
     pub failure: Option<String>,
 }
@@ -59,10 +65,11 @@ impl Checker {
         self.terms.values()
     }
 
-    /// A term was decided. `others_decide`: the voters of another group can still decide too. `anew`: it begins a group beside another one, of
-    /// whose members more than half of all have never heard.
+    /// A term was decided. `others_decide`: the voters of another group can still decide too. `anew`: it
+    /// begins a group beside another one, of whose members more than half of all have never heard.
     pub fn began(&mut self, now: Mono, term: &Term, others_decide: bool, anew: bool) {
-        // A group is founded, or goes on without voters that have ended, while another one works out of its sight.
+        // A group is founded, or goes on without voters that have ended, while another one works out of its
+        // sight.
         let begins = !self.terms.contains_key(&(term.group, term.number - 1));
         if begins && others_decide {
             self.apart = true;
@@ -79,7 +86,8 @@ impl Checker {
         self.terms.insert((term.group, term.number), term.clone());
         let last = self.newest.values().max().copied().unwrap_or(0);
         if term.number == 1 && !self.apart && !(self.clocks_set && term.base <= last) {
-            // All members that decided before have ended. Tokens grow nevertheless, unless the founder's clock was set back.
+            // All members that decided before have ended. Tokens grow nevertheless, unless the founder's
+            // clock was set back.
             older.into_iter().filter(|old| *old != term.group).for_each(|old| self.inherit(old, term.group));
         }
         let Some(heir) = &term.merged_into else { return };
@@ -136,8 +144,8 @@ impl Checker {
         self.held.entry(key).or_default().push(new);
     }
 
-    /// Fails if a key has several holders, or one whose token a resource refuses because it has seen a larger one. That may be so only while
-    /// groups that were founded apart have not met.
+    /// Fails if a key has several holders, or one whose token a resource refuses because it has seen a larger
+    /// one. That may be so only while groups that were founded apart have not met.
     pub fn check_met(&mut self, now: Mono) {
         let wrong = self.held.iter().find(|(key, all)| {
             all.len() > 1 || all.iter().any(|holding| self.newest.get(key) != Some(&holding.token))
@@ -170,8 +178,8 @@ impl Checker {
         }
     }
 
-    /// A process goes on after a pause. `holds` is what its code learns at once of a request: false if another member got the lock
-    /// meanwhile.
+    /// A process goes on after a pause. `holds` is what its code learns at once of a request: false if
+    /// another member got the lock meanwhile.
     pub fn check_resumed(&mut self, now: Mono, host: usize, holds: impl Fn(u64) -> bool) {
         let mut found = None;
         for (key, all) in &self.held {

@@ -26,7 +26,8 @@ pub fn zones_of(seed: u64) -> usize {
     [0, 0, 3, 0, 0, 4, 0][(seed % 7) as usize]
 }
 
-/// Draws how long a user holds a lock. A [`Cluster`] without it keeps all locks until the caller releases them.
+/// Draws how long a user holds a lock. A [`Cluster`] without it keeps all locks until the caller releases
+/// them.
 pub type HoldFor = fn(&mut Rng) -> Duration;
 
 pub struct Cluster {
@@ -39,7 +40,8 @@ pub struct Cluster {
     /// Number of grants in `check` for which a release is planned already.
     seen: usize,
     groups: Groups,
-    /// Hosts that have been cut off from the members of an older group since they started, and can know of these only through others.
+    /// Hosts that have been cut off from the members of an older group since they started, and can know of
+    /// these only through others.
     pub cut_off: BTreeSet<usize>,
     /// Hosts that have reached all their seeds since they started, and so must know of every group.
     pub in_sight: BTreeSet<usize>,
@@ -62,7 +64,8 @@ pub struct Cluster {
     pub has_disjoint_seeds: bool,
     /// Whether partitions are made by firewalls that reject packets instead of dropping them.
     pub rejects: bool,
-    /// Each process starts in a random one of so many zones, so that live voters are replaced (`L12`); 0 for no zones.
+    /// Each process starts in a random one of so many zones, so that live voters are replaced (`L12`); 0 for
+    /// no zones.
     pub zones: usize,
     /// Prints what happens.
     pub trace: bool,
@@ -197,7 +200,8 @@ impl Cluster {
         }
     }
 
-    /// Blocks the event loop of a process. Its native thread goes on, and its user's code does nothing until [`Cluster::resume`].
+    /// Blocks the event loop of a process. Its native thread goes on, and its user's code does nothing until
+    /// [`Cluster::resume`].
     pub fn hang(&mut self, host: usize) {
         if self.runs(host) {
             self.note(|| format!("{host} hangs"));
@@ -347,7 +351,8 @@ impl Cluster {
         self.run_for(time);
     }
 
-    /// Runs until `done` is true, which is checked at intervals of `every`, or until this much time has passed, or a rule is violated.
+    /// Runs until `done` is true, which is checked at intervals of `every`, or until this much time has
+    /// passed, or a rule is violated.
     pub fn run_up_to(&mut self, most: Duration, every: Duration, done: impl Fn(&Cluster) -> bool) {
         let until = self.world.now + most;
         while !done(self) && self.world.now < until && !self.has_failed() {
@@ -355,8 +360,8 @@ impl Cluster {
         }
     }
 
-    /// The figures of a history that has ended, and the first violation. `again` is the time until all could lock again; none if that was
-    /// impossible.
+    /// The figures of a history that has ended, and the first violation. `again` is the time until all could
+    /// lock again; none if that was impossible.
     pub fn end(self, again: Option<Duration>) -> (Figures, Option<String>) {
         self.has_failed();
         let check = self.check.take();
@@ -441,11 +446,13 @@ impl Cluster {
         }
     }
 
-    /// Whether others have a group beside this one, or go on with theirs later, and more than half of all members have never heard of them.
-    /// A host that is down counts as a member if the one of this group, `host`, cannot know that.
+    /// Whether others have a group beside this one, or go on with theirs later, and more than half of all
+    /// members have never heard of them. A host that is down counts as a member if the one of this group,
+    /// `host`, cannot know that.
     fn is_founded_anew(&self, group: u64, host: usize) -> bool {
         let ids = self.ids();
-        // Who sees both sides may be in the other group by now, so its coordinator stands for it as long as that one runs.
+        // Who sees both sides may be in the other group by now, so its coordinator stands for it as long as
+        // that one runs.
         let stands_for = |(_, gossip): (usize, &Gossip)| {
             let term = gossip.locks_term().filter(|term| term.group != group)?;
             Some(if ids.contains_key(&term.coordinator) { term.coordinator } else { gossip.id() })

@@ -1,5 +1,6 @@
-//! Ordinary deployments, in which nobody may have to do anything for locks to go on: processes that are killed, also two or half of
-//! them together, stopped, cut off and replaced one after the other, and clusters that shrink and grow.
+//! Ordinary deployments, in which nobody may have to do anything for locks to go on: processes that are
+//! killed, also two or half of them together, stopped, cut off and replaced one after the other, and clusters
+//! that shrink and grow.
 
 use std::time::Duration;
 
@@ -19,12 +20,14 @@ const ROUNDS: usize = 40;
 const ONE: Duration = Duration::from_secs(1);
 /// Longest time without a lock after a member has left.
 const LEFT: Duration = ONE;
-/// A voter that was killed is replaced within this time: witnesses need one probe round (`D16`), and the other voters a few round trips. If
-/// the coordinator is killed sooner, both count as lost at once.
+/// A voter that was killed is replaced within this time: witnesses need one probe round (`D16`), and the
+/// other voters a few round trips. If the coordinator is killed sooner, both count as lost at once.
 const REPLACED: Duration = Duration::from_millis(300);
-/// Longest time without a lock if most voters may have been lost, or if nobody can know whether a process has ended.
+/// Longest time without a lock if most voters may have been lost, or if nobody can know whether a process has
+/// ended.
 const MOST: Duration = Duration::from_secs(9);
-/// Longest time from the start of all members to the first lock. The founder waits for the leases of seeds that it has not met (`L17`).
+/// Longest time from the start of all members to the first lock. The founder waits for the leases of seeds
+/// that it has not met (`L17`).
 const FIRST: Duration = Duration::from_secs(7);
 /// Time after which a cluster counts as one in which nobody ever gets the lock again.
 const NEVER: Duration = Duration::from_secs(60);
@@ -42,8 +45,8 @@ pub(super) fn load(c: &mut Cluster, time: Duration) {
     }
 }
 
-/// Runs `act`, after which members must be able to lock, and goes on until one does. Fails if nobody got the lock for longer than `within`.
-/// Returns the longest time without a grant.
+/// Runs `act`, after which members must be able to lock, and goes on until one does. Fails if nobody got the
+/// lock for longer than `within`. Returns the longest time without a grant.
 pub(super) fn bear(
     c: &mut Cluster,
     what: &str,
@@ -105,7 +108,8 @@ fn faults(c: &mut Cluster, rng: &mut Rng) -> Duration {
     }
 }
 
-/// A voter is killed, and the coordinator as soon as that one has been replaced. Others start at their addresses.
+/// A voter is killed, and the coordinator as soon as that one has been replaced. Others start at their
+/// addresses.
 fn kill_in_turn(c: &mut Cluster, rng: &mut Rng) -> Duration {
     load(c, Duration::from_secs(3));
     let Some(coordinator) = c.coordinator() else { return Duration::ZERO };

@@ -1,5 +1,5 @@
-//! Histories in which a running member looks as if it had exited (`L14`, `L17`): stale records name its address, its address goes to another
-//! process, or firewalls reject a newcomer. Random faults follow.
+//! Histories in which a running member looks as if it had exited (`L14`, `L17`): stale records name its
+//! address, its address goes to another process, or firewalls reject a newcomer. Random faults follow.
 
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ fn any_living(c: &mut Cluster) -> usize {
     living[c.rng.below(living.len())]
 }
 
-/// One member is paused while another restarts at its address and `spare` joins. The paused one then spreads the record of the old instance.
+/// One member is paused while another restarts at its address and `spare` joins. The paused one then spreads
+/// the record of the old instance.
 fn stale_record(c: &mut Cluster, spare: usize) {
     let paused = any_living(c);
     let restarted = (paused + 1 + c.rng.below(spare - 1)) % spare;
@@ -69,7 +70,8 @@ fn rejected_newcomer(c: &mut Cluster, spare: usize) {
 
 pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
     let mut rng = Rng::from_number(seed);
-    // Of two voters, a coordinator without a network decides alone, which the rule for reused addresses assumes not to happen.
+    // Of two voters, a coordinator without a network decides alone, which the rule for reused addresses
+    // assumes not to happen.
     let members = if seed % 3 == 1 { 3 } else { 2 } + rng.below(4);
     let mut config = Config::lan();
     config.locks.without = options.without;

@@ -1,5 +1,6 @@
-//! Histories in which nothing fails, so all that is promised must hold at once: free locks come soon, nobody loses a lock, and each holder has
-//! the largest token of its key. Members are idle, then ask for several keys at a time, leave in order, and start again.
+//! Histories in which nothing fails, so all that is promised must hold at once: free locks come soon, nobody
+//! loses a lock, and each holder has the largest token of its key. Members are idle, then ask for several
+//! keys at a time, leave in order, and start again.
 
 use std::time::Duration;
 
@@ -21,8 +22,9 @@ fn fail(c: &Cluster, text: String) {
     c.check.borrow_mut().failure.get_or_insert(format!("{now:?}: although nothing fails, {text}"));
 }
 
-/// Longest time for a free lock: the coordinator may have to call its member and to tell the voters of it, which takes a few round trips. Where a
-/// term has few tokens, the next one must be on disks first: two batches, each of which takes up to three times the least.
+/// Longest time for a free lock: the coordinator may have to call its member and to tell the voters of it,
+/// which takes a few round trips. Where a term has few tokens, the next one must be on disks first: two
+/// batches, each of which takes up to three times the least.
 fn soon(c: &Cluster) -> Duration {
     Duration::from_millis(700) + 12 * c.world.network.delay + 6 * c.disk_latency()
 }
@@ -61,8 +63,8 @@ fn burst(c: &mut Cluster, fresh: &mut u128) {
     expect(c, host, requests, "asked for at once");
 }
 
-/// A member takes one key after the other without a pause. Meanwhile it stands still for a moment, in which it may miss its turn for another
-/// key. That one must come nevertheless.
+/// A member takes one key after the other without a pause. Meanwhile it stands still for a moment, in which
+/// it may miss its turn for another key. That one must come nevertheless.
 fn hurry(c: &mut Cluster, fresh: &mut u128) {
     let (host, other) = (any(c), any(c));
     *fresh += 1;
@@ -94,7 +96,8 @@ fn hurry(c: &mut Cluster, fresh: &mut u128) {
     c.release(host, wanted);
 }
 
-/// One or two members leave in order while all hold locks, mostly the one that grants them. The others must keep theirs.
+/// One or two members leave in order while all hold locks, mostly the one that grants them. The others must
+/// keep theirs.
 fn leave(c: &mut Cluster, rng: &mut Rng, fresh: &mut u128) {
     let living = c.living();
     let mut held = Vec::new();
@@ -157,7 +160,8 @@ pub fn check(c: &mut Cluster, rng: &mut Rng, rounds: usize) {
     }
 }
 
-/// Members that know nothing of each other use the same keys, and then meet. Each key must soon have one holder, whose token is the largest.
+/// Members that know nothing of each other use the same keys, and then meet. Each key must soon have one
+/// holder, whose token is the largest.
 fn meet(c: &mut Cluster, rng: &mut Rng) {
     let hosts = c.hosts();
     let side = |host: usize| host % 2;

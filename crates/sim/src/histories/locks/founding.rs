@@ -1,5 +1,6 @@
-//! Histories in which faults come just as a group is founded (`L17`). That takes a few round trips, which faults at random times hardly ever
-//! meet. So each history first runs without faults to find that moment, and then once more with them.
+//! Histories in which faults come just as a group is founded (`L17`). That takes a few round trips, which
+//! faults at random times hardly ever meet. So each history first runs without faults to find that moment,
+//! and then once more with them.
 
 use std::time::Duration;
 
@@ -19,7 +20,8 @@ const WAIT: Duration = Duration::from_secs(60);
 /// A cluster whose members are about to found a group.
 struct Beginning {
     c: Cluster,
-    /// The hosts below this number are out of the sight of all others. They are down, or have a group of their own.
+    /// The hosts below this number are out of the sight of all others. They are down, or have a group of
+    /// their own.
     unseen: usize,
 }
 
@@ -71,7 +73,8 @@ fn cut(c: &mut Cluster, sides: &[u32]) {
     c.partition(sides);
 }
 
-/// One of the members that have just started ends or stands still, or is cut off from the founder together with some others.
+/// One of the members that have just started ends or stands still, or is cut off from the founder together
+/// with some others.
 fn happen(c: &mut Cluster, sides: &mut [u32], unseen: usize, founder: usize) {
     let host = unseen + c.rng.below(c.hosts() - unseen);
     match c.rng.below(6) {
@@ -91,7 +94,8 @@ fn happen(c: &mut Cluster, sides: &mut [u32], unseen: usize, founder: usize) {
     }
 }
 
-/// The members that see both sides meet the other one, and then a few faults come. The group is founded in `early`.
+/// The members that see both sides meet the other one, and then a few faults come. The group is founded in
+/// `early`.
 fn disturb(c: &mut Cluster, sides: &mut [u32], (unseen, founder): (usize, usize), early: Duration) {
     let delay = c.world.network.delay;
     let bridges: Vec<usize> = (0..c.hosts()).filter(|host| sides[*host] == BRIDGE).collect();
@@ -115,7 +119,8 @@ fn disturb(c: &mut Cluster, sides: &mut [u32], (unseen, founder): (usize, usize)
     }
 }
 
-/// The members that see both sides end before they have joined the new group, and are replaced. The new ones find both at their seeds, in any order.
+/// The members that see both sides end before they have joined the new group, and are replaced. The new ones
+/// find both at their seeds, in any order.
 fn replace_bridges(c: &mut Cluster, sides: &[u32]) {
     let bridges: Vec<usize> = (0..c.hosts()).filter(|host| sides[*host] == BRIDGE).collect();
     c.living().into_iter().filter(|host| bridges.contains(host)).for_each(|host| c.crash(host));

@@ -1,4 +1,5 @@
-//! Random histories: members come, go, crash, pause and restart, the network is cut in all ways, and meanwhile all members use locks.
+//! Random histories: members come, go, crash, pause and restart, the network is cut in all ways, and
+//! meanwhile all members use locks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -142,8 +143,8 @@ fn heal(c: &mut Cluster) {
     }
 }
 
-/// Causes long cuts, while processes crash and start again at their addresses. So the voters change on one side of a cut, and those on the
-/// other side may believe that they are still the only ones.
+/// Causes long cuts, while processes crash and start again at their addresses. So the voters change on one
+/// side of a cut, and those on the other side may believe that they are still the only ones.
 fn drift(c: &mut Cluster) {
     match c.rng.below(10) {
         0..3 => split(c, 0.4),
@@ -165,9 +166,10 @@ fn drift(c: &mut Cluster) {
     }
 }
 
-/// One of three voters is cut off, and the others replace it by newcomers. Then those two crash, and start again on the side of the first
-/// one. That one sees that both have ended, and must not believe that it is the last voter. `at_once`: they crash just after they have decided to
-/// replace the first one. If their disks did not know of that, it would go on with them.
+/// One of three voters is cut off, and the others replace it by newcomers. Then those two crash, and start
+/// again on the side of the first one. That one sees that both have ended, and must not believe that it is
+/// the last voter. `at_once`: they crash just after they have decided to replace the first one. If their
+/// disks did not know of that, it would go on with them.
 fn swap(c: &mut Cluster, at_once: bool) {
     if at_once {
         c.forgets = 0.0;
@@ -201,8 +203,8 @@ fn swap(c: &mut Cluster, at_once: bool) {
     lock_for(c, Duration::from_secs(if at_once { 30 } else { 20 }));
 }
 
-/// One voter no longer hears the coordinator, while the others do. If it could replace the coordinator before the lease is over, that one would
-/// go on with those that hear it alone.
+/// One voter no longer hears the coordinator, while the others do. If it could replace the coordinator before
+/// the lease is over, that one would go on with those that hear it alone.
 fn rebel(c: &mut Cluster) {
     lock_between(c, 4_000, 9_000);
     let Some(coordinator) = c.coordinator() else { return };
@@ -227,8 +229,9 @@ fn rebel(c: &mut Cluster) {
     c.hold_for = Some(hold_for);
 }
 
-/// A member asks for its first lock just as it is cut off together with the coordinator, whose lease still runs. If it got the lock before the
-/// voters have it on their list, the next coordinator would not wait for it.
+/// A member asks for its first lock just as it is cut off together with the coordinator, whose lease still
+/// runs. If it got the lock before the voters have it on their list, the next coordinator would not wait for
+/// it.
 fn strand(c: &mut Cluster) {
     let hosts = c.living();
     c.hold_for = None;
@@ -246,8 +249,8 @@ fn strand(c: &mut Cluster) {
     c.hold_for = Some(hold_for);
 }
 
-/// The coordinator leaves, and the next one is cut off as soon as it has taken over. It has a lock of the coordinator before, which the others must not
-/// get while it still believes that it holds it.
+/// The coordinator leaves, and the next one is cut off as soon as it has taken over. It has a lock of the
+/// coordinator before, which the others must not get while it still believes that it holds it.
 fn bequeath(c: &mut Cluster) {
     lock_between(c, 4_000, 9_000);
     c.hold_for = None;
@@ -272,8 +275,8 @@ fn bequeath(c: &mut Cluster) {
     c.hold_for = Some(hold_for);
 }
 
-/// Two of three members start anew while the third one, which has the locks, is out of their sight. The cut ends at any time while they found
-/// their group, for one of them or for both.
+/// Two of three members start anew while the third one, which has the locks, is out of their sight. The cut
+/// ends at any time while they found their group, for one of them or for both.
 pub(super) fn begin_anew(c: &mut Cluster) {
     c.run_for(Duration::from_secs(1));
     c.lock(0, 1, Duration::from_secs(5));
@@ -291,7 +294,8 @@ pub(super) fn begin_anew(c: &mut Cluster) {
             .network
             .partition(|host| if host == sees || sees == 3 { BRIDGE } else { u32::from(host == 0) });
     } else {
-        // One meets the third one while the other founds the group, and stands still before it can tell that one what it learns.
+        // One meets the third one while the other founds the group, and stands still before it can tell that
+        // one what it learns.
         c.run_between(2_000, 4_000);
         c.partition(&[1, 0, BRIDGE]);
         c.join(0, 2);
@@ -306,7 +310,8 @@ pub(super) fn begin_anew(c: &mut Cluster) {
     heal(c);
 }
 
-/// Everybody waits for one lock, and the coordinator leaves each time just after it has granted it. Many messages are late.
+/// Everybody waits for one lock, and the coordinator leaves each time just after it has granted it. Many
+/// messages are late.
 fn hurry(c: &mut Cluster) {
     let (reorder, by) = (c.world.network.reorder, c.world.network.reorder_by);
     (c.world.network.reorder, c.world.network.reorder_by) = (0.5, Duration::from_secs(3));
@@ -431,8 +436,8 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
     c.end(again)
 }
 
-/// Ends all faults. Then each living member must soon get a lock for a key of its own, unless too many voters were lost without a proof. Returns
-/// the time until all had one.
+/// Ends all faults. Then each living member must soon get a lock for a key of its own, unless too many voters
+/// were lost without a proof. Returns the time until all had one.
 pub(super) fn finish(c: &mut Cluster) -> Option<Duration> {
     heal(c);
     c.world.network.loss = Loss::Independent(0.01);

@@ -1,4 +1,5 @@
-//! Simulates locks with the real failure detector and messages, in virtual time: random histories, and figures about them.
+//! Simulates locks with the real failure detector and messages, in virtual time: random histories, and
+//! figures about them.
 
 mod check;
 mod cluster;

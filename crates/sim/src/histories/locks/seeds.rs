@@ -1,5 +1,5 @@
-//! Histories in which all seeds are redeployed together while other members keep running (`L17`). There is no partition, so the cluster
-//! must keep its group of voters.
+//! Histories in which all seeds are redeployed together while other members keep running (`L17`). There is no
+//! partition, so the cluster must keep its group of voters.
 
 use std::time::Duration;
 

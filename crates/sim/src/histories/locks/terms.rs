@@ -1,5 +1,6 @@
-//! Histories in which faults come just as the voters decide on a term (`L1`). That takes a round trip or two, which faults at random times
-//! hardly ever meet. So these histories watch the network for proposals, and strike within a round trip of each.
+//! Histories in which faults come just as the voters decide on a term (`L1`). That takes a round trip or two,
+//! which faults at random times hardly ever meet. So these histories watch the network for proposals, and
+//! strike within a round trip of each.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -20,7 +21,8 @@ const WAIT: Duration = Duration::from_secs(60);
 /// A proposal is awaited for so long, in which a coordinator that is silent has been replaced.
 const PROPOSED_WITHIN: Duration = Duration::from_secs(8);
 
-/// Runs until a host proposes a term, and returns it. Those that are cut off repeat their proposals in vain, and do not count.
+/// Runs until a host proposes a term, and returns it. Those that are cut off repeat their proposals in vain,
+/// and do not count.
 fn await_proposal(c: &mut Cluster, sides: &[u32]) -> Option<usize> {
     let proposer: Rc<Cell<Option<usize>>> = Rc::default();
     let (noted, sides) = (Rc::clone(&proposer), sides.to_vec());
@@ -50,8 +52,8 @@ fn provoke(c: &mut Cluster) {
     }
 }
 
-/// Chooses the proposer, with this chance, or a voter that it has asked. Mostly runs until that host has said its part and has not heard the
-/// result.
+/// Chooses the proposer, with this chance, or a voter that it has asked. Mostly runs until that host has said
+/// its part and has not heard the result.
 fn choose_victim(c: &mut Cluster, from: usize, chance: f64) -> Option<usize> {
     let ids = c.ids();
     let voters = c.world.gossip(from)?.locks_term()?.voters.iter().filter_map(|id| ids.get(id).copied());

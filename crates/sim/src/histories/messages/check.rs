@@ -64,12 +64,14 @@ pub(super) struct Check {
     pub waits: BTreeMap<(Run, Kind, u64), Wait>,
     /// When hosts last went on after a pause; far in the future while they stand still.
     pub awake_since: BTreeMap<usize, Mono>,
-    /// When the process of each host was killed last. It may have taken messages that its user did not get any more.
+    /// When the process of each host was killed last. It may have taken messages that its user did not get
+    /// any more.
     pub killed: BTreeMap<usize, Mono>,
-    /// Messages to one member that were confirmed while its process stood still, and when. Its user gets them afterwards.
+    /// Messages to one member that were confirmed while its process stood still, and when. Its user gets them
+    /// afterwards.
     unread: Vec<(Mono, usize)>,
-    /// Processes whose members left in order while nothing had failed, each with those that it knew: these must have its
-    /// broadcasts, or be told, and only they can hear why it refuses a request.
+    /// Processes whose members left in order while nothing had failed, each with those that it knew: these
+    /// must have its broadcasts, or be told, and only they can hear why it refuses a request.
     pub left: BTreeMap<Run, BTreeSet<Run>>,
     /// Broadcasts that each process was told it has lost.
     lagged: BTreeMap<Run, u64>,
@@ -103,7 +105,8 @@ impl Check {
         self.queries.push(Query { asker, of, asked: BTreeSet::new(), answered: BTreeSet::new() });
     }
 
-    /// A process waits for the end of a call. `number` is what the call returned, `of` that of the broadcast, message or query.
+    /// A process waits for the end of a call. `number` is what the call returned, `of` that of the broadcast,
+    /// message or query.
     pub fn wait(&mut self, at: Mono, asker: Run, kind: Kind, number: u64, of: usize, timeout: Duration) {
         self.waits.insert((asker, kind, number), Wait { asker, of, at, until: at + timeout });
     }
@@ -149,8 +152,8 @@ impl Check {
         *self.lagged.entry(by).or_default() += lost;
     }
 
-    /// `reached` tells how many members hold a broadcast, its sender included. To topic `all` everybody subscribes. It waits for each member
-    /// until that dies, leaves or proves too slow; `all_wait`: none has.
+    /// `reached` tells how many members hold a broadcast, its sender included. To topic `all` everybody
+    /// subscribes. It waits for each member until that dies, leaves or proves too slow; `all_wait`: none has.
     pub fn reached(&mut self, now: Mono, asker: Run, number: u64, (count, of): (u64, u64), all_wait: bool) {
         let Some(wait) = self.end(now, asker, Kind::Reached, number) else { return };
         let held = self.broadcasts.get(wait.of).map_or(0, |broadcast| broadcast.got.len()) as u64 + 1;
@@ -194,7 +197,8 @@ impl Check {
         }
     }
 
-    /// `send` resolves when the process of the member has the message, and gives up when its time is over or the member gone.
+    /// `send` resolves when the process of the member has the message, and gives up when its time is over or
+    /// the member gone.
     pub fn send_ended(&mut self, now: Mono, asker: Run, number: u64, delivered: bool, gone: bool) {
         let Some(wait) = self.end(now, asker, Kind::Send, number) else { return };
         self.figures.count("sent", usize::from(delivered));
@@ -228,7 +232,8 @@ impl Check {
         }
     }
 
-    /// The queries from `first` on were made at rest, to all members: each living responder must have been asked.
+    /// The queries from `first` on were made at rest, to all members: each living responder must have been
+    /// asked.
     pub fn all_were_asked(&mut self, first: usize, living: &BTreeSet<Run>) {
         let all: BTreeSet<Run> = self.responders.intersection(living).copied().collect();
         let partial = self.queries.iter().skip(first).find(|query| query.asked != all);
@@ -272,9 +277,9 @@ impl Check {
         late.into_iter().for_each(|late| self.fail(late));
     }
 
-    /// Returns what is missing at the end. A living process must have each broadcast since `kept_since` that was for it, because a member
-    /// that was cut off for less than a minute gets what it missed. Earlier ones may be lost if the process was told so. A broadcast may
-    /// also be gone with all processes that had it.
+    /// Returns what is missing at the end. A living process must have each broadcast since `kept_since` that
+    /// was for it, because a member that was cut off for less than a minute gets what it missed. Earlier ones
+    /// may be lost if the process was told so. A broadcast may also be gone with all processes that had it.
     pub fn missing(&mut self, living: &BTreeSet<Run>, kept_since: Mono) -> Vec<String> {
         let (mut missing, mut due) = (Vec::new(), 0);
         // How many old broadcasts a process lacks, and the first one.

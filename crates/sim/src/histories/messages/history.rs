@@ -1,4 +1,5 @@
-//! Random histories: members come, go, crash, pause and restart, the network is cut in all ways, and meanwhile all members send messages.
+//! Random histories: members come, go, crash, pause and restart, the network is cut in all ways, and
+//! meanwhile all members send messages.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,8 +26,8 @@ const LEAVES_FOR: Duration = Duration::from_millis(2_500);
 const LOOK: Duration = Duration::from_millis(5);
 /// How long streams that were blocked may need to deliver what they held.
 const LATE: Duration = Duration::from_secs(300);
-/// Time after the last fault within which every member must know all others (as `swarm::WHOLE_WITHIN`), and time after that until all
-/// broadcasts must have arrived.
+/// Time after the last fault within which every member must know all others (as `swarm::WHOLE_WITHIN`), and
+/// time after that until all broadcasts must have arrived.
 const WHOLE_WITHIN: Duration = Duration::from_secs(120);
 const ARRIVE: Duration = Duration::from_secs(15);
 
@@ -42,11 +43,13 @@ enum End {
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Options {
     pub broken: Option<Broken>,
-    /// So many members, which pass broadcasts on. By default two to nine, and only some histories with passing on.
+    /// So many members, which pass broadcasts on. By default two to nine, and only some histories with
+    /// passing on.
     pub members: Option<usize>,
     /// Prints what this host sends, receives and tells its user.
     pub trace: Option<usize>,
-    /// Three of four broadcasts carry their number as trace context. A lost context counts in `lagged`, so that check is less exact.
+    /// Three of four broadcasts carry their number as trace context. A lost context counts in `lagged`, so
+    /// that check is less exact.
     pub contexts: bool,
 }
 
@@ -58,7 +61,8 @@ struct History {
     world: World,
     talk: Talk,
     ends: BTreeSet<(Mono, Run, End)>,
-    /// The network has no faults, and processes only start, leave and are busy. So nothing may be lost or uncertain.
+    /// The network has no faults, and processes only start, leave and are busy. So nothing may be lost or
+    /// uncertain.
     is_fault_free: bool,
     log_read: usize,
 }
@@ -132,7 +136,8 @@ impl History {
         }
     }
 
-    /// Passes the events of all members to the checks, and ends processes that stopped because their name was taken.
+    /// Passes the events of all members to the checks, and ends processes that stopped because their name was
+    /// taken.
     fn hear(&mut self) {
         self.talk.hear(&mut self.world);
         let stopped: Vec<usize> = self.world.member_events[self.log_read..]
@@ -237,7 +242,8 @@ impl History {
         }
     }
 
-    /// Something that happens where nothing has failed: a member leaves or comes, perhaps both at once, or a program is busy.
+    /// Something that happens where nothing has failed: a member leaves or comes, perhaps both at once, or a
+    /// program is busy.
     fn change(&mut self, host: usize, other: usize) {
         let lives = self.world.is_up(host);
         match self.talk.rng.below(3) {
@@ -293,7 +299,8 @@ impl History {
         self.may_work(host) && self.living().len() > 2
     }
 
-    /// The streams between two members are blocked for minutes, so what they held comes long after its copies that went by datagram.
+    /// The streams between two members are blocked for minutes, so what they held comes long after its copies
+    /// that went by datagram.
     fn block_long(&mut self) {
         let (Some(host), Some(other)) = (self.somebody(), self.somebody()) else { return };
         if host != other {
@@ -306,7 +313,8 @@ impl History {
         }
     }
 
-    /// Some members are cut off while all talk, and stay so until nobody keeps what was said. Nobody talks after the heal.
+    /// Some members are cut off while all talk, and stay so until nobody keeps what was said. Nobody talks
+    /// after the heal.
     fn cut_long(&mut self) {
         let side: Vec<u32> = self.world.hosts.iter().map(|_| u32::from(self.talk.rng.chance(0.4))).collect();
         self.world.network.partition(|host| side[host]);
@@ -326,8 +334,8 @@ impl History {
         }
     }
 
-    /// Whether no seed lives, and some members have no way to each other, because neither they nor those that they know have ever met.
-    /// Then a user has to start a seed.
+    /// Whether no seed lives, and some members have no way to each other, because neither they nor those that
+    /// they know have ever met. Then a user has to start a seed.
     fn has_strangers(&self) -> bool {
         let living = self.living();
         if self.world.usual_seeds(self.world.hosts.len()).iter().any(|seed| living.contains(seed)) {
@@ -376,8 +384,9 @@ impl History {
         self.talk.check.all_read(&living);
         let mut missing = self.talk.check.missing(&living, kept_since);
         if !missing.is_empty() {
-            // Broadcasts after a gap in the log of a dead sender wait for as long as a heal might still fill the gap. Then they come, or
-            // are lost as well, and the member is told so. A stream that was blocked may still bring them, little by little, and they seem new then.
+            // Broadcasts after a gap in the log of a dead sender wait for as long as a heal might still fill
+            // the gap. Then they come, or are lost as well, and the member is told so. A stream that was
+            // blocked may still bring them, little by little, and they seem new then.
             self.wait_for_streams();
             self.run(retention + ARRIVE);
             missing = self.talk.check.missing(&living, Mono::FAR);

@@ -29,7 +29,8 @@ pub(super) struct Requests {
     all: Vec<Request>,
     /// Requests for which their users wait no longer.
     given_up: BTreeSet<(Run, u64)>,
-    /// Answers that responders will give: when, by which process, to which request by its number there, and by its number in `all`.
+    /// Answers that responders will give: when, by which process, to which request by its number there, and
+    /// by its number in `all`.
     answers: BTreeSet<(Mono, Run, u64, usize)>,
     answered: usize,
     /// Requests that were made when all was at rest.

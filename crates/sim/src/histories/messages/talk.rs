@@ -1,4 +1,5 @@
-//! The users of messaging on all members: they broadcast, send, request, query and respond, and report to the checks.
+//! The users of messaging on all members: they broadcast, send, request, query and respond, and report to the
+//! checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,7 +15,8 @@ use super::history::ms;
 use super::requests::Requests;
 use crate::world::{MemberEvent, Observation, World};
 
-/// Topics of broadcasts. All members subscribe to the first one. The last two have the same short hash, by which members name topics.
+/// Topics of broadcasts. All members subscribe to the first one. The last two have the same short hash, by
+/// which members name topics.
 const TOPICS: [&str; 4] = ["all", "a", "costarring", "liquid"];
 const MAIL: &str = "mail";
 const ASK: &str = "ask";
@@ -38,7 +40,8 @@ pub struct Talk {
     pub(super) check: Check,
     pub(super) requests: Requests,
     pub(super) rng: Rng,
-    /// Answers that responders will give: when, by which process, to which query by its own number, and by its number in `check`.
+    /// Answers that responders will give: when, by which process, to which query by its own number, and by
+    /// its number in `check`.
     pub(super) answers: BTreeSet<(Mono, Run, u64, usize)>,
     contexts: Contexts,
     /// For each wait for a broadcast when it began, and which members its host saw then.
@@ -87,7 +90,8 @@ impl Talk {
         }
     }
 
-    /// Records from when on the calls of a host must finish in time: [`Mono::FAR`] while it is paused, blocked or leaving.
+    /// Records from when on the calls of a host must finish in time: [`Mono::FAR`] while it is paused,
+    /// blocked or leaving.
     pub fn record_awake(&mut self, host: usize, since: Mono) {
         self.check.awake_since.insert(host, since);
     }
@@ -210,7 +214,8 @@ impl Talk {
         }
     }
 
-    /// Broadcasts so many bytes and a number. Returns the place of the broadcast in the log of its sender, and the number.
+    /// Broadcasts so many bytes and a number. Returns the place of the broadcast in the log of its sender,
+    /// and the number.
     pub fn publish(
         &mut self,
         world: &mut World,

@@ -11,7 +11,8 @@ use crate::world::World;
 const BROADCASTS: usize = 50;
 const PAYLOAD_BYTES: usize = 1_000;
 
-/// One member broadcasts every 20 ms to a topic of `subscribers` others. With `everywhere`, the interest of members is ignored.
+/// One member broadcasts every 20 ms to a topic of `subscribers` others. With `everywhere`, the interest of
+/// members is ignored.
 pub fn spread(seed: u64, members: usize, subscribers: usize, topics_each: usize, everywhere: bool) -> Row {
     let mut world = World::new(seed, members, Config::lan());
     world.interest = !everywhere;

@@ -222,8 +222,9 @@ fn shorten(rng: &mut Rng, cases: f64, schedule: &mut Schedule, time: fn(&mut Rng
     }
 }
 
-/// In some cases clocks are hours off and are set right before the end. Others refuse what such a member writes, for hours after its clock was
-/// ahead, and it may not start anew meanwhile, as its generation would be from the future. So its writes are left to the next host.
+/// In some cases clocks are hours off and are set right before the end. Others refuse what such a member
+/// writes, for hours after its clock was ahead, and it may not start anew meanwhile, as its generation would
+/// be from the future. So its writes are left to the next host.
 fn jump(rng: &mut Rng, members: usize, length_ms: u64, schedule: &mut Schedule) {
     if !rng.chance(0.4) {
         return;

@@ -1,5 +1,5 @@
-//! Swarm runs: each seed draws its own subset of faults and sizes (Groce et al. 2012), invariants hold at every step, and
-//! after the faults the cluster must become whole within a stated bound.
+//! Swarm runs: each seed draws its own subset of faults and sizes (Groce et al. 2012), invariants hold at
+//! every step, and after the faults the cluster must become whole within a stated bound.
 
 mod draw;
 mod shrink;
@@ -22,9 +22,9 @@ use crate::world::World;
 pub use draw::draw;
 pub use shrink::shrink;
 
-/// After the last fault every view is full and every root equal within this. Two islands that are too small to hold a
-/// dead claim about each other contact a seed each 5 s with probability 1/4 (`J4`): 22 tries fail once in 600. The only
-/// member that is up buries the others after a minute without any answer (`D14`).
+/// After the last fault every view is full and every root equal within this. Two islands that are too small
+/// to hold a dead claim about each other contact a seed each 5 s with probability 1/4 (`J4`): 22 tries fail
+/// once in 600. The only member that is up buries the others after a minute without any answer (`D14`).
 pub const WHOLE_WITHIN: Duration = Duration::from_secs(120);
 /// For this long afterwards nothing may change any more.
 const STAYS_WHOLE: Duration = Duration::from_secs(15);
@@ -126,7 +126,8 @@ impl Case {
         world
     }
 
-    /// The world of this case after its faults were cleared, with no process of a member that left. Prints what the host `traced` does.
+    /// The world of this case after its faults were cleared, with no process of a member that left. Prints
+    /// what the host `traced` does.
     fn play(&self, traced: Option<usize>) -> World {
         let mut world = self.start(|world| traced.into_iter().for_each(|host| world.watch(host)));
         let mut schedule = self.schedule.clone();
@@ -188,7 +189,8 @@ impl Case {
     }
 }
 
-/// Checks that the members converge within `bound`, and on what. Returns how long they took. The values of `other_keys` are not checked.
+/// Checks that the members converge within `bound`, and on what. Returns how long they took. The values of
+/// `other_keys` are not checked.
 fn converge(world: &mut World, bound: Duration, other_keys: &[&[u8]]) -> Result<Duration, String> {
     check(world)?;
     let whole = world.run_until(bound, Duration::from_millis(200), World::is_whole);
@@ -265,13 +267,15 @@ fn lacking(maps: &[(usize, Vec<Arc<Entry>>)]) -> impl Iterator<Item = (usize, &A
     })
 }
 
-/// Whether the lifetime of this value is over by the clock of this host. Clocks differ a little, so it does not end everywhere at one moment.
+/// Whether the lifetime of this value is over by the clock of this host. Clocks differ a little, so it does
+/// not end everywhere at one moment.
 fn is_over(world: &World, host: usize, entry: &Entry) -> bool {
     let end = entry.ttl_ms.map(|ttl_ms| entry.version.stamp.wall().0 + ttl_ms);
     !entry.is_ephemeral() && end.is_some_and(|end| end <= world.clock(host).wall.0)
 }
 
-/// From now on states may differ only while lifetimes end, of which the next one may end before the last one has ended everywhere.
+/// From now on states may differ only while lifetimes end, of which the next one may end before the last one
+/// has ended everywhere.
 fn stays_whole(world: &mut World) -> Result<(), String> {
     let mut explained_at = world.now;
     while !world.is_whole() {

@@ -1,9 +1,11 @@
-//! Makes a failing case small: fewer faults (ddmin, Zeller and Hildebrandt 2002), shorter, with fewer members.
+//! Makes a failing case small: fewer faults (ddmin, Zeller and Hildebrandt 2002), shorter, with fewer
+//! members.
 
 use super::Case;
 use crate::fault::Schedule;
 
-/// The smallest case found that still fails in the same way by `fails`, which is called at most `runs_max` times.
+/// The smallest case found that still fails in the same way by `fails`, which is called at most `runs_max`
+/// times.
 pub fn shrink(case: &Case, runs_max: usize, mut fails: impl FnMut(&Case) -> bool) -> Case {
     let mut best = case.clone();
     let mut runs = 0;

@@ -75,8 +75,8 @@ pub fn crash(
         .shown("B/s of state exchanges", quiet.exchange_bytes as f64 / member_seconds)
 }
 
-/// Cuts the cluster in halves for 60 s and then heals it. Measures when each side has declared the other dead, and when all members know each
-/// other again. Times are infinite after two minutes.
+/// Cuts the cluster in halves for 60 s and then heals it. Measures when each side has declared the other
+/// dead, and when all members know each other again. Times are infinite after two minutes.
 pub fn split(seed: u64, members: usize) -> Row {
     let mut cluster = cluster(seed, members, 0.0, false, true);
     cluster.run(Duration::from_secs(10));
@@ -99,8 +99,9 @@ pub fn split(seed: u64, members: usize) -> Row {
 mod tests {
     use super::*;
 
-    /// Expected false suspicions per member-hour at independent loss `p` without the ping over TCP. Each second one member is probed. It is
-    /// suspected if the ping or its ack is lost, and if each of three relayed pings loses one of its four messages.
+    /// Expected false suspicions per member-hour at independent loss `p` without the ping over TCP. Each
+    /// second one member is probed. It is suspected if the ping or its ack is lost, and if each of three
+    /// relayed pings loses one of its four messages.
     fn false_suspicions_theory(p: f64) -> f64 {
         let direct = 1.0 - (1.0 - p).powi(2);
         let relayed = 1.0 - (1.0 - p).powi(4);

@@ -50,8 +50,8 @@ struct Suspicion {
 }
 
 impl Suspicion {
-    /// How long the suspicion lasts: max - (max - min) log(c + 1) / log(k + 1), where c is the number of further accusers and k the number
-    /// at which it is shortest (Lifeguard, LHA-Suspicion).
+    /// How long the suspicion lasts: max - (max - min) log(c + 1) / log(k + 1), where c is the number of
+    /// further accusers and k the number at which it is shortest (Lifeguard, LHA-Suspicion).
     fn lasts(&self) -> Duration {
         if self.accusers_needed == 0 {
             return self.shortest;
@@ -106,7 +106,8 @@ pub struct Member {
     suspicions: BTreeMap<u32, Suspicion>,
 }
 
-/// Time between two state exchanges of a member: 30 s, and above 32 members 30 s x (ceil(log2 n - log2 32) + 1).
+/// Time between two state exchanges of a member: 30 s, and above 32 members 30 s x (ceil(log2 n - log2 32) +
+/// 1).
 pub(super) fn push_pull_period(members: usize) -> Duration {
     let scale = if members <= 32 { 1 } else { ((members as f64).log2() - 5.0).ceil() as u32 + 1 };
     settings::PUSH_PULL_INTERVAL * scale
@@ -229,7 +230,8 @@ impl Member {
             let seq = self.seq;
             let ends = cx.now + settings::PROBE_INTERVAL * (self.health_score + 1);
             self.probe = Some(Probe { seq, target, ends, nacks_expected: 0, nacks: 0, tcp_answered: false });
-            // The ping tells a suspected member of the suspicion, so that it can refute it at once (Lifeguard, buddy system).
+            // The ping tells a suspected member of the suspicion, so that it can refute it at once
+            // (Lifeguard, buddy system).
             let buddy = (view.liveness == Liveness::Suspect).then(|| self.rumor(target, Liveness::Suspect));
             self.send(cx, target, Kind::Ping, seq, buddy);
             cx.out.timers.push((cx.now + settings::PROBE_TIMEOUT, Timer::ProbeTimeout { seq }));
@@ -290,7 +292,8 @@ impl Member {
 
     fn end_probe(&mut self, cx: &mut Context<'_>) {
         self.probe = None;
-        // As Go's ticker does: one tick that came during the last probe is kept, and starts the next probe now.
+        // As Go's ticker does: one tick that came during the last probe is kept, and starts the next probe
+        // now.
         if std::mem::take(&mut self.probe_waits) {
             self.start_probe(cx);
         }
@@ -313,7 +316,8 @@ impl Member {
         }
     }
 
-    /// Sends a packet and fills it with waiting broadcasts: first those that were sent least often, and among them the newest.
+    /// Sends a packet and fills it with waiting broadcasts: first those that were sent least often, and among
+    /// them the newest.
     fn send(&mut self, cx: &mut Context<'_>, to: u32, kind: Kind, seq: u32, first: Option<Rumor>) {
         let mut packet = Packet { from: self.id, to, kind, seq, rumors: Vec::from_iter(first) };
         if !self.queue.is_empty() {

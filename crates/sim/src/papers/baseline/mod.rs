@@ -1,8 +1,10 @@
-//! The baseline for comparison: SWIM with the Lifeguard extensions, as memberlist runs it on a LAN, in the same simulated network.
+//! The baseline for comparison: SWIM with the Lifeguard extensions, as memberlist runs it on a LAN, in the
+//! same simulated network.
 //!
-//! Rules and defaults are memberlist's (`state.go`, `suspicion.go`, `awareness.go`, `DefaultLANConfig`). Messages are not encoded: only the
-//! sizes of memberlist's messages are counted. At the start all members know each other. The state exchange over a stream takes no time and
-//! never fails, which favours the baseline. The ping over TCP, which runs beside the relayed pings, loses segments as often as datagrams.
+//! Rules and defaults are memberlist's (`state.go`, `suspicion.go`, `awareness.go`, `DefaultLANConfig`).
+//! Messages are not encoded: only the sizes of memberlist's messages are counted. At the start all members
+//! know each other. The state exchange over a stream takes no time and never fails, which favours the
+//! baseline. The ping over TCP, which runs beside the relayed pings, loses segments as often as datagrams.
 //! Without it (`tcp` false) the rate of false suspicions has a closed form.
 
 mod measure;
@@ -20,7 +22,8 @@ use crate::network::Network;
 use crate::queue::Queue;
 use member::Timer;
 
-/// Sizes of encoded messages, measured on memberlist 0.7. A ping and its ack, 88 B together, are sent each second.
+/// Sizes of encoded messages, measured on memberlist 0.7. A ping and its ack, 88 B together, are sent each
+/// second.
 mod bytes {
     pub const PING: usize = 58;
     pub const ACK: usize = 30;
@@ -216,7 +219,8 @@ impl Cluster {
         self.now = until;
     }
 
-    /// Runs until `done` is true, which is checked each 100 ms. Returns the time that took, or none after `at_most`.
+    /// Runs until `done` is true, which is checked each 100 ms. Returns the time that took, or none after
+    /// `at_most`.
     pub fn run_until(&mut self, at_most: Duration, done: impl Fn(&Cluster) -> bool) -> Option<Duration> {
         let start = self.now;
         while !done(self) {
@@ -276,8 +280,8 @@ impl Cluster {
         }
     }
 
-    /// Simulates the four segments of a ping over TCP: SYN, SYN-ACK, ping, ack. A lost SYN is repeated after 1 s, a lost later segment
-    /// after 200 ms.
+    /// Simulates the four segments of a ping over TCP: SYN, SYN-ACK, ping, ack. A lost SYN is repeated after
+    /// 1 s, a lost later segment after 200 ms.
     fn tcp_ping(&mut self, member: u32, target: u32, seq: u32, deadline: Mono) {
         let (from, to) = (member as usize, target as usize);
         if !self.up[to] || !self.network.connected(from, to) || !self.network.connected(to, from) {

@@ -1,5 +1,5 @@
-//! Two of three members that start anew while they are cut off from the third one (`L17`). Nobody can tell them from the first members of a
-//! cluster, so a key may then have two holders until all have met.
+//! Two of three members that start anew while they are cut off from the third one (`L17`). Nobody can tell
+//! them from the first members of a cluster, so a key may then have two holders until all have met.
 
 use std::time::Duration;
 
@@ -45,7 +45,8 @@ fn two_of_three_that_start_anew_out_of_sight_have_locks_of_their_own_until_they_
     assert_eq!(c.check.borrow().failure, None);
 }
 
-/// Members 0 and 1 are left of five. The new member 4 could reach them, but has joined through 2 and 3, which cannot.
+/// Members 0 and 1 are left of five. The new member 4 could reach them, but has joined through 2 and 3, which
+/// cannot.
 #[test]
 fn a_member_that_is_asked_to_found_a_group_looks_for_one_at_its_other_seeds() {
     for seed in 0..8 {
@@ -108,7 +109,8 @@ fn members_that_restart_one_after_the_other_out_of_sight_found_no_group_beside_a
     }
 }
 
-/// Two groups give one key to two members, although all have the same seeds. `anew`: who founded the second one had never heard of the first.
+/// Two groups give one key to two members, although all have the same seeds. `anew`: who founded the second
+/// one had never heard of the first.
 fn two_holders(anew: bool) -> Option<String> {
     let mut check = Checker::default();
     check.same_seeds = true;

@@ -29,14 +29,17 @@ fn faults_just_as_a_group_is_founded_give_no_key_two_holders() {
         run_many(100..300, 1, &options).failures
     };
     assert_eq!(failed(None), []);
-    // The member that was to make the majority is replaced, and the new one finds the founder before it finds the older group.
+    // The member that was to make the majority is replaced, and the new one finds the founder before it finds
+    // the older group.
     let replaced = [22_001_062, 22_004_492, 23_000_047, 25_000_429, 25_001_465];
     // The founder stands still until its waits are over, with an old answer unread.
     let paused = [27_003_109];
-    // The coordinator of the older group does not know the member that reaches both, whose WELCOME and HELLO are lost.
+    // The coordinator of the older group does not know the member that reaches both, whose WELCOME and HELLO
+    // are lost.
     let unknown = [28_008_645];
-    // A voter, and a member that does not vote, have met one with another group, and stand still before they can tell the founder. In
-    // the last one two groups meet whose voters have all been without a coordinator for long.
+    // A voter, and a member that does not vote, have met one with another group, and stand still before they
+    // can tell the founder. In the last one two groups meet whose voters have all been without a coordinator
+    // for long.
     for seed in [17_006_681, 18_001_417, 19_003_107].into_iter().chain(replaced).chain(paused).chain(unknown)
     {
         assert_eq!(founding::run(seed, &RunOptions::default()).1, None, "seed {seed}");
@@ -56,15 +59,17 @@ fn faults_just_as_a_term_is_decided_give_no_key_two_holders() {
 
 #[test]
 fn ordinary_deployments_go_on_locking_by_themselves() {
-    // In the first long seed a coordinator is killed while the voters decide on others, and two voters take over at once. In the second one a voter
-    // is killed just as another one goes on that had stood still. In the third one the coordinator stands still just as it proposes a term.
+    // In the first long seed a coordinator is killed while the voters decide on others, and two voters take
+    // over at once. In the second one a voter is killed just as another one goes on that had stood still. In
+    // the third one the coordinator stands still just as it proposes a term.
     for seed in (0..8).chain([8_201_852, 24_000_852, 32_007_384]) {
         assert_eq!(deployment::run(seed, false).1, None, "seed {seed}");
     }
 }
 
-/// Kills one or two processes of a small cluster again and again, often while the voters change. The network loses and delays messages, so
-/// members learn late of an end and of new voters. Returns the failure if locks ever stop.
+/// Kills one or two processes of a small cluster again and again, often while the voters change. The network
+/// loses and delays messages, so members learn late of an end and of new voters. Returns the failure if locks
+/// ever stop.
 fn kill_often(seed: u64) -> Option<String> {
     let mut rng = Rng::from_number(seed);
     let members = 3 + (seed % 3) as usize;
@@ -221,8 +226,8 @@ fn a_newcomer_knows_of_the_group_as_soon_as_somebody_lets_it_in() {
     assert!(c.world.gossip(2).unwrap().locks_term().is_some());
 }
 
-/// Members that start together may first join in two clusters. Whoever founds a group of locks then has to find the others, because one of them
-/// may hold a lock.
+/// Members that start together may first join in two clusters. Whoever founds a group of locks then has to
+/// find the others, because one of them may hold a lock.
 #[test]
 fn a_founder_looks_for_those_who_run_at_its_seeds() {
     for seed in 0..8 {
@@ -239,7 +244,8 @@ fn a_founder_looks_for_those_who_run_at_its_seeds() {
     }
 }
 
-/// All members have the same single seed. Its process ends, leaves or is killed, and starts again later, so nobody tells it of the others.
+/// All members have the same single seed. Its process ends, leaves or is killed, and starts again later, so
+/// nobody tells it of the others.
 #[test]
 fn an_only_seed_that_restarts_founds_no_group_beside_that_of_the_others() {
     for seed in 0..32 {
@@ -269,7 +275,8 @@ fn an_only_seed_that_restarts_founds_no_group_beside_that_of_the_others() {
     }
 }
 
-/// The holder is behind a proxy that ends, while the holder lives on. `is_said`: its record says that it is behind a proxy.
+/// The holder is behind a proxy that ends, while the holder lives on. `is_said`: its record says that it is
+/// behind a proxy.
 fn end_proxy_of_holder(is_said: bool) -> Option<String> {
     let mut c = Cluster::new(1, 3, Config::lan(), false);
     c.world.proxied = is_said.then_some(2);
@@ -292,8 +299,8 @@ fn a_proxy_that_ends_gives_nobody_the_lock_of_a_member_behind_it() {
     assert!(end_proxy_of_holder(false).is_some(), "the mark of its record makes the difference");
 }
 
-/// Most machines are lost while nobody can see that, all but the first `left`. Some seconds later the user gives up so many of them. Returns
-/// whether a lock is granted then.
+/// Most machines are lost while nobody can see that, all but the first `left`. Some seconds later the user
+/// gives up so many of them. Returns whether a lock is granted then.
 fn locks_without(members: usize, left: usize, given_up: usize) -> bool {
     let mut c = Cluster::new(1, members, Config::lan(), false);
     for host in 0..members {
@@ -392,8 +399,8 @@ fn the_last_member_goes_on_locking_when_all_others_are_killed() {
     }
 }
 
-/// Three of five machines are lost while nobody can see that, and start again a minute later. Returns how long it then takes until a lock is
-/// granted.
+/// Three of five machines are lost while nobody can see that, and start again a minute later. Returns how
+/// long it then takes until a lock is granted.
 fn locks_again_after_reboot(disks: bool) -> Option<Duration> {
     let mut c = Cluster::new(1, 5, Config::lan(), false);
     if disks {
@@ -443,8 +450,9 @@ fn voters_that_restart_with_their_disks_let_locks_go_on() {
     assert!(again.is_some_and(|time| time < Duration::from_secs(9)), "{again:?}");
 }
 
-/// Two of five voters are cut off, one of them the coordinator, and nobody there needs a lock. The others replace them and end, and start again on
-/// the side of the two, which must not believe that these were the last voters.
+/// Two of five voters are cut off, one of them the coordinator, and nobody there needs a lock. The others
+/// replace them and end, and start again on the side of the two, which must not believe that these were the
+/// last voters.
 #[test]
 fn a_quiet_keeper_that_was_replaced_revives_nothing() {
     for disks in [false, true] {
@@ -495,8 +503,8 @@ fn histories_without_a_fault_notice_what_went_wrong_there() {
     }
 }
 
-/// A member takes one lock after the other, and meanwhile waits for another one, of which the coordinator has forgotten its request. Returns
-/// whether it gets that one.
+/// A member takes one lock after the other, and meanwhile waits for another one, of which the coordinator has
+/// forgotten its request. Returns whether it gets that one.
 #[test]
 fn a_member_that_is_busy_with_one_key_gets_another_one() {
     let mut c = Cluster::new(1, 3, Config::lan(), false);
@@ -546,8 +554,8 @@ fn nobody_loses_a_lock_when_the_member_leaves_that_grants_them() {
     }
 }
 
-/// The event loop of the coordinator says again and again that it turns, more often than the coordinator does anything by itself. That must put off
-/// nothing.
+/// The event loop of the coordinator says again and again that it turns, more often than the coordinator does
+/// anything by itself. That must put off nothing.
 #[test]
 fn a_keeper_renews_its_lease_however_often_its_event_loop_reports() {
     let mut config = Config::lan();

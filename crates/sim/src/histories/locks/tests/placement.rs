@@ -1,4 +1,5 @@
-//! Voters are spread over zones and machines (`L12`). A host of the simulator is one process here, and several share a machine.
+//! Voters are spread over zones and machines (`L12`). A host of the simulator is one process here, and
+//! several share a machine.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use crate::histories::locks::deployment::{bear, load};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Starts a process on each of these machines in turn, under load. The oldest members are thus on the first machine.
+/// Starts a process on each of these machines in turn, under load. The oldest members are thus on the first
+/// machine.
 fn on_machines(seed: u64, machines: &[u64]) -> Cluster {
     let mut c = Cluster::new(seed, machines.len(), Config::lan(), false);
     c.hold_for = Some(|rng| between(rng, 1, 20));

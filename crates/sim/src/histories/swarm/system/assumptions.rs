@@ -1,4 +1,5 @@
-//! Follows a schedule, and decides which guarantees of `docs/guarantees.md` apply. It sees only the faults, never what members make of them.
+//! Follows a schedule, and decides which guarantees of `docs/guarantees.md` apply. It sees only the faults,
+//! never what members make of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -27,7 +28,8 @@ pub enum Excuse {
     SecondGroup,
     /// All members that were certain to have some write have exited, and no disk is certain to bring it back.
     LostState,
-    /// Most voters may have been lost without evidence of their exit. An operator must then follow the remedy in `health()`.
+    /// Most voters may have been lost without evidence of their exit. An operator must then follow the remedy
+    /// in `health()`.
     LostVoters,
 }
 

@@ -1,4 +1,5 @@
-//! Checks that each feature works again in time when the guarantees promise it, and that `health()` names a cause while it does not.
+//! Checks that each feature works again in time when the guarantees promise it, and that `health()` names a
+//! cause while it does not.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -102,7 +103,8 @@ impl Availability {
         self.statuses.retain(|(of, _), _| *of != host);
     }
 
-    /// Checks one feature of a running application. `witnesses` are the members whose problems can explain a failure.
+    /// Checks one feature of a running application. `witnesses` are the members whose problems can explain a
+    /// failure.
     ///
     /// # Errors
     /// The violated guarantee.

@@ -1,4 +1,5 @@
-//! The problems that `health()` derives from the protocol's signals, with the delays of `crates/runtime/src/health.rs`.
+//! The problems that `health()` derives from the protocol's signals, with the delays of
+//! `crates/runtime/src/health.rs`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,7 +17,8 @@ const AWAITED_VOTERS_DELAY: Duration = Duration::from_secs(3);
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 const SAMPLES: u32 = 12;
 const OVERLOADED_MIN: usize = 3;
-/// A problem still explains a failure this long after it has cleared, because a member without room waits 30 s to catch up before it locks.
+/// A problem still explains a failure this long after it has cleared, because a member without room waits 30
+/// s to catch up before it locks.
 const GRACE: Duration = Duration::from_secs(35);
 
 /// The problem codes of `docs/health.md`.

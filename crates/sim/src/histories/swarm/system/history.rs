@@ -99,7 +99,8 @@ pub struct History<'a> {
 }
 
 impl<'a> History<'a> {
-    /// A history whose hosts are all down. With `traced`, it prints each step, and the datagrams of that host if it exists.
+    /// A history whose hosts are all down. With `traced`, it prints each step, and the datagrams of that host
+    /// if it exists.
     pub fn new(case: &Case, application: &'a Application, traced: Option<usize>) -> History<'a> {
         let mut users = Users::new(case.seed, case.members, 0, case.config());
         users.trace = traced.is_some();
@@ -352,7 +353,8 @@ impl<'a> History<'a> {
                     Feature::Lock => holders.granted_at.get(&host).copied(),
                     Feature::Update(key) => self.users.resolved_at.get(&(host, key)).copied(),
                     Feature::State | Feature::HeldKeys => {
-                        // A member cannot know of writes on members that it has never met, so their reports count too.
+                        // A member cannot know of writes on members that it has never met, so their reports
+                        // count too.
                         witnesses = writers.ahead_of(world, host, feature, &awake);
                         witnesses.is_empty().then_some(now)
                     }
@@ -379,7 +381,8 @@ impl<'a> History<'a> {
         let machines = machines.collect::<std::collections::BTreeSet<usize>>().len();
         self.workloads.health.has_unexpected(|code| match code {
             Code::QuorumAtRisk => machines == 2,
-            // In a young cluster, a process that starts before its predecessor is declared dead does not count as a replacement.
+            // In a young cluster, a process that starts before its predecessor is declared dead does not
+            // count as a replacement.
             Code::MemberDead => self.has_faults && self.application.has_new_addresses,
             Code::LockGroupsMerged => self.assumptions.excused.contains(&Excuse::SecondGroup),
             _ => false,
@@ -445,7 +448,8 @@ impl<'a> History<'a> {
         full.into_iter().try_for_each(|host| self.restart(host))
     }
 
-    /// Follows the remedy of `no-lock-quorum`, if the locks do not recover by themselves. They must work afterwards.
+    /// Follows the remedy of `no-lock-quorum`, if the locks do not recover by themselves. They must work
+    /// afterwards.
     fn restore_quorum(&mut self) -> Result<(), String> {
         for _ in 0..REMEDIES_MAX {
             let since = self.now();

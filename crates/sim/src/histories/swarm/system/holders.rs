@@ -1,4 +1,5 @@
-//! The users of locks: all members compete for shared locks, and each takes a lock of its own to show that locks are available.
+//! The users of locks: all members compete for shared locks, and each takes a lock of its own to show that
+//! locks are available.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -92,7 +93,8 @@ impl Holders {
         }
     }
 
-    /// Call before a paused or blocked process continues. Its code may run first, and must not believe that it has a lock that failed over.
+    /// Call before a paused or blocked process continues. Its code may run first, and must not believe that
+    /// it has a lock that failed over.
     pub fn record_resume(&mut self, world: &World, host: usize) {
         self.check.paused(host, false);
         if let Some(gossip) = world.gossip(host) {

@@ -1,5 +1,6 @@
-//! Swarm runs of the whole system: every member uses the state, updates, locks and messages at once, under deployments, limits and load.
-//! The checks are safety, recovery and no silent failure; `docs/simulator.md` describes them.
+//! Swarm runs of the whole system: every member uses the state, updates, locks and messages at once, under
+//! deployments, limits and load. The checks are safety, recovery and no silent failure; `docs/simulator.md`
+//! describes them.
 
 mod assumptions;
 mod availability;
@@ -24,7 +25,8 @@ use crate::world::Broken;
 pub use draw::draw;
 use history::History;
 
-/// From this write rate on, the change log is smaller by [`LOG_SCALE`]. Repair then works as at a rate that is as many times higher.
+/// From this write rate on, the change log is smaller by [`LOG_SCALE`]. Repair then works as at a rate that
+/// is as many times higher.
 const HIGH_RATE: u32 = 200;
 const LOG_SCALE: usize = 256;
 

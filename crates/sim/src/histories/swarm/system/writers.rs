@@ -12,7 +12,8 @@ use crate::fault::{Fault, Lasts, key_name};
 use crate::histories::swarm::is_over;
 use crate::world::World;
 
-/// Keys that are written and deleted so rarely that only repair brings a missed change. All values have the same size.
+/// Keys that are written and deleted so rarely that only repair brings a missed change. All values have the
+/// same size.
 const TOKENS: Range<u32> = 0..200;
 /// Keys that take most of the writes.
 const HOT: Range<u32> = 1_000..1_200;
@@ -159,7 +160,8 @@ impl Writers {
         Ok(())
     }
 
-    /// Those of `hosts` that have a version which `host` has lacked since it was last up to date. Call it after [`Writers::sample`].
+    /// Those of `hosts` that have a version which `host` has lacked since it was last up to date. Call it
+    /// after [`Writers::sample`].
     pub fn ahead_of(&mut self, world: &World, host: usize, feature: Feature, hosts: &[usize]) -> Vec<usize> {
         let Some(own) = self.versions.get(&host) else { return Vec::new() };
         let others = || self.versions.iter().filter(|(other, _)| hosts.contains(other));
