@@ -130,8 +130,10 @@ test('health() reports a silent seed and a stop, and recovers after a join', asy
   await a.leave()
   await left
   t.true(b.health().healthy, 'who is left alone works on')
-  const [problem] = (await once(b, 'problem')) as [Problem]
-  t.like(problem, { code: 'seed-silent', address })
+  // A seed that is slow to leave can first be diagnosed as reachable only over TCP.
+  const silentSeed = (): Problem | undefined => b.health().problems.find(({ code }) => code === 'seed-silent')
+  await until(() => silentSeed() !== undefined)
+  t.is(silentSeed()?.address, address)
   t.like(b.health(), { healthy: false, live: true, ready: true })
   t.is(b.metrics().healthy, 0)
   await using again = await Cluster.start({ name: 'c', profile: 'local' })
