@@ -1,5 +1,5 @@
-//! Decides what is evidence that a process instance has exited (`L14`). `docs/protocol/exit-evidence.md` has
-//! the assumption behind each rule.
+//! Decides whether another member's process (an *instance*) has exited, as opposed to being unreachable
+//! (`L14`). `docs/protocol/exit-evidence.md` has the assumption behind each rule.
 //!
 //! Evidence frees the locks of an instance before its lease expires, so it must identify that exact instance.
 //! Member records, names and addresses are never evidence: they may be outdated, and another process can
@@ -26,35 +26,38 @@ use crate::roster::Roster;
 use crate::tables::Recent;
 use crate::time::Mono;
 
-/// Maximum entries of `checks` and of `refuted`. A full table evicts its oldest entry.
+/// Maximum number of pending pings to supposedly exited processes, and of wrong exits remembered for health
+/// reports. A full table evicts its oldest entry.
 const RECENT_MAX: usize = 64;
-/// How long an instance that counts as exited has to answer a ping. After that, its next message starts
-/// another check.
+/// How long a supposedly exited process has to answer a ping. After this time, its next message triggers
+/// another ping.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long health reports name a member that wrongly counted as exited.
+/// How long health reports name a member that was wrongly considered exited.
 const REFUTED_TTL: Duration = Duration::from_secs(600);
 
-/// The delays after which an unanswered ping to a contested address is repeated.
+/// The retry delays for a ping that finds out which process is at an address that several members advertise.
 const PING_RETRY: Backoff = Backoff::with_doublings(Duration::from_millis(100), 3);
 
-/// What the engine must do, in the order given.
+/// An action that the exit detector asks the engine to execute. Actions must be executed in order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ExitAction {
     /// Send a PING to this address.
     Ping { to: SocketAddr, seq: u32 },
-    /// Send a PING to the address at which this instance is expected.
+    /// Send a PING to the last known address of this process.
     PingInstance { id: MemberId, seq: u32 },
-    /// Pass the [verdict](ExitDetector::verdict) on this instance to the locks, because it may have changed.
+    /// Tell the locks whether this process is running or has exited, because the
+    /// [verdict](ExitDetector::verdict) may have changed.
     Report(MemberId),
     /// Notify the locks that an operator has called `forceLeave` for this instance.
     GiveUp(MemberId),
-    /// Call [`ExitDetector::contest`], after the locks have received the earlier actions.
+    /// Check which process is at this address, by calling [`ExitDetector::contest`] once the earlier actions
+    /// have been executed.
     Contest { address: SocketAddr, new_id: Option<MemberId> },
-    /// Another instance has answered at this instance's address. The displaced instance's leases must still
-    /// expire.
+    /// Another process has answered at the address of this process. This process may still be running, so its
+    /// lock leases stay valid until they expire.
     Displaced(MemberId),
-    /// This instance has proved that it runs, so the failure detector and the locks must drop their evidence
-    /// of its exit.
+    /// This process has answered a ping, so the failure detector and the locks must drop their evidence that
+    /// it has exited.
     Refuted(MemberId),
 }
 
@@ -64,7 +67,7 @@ pub struct ExitContext<'a> {
     /// The current time on the clock of the locks.
     pub lock_time: Time,
     pub roster: &'a Roster,
-    /// Knows which instances already count as exited.
+    /// The locks, which know the processes that are already considered exited.
     pub locks: &'a Locks,
     pub rng: &'a mut Rng,
 }
@@ -72,36 +75,39 @@ pub struct ExitContext<'a> {
 /// What the failure detector knows about the exit of an instance (`D16`).
 #[derive(Clone, Copy)]
 pub struct Witnesses {
-    /// The instance was declared dead because witnesses saw it exit.
+    /// The process was declared dead because other members saw it exit.
     pub saw_exit: bool,
     /// This member's liveness connection to the instance is open.
     pub is_connected: bool,
 }
 
-/// What this member knows about another instance.
+/// The evidence from which this member decides whether another process has exited.
 #[derive(Clone, Copy, Debug)]
 struct InstanceFacts {
-    /// `None` if a newer instance has taken its name.
+    /// The liveness in the member table, or `None` if a newer process has taken the member's name.
     liveness: Option<Liveness>,
-    /// This member or a witness saw its liveness connection close, and its ports then refuse traffic (`D16`).
+    /// Whether this or another member saw the process's liveness connection close, and then found its ports
+    /// closed (`D16`).
     is_witnessed: bool,
-    /// A proxy or gateway is in front of it, so witnesses may have seen the proxy exit instead.
+    /// Whether the process is behind a proxy or gateway. If so, an observed exit may have been that of the
+    /// proxy.
     is_forwarded: bool,
-    /// When another instance answered a ping to its address. `None` until all leases from that time have
-    /// expired.
+    /// When a different process answered a ping to this process's address. Stays `None` until all lock leases
+    /// granted before that time have expired.
     displaced_at: Option<Time>,
 }
 
-/// What the locks may conclude about an instance.
+/// Whether another member's process is running or has exited, as reported to the locks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
     Running,
-    /// It is unreachable but may still run. This can start an election, but its leases must expire first.
+    /// The process is unreachable but may still be running. A new lock coordinator can be elected, but the
+    /// process's leases must expire first.
     Silent,
-    /// It lost its address at this time. This counts for reviving a group of voters (`L15`), but shortens no
-    /// lease.
+    /// Another process has had this process's address since the given time. That is enough to restore a lost
+    /// quorum of voters (`L15`), but ends no lease early.
     Displaced(Time),
-    /// It has exited, so its leases are void.
+    /// The process has exited, so its lock leases end immediately.
     Exited,
 }
 
@@ -112,7 +118,8 @@ impl InstanceFacts {
             // `forceLeave`.
             (Some(Liveness::Left), _) => Verdict::Exited,
             (Some(Liveness::Dead) | None, _) if self.is_witnessed && !self.is_forwarded => Verdict::Exited,
-            // Other members still reach it, regardless of which process answered this member's ping.
+            // Other members still reach the process, so it is running even if a different process answered
+            // this member's ping.
             (Some(Liveness::Alive), _) | (Some(Liveness::Suspect), None) => Verdict::Running,
             (_, Some(at)) => Verdict::Displaced(at),
             (Some(Liveness::Dead) | None, None) => Verdict::Silent,
@@ -120,36 +127,37 @@ impl InstanceFacts {
     }
 }
 
-/// Whether refused ports prove that no process runs at a seed (`L17`). A firewall can send the same refusals,
-/// so they count only on this member's own machine. `is_interface` is true if a local network interface has
-/// the seed's IP address.
+/// Whether closed ports prove that no process runs at a seed (`L17`). A firewall can make ports look closed,
+/// so this holds only for seeds on this member's own machine. `is_interface` is true if a local network
+/// interface has the seed's IP address.
 pub fn refusal_counts(seed: SocketAddr, me: &Profile, is_interface: bool) -> bool {
     is_interface || seed.ip().is_loopback() || seed.ip() == me.address.ip() && !me.is_forwarded()
 }
 
-/// Another process instance that supports locks.
+/// What the exit detector tracks about the process of another member that supports locks.
 struct Instance {
-    /// The address in its latest record.
+    /// The address in the process's latest member record.
     address: SocketAddr,
-    /// Its newest incarnation; `None` once it has left. A graceful leave raises the incarnation, and
-    /// `forceLeave` does not.
+    /// The newest incarnation number, or `None` once the member has left. It distinguishes a graceful leave,
+    /// which raises the number, from `forceLeave`, which does not.
     incarnation: Option<Incarnation>,
     is_live: bool,
     is_forwarded: bool,
-    /// Whether a witness has reported the exit of this incarnation. The failure detector forgets its own copy
-    /// when a restarted process takes the name.
+    /// Whether some member saw the process exit during its current incarnation. This is tracked here because
+    /// the failure detector forgets it when a restarted process takes the name.
     has_witness: bool,
-    /// Whether it has announced its own leave. It keeps sending for a moment afterwards, which must not
-    /// refute its exit.
+    /// Whether the process announced a graceful leave. It keeps sending for a moment afterwards, which must
+    /// not count as proof that it is still running.
     has_announced_leave: bool,
-    /// Whether another instance may have its address. Lock messages do not name their receiver, so none is
-    /// sent to a contested address.
+    /// Whether another process may now have this address. If so, no lock messages are sent there, because
+    /// they do not name their receiver.
     is_contested: bool,
-    /// When another instance answered a ping to its address.
+    /// When a different process answered a ping to this address.
     displaced_at: Option<Time>,
 }
 
-/// A ping that identifies the instance at a contested address. It is repeated until any instance answers.
+/// A ping that finds out which process is at an address that several members advertise. It is repeated until
+/// some process answers.
 struct AddressPing {
     seq: u32,
     tries: u32,
@@ -158,17 +166,18 @@ struct AddressPing {
 
 /// Tracks the other process instances, and pings them when their exit or their address is in doubt.
 pub struct ExitDetector {
-    /// The longest time for which a lease can outlast its last renewal.
+    /// The longest time for which a lock lease can outlast its last renewal.
     lease_max: Time,
     instances: BTreeMap<MemberId, Instance>,
     pings: BTreeMap<MemberId, AddressPing>,
-    /// Displaced instances whose leases may still be valid, with the time at which all have expired.
+    /// Processes that have lost their address to another process, each with the time at which its lock leases
+    /// will all have expired.
     expiring: BTreeMap<MemberId, Time>,
-    /// Pending pings to instances that sent a message although they count as exited or displaced. That
-    /// message may be old, so only an answer is proof. Each value is the ping's sequence number, and whether
-    /// the instance counted as exited.
+    /// Pending pings to processes that sent a message after they had supposedly exited or lost their address.
+    /// The message may have been delayed, so only an answer proves that they run. Each value is the ping's
+    /// sequence number, and whether the locks considered the process exited.
     checks: Recent<MemberId, (u32, bool)>,
-    /// Instances that counted as exited and then answered, with name and address.
+    /// The name and address of each process that was wrongly considered exited and then answered a ping.
     refuted: Recent<MemberId, (Arc<str>, SocketAddr)>,
 }
 
@@ -184,13 +193,13 @@ impl ExitDetector {
         }
     }
 
-    /// Whether the member `id` supports locks, and lock messages to its address would reach no other
-    /// instance.
+    /// Whether lock messages can be sent to the member `id`: it supports locks, and no other process may have
+    /// its address.
     pub fn is_addressable(&self, id: MemberId) -> bool {
         self.instances.get(&id).is_some_and(|instance| !instance.is_contested)
     }
 
-    /// Whether another instance may have the address of this one.
+    /// Whether another process may now have the address of the member `id`.
     pub fn is_contested(&self, id: MemberId) -> bool {
         self.instances.get(&id).is_some_and(|instance| instance.is_contested)
     }
@@ -210,7 +219,7 @@ impl ExitDetector {
         pings.chain(self.expiring.values().copied()).min().unwrap_or(Time::MAX)
     }
 
-    /// Marks the address of this instance as uncontested, and cancels its ping and its displacement.
+    /// Drops all doubt about whether the process `id` still has its address, and stops pinging that address.
     fn clear_contest(&mut self, id: MemberId) {
         self.pings.remove(&id);
         self.expiring.remove(&id);
@@ -224,18 +233,18 @@ impl ExitDetector {
         self.instances.remove(&id);
     }
 
-    /// Whether the record of another live instance has the same address.
+    /// Whether another live member advertises the same address as the member `id`.
     fn has_rival(&self, id: MemberId) -> bool {
         let Some(address) = self.address_of(id) else { return false };
         self.instances.iter().any(|(other, i)| *other != id && i.is_live && i.address == address)
     }
 
-    /// What the locks may conclude about an instance.
+    /// Decides whether the process of the member `id` is running, unreachable or has exited.
     pub fn verdict(&self, id: MemberId, roster: &Roster, witnesses: Witnesses) -> Verdict {
         let (instance, liveness) = (self.instances.get(&id), roster.liveness(id));
         let displaced_at = instance.and_then(|instance| instance.displaced_at);
-        // An instance that has lost its name cannot be suspected any more, so a second witness can never
-        // report.
+        // Normally a second member must confirm an exit. That cannot happen once a newer process has taken
+        // the name, because the old process can no longer be suspected.
         let is_one_witness_enough = liveness.is_none() && !witnesses.is_connected;
         let facts = InstanceFacts {
             liveness,
@@ -247,7 +256,8 @@ impl ExitDetector {
         facts.verdict()
     }
 
-    /// The name and address of each member that counted as exited and then answered, within [`REFUTED_TTL`].
+    /// The name and address of each member that was wrongly considered exited and then answered a ping,
+    /// within [`REFUTED_TTL`].
     pub fn refuted(&self, now: Mono) -> Vec<(Arc<str>, SocketAddr)> {
         self.refuted.iter(now).map(|(_, member)| member.clone()).collect()
     }
@@ -263,7 +273,8 @@ impl ExitDetector {
         let is_new = before.is_none();
         let known = before.and_then(|instance| instance.incarnation);
         let is_forced_leave = has_left && known == Some(incarnation);
-        // A new address or a refuted suspicion shows that the instance ran after its address was contested.
+        // A new address or a higher incarnation number shows that the process was still running after another
+        // one seemed to take its address.
         let has_run_since = before.is_some_and(|instance| {
             instance.address != address || instance.displaced_at.is_some() && known < Some(incarnation)
         });
@@ -298,8 +309,8 @@ impl ExitDetector {
         Some(ExitAction::Report(old))
     }
 
-    /// Records that a witness has seen this instance exit. `accused` is the incarnation in the witness's
-    /// claim, or `None` if this member is the witness.
+    /// Records that this or another member has seen the process `id` exit. `accused` is the incarnation
+    /// number in the other member's report, or `None` if this member saw the exit itself.
     pub fn handle_witness(
         &mut self,
         id: MemberId,
@@ -311,7 +322,8 @@ impl ExitDetector {
         roster.liveness(id).is_none().then_some(ExitAction::Report(id))
     }
 
-    /// The instances at this address that share it with this member or with another live instance.
+    /// The processes that may have lost this address, because this member or another live member advertises
+    /// it too.
     pub fn contenders(&self, address: SocketAddr, roster: &Roster) -> Vec<MemberId> {
         let is_own = address == roster.me().address();
         let at_address = || self.instances.iter().filter(|(_, instance)| instance.address == address);
@@ -322,9 +334,9 @@ impl ExitDetector {
             .collect()
     }
 
-    /// Starts pings that identify the instance at this address, if several records name it. The order in
-    /// which the records arrived proves nothing. `new_id` is the instance whose first record has just
-    /// arrived.
+    /// If several members advertise this address, pings it to find out which process is there now. The order
+    /// in which their records arrived proves nothing. `new_id` is the member whose first record has just
+    /// arrived, if any.
     pub fn contest(
         &mut self,
         cx: &mut ExitContext<'_>,
@@ -340,14 +352,14 @@ impl ExitDetector {
             }
             let Some(instance) = self.instances.get_mut(&id) else { continue };
             let counts_as_exited = cx.locks.counts_as_exited(id);
-            // A new instance has no lock session yet, so another instance at its address could not misread
-            // the replies to it.
+            // Keep sending lock messages to a newly seen process. It has no lock session yet, so another
+            // process at its address could not mistake the replies for its own.
             instance.is_contested |= new_id != Some(id) || counts_as_exited;
             if counts_as_exited || instance.displaced_at.is_some() {
                 continue;
             }
             if is_own {
-                // This member would answer the ping itself.
+                // No ping is needed, because the address is this member's own.
                 actions.extend(self.displace(cx.lock_time, id));
             } else {
                 let ping = || AddressPing { seq: cx.rng.u32(), tries: 0, due: cx.lock_time };
@@ -375,7 +387,8 @@ impl ExitDetector {
         actions
     }
 
-    /// Repeats pings, and reports the displaced instances whose leases have expired.
+    /// Repeats unanswered pings. Also reports the processes that lost their address, once their lock leases
+    /// have expired.
     pub fn handle_timeout(&mut self, cx: &ExitContext<'_>) -> Vec<ExitAction> {
         let mut actions = self.ping_addresses(cx);
         self.expiring.retain(|id, until| {
@@ -388,8 +401,8 @@ impl ExitDetector {
         actions
     }
 
-    /// Handles a datagram from `sender`, which need not be in the member table. If the sender counts as
-    /// exited or displaced, it is pinged.
+    /// Handles a datagram from `sender`, which need not be in the member table. If the sender has supposedly
+    /// exited or lost its address, it is pinged to check whether it is still running.
     pub fn handle_sender(
         &mut self,
         cx: &mut ExitContext<'_>,
@@ -405,8 +418,8 @@ impl ExitDetector {
         if is_doubted { self.check_running(cx, sender, from) } else { None }
     }
 
-    /// Pings an instance that counts as exited or displaced, unless such a ping is pending. Only a fresh
-    /// answer proves that it runs.
+    /// Pings a process that has supposedly exited or lost its address, unless such a ping is pending. Only a
+    /// fresh answer proves that the process is running.
     pub fn check_running(
         &mut self,
         cx: &mut ExitContext<'_>,
@@ -421,7 +434,7 @@ impl ExitDetector {
         Some(ExitAction::Ping { to: address, seq })
     }
 
-    /// Handles a direct ACK, which may answer one of this component's pings.
+    /// Handles an ACK that was not relayed, which may answer one of the exit detector's pings.
     pub fn handle_ack(
         &mut self,
         cx: &ExitContext<'_>,
@@ -444,8 +457,8 @@ impl ExitDetector {
         }
     }
 
-    /// Records that another instance has answered at the address of `id`, which may still run without a
-    /// network and hold leases.
+    /// Records that another process has answered at the address of `id`. The process `id` may still be
+    /// running without a network and holding locks, so its leases must expire first.
     fn displace(&mut self, at: Time, id: MemberId) -> Option<ExitAction> {
         self.pings.remove(&id);
         let instance = self.instances.get_mut(&id)?;
@@ -454,8 +467,8 @@ impl ExitDetector {
         Some(ExitAction::Displaced(id))
     }
 
-    /// Drops all evidence against an instance that has proved that it runs. `counted_as_exited` is true if
-    /// the locks counted it as exited.
+    /// Drops all evidence that the process `id` has exited, because it has answered a ping.
+    /// `counted_as_exited` is true if the locks considered it exited.
     fn handle_running(
         &mut self,
         cx: &ExitContext<'_>,

@@ -1,5 +1,6 @@
 //! Checks the ports of seeds that are not live members. An unreachable process may run at such a seed and
-//! hold a lock, unless the seed is on this machine and both its ports refuse traffic (`L17`).
+//! hold a lock (`L17`). This is ruled out only if the seed is on this machine and is *vacant*: its UDP and
+//! TCP ports both refuse traffic.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -9,40 +10,44 @@ use hearsay_locks::types::{MS, Time};
 use crate::member::MemberId;
 use crate::output::SeedCheck;
 
-/// Maximum addresses to check. With more seeds, no ports are checked at all.
+/// Maximum number of seed addresses whose ports are checked. With more seeds, no ports are checked at all.
 const ADDRESSES_MAX: usize = 64;
 
-/// How long a port refusal counts for readiness. Kernels rate-limit refusals, so many checks get none, and a
-/// member that has started there since answers the next HELLO.
+/// For readiness, a seed whose ports were found closed counts as not running for this long. Kernels
+/// rate-limit their "port closed" replies, so many checks get none. A member that starts there meanwhile is
+/// found by the next join request.
 const VACANT_TTL: Time = 10_000 * MS;
 
-/// Number of check intervals for which a refusal counts for the locks. After that, a process may be running
-/// there and may hold a lock.
+/// For the locks, a seed whose ports were found closed counts as not running for this many check intervals.
+/// After that, a process may have started there and may hold a lock.
 const INCONCLUSIVE_CHECKS_MAX: Time = 4;
 
-/// Interval between port checks while only the join waits for the seeds (`J1`).
+/// Interval between checks of the seeds' ports while the join waits for the seeds, but no lock request does
+/// (`J1`).
 const IDLE_CHECK_INTERVAL: Time = 1_500 * MS;
 
-/// How long a check waits for a refusal. Most refusals arrive within this time.
+/// How long a port check waits for the reply that the port is closed. Most such replies arrive within this
+/// time.
 const REFUSAL_TIMEOUT: Time = 100 * MS;
 
-/// Interval between port checks while a lock waits for the seeds.
+/// Interval between checks of the seeds' ports while a lock request waits for the result.
 const CHECK_INTERVAL: Time = 300 * MS;
 
-/// The seeds that were not live members when this member last had no group of voters, and the results of
-/// their port checks.
+/// The seeds that are not live members, and the results of checking their ports. The list is updated only
+/// while this member has no group of voters.
 #[derive(Default)]
 pub struct SeedChecks {
-    /// Each address, and when both of its ports last refused; 0 if they never did.
+    /// Each seed address, and when both of its ports were last found closed; 0 if never.
     addresses: BTreeMap<SocketAddr, Time>,
-    /// When a proxy at each address last accepted a connection and closed it. This counts only for readiness.
+    /// When each address last accepted a connection and closed it, like a proxy without a backend. Readiness
+    /// treats such a seed as not running, but the locks do not.
     closed: BTreeMap<SocketAddr, Time>,
-    /// Whether a seed name did not resolve, and this member has never met a member there.
+    /// Whether some seed's host name failed to resolve, and that seed has never been seen as a member.
     has_unresolved: bool,
     requested_at: Time,
-    /// The interval that applied to the latest check.
+    /// The check interval that was in effect at the latest port check.
     interval: Time,
-    /// The time of the last check after which HELLO was sent to the seeds that had not refused.
+    /// The time of the latest port check whose open seeds have been sent a join request (HELLO).
     hello_sent_for: Time,
 }
 
@@ -51,7 +56,7 @@ impl SeedChecks {
         self.addresses.is_empty()
     }
 
-    /// Whether every seed was a live member.
+    /// Whether all seeds were live members at the last update, so that there is nothing to check.
     pub fn sees_all(&self) -> bool {
         self.is_empty() && !self.has_unresolved
     }
@@ -72,24 +77,26 @@ impl SeedChecks {
         self.has_unresolved = has_unresolved;
     }
 
-    /// Whether both ports of this address have refused within `time` before the latest check.
+    /// Whether both ports of this address were found closed within `time` before the latest check.
     fn has_refused(&self, at: SocketAddr, time: Time) -> bool {
         self.addresses.get(&at).is_some_and(|&vacant| vacant > 0 && vacant + time > self.requested_at)
     }
 
-    /// Whether both ports of this address have refused recently enough for the locks to rely on it.
+    /// Whether both ports of this address were found closed recently enough for the locks to assume that no
+    /// process runs there.
     pub fn is_vacant_for_locks(&self, at: SocketAddr) -> bool {
         self.has_refused(at, INCONCLUSIVE_CHECKS_MAX * self.interval)
     }
 
-    /// Whether this address has looked vacant recently enough for this member to become ready without it.
+    /// Whether this address seemed to have no process recently enough for this member to become ready without
+    /// that seed.
     pub fn is_vacant_for_readiness(&self, at: SocketAddr) -> bool {
         self.has_refused(at, VACANT_TTL)
             || self.closed.get(&at).is_some_and(|closed| closed + VACANT_TTL >= self.requested_at)
     }
 
-    /// The time of the oldest refusal among the seeds that are not live members, local or remote; 0 if any of
-    /// them has not refused.
+    /// The time since which every seed that is not a live member has been found with closed ports, on any
+    /// machine. 0 if one of them has never been found closed.
     pub fn all_refused_at(&self, is_member: impl Fn(SocketAddr) -> bool) -> Time {
         if self.addresses.len() > ADDRESSES_MAX {
             return 0;
@@ -98,8 +105,9 @@ impl SeedChecks {
         unseen.map(|(_, refused_at)| *refused_at).min().unwrap_or(Time::MAX)
     }
 
-    /// Returns the members that have appeared at the seeds, and the time after which no process ran at any
-    /// other seed. That time is 0 if it is unknown, and [`Time::MAX`] if there is no other seed.
+    /// Returns the members that have appeared at the checked seeds, and the time since which all other seeds
+    /// were found without a process. That time is 0 if it is unknown, and [`Time::MAX`] if there is no other
+    /// seed.
     pub fn survey(
         &self,
         member_at: impl Fn(SocketAddr) -> Option<MemberId>,
@@ -133,8 +141,8 @@ impl SeedChecks {
         self.addresses.keys().map(|&at| SeedCheck { at, requested_at: now }).collect()
     }
 
-    /// Returns the seeds whose ports did not refuse the latest check in time, because a process may run
-    /// there. Each check is reported once.
+    /// Returns the seeds at which a process may run, because the latest check did not find their ports closed
+    /// in time. The result of each check is returned only once.
     pub fn take_unrefused(&mut self, now: Time) -> Vec<SocketAddr> {
         let is_due = self.hello_sent_for < self.requested_at && now >= self.requested_at + REFUSAL_TIMEOUT;
         if !is_due || self.addresses.len() > ADDRESSES_MAX {
@@ -152,8 +160,8 @@ impl SeedChecks {
         }
     }
 
-    /// Records that both ports of this address refused. Returns false if the address is not among the seeds
-    /// to check.
+    /// Records that both ports of a seed were found closed. Returns false if the address is not among the
+    /// seeds to check.
     pub fn handle_refused(&mut self, check: SeedCheck) -> bool {
         let Some(refused_at) = self.addresses.get_mut(&check.at) else { return false };
         *refused_at = check.requested_at.max(*refused_at);

@@ -1,5 +1,5 @@
-//! Connects [`ReplicationAcks`](crate::acks::ReplicationAcks) to the engine. It tracks which members have a
-//! given version of a key.
+//! Connects the engine to [`ReplicationAcks`](crate::acks::ReplicationAcks), which tracks the members that
+//! have confirmed receiving a given version of a key.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +49,8 @@ impl Gossip {
 
     /// The time needed to declare a member dead after its host vanishes, including a safety margin.
     pub fn detection_time(&self) -> Duration {
-        // A suspect with a single accuser gets twice the patience to refute the suspicion.
+        // A suspect that only one peer accuses gets twice the usual time (`patience`) to prove that it is
+        // alive.
         self.config.detector.patience * 2 + SUSPICION_DELAY_MAX
     }
 
@@ -63,8 +64,8 @@ impl Gossip {
         hasher.version(hasher.key_hash(key), key, version).rumor()
     }
 
-    /// Reports a written or merged entry to local waiters, and acknowledges it to peers that polled for it
-    /// before it arrived.
+    /// Reports a newly stored entry to the local callers that wait for its replication. Also acknowledges the
+    /// entry to peers that asked about it before it arrived.
     pub(super) fn acknowledge_entry(&mut self, entry: &Entry) {
         if !self.acks.is_empty() {
             let hasher = self.roster.hasher();
@@ -97,8 +98,8 @@ impl Gossip {
         }
     }
 
-    /// Handles POLL_KEYS. Acknowledges each version that this member has or has superseded, and remembers the
-    /// others to acknowledge them on arrival.
+    /// Handles POLL_KEYS, in which a peer asks whether this member has certain versions of keys. Versions
+    /// that are stored or superseded are acknowledged now, and the others when they arrive.
     pub(super) fn handle_poll_keys(&mut self, now: Now, from: MemberId, keys: &[PolledKey]) {
         let (held, missing): (Vec<PolledKey>, Vec<PolledKey>) =
             keys.iter().partition(|key| self.store.version_at(key.key_hash) >= Some(key.version));

@@ -1,5 +1,5 @@
-//! Connects address discovery (`J7`) to the engine: exchanges REACH messages, and updates this member's
-//! advertised address.
+//! Connects address discovery (`J7`) to the engine. This member asks peers at which address they can reach it
+//! (REACH messages), and updates its advertised address from their responses.
 
 use std::net::SocketAddr;
 
@@ -43,9 +43,9 @@ impl Gossip {
         }
     }
 
-    /// The address for the response to a HELLO, normally the joining member's advertised address. If both
-    /// members use loopback, it is the datagram's source, because some systems do not deliver from loopback
-    /// to other interfaces.
+    /// Chooses where to send the response to a join request (HELLO). This is normally the joining member's
+    /// advertised address, `recorded`. If both members use loopback, the datagram's `source` is used instead,
+    /// because some systems do not deliver from loopback to other interfaces.
     pub(super) fn response_address(&self, recorded: SocketAddr, source: SocketAddr) -> SocketAddr {
         let is_local = self.roster.me().address().ip().is_loopback() && source.ip().is_loopback();
         if is_local && !recorded.ip().is_loopback() && source.port() == recorded.port() {
@@ -55,8 +55,9 @@ impl Gossip {
         }
     }
 
-    /// Handles the REACH queries and responses in a datagram. Call it before dispatching the other messages,
-    /// so that a WELCOME carries the updated address. `claimed` is the address in the datagram's HELLO.
+    /// Handles the address discovery messages (REACH) in a datagram. Call it before dispatching the other
+    /// messages, so that a response to a join request carries this member's updated address. `claimed` is the
+    /// address that the sender advertises in its join request.
     pub(super) fn handle_reach(
         &mut self,
         now: Now,
@@ -67,7 +68,8 @@ impl Gossip {
     ) {
         let is_unknown = self.roster.liveness(sender).is_none();
         if let Some(claimed) = claimed.filter(|_| self.is_alone()) {
-            // The response arrives with the joining member's next HELLO, in time for the WELCOME.
+            // A lone member asks the joining member at which address it is reachable. The answer arrives with
+            // the next HELLO, in time to be used in the WELCOME.
             self.query_address(now, claimed);
         }
         for message in messages {

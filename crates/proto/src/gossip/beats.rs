@@ -11,11 +11,11 @@ use crate::wire::Roots;
 /// Table size at which heartbeats older than [`ROOTS_TTL`] are pruned.
 const ROOTS_PRUNE_AT: usize = 256;
 const ROOTS_TTL: Duration = Duration::from_secs(10);
-/// Maximum number of tracked heartbeats.
+/// Maximum number of unacknowledged heartbeats to track.
 const ROOTS_MAX: usize = 4 * ROOTS_PRUNE_AT;
 
-/// The send time, settled second and Merkle roots of each unacknowledged BEAT, by receiver and sequence
-/// number.
+/// The heartbeats that await an acknowledgement, keyed by receiver and sequence number. Each value has the
+/// send time, the second of the state snapshot that was offered for comparison, and the Merkle roots sent.
 #[derive(Default)]
 pub(super) struct Beats(BTreeMap<(MemberId, u32), (Mono, Second, Roots)>);
 
@@ -29,12 +29,13 @@ impl Beats {
         }
     }
 
-    /// Removes an acknowledged BEAT, and returns its settled second and Merkle roots.
+    /// Removes an acknowledged heartbeat. Returns the Merkle roots that it carried, and the second of the
+    /// state snapshot that they describe.
     pub(super) fn take(&mut self, from: MemberId, seq: u32) -> Option<(Second, Roots)> {
         remove_and_shrink(&mut self.0, &(from, seq)).map(|(_, settled, roots)| (settled, roots))
     }
 
-    /// Removes the BEATs sent to a member that is gone.
+    /// Removes the heartbeats sent to a member that is gone.
     pub(super) fn forget(&mut self, id: MemberId) {
         self.0.retain(|(to, _), _| *to != id);
     }

@@ -1,5 +1,5 @@
-//! Connects bulk transfers to the streams. They carry relay tree batches (`T15`) and anti-entropy sessions
-//! (`S9`).
+//! Sends high-volume replication traffic over streams instead of datagrams: batches of entries for the relay
+//! tree (`T15`), and anti-entropy messages (`S9`).
 
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ impl BulkStreams for Streams<'_> {
     }
 }
 
-/// The capability bits for the bulk transfers that this configuration supports.
+/// The capability bits that tell peers which replication traffic this member accepts over streams.
 pub(super) fn capabilities(config: &Config) -> u64 {
     match config.bulk_rate() {
         None => 0,
@@ -48,7 +48,8 @@ pub(super) fn capabilities(config: &Config) -> u64 {
     }
 }
 
-/// Whether this is an anti-entropy message. No others may follow REPAIR in a frame.
+/// Whether this is an anti-entropy message. Only anti-entropy messages may follow the REPAIR marker in a
+/// stream frame.
 pub(super) fn is_session_message(message: &Message) -> bool {
     matches!(
         message,
@@ -65,8 +66,8 @@ pub(super) fn is_session_message(message: &Message) -> bool {
 }
 
 impl Gossip {
-    /// Queues the next batch and repair frames on their streams. Returns whether a component may have new
-    /// actions.
+    /// Queues pending entry batches and anti-entropy frames on their streams. Returns true if the caller must
+    /// poll the components for new actions.
     pub(super) fn send_bulk(&mut self, now: Now) -> bool {
         let own_records_from = self.own_records_from();
         let Gossip { relay, sync, transfer, roster, store, index, .. } = self;
@@ -77,7 +78,8 @@ impl Gossip {
             || self.transfer.has_work()
     }
 
-    /// Handles BATCH: forwards it, merges its entries, and acknowledges it.
+    /// Handles a batch of replicated entries: forwards it down the relay tree, merges the entries, and
+    /// acknowledges the batch.
     pub(super) fn handle_batch(
         &mut self,
         now: Now,
@@ -101,8 +103,9 @@ impl Gossip {
         self.transfer.reply(now, stream, Message::BatchAck { refused }, &self.roster);
     }
 
-    /// Returns the batch without entries that may have been deleted (`S7`), and the number of remaining
-    /// entries. Downstream members trust this member, so they would not reject those entries themselves.
+    /// Removes old entries that could resurrect deleted keys (`S7`) from a batch before it is forwarded. The
+    /// next members in the relay tree trust this member, so they would accept such entries. Returns the
+    /// encoded batch and its entry count.
     fn filter_batch(
         &self,
         now: Now,
@@ -121,13 +124,14 @@ impl Gossip {
     }
 }
 
-/// Sheds load by removing the messages that replicate entries from a datagram. Their senders retry, or
-/// anti-entropy repairs the entries later. Returns whether any were removed.
+/// Sheds load by dropping the messages that replicate entries from a received datagram. The sender retries
+/// them, or anti-entropy repairs the entries later. Returns whether any message was dropped.
 pub(super) fn shed_entries(messages: &mut Vec<Message>) -> bool {
     let has_entry = messages.iter().any(|m| matches!(m, Message::Record { record: Record::Entry(_), .. }));
     let before = messages.len();
     messages.retain(|message| match message {
-        // A RELAY describes all records in its datagram, so they must be dropped together.
+        // A RELAY message has the forwarding instructions for all records in its datagram, so it must be
+        // dropped together with them.
         Message::Relay { .. } | Message::Record { .. } | Message::IHave { .. } if has_entry => false,
         Message::Walk { tree: Tree::Entries, .. } | Message::List { tree: Tree::Entries, .. } => false,
         Message::PartialList { .. } => false,

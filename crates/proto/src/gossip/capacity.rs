@@ -17,7 +17,7 @@ impl Gossip {
         self.store.set_memory_exhausted(is_exhausted);
     }
 
-    /// Returns the volume of replicated entries stored since the previous call.
+    /// Returns how much replicated data has been stored since the previous call.
     pub fn take_intake(&mut self) -> Intake {
         self.store.take_intake()
     }
@@ -27,16 +27,16 @@ impl Gossip {
         self.store.take_heap_use()
     }
 
-    /// Resends STORE_FULL to the writers of rejected entries, where due. The host calls this every second or
-    /// two while the store is full.
+    /// Reminds the writers of rejected entries that this member's store is still full. The reminders are
+    /// rate-limited. The host calls this every second or two while the store is full.
     pub fn repeat_store_full(&mut self, now: Now) {
         for writer in self.health.capacity.take_due_notices(now.mono, &self.roster) {
             self.post(writer, Message::StoreFull, Class::Members);
         }
     }
 
-    /// Clears the record of rejected entries. Call it when the store has space again, so that anti-entropy
-    /// will fetch them.
+    /// Resets the count of rejected entries, and stops notifying their writers. Call it when the store has
+    /// space again.
     pub fn clear_rejections(&mut self) {
         self.health.capacity.clear_rejections();
     }
@@ -50,19 +50,19 @@ impl Gossip {
         self.health.capacity.skips_repair(now.mono, self.store_level(), &self.health.heal)
     }
 
-    /// Whether running anti-entropy sessions repair only existing keys, and skip those that this member
-    /// lacks.
+    /// Whether anti-entropy must skip the keys that this member lacks, because the store has no space for
+    /// them. Existing keys are still repaired.
     pub(super) fn skips_missing(&self, now: Now) -> bool {
         self.health.capacity.skips_missing(now.mono, self.store_level(), &self.health.heal)
     }
 
-    /// Whether the store rejects writes, or has no space for the entries that it lacks. The second check
-    /// covers the moments after an overwrite, when a full store briefly accepts entries.
+    /// Whether the store rejects writes, or recently had no space for entries that anti-entropy found. The
+    /// second check keeps the result stable after an overwrite, when a full store briefly accepts entries.
     pub(super) fn is_store_full(&self, now: Now) -> bool {
         self.store.rejects_writes() || self.health.capacity.has_missing_entries(now.mono, self.store_level())
     }
 
-    /// Pauses anti-entropy, because a session with `peer` found an entry that does not fit in the store.
+    /// Pauses anti-entropy, because an entry fetched from `peer` did not fit in the store.
     pub(super) fn pause_repair(&mut self, now: Now, peer: MemberId) {
         let level = self.store_level();
         self.health.capacity.pause_repair(now.mono, peer, level, &self.health.heal);

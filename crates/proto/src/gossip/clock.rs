@@ -13,8 +13,8 @@ use crate::time::{CLOCK_AHEAD_MAX, Now, Stamp};
 use crate::wire::Message;
 
 impl Gossip {
-    /// Replaces a generation that lies far in the future, if this member has no live peers. A member gets
-    /// such a generation by starting with a fast clock, and cannot join because peers reject it.
+    /// Resets this member's generation (its start time) if that lies far in the future and there are no live
+    /// peers. This happens after a start with a fast clock, and makes peers reject the member's join.
     pub(crate) fn reset_future_generation(&mut self, now: Now) {
         if self.roster.live_count() > 1 {
             return;
@@ -26,23 +26,25 @@ impl Gossip {
         }
     }
 
-    /// How much longer peers will reject this member's writes, or zero if they accept them. Stamps never
-    /// decrease, so a clock that was ahead leaves them in the future even after it is corrected.
+    /// How much longer peers will reject this member's writes as coming from the future; zero if they accept
+    /// them. Write timestamps never decrease, so they stay in the future for a while after a fast clock is
+    /// corrected.
     pub(crate) fn stamps_ahead(&self, now: Now) -> Duration {
         let newest = self.store.clock.read(now.wall).wall().0;
         let refused_ms = newest.saturating_sub(now.wall.0).saturating_sub(CLOCK_AHEAD_MAX.as_millis() as u64);
         Duration::from_millis(refused_ms)
     }
 
-    /// The clock to send in heartbeats. It falls back to the wall clock if the hybrid clock is so far ahead
-    /// that peers would reject it, because they could not compare entries at that time.
+    /// The time to send in heartbeats, normally from the hybrid logical clock. If that clock is so far ahead
+    /// that peers would reject it, the wall clock is used instead, so that peers can still compare their
+    /// entries with this member's.
     pub(crate) fn advertised_clock(&self, now: Now) -> Stamp {
         let clock = self.store.clock.read(now.wall);
         if clock.is_ahead(now.wall) { Stamp::at(now.wall) } else { clock }
     }
 
-    /// Occasionally adds this member's wall clock to an ACK. Heartbeats carry their sender's clock but flow
-    /// in only one direction, so the sender would not learn this member's clock otherwise.
+    /// Occasionally sends this member's wall clock with a heartbeat acknowledgement. Heartbeats flow in only
+    /// one direction, so their sender could not otherwise compare its clock with this member's.
     pub(crate) fn send_clock(&mut self, now: Now, to: MemberId) {
         if self.notice_limiter.is_due(now.mono, Notice::Clock, to) {
             self.post(to, Message::ClockReport { wall_ms: now.wall.0 }, Class::Detector);

@@ -1,5 +1,6 @@
-//! Connects [`ColdStart`](crate::cold_start::ColdStart) to the engine: sends its reports, and blocks atomic
-//! updates while a voter of the newest saved term is missing (`U12`).
+//! Connects [`ColdStart`](crate::cold_start::ColdStart) to the engine. After all members have restarted,
+//! atomic updates are blocked until the lock voters from before the restart are back, because their storage
+//! may have the newest values (`U12`). Members exchange their saved voter lists to learn whom to wait for.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use crate::member::MemberId;
 use crate::time::{Mono, Now};
 use crate::wire::{Message, SavedVoters};
 
-/// Number of random peers that receive each round of reports from a waiting member.
+/// Number of random peers to which a member periodically sends its saved voter list while voters are missing.
 const REPORT_PEERS: usize = 3;
 
 impl Gossip {
@@ -40,17 +41,19 @@ impl Gossip {
         }
     }
 
-    /// Whether missing voters block updates. If so, this member neither completes its own reads for updates
-    /// nor responds to those of peers.
+    /// Whether atomic updates are blocked because voters are still missing after a restart of all members. If
+    /// so, this member neither completes the reads of its own updates nor responds to those of peers.
     pub(super) fn awaits_voters(&self) -> bool {
         self.cold_start.blocks_updates(&self.roster) && !self.config.locks.lacks(LockRule::SavedVoters)
     }
 
-    /// Sends this member's report, unless neither member has storage.
+    /// Sends this member's saved voter list to a peer, unless neither member has storage. `is_request` asks
+    /// the peer to respond with its own list.
     fn report_saved_voters(&mut self, to: MemberId, is_request: bool) {
         if has_storage(to, &self.roster) || self.persistence.is_on() {
             let report = self.cold_start.report(is_request, &self.roster);
-            // Use the same traffic class as RESERVED, so that RESERVED cannot overtake the report.
+            // Use the traffic class of responses to update reads (RESERVED), so that such a response cannot
+            // overtake the voter list.
             self.post(to, Message::SavedVoters(report), Class::Entries);
         }
     }
@@ -60,16 +63,17 @@ impl Gossip {
         others.collect::<Vec<_>>().into_iter().for_each(|to| self.report_saved_voters(to, false));
     }
 
-    /// Adds this member's report to a WELCOME, so that a member restarting into a running cluster learns that
-    /// it need not wait.
+    /// Sends the saved voter list to a joining member if this member has all confirmed updates. A member that
+    /// restarts into a running cluster thus learns that it need not wait for missing voters.
     pub(super) fn piggyback_saved_voters(&mut self, to: MemberId) {
         if self.cold_start.is_current() {
             self.report_saved_voters(to, false);
         }
     }
 
-    /// Returns whether this member may respond to a RESERVE. Unless it is known to have all confirmed
-    /// updates, it first sends its report, so that a requester without storage waits too.
+    /// Returns whether this member may respond to the read request (RESERVE) of a peer's atomic update. If
+    /// this member may lack confirmed updates, it first sends its saved voter list, so that a requester
+    /// without storage also waits for the missing voters.
     pub(super) fn admits_reserve(&mut self, from: MemberId) -> bool {
         if !self.cold_start.is_current() {
             self.report_saved_voters(from, true);
@@ -112,8 +116,8 @@ impl Gossip {
         else {
             return;
         };
-        // Request a comparison explicitly, because in a large cluster regular heartbeats reach only a few
-        // partners.
+        // Ask these members to compare entries now. In a large cluster, regular heartbeats might never reach
+        // them.
         for id in unmerged.into_iter().filter(|id| self.roster.is_live(*id)) {
             self.detector.confirm(now, id);
         }

@@ -8,20 +8,22 @@ use crate::wire::{Cluster, HOP_COLD, Message};
 /// A summary of a datagram's messages.
 #[derive(Default)]
 pub(super) struct Contents {
-    /// Whether it has a join message. Such datagrams are accepted from unknown senders too.
+    /// Whether the datagram has a message of the join handshake. Such datagrams are accepted from unknown
+    /// senders too.
     pub has_join_message: bool,
-    /// Whether it has an ACK that was not relayed.
+    /// Whether the datagram has an ACK that came directly, instead of through another member.
     pub has_direct_ack: bool,
-    /// Whether it has a REACH, which is an address query or its response (`J7`).
+    /// Whether the datagram has an address discovery query or response (`J7`).
     pub has_reach: bool,
     pub has_diff: bool,
-    /// Whether it belongs to an anti-entropy session, in which case `S6` applies to its claims.
+    /// Whether the datagram belongs to an anti-entropy session. If so, outdated liveness claims in it are
+    /// answered with a correction (`S6`).
     pub is_in_session: bool,
-    /// Whether it counts as anti-entropy traffic.
+    /// Whether the datagram counts as anti-entropy traffic in the metrics.
     pub is_repair: bool,
-    /// The advertised address in its first HELLO.
+    /// The address that the sender advertises in its first join request (HELLO).
     pub hello_address: Option<SocketAddr>,
-    /// Its first CLUSTER message.
+    /// The first CLUSTER message, which identifies the sender's cluster or rejects a join.
     pub cluster: Option<Cluster>,
     /// The sender's wall clock, from its first CLOCK_REPORT.
     pub wall_ms: Option<u64>,

@@ -12,10 +12,10 @@ use crate::member::MemberId;
 use crate::output::{CallError, Written};
 use crate::time::{Mono, Now};
 
-/// Delay before retrying a value that did not fit in the store.
+/// Delay before retrying to write an ephemeral value that did not fit in the store.
 const STORE_FULL_DELAY: Duration = Duration::from_secs(2);
 
-/// Minimum time between two batches of renewals.
+/// Minimum time between two batches of TTL renewals for ephemeral values.
 const RENEW_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Maximum entries renewed or rewritten per batch. At one batch per [`RENEW_INTERVAL`], 100,000 entries take
@@ -25,14 +25,15 @@ const RENEW_BATCH_MAX: usize = 64;
 /// Tracks the ephemeral values that this member must rewrite after its ID has changed.
 #[derive(Default)]
 pub(super) struct Ephemerals {
-    /// The value of [`Roster::changes`](crate::roster::Roster::changes) when the store's live writers were
-    /// last updated.
+    /// The member table's change counter when the store was last told which writers are live. If the counter
+    /// has changed, the store must be told again.
     roster_changes: Option<u64>,
     /// Values that this member wrote under a previous ID and has not rewritten yet.
     orphans: BTreeMap<Key, Arc<Entry>>,
-    /// Orphans that did not fit in the store. They are all retried at `retry_at`.
+    /// Values from `orphans` that did not fit in the store when they were rewritten. They are all retried at
+    /// `retry_at`.
     refused: BTreeMap<Key, Arc<Entry>>,
-    /// The earliest time for the next batch.
+    /// The earliest time for the next batch of renewals and rewrites.
     next_batch: Mono,
     retry_at: Mono,
 }
@@ -60,8 +61,8 @@ impl Gossip {
         Ok(self.spread_written(now, entry, had_value))
     }
 
-    /// Passes a writer's liveness to the store. Call it before writing or merging an ephemeral entry of that
-    /// writer.
+    /// Tells the store whether `writer` is live, which decides whether its ephemeral values are visible. Call
+    /// it before writing or merging an ephemeral entry of that writer.
     pub(crate) fn expect_writer(&mut self, writer: MemberId) {
         self.store.expect_writer(writer, self.roster.is_live(writer));
     }
@@ -77,7 +78,7 @@ impl Gossip {
         }
     }
 
-    /// Calls [`Gossip::update_live_writers`] if the member table has changed since the last call.
+    /// Updates which ephemeral values are visible, if the member table has changed since the last call.
     pub(crate) fn update_writers(&mut self) {
         let changes = Some(self.roster.changes());
         if self.ephemerals.roster_changes != changes {

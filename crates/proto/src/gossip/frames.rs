@@ -71,10 +71,11 @@ impl Gossip {
         }
     }
 
-    /// Handles the messages that follow REPAIR in a frame, as if they had arrived in an anti-entropy datagram
-    /// (`S9`).
+    /// Handles anti-entropy messages that arrived over a stream, as if they had arrived in a datagram (`S9`).
+    /// In the frame, they follow a REPAIR marker.
     fn handle_repair(&mut self, now: Now, stream: StreamId, from: Sender<'_>, mut messages: Vec<Message>) {
-        // Require a bulk rate limit, because nothing else would limit the responses.
+        // Accept the messages only if stream replication has a rate limit, because nothing else would limit
+        // the responses.
         let is_allowed = self.config.bulk_rate().is_some() && messages.iter().all(is_session_message);
         if !is_allowed || !self.sync.handle_frame(now, from.id, stream) {
             return self.transfer.refuse(now, stream, &self.roster);

@@ -1,5 +1,5 @@
-//! Connects the [`Handover`](crate::handover::Handover) of a leaving member to the store and the send queue
-//! (`J5`).
+//! Connects [`Handover`](crate::handover::Handover) to the store and the send queue. A leaving member uses it
+//! to make sure that a remaining member has its writes (`J5`).
 
 use std::time::Duration;
 
@@ -51,7 +51,8 @@ impl Gossip {
         }
     }
 
-    /// Finishes the handover, and notifies the user if writes may be lost.
+    /// Stops handing this member's writes over to a peer, and notifies the user if unconfirmed writes may be
+    /// lost.
     pub(super) fn end_handover(&mut self) {
         let entries = Entries(&self.store, &self.roster);
         let Some(writes) = self.handover.finish(&self.roster, &entries, self.join.is_joining()) else {
@@ -73,13 +74,13 @@ impl Gossip {
         self.continue_leave(now);
     }
 
-    /// Reports a written or merged entry to the handover.
+    /// Reports a newly stored entry to the handover, which may have to pass it on before this member leaves.
     pub(super) fn handover_changed(&mut self, now: Now, entry: &Entry, id: RumorId) {
         self.handover.handle_entry(now, entry, id, &self.roster, &Entries(&self.store, &self.roster));
     }
 
-    /// Handles a POLL that may be part of a peer's handover. Returns true if this member declined it because
-    /// it is leaving too.
+    /// Handles a POLL with which a leaving peer may be handing its writes over to this member. Returns true
+    /// if this member declined because it is leaving too.
     pub(super) fn handover_polled(&mut self, from: MemberId, ids: &[RumorId]) -> bool {
         let (entries, is_leaving) = (Entries(&self.store, &self.roster), self.leave.has_begun());
         let Some(busy) = self.handover.handle_poll(from, ids, is_leaving, &self.roster, &entries) else {
@@ -89,13 +90,15 @@ impl Gossip {
         true
     }
 
-    /// Sends the due polls and offers, within the bandwidth limit. They are charged as membership traffic,
-    /// because the entries themselves exhaust the other traffic classes.
+    /// Asks the handover target which entries it has, and offers it the missing ones, as far as the bandwidth
+    /// limit allows. These messages count as membership traffic, because the entries themselves use up the
+    /// other traffic classes.
     fn drive_handover(&mut self, now: Now) {
         let wait = answer_wait(self.detector.rtt_max_recent());
         let entries = Entries(&self.store, &self.roster);
         self.handover.review_target(now.mono, wait, &self.roster, &entries, &mut self.rng);
-        // Require budget for twice the payload, to leave enough for headers and other messages to the target.
+        // Require bandwidth for twice the payload, to leave enough for headers and other messages to the same
+        // peer.
         let payload = self.config.base_max_payload();
         while self.handover.has_target()
             && self.budget.allows(now.mono, Class::Members, payload, payload)

@@ -1,4 +1,5 @@
-//! Identifies the intended receiver of a stream (`H3`), and binds datagrams to their receiver (`H6`).
+//! Makes sure that traffic is accepted only by the process that it is meant for. This covers streams (`H3`)
+//! and those datagrams that would be harmful if replayed to another member (`H6`).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -30,11 +31,12 @@ impl Gossip {
         candidates.map(|(id, _)| id).max_by_key(rank).unwrap_or(MemberId::NONE)
     }
 
-    /// The receiver to which this message's datagram must be bound, if any.
+    /// Returns `to` if the message must be authenticated for that process only, or `None` if any member may
+    /// accept it.
     ///
     /// Lock grants, acknowledgements and responses refer to numbers that their receiver chose, so replaying
-    /// them to another member would mislead it. Heartbeats and similar messages stay unbound, because they
-    /// must also reach a process that has replaced their receiver.
+    /// them to another member would mislead it. Heartbeats and similar messages are not restricted, because
+    /// they must also reach a process that has replaced their receiver.
     pub(crate) fn binding(&self, to: MemberId, message: &Message) -> Option<MemberId> {
         let needs_binding = match message {
             Message::Locks(locks) => !matches!(locks.body, Body::Ask { .. } | Body::Term(_) | Body::Known),

@@ -17,8 +17,8 @@ use crate::wire::{self, Cluster, Framing, Header, Message};
 /// The current health signals. A field is empty, `None` or zero if it has nothing to report.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct HealthSignals {
-    /// How long this member has been isolated, if that exceeds the threshold and some peer may still be
-    /// running.
+    /// How long this member has heard from no peer. Set only after a long silence, and only if some peer may
+    /// still be running.
     pub silence: Option<Duration>,
     /// The number of live peers.
     pub others: usize,
@@ -30,33 +30,33 @@ pub struct HealthSignals {
     pub stamps_ahead: Duration,
     /// Whether this member is ready for traffic; see [`Gossip::may_serve`].
     pub joined: bool,
-    /// How overdue the host's call of [`Gossip::handle_timeout`] is.
+    /// How long ago the host should have called [`Gossip::handle_timeout`].
     pub late: Duration,
-    /// Skewed clocks, each with its member's name.
+    /// Wall clocks that differ too much from the others, each with its member's name.
     pub clocks: Vec<(ClockOff, Option<Arc<str>>)>,
-    /// The addresses of unresponsive seeds, if this member has no live peer or the seeds outnumber its
-    /// cluster.
+    /// The addresses of unresponsive seeds. Reported only if this member has no live peer, or if there are
+    /// more unresponsive seeds than live members.
     pub silent_seeds: Vec<SocketAddr>,
     /// Seeds that failed to resolve, each with the reason. Reported only while there is no live peer.
     pub unresolved_seeds: Vec<(String, String)>,
     /// Whether this member waits indefinitely for a seed to respond.
     pub waits: bool,
-    /// Live members that respond only through relays (`D18`), each with the duration of that condition.
+    /// Live members that respond to pings through other members but not directly (`D18`), and for how long.
     pub unreachable: Vec<(Member, Duration)>,
     /// Members that cannot open a stream to this one.
     pub no_stream: Vec<Arc<str>>,
     /// The name and address of each process whose streams reach this member but whose datagrams do not.
     pub no_datagram: Vec<(Arc<str>, SocketAddr)>,
-    /// Joins rejected because of `limits.membersMax`. An item with a name is a process that this member
-    /// rejected; one without is a seed that rejected this member.
+    /// Joins that failed because the cluster had reached `limits.membersMax`. An item with a name is a
+    /// process that this member rejected. An item without a name is a seed that rejected this member.
     pub refused_as_full: Vec<(Option<Arc<str>>, SocketAddr)>,
     /// Age of the oldest record queued for replication.
     pub backlog: Duration,
     /// Whether the store is full and rejects new keys.
     pub store_full: bool,
-    /// The limit that the store is about to reach.
+    /// Set if the store is about to reach one of its limits.
     pub filling: Option<Filling>,
-    /// If the store is full, the namespace that is mainly responsible, if any.
+    /// If the store is full, the namespace that is mainly responsible, with its usage.
     pub filled_by: Option<(String, Usage)>,
     /// The namespaces whose quotas reject writes.
     pub quotas_reached: Vec<(String, Usage, Quota)>,
@@ -115,14 +115,15 @@ impl Gossip {
         self.health.heal.check_cut_off(now.mono, &self.roster, was_silent);
     }
 
-    /// Records that both Merkle roots equal those of `peer`, which may complete the healing of a partition.
+    /// Records that this member has the same members and entries as `peer`, which may complete the recovery
+    /// from a partition.
     pub(super) fn record_equal(&mut self, now: Now, peer: MemberId) {
         if self.health.heal.is_completed_by(now.mono, peer) {
             self.end_heal(now);
         }
     }
 
-    /// Emits [`Event::PartitionHealed`] if a partition was healing.
+    /// Ends the recovery from a partition, if one is in progress, and emits [`Event::PartitionHealed`].
     pub(super) fn end_heal(&mut self, now: Now) {
         let metrics = self.sync_metrics();
         if let Some(healed) = self.health.heal.finish(now.mono, metrics) {
@@ -154,8 +155,8 @@ impl Gossip {
         ids.into_iter().filter_map(|id| self.roster.profile(id).map(|p| p.address)).collect()
     }
 
-    /// Encodes an INQUIRY frame. The host sends it over a separate stream to check whether a member with the
-    /// same encryption keys is listening. The response is CLOCK_REPORT.
+    /// Encodes an INQUIRY frame, which checks whether a member with the same encryption keys listens at an
+    /// address. The host sends it over a separate stream; [`Gossip::is_inquiry_ack`] recognises the response.
     pub fn inquiry(&self) -> Vec<u8> {
         let me = self.roster.me();
         let message = Message::Inquiry { name: me.name().clone(), address: me.address() };
@@ -194,9 +195,11 @@ impl Gossip {
         }
     }
 
-    /// Responds to an INQUIRY, which may come from a member or from a process that is unable to join.
+    /// Responds to a connectivity check (INQUIRY) that arrived over a stream. The sender may be a member, or
+    /// a process that is unable to join.
     pub(crate) fn handle_inquiry(&mut self, now: Now, stream: StreamId, name: Arc<str>, address: SocketAddr) {
-        // A live member's datagrams do arrive. It may send an INQUIRY because its streams failed earlier.
+        // An INQUIRY from a non-member suggests that its datagrams are blocked. A live member's datagrams do
+        // arrive; it may be checking because its streams failed earlier.
         if self.live_at(address).is_none() {
             self.health.reports.record_no_datagram(now.mono, address, name);
         }

@@ -29,13 +29,14 @@ const FIRST_CONTACT_DELAY: Duration = Duration::from_secs(1);
 pub(super) struct Sender<'a> {
     pub id: MemberId,
     pub address: SocketAddr,
-    /// Whether the datagram belongs to an anti-entropy session, in which case `S6` applies to its claims.
+    /// Whether the datagram belongs to an anti-entropy session. If so, outdated liveness claims in it are
+    /// answered with a correction (`S6`).
     pub in_session: bool,
     /// Whether the sender has the complete state (`J1`).
     pub is_ready: bool,
-    /// The CLUSTER message in the same datagram.
+    /// The CLUSTER message in the same datagram, which identifies the sender's cluster.
     pub cluster: Option<&'a Cluster>,
-    /// The sender's wall clock, which accompanies HELLO and WELCOME.
+    /// The sender's wall clock, which is sent with join requests and their responses.
     pub wall_ms: Option<u64>,
 }
 
@@ -49,9 +50,9 @@ impl Gossip {
         }
     }
 
-    /// Like [`Gossip::handle_datagram`], for a host that cannot keep up with its socket (`D17`). Drops
-    /// entries, so that the heartbeats queued behind them are acknowledged in time, and ignores the sender's
-    /// clock.
+    /// Like [`Gossip::handle_datagram`], for a host that cannot keep up with its socket (`D17`). Replicated
+    /// entries are dropped, so that the heartbeats queued behind them are acknowledged in time. The sender's
+    /// clock reading is ignored, because it is stale.
     pub fn handle_late_datagram(&mut self, now: Now, from: SocketAddr, plain: &[u8]) {
         if !self.has_stopped() {
             self.health.clocks.ignore_stale(now.mono);
@@ -102,7 +103,7 @@ impl Gossip {
             self.relay.handle_header(sender, decoded.header.flags);
         }
         let is_known = self.record_synced(now, &decoded.header);
-        // Handle DIFF last, because it can close the session that the other messages belong to.
+        // Handle DIFF last, because it can end the anti-entropy session that the other messages belong to.
         let mut messages = decoded.messages;
         if contents.has_diff {
             messages.sort_by_key(|m| matches!(m, Message::Diff { .. }));
@@ -118,8 +119,8 @@ impl Gossip {
         }
     }
 
-    /// Passes a datagram's direct ACKs to the exit detector. Its pings may be answered by an unknown sender
-    /// too.
+    /// Passes the ACKs that were not relayed to the exit detector. This includes ACKs from unknown senders,
+    /// because the exit detector pings addresses to learn which process runs there.
     fn pass_acks_to_exits(&mut self, now: Now, from: SocketAddr, sender: MemberId, messages: &[Message]) {
         for message in messages {
             if let Message::Ack { seq, origin: None, .. } = *message {
@@ -137,9 +138,9 @@ impl Gossip {
         self.detector.handle_sender_alive(now, sender);
         self.send_accusation(now, sender);
         self.observed_addresses.handle_source(now.mono, sender, recorded, from, false, &mut self.rng);
-        // The sender may have changed its address, and its new record may have been lost. Anti-entropy cannot
-        // repair that, because responses go to the old address. A CHALLENGE to the source address makes the
-        // sender resend its record in a HELLO.
+        // The sender may have changed its address, and the announcement may have been lost. Anti-entropy
+        // cannot repair that, because responses go to the old address. Send a CHALLENGE to the datagram's
+        // source, which makes the sender resend its member record.
         if recorded != from
             && !self.observed_addresses.is_known(sender)
             && self.notice_limiter.is_due(now.mono, Notice::Moved, sender)
@@ -162,8 +163,8 @@ impl Gossip {
         None
     }
 
-    /// Responds to an unknown sender with a CHALLENGE (`J3`). If the sender is an instance that has been
-    /// replaced, it gets its successor's record instead.
+    /// Asks an unknown sender to introduce itself, by sending it a CHALLENGE (`J3`). If a newer process has
+    /// taken the sender's name, the sender gets the record of that process instead.
     fn handle_unknown_sender(&mut self, now: Now, from: SocketAddr, sender: MemberId) {
         if let Some(successor) = self.roster.successor(sender) {
             self.traffic.dropped_stale_generation += 1;
@@ -307,8 +308,8 @@ impl Gossip {
         }
     }
 
-    /// Handles a claim. If an anti-entropy session claims that a dead or departed member is alive, corrects
-    /// the sender (`S6`).
+    /// Handles a peer's claim about a member's liveness. If the peer claims during anti-entropy that a dead
+    /// or departed member is alive, it is sent a correction (`S6`).
     fn handle_claim_from(&mut self, now: Now, from: Sender<'_>, claim: &Claim) {
         if !from.in_session {
             self.handle_claim(now, from.id, claim);
@@ -329,7 +330,8 @@ impl Gossip {
         }
     }
 
-    /// The Merkle roots to send in a BEAT. `None` while this member is joining.
+    /// The Merkle roots of the member table and the entries, to send in a heartbeat. `None` while this member
+    /// is joining.
     pub(super) fn roots(&mut self, now: Now, clock: Stamp) -> Option<Roots> {
         if self.join.is_joining() {
             return None;
@@ -342,8 +344,8 @@ impl Gossip {
         })
     }
 
-    /// Handles BEAT: passes it to the failure detector, compares its Merkle roots, and immediately responds
-    /// with an ACK (`D2`, `D3`, `S1`).
+    /// Handles a heartbeat: passes it to the failure detector, compares its Merkle roots with the local ones,
+    /// and immediately acknowledges it with the result (`D2`, `D3`, `S1`).
     fn handle_beat(&mut self, now: Now, sender: Sender<'_>, beat: &Beat) {
         let from = sender.id;
         if !self.store.clock.observe(now.wall, beat.clock) {
@@ -360,8 +362,8 @@ impl Gossip {
         let (members, mut entries) = sync::compare(beat.roots.as_ref(), mine.as_ref());
         if entries != Compared::Not {
             self.join.record_comparable();
-            // Record only actual comparisons. A member with a slow clock cannot compare at the heartbeat's
-            // second, and recording that would hide its replication lag.
+            // Update the replication lag only if the entries were actually compared. A member with a slow
+            // clock cannot compare them at the heartbeat's time, and recording that would hide its lag.
             self.record_compared(now, from, entries);
         }
         if entries == Compared::Differ && self.skips_repair(now) {
@@ -443,7 +445,8 @@ impl Gossip {
         self.sync.handle_comparison(now, &comparison, &mut self.rng);
     }
 
-    /// Sends a BEAT with this member's clock and Merkle roots, and keeps the roots until the ACK arrives.
+    /// Sends a heartbeat with this member's clock and Merkle roots, and keeps the roots until it is
+    /// acknowledged.
     pub(super) fn beat(&mut self, now: Now, to: MemberId, seq: u32, once: bool, deaf: bool) {
         let clock = self.advertised_clock(now);
         let settle_secs = self.settle_secs(now, clock);
@@ -473,9 +476,9 @@ impl Gossip {
                 }
             }
             HelloVerdict::Accept { spread } => {
-                // This member was alone and is found by a cluster that ran without it, as happens when the
-                // only seed restarts. It may therefore have missed writes, unless it is still joining and
-                // will pull the state anyway.
+                // If a running cluster contacts this member while it is alone, this member may have missed
+                // writes. That happens when the only seed restarts. It does not matter during a join, which
+                // downloads the state anyway.
                 let has_cluster =
                     from.is_ready && from.cluster.is_some_and(|cluster| !cluster.ids.is_empty());
                 if has_cluster && self.roster.live_count() == 1 && !self.join.is_joining() {
@@ -494,8 +497,8 @@ impl Gossip {
 
     /// Admits a joining member that has proved its address (`J2`), and responds to it at the address `at`.
     ///
-    /// If a WELCOME cannot be sent yet, an unknown member is not added either, and will retry. Otherwise
-    /// peers would send heartbeats to a member that does not know them, and would declare it dead.
+    /// If the response (WELCOME) cannot be sent yet, an unknown member is not added either, and will retry.
+    /// Otherwise peers would send heartbeats to a member that does not know them, and would declare it dead.
     pub(super) fn admit(&mut self, now: Now, member: &Member, at: SocketAddr, spread: bool) {
         let is_unknown = self.roster.liveness(member.id()).is_none();
         let bytes = self.store.bytes();
@@ -578,19 +581,20 @@ impl Gossip {
 
     fn handle_ihave(&mut self, now: Now, from: MemberId, repair: bool, large: bool, ids: &[RumorId]) {
         self.roster.index_rumors();
-        // Skip the small records of an anti-entropy session: it looks them up itself, and a frame can have
-        // thousands.
+        // Do not look up small records that anti-entropy announces. Anti-entropy looks them up itself, and
+        // one frame can announce thousands.
         let (known, unknown): (Vec<RumorId>, Vec<RumorId>) =
             ids.iter().filter(|_| large || !repair).partition(|&&id| self.knows(id, large));
-        // Do not fetch gossiped large records during a handover. That would take bandwidth from the handover
-        // targets, and add to the entries to hand over.
+        // Do not fetch gossiped large records while this member is handing over its writes before a leave.
+        // They would compete for bandwidth, and add to the entries to hand over.
         if large && (repair || !self.handover.is_pending()) {
             for &id in &unknown {
                 self.transfer.handle_announced(now, from, id, repair, &self.roster);
             }
         }
-        // A known ID may collide with that of a different record (`S8`), so fetch it anyway. Collisions are
-        // unlikely, so this does not count as a repair in progress.
+        // A full anti-entropy session also fetches records whose IDs are already known, because two different
+        // records can have the same ID (`S8`). Collisions are unlikely, so these fetches do not count as a
+        // repair in progress.
         if large && repair && self.sync.is_full_with(from) {
             for &id in &known {
                 self.transfer.handle_announced(now, from, id, false, &self.roster);
@@ -635,8 +639,8 @@ impl Gossip {
     pub(super) fn handle_page(&mut self, now: Now, sender: Sender<'_>, page: &Page) {
         let from = sender.id;
         self.record_ready(from, sender.is_ready);
-        // Inspect the stamps first, because the last page makes this member ready before its records are
-        // merged.
+        // Check the timestamps of the entries first, because `handle_page` makes this member ready on the
+        // last page, before that page's records are merged.
         for record in &page.records {
             match record {
                 Record::Entry(entry) if entry.version.stamp.is_ahead(now.wall) => {

@@ -9,8 +9,8 @@ use crate::output::{CallError, Event};
 use crate::record::Record;
 use crate::time::{Mono, Now};
 
-/// A leave timer that fires later than this indicates that the process was paused, so gossip needs extra
-/// rounds.
+/// If the leave timer fires more than this late, the process is assumed to have been paused, and the leave
+/// announcement gets more time to propagate.
 const PAUSE_THRESHOLD: Duration = Duration::from_millis(50);
 
 /// The phase of a graceful leave.
@@ -25,9 +25,11 @@ pub(super) enum Leave {
     },
     /// The member announces its leave, while it finishes pending responses and the handover.
     Running {
-        /// The earliest time to finish, which applies if the announcement and last writes are acknowledged.
+        /// The earliest time at which the leave may finish. It applies once peers have acknowledged the
+        /// announcement and this member's last writes.
         earliest_end: Mono,
-        /// When the announcement and the last writes will have propagated. `None` once they have.
+        /// When the announcement and this member's last writes are expected to have reached all members.
+        /// `None` once they have.
         spread: Option<Mono>,
         /// The deadline for the leave, even if work is still pending.
         until: Mono,
@@ -50,8 +52,8 @@ impl Gossip {
     /// Starts a graceful leave.
     ///
     /// The leave is announced once the peers have this member's broadcasts and one peer has its writes, or
-    /// after half of `timeout`. This member can still write and send until its last response, because a
-    /// handler may need to.
+    /// after half of `timeout`. This member can still write and send until it has answered its last request,
+    /// because a request handler may need to.
     ///
     /// [`Event::LeaveEnded`] is emitted within `timeout`, as soon as all members are notified, accepted
     /// queries are answered, and this member's messages and writes are acknowledged.
@@ -94,8 +96,8 @@ impl Gossip {
         }
         let claim = self.alive_claim();
         self.rumors.put_claim(now, claim, &mut self.rng);
-        // The relay tree reaches all members within milliseconds. The gossiped claim covers any that it
-        // misses.
+        // Announce the leave through the relay tree too, which reaches all members within milliseconds. The
+        // gossip above covers members that the tree misses.
         let me = self.roster.me();
         let id = self.roster.hasher().member_rumor(&me.profile);
         let me = Record::Member(me);
@@ -122,8 +124,8 @@ impl Gossip {
         Leave::Running { earliest_end: now.mono + time / 4, spread: Some(now.mono + time), until }
     }
 
-    /// Whether the announcement and the last writes have been delivered. Members further down the relay tree
-    /// may still lack them briefly.
+    /// Whether the leave announcement and this member's last writes have been delivered. Members further down
+    /// the relay tree may still lack them briefly.
     fn has_announced(&self) -> bool {
         self.relay.is_done() && !self.rumors.is_spreading_entries()
     }
@@ -134,7 +136,7 @@ impl Gossip {
         self.config.gossip.interval * rounds + Duration::from_millis(50)
     }
 
-    /// Extends a running leave after a write, to give the write time to replicate.
+    /// If this member is leaving, delays the end of the leave so that a new write has time to replicate.
     pub(crate) fn extend_leave(&mut self, now: Now) {
         if let Leave::Running { until, .. } = self.leave {
             self.leave = self.running_leave(now, until);
@@ -151,8 +153,8 @@ impl Gossip {
         matches!(self.leave, Leave::Preparing { .. } | Leave::Running { .. }) && self.messenger.is_busy
     }
 
-    /// Returns an error if the user can no longer write or send. Unlike [`Gossip::check_member`], it allows
-    /// both while a leaving member finishes its responses.
+    /// Returns an error if the user can no longer write or send messages. Unlike [`Gossip::check_member`], it
+    /// succeeds while a leaving member still has responses to send.
     pub(crate) fn check_open(&self) -> Result<(), CallError> {
         if self.is_answering() { Ok(()) } else { self.check_member() }
     }
@@ -178,8 +180,8 @@ impl Gossip {
             if earliest_end <= now.mono && self.has_announced() {
                 self.leave = Leave::Running { earliest_end, spread: None, until };
             } else if spread <= now.mono {
-                // If the process was paused, the announcement and the last writes missed gossip rounds, so
-                // restart the wait.
+                // If the process was paused, it could not gossip the leave announcement and its last writes
+                // in the meantime, so restart the wait.
                 let late = now.mono.since(spread) > PAUSE_THRESHOLD && until > now.mono;
                 let propagated = Leave::Running { earliest_end, spread: None, until };
                 self.leave = if late { self.running_leave(now, until) } else { propagated };

@@ -22,8 +22,8 @@ impl Gossip {
     /// The members to which the host should keep a liveness connection. The list changes slowly, so polling
     /// it once a second is enough.
     pub fn connection_partners(&mut self) -> Vec<MemberId> {
-        // Voters connect to each other, because continuing without other voters requires proof that they have
-        // exited (`L14`).
+        // Lock voters connect to each other, because they can continue without a voter only if they have
+        // proof that its process has exited (`L14`).
         let me = self.roster.my_id();
         let voters = self.locking.locks.term().map_or(&[][..], |term| &term.voters);
         let fellow_voters = if voters.contains(&me) { voters } else { &[] };
@@ -60,8 +60,8 @@ impl Gossip {
         self.update_unwatched(id);
     }
 
-    /// Reports to the locks whether this member still lacks the liveness connection that it needs to witness
-    /// the exit of `id` (`L12`).
+    /// Tells the locks whether the liveness connection to the member `id` is still missing. Without that
+    /// connection, this member would not notice the exit of that member's process (`L12`).
     pub(crate) fn update_unwatched(&mut self, id: MemberId) {
         let can_witness =
             self.roster.profile(self.roster.my_id()).is_some_and(|p| p.has_liveness_connections())
@@ -70,16 +70,16 @@ impl Gossip {
         self.locking.locks.set_unwatched(id, is_unwatched);
     }
 
-    /// Probes a member whose liveness connection has closed, when a check of its ports could not show whether
-    /// its process exited.
+    /// Handles a liveness connection that has closed, when a port check could not show whether the peer's
+    /// process has exited. The failure detector then probes the peer.
     pub fn handle_connection_broken(&mut self, now: Now, id: MemberId) {
         if !self.has_stopped() {
             self.detector.probe_if_live(now.mono, id, &self.roster);
         }
     }
 
-    /// Queues the host's pending connection work: partner changes, port checks and seed checks. Returns
-    /// whether any output is queued.
+    /// Queues outputs that ask the host to update its liveness connections, and to check the ports of members
+    /// and seeds. Returns whether any output is queued.
     pub(super) fn queue_checks(&mut self, now: Now) -> bool {
         if self.detector.take_new_partners() {
             self.output(Output::RefreshLivenessConnections);
@@ -93,8 +93,8 @@ impl Gossip {
         !self.ready.is_empty()
     }
 
-    /// Handles the host's finding that a peer's process has exited. This member accuses the peer as a witness
-    /// of the exit.
+    /// Handles the host's finding that a peer's process has exited. This member marks the peer as suspect,
+    /// and tells the cluster that it witnessed the exit.
     pub fn handle_process_exited(&mut self, now: Now, id: MemberId) {
         if self.has_stopped() {
             return;
@@ -106,8 +106,8 @@ impl Gossip {
         }
     }
 
-    /// Handles a claim that a member is dead because witnesses saw its process exit. The claim counts as an
-    /// accusation by those witnesses.
+    /// Handles a peer's report that a member is dead because other members saw its process exit. The member
+    /// first becomes a suspect here, with those witnesses as its accusers.
     pub(crate) fn handle_exit_reported(&mut self, now: Now, claim: &Claim) {
         let suspect = Claim { liveness: Liveness::Suspect, ..claim.clone() };
         self.handle_suspicion(now, &suspect);
@@ -123,8 +123,8 @@ impl Gossip {
         }
     }
 
-    /// Marks a member as suspect, gossips the claim, and sends it to the suspect directly (`D7`). `accuser`
-    /// is this member, either with its phi or as a witness.
+    /// Marks the member `id` as suspect, gossips the suspicion, and notifies the suspect directly (`D7`).
+    /// `accuser` names this member and its evidence: a suspicion level (phi), or a witnessed process exit.
     pub(crate) fn accuse_as(&mut self, now: Now, id: MemberId, accuser: Accuser) {
         let Some((incarnation, liveness)) = self.roster.status(id) else { return };
         if !liveness.is_live() {

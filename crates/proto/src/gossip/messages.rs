@@ -12,15 +12,17 @@ use crate::output::CallError;
 use crate::time::{Now, Wall, answer_wait};
 use crate::wire::{Message, message_bytes};
 
-/// The topic of `keys install`, also defined in `ts/messages/topic.ts`. Its direct messages contain an
-/// encryption key, so they are never sent in datagrams, which lack forward secrecy (`H4`).
+/// The topic on which the `keys install` command distributes encryption keys; also defined in
+/// `ts/messages/topic.ts`. Its direct messages are sent only over streams, because datagrams lack forward
+/// secrecy (`H4`).
 const OPERATOR_TOPIC: &str = "\0hearsay/operator";
 
 /// What the engine knows about the messenger, and the notifications queued for it.
 #[derive(Default)]
 pub(super) struct MessengerLink {
     queued: Vec<FromEngine>,
-    /// Whether the messenger has read the view, which it does only to send or receive messages.
+    /// Whether the messenger has ever called [`Gossip::view`]. It does so only to send or receive messages,
+    /// so until then it needs no notifications about members that are gone.
     has_read_view: bool,
     /// Whether this member is leaving and still owes responses or awaits acknowledgements.
     pub(super) is_busy: bool,
@@ -87,7 +89,7 @@ impl Gossip {
         std::mem::take(&mut self.messenger.queued)
     }
 
-    /// Handles one output of `Messenger::take_for_engine`.
+    /// Handles a message to send or a status change from the messenger (see `Messenger::take_for_engine`).
     pub fn handle_messenger(&mut self, now: Now, input: ToEngine) {
         match input {
             _ if self.has_stopped() => {}
@@ -100,7 +102,7 @@ impl Gossip {
                 self.post(to, message, Class::Detector);
             }
             ToEngine::Send { to, mut message } => {
-                // Name the recipient, so that a later instance at the same address ignores the message.
+                // Add the recipient's ID, so that a later process at the same address ignores the message.
                 if let Message::Direct { seq, topic, payload } = message {
                     message = Message::DirectTo { to, seq, topic, payload };
                 }

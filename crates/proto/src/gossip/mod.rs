@@ -146,8 +146,8 @@ pub struct Gossip {
     sync: Sync,
     index: MemberIndex,
     staleness: Staleness,
-    /// User keys whose old entries were dropped after a long absence (`S7`) and have not been pulled again
-    /// yet.
+    /// The keys and versions of old entries that this member dropped after a long absence (`S7`), and has not
+    /// downloaded again yet.
     dropped: BTreeMap<Key, Version>,
     join: Join,
     own_address: OwnAddress,
@@ -170,7 +170,8 @@ pub struct Gossip {
     wait_deadline: Mono,
     traffic: Traffic,
     messages: MessageCounts,
-    /// Events that the engine counts on behalf of the detector and the rumors, and adds to their metrics.
+    /// Failure detector and gossip events that the engine counts itself. They are added to the metrics of
+    /// those components.
     detector_counts: DetectorMetrics,
     rumor_counts: RumorMetrics,
     /// Total number of changes to user keys.
@@ -181,8 +182,8 @@ pub struct Gossip {
     health: Health,
     leave: Leave,
     handover: Handover,
-    /// The member and address of the latest state pull. A seed may be reached at an address other than the
-    /// one it advertises.
+    /// The member from which the state was last downloaded, and the address used. A seed may be reached at an
+    /// address other than the one it advertises.
     pull_source: Option<(MemberId, SocketAddr)>,
     locking: locks::Locking,
     exits: ExitDetector,
@@ -298,8 +299,8 @@ impl Gossip {
         self.cold_start_deadline() => self.cold_start_timeout(now),
         self.handover.deadline() => self.handover_timeout(now),
         self.leave_deadline() => self.leave_timeout(now),
-        // These timers only wake the host: `poll_output` itself sends relay datagrams and emits storage
-        // batches.
+        // These timers need no handler. They only make the host call `poll_output`, which sends the relay
+        // tree's datagrams and emits the batches to save to disk.
         self.relay.deadline(self.own_records_from()) => {},
         self.persistence.deadline(self.store.unsaved_counts().1) => {},
     }
@@ -323,8 +324,8 @@ impl Gossip {
     pub fn poll_output(&mut self, now: Now, buf: &mut Vec<u8>) -> Output {
         buf.clear();
         self.health.clocks.check_pause(now.mono, self.wait_deadline);
-        // Limit the passes, so that a deadline stuck in the past cannot make the host spin. At the limit, the
-        // host waits for a millisecond.
+        // Limit how often timers run in one call, so that a deadline stuck in the past cannot cause a busy
+        // loop. At the limit, the host is told to wait for a millisecond.
         let mut passes = 0;
         loop {
             if let Some(ready) = self.ready.pop_front() {
@@ -372,7 +373,7 @@ impl Gossip {
         self.output(Output::Event(event));
     }
 
-    /// Queues an output that carries no bytes.
+    /// Queues an output for the host. Not for datagrams or stream frames, which carry bytes.
     fn output(&mut self, output: Output) {
         self.ready.push_back(ReadyOutput::Other(output));
     }

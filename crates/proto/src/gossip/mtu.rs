@@ -9,7 +9,7 @@ use crate::record::RumorId;
 use crate::time::Now;
 use crate::wire::{CLAIMS_MAX, HEADER_BYTES, HOP_COLD, Message};
 
-/// The encoded size of a PING plus an empty PADDING.
+/// The encoded size of an MTU probe without its padding bytes: a PING and an empty PADDING message.
 const PROBE_BYTES: usize = 7 + 3;
 
 impl Gossip {
@@ -27,8 +27,9 @@ impl Gossip {
             || self.address_of(to).is_some_and(|address| bytes <= self.max_payload_to(address))
     }
 
-    /// Splits a message into parts that fit any path. A record is replaced by an announcement, so that the
-    /// receiver fetches it over a stream. A message that cannot be split is dropped and counted.
+    /// Splits an oversized message into parts that fit in a datagram on any network path. A record is
+    /// replaced by an announcement of its ID, so that the receiver fetches it over a stream. A message that
+    /// cannot be split is dropped and counted.
     pub(super) fn split(&mut self, message: Message) -> Vec<Message> {
         let max_payload = self.config.base_max_payload();
         let ids_max = max_payload.saturating_sub(4) / 6;
@@ -50,7 +51,7 @@ impl Gossip {
             Message::Want { repair, large, ids } => of_ids(ids, &|ids| Message::Want { repair, large, ids }),
             Message::Poll(ids) => of_ids(ids, &Message::Poll),
             Message::Seen(ids) => of_ids(ids, &Message::Seen),
-            // A claim takes up to 39 bytes, so `CLAIMS_MAX / 16` claims fit in any datagram.
+            // A liveness claim takes up to 39 bytes, so `CLAIMS_MAX / 16` claims fit in any datagram.
             Message::Claims(claims) if claims.len() > CLAIMS_MAX / 16 => {
                 claims.chunks(CLAIMS_MAX / 16).map(|claims| Message::Claims(claims.to_vec())).collect()
             }

@@ -13,17 +13,18 @@ const MEMBERS_MAX: usize = 1_024;
 /// The kinds of notice, in the order of [`INTERVALS`].
 #[derive(Clone, Copy)]
 pub(super) enum Notice {
-    /// A claim that the peer is suspect, dead or has left (`D13`).
+    /// Tells the peer that this member considers it suspect, dead or departed (`D13`).
     Accusation,
-    /// The record of the instance that has replaced the peer.
+    /// Tells the peer that a newer process has taken its name.
     Successor,
-    /// A CHALLENGE to a peer that sends from an address other than its advertised one.
+    /// Asks the peer to resend its record, because it sends from an address other than its advertised one.
     Moved,
-    /// This member's wall clock.
+    /// Tells the peer this member's wall clock.
     Clock,
 }
 
-/// For each kind of notice: its name in audits, and the minimum interval between two to the same peer.
+/// For each kind of notice: the name of its table in audit errors, and the minimum interval between two
+/// notices to the same peer.
 const INTERVALS: [(&str, Duration); 4] = [
     ("notices", Duration::from_millis(200)),
     ("successors", Duration::from_secs(1)),

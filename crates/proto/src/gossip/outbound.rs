@@ -21,10 +21,10 @@ use crate::wire::{
 /// Maximum number of queued messages. Further messages are dropped and counted as overload.
 pub(super) const OUTBOX_MAX: usize = 16_384;
 
-/// Maximum number of empty queues kept for reuse.
+/// Maximum number of empty per-address send queues kept for reuse.
 const SPARE_MAX: usize = 16;
 
-/// Maximum capacity of a queue kept for reuse, in messages.
+/// An empty send queue is kept for reuse only if its capacity is at most this many messages.
 const SPARE_CAPACITY_MAX: usize = 8;
 
 /// A message in the send queue.
@@ -32,7 +32,8 @@ struct QueuedMessage {
     message: Message,
     bytes: usize,
     class: Class,
-    /// The only process that may accept the message, if it is bound to one (`H6`).
+    /// If set, the datagram is authenticated for this process only, so that it cannot be replayed to another
+    /// (`H6`).
     bound_to: Option<MemberId>,
 }
 
@@ -40,7 +41,7 @@ struct QueuedMessage {
 #[derive(Default)]
 pub(super) struct Outbox {
     waiting: BTreeMap<SocketAddr, VecDeque<QueuedMessage>>,
-    /// The round-robin order. Addresses without queued messages are skipped.
+    /// The order in which the addresses are served. Addresses without queued messages are skipped.
     turns: VecDeque<SocketAddr>,
     /// The total number of queued messages.
     pub(super) len: usize,
@@ -52,7 +53,8 @@ pub(super) struct Outbox {
 struct Batch {
     messages: Vec<Message>,
     bytes: usize,
-    /// The highest-priority traffic class among the messages. The whole datagram is charged to it.
+    /// The highest-priority traffic class among the messages. The whole datagram counts against the bandwidth
+    /// of that class.
     class: Class,
     bound_to: Option<MemberId>,
 }
@@ -212,7 +214,7 @@ impl Gossip {
         self.pack_for(now, address);
     }
 
-    /// Queues a claim for one member (`D7`, `D13`). The bandwidth limit never delays it.
+    /// Queues a liveness claim for one member (`D7`, `D13`). The bandwidth limit never delays it.
     pub(crate) fn post_claim(&mut self, to: MemberId, claim: Claim) {
         self.post(to, Message::Claims(vec![claim]), Class::Detector);
     }
@@ -246,8 +248,8 @@ impl Gossip {
         true
     }
 
-    /// The time from which this member may send its own records. A joining member first waits for the member
-    /// list, unless it is already leaving.
+    /// The time from which this member may start replicating its own writes and member record. A joining
+    /// member first waits for the member list, unless it is already leaving.
     pub(crate) fn own_records_from(&self) -> Mono {
         if self.leave.has_begun() { Mono(0) } else { self.join.own_records_from() }
     }
@@ -355,7 +357,7 @@ fn order_in_datagram(message: &Message) -> u8 {
     }
 }
 
-/// Merges adjacent CLAIMS messages, and removes duplicate claims.
+/// Merges adjacent messages with liveness claims into one, and removes duplicate claims.
 fn merge_claims(messages: &mut Vec<Message>) {
     messages.dedup_by(|message, before| match (before, message) {
         (Message::Claims(known), Message::Claims(more)) if known.len() + more.len() <= CLAIMS_MAX => {

@@ -11,15 +11,17 @@ use crate::persistence::votes;
 use crate::record::{EntryHash, RecordHasher};
 use crate::time::Now;
 
-/// A member that has restored at least this many entries skips the pull when it joins, and lets anti-entropy
-/// fetch the differences (`J1`). With fewer it pulls all entries, which is faster and costs little.
+/// A member that has restored at least this many entries from disk skips the full state download when it
+/// joins, and lets anti-entropy fetch the differences (`J1`). With fewer entries, the full download is faster
+/// and costs little.
 const ENTRIES_TO_SKIP_PULL: usize = 1_024;
 
-/// Number of restored entries whose index slots are prefetched together.
+/// Number of entries restored at a time, so that their slots in the store's index can be prefetched into the
+/// CPU cache together.
 const PREFETCHED_ROWS: usize = 16;
 
-/// Restored rows with the hashes of their entries, which another thread can compute for
-/// [`Gossip::restore_hashed`].
+/// Rows read from disk, with precomputed hashes of their entries. This lets another thread do the hashing
+/// before [`Gossip::restore_hashed`] is called.
 pub struct HashedRows(Vec<(Write, Option<EntryHash>)>);
 
 impl HashedRows {
@@ -111,12 +113,13 @@ impl Gossip {
         }
     }
 
-    /// Builds a batch with this member's own row and unsaved changes. At startup the host must save one
-    /// before any peer learns of this instance, and then call [`Gossip::handle_persisted`].
+    /// Builds a batch to save to disk, with this member's identity and all unsaved changes that fit. At
+    /// startup, the host must save one such batch before any peer learns of this process, and then call
+    /// [`Gossip::handle_persisted`].
     pub fn persist_own(&mut self, now: Now) -> Batch {
         let history =
             || self.staleness.summary(now, &self.roster).table.iter().map(|(id, t)| (*id, *t)).collect();
-        // Save the newest stamp instead of the wall clock, which may be wrong.
+        // Save the timestamp of the newest write instead of the wall clock, which may be wrong.
         let mut writes = self.persistence.begin_batch(now, &self.roster, self.store.clock.newest(), history);
         self.persistence.save_clusters(self.join.cluster_ids(), self.roster.me().address(), &mut writes);
         self.locks_save(&mut writes);
@@ -145,9 +148,9 @@ impl Gossip {
         self.store.peek_unsaved(from, persistence::ROWS_MAX, persistence::BYTES_MAX)
     }
 
-    /// Takes the vote rows that changed since the last batch, for a host that cannot save that batch. The
-    /// host must write them after the batch's own votes, either together with the batch or before it calls
-    /// [`Gossip::handle_votes_persisted`].
+    /// Takes the lock votes that have changed since the last batch, so that a host that cannot save the whole
+    /// batch can still save the votes. The host must write them after the votes in that batch. It writes them
+    /// either together with the batch, or before it calls [`Gossip::handle_votes_persisted`].
     pub fn take_votes(&mut self) -> Vec<Write> {
         let mut writes = Vec::new();
         self.locks_save(&mut writes);
@@ -157,13 +160,13 @@ impl Gossip {
         writes
     }
 
-    /// Records that the votes of the pending batch and of [`Gossip::take_votes`] are durable, although the
-    /// rest of the batch is not.
+    /// Records that the lock votes are on disk, although the rest of the pending batch is not. This covers
+    /// the votes in that batch and those returned by [`Gossip::take_votes`].
     pub fn handle_votes_persisted(&mut self) {
         self.locks_saved();
     }
 
-    /// Queues a storage batch if one is due. Returns whether it did.
+    /// Queues a batch of changes for the host to save to disk, if one is due. Returns whether it did.
     pub(super) fn pack_batch(&mut self, now: Now) -> bool {
         let (recorded, taken) = self.store.unsaved_counts();
         self.persistence.record_changes(now.mono, recorded, taken, &self.roster, self.join.cluster_ids());

@@ -1,5 +1,5 @@
-//! Makes a member that joined without the complete state compare its entries with its peers until it is ready
-//! (`J1`).
+//! Decides when a member that joined without the complete state becomes ready. Until then, the member keeps
+//! comparing its entries with those of its peers (`J1`).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -47,8 +47,8 @@ impl Gossip {
         profiles.map(|profile| (profile.name.clone(), profile.address)).collect()
     }
 
-    /// Sends the list of awaited members to a peer that compares entries with this member. The peer may not
-    /// know them, if it joined after they died.
+    /// Tells a peer for which dead members' state this member is still waiting. The peer may not know those
+    /// members, if it joined after they died.
     pub(super) fn send_awaits(&mut self, now: Now, to: MemberId) {
         let awaited = self.awaited_members(now);
         if !awaited.is_empty() {
@@ -56,13 +56,13 @@ impl Gossip {
         }
     }
 
-    /// Whether this member is ready, but may have skipped versions that belong to the second `settled`. A
-    /// match for that second must not make a peer ready.
+    /// Whether this member became ready so recently that its state snapshot for the second `settled` may be
+    /// incomplete. A peer whose entries match that snapshot must not conclude that it has the complete state.
     pub(super) fn is_too_new(&self, now: Now, settled: Second) -> bool {
         self.join.is_too_new(now, settled) && !self.config.anti_entropy.lacks(RepairRule::Skipped)
     }
 
-    /// Records whether a peer was ready when it compared or sent its entries.
+    /// Records whether a peer had the complete state when it compared or sent its entries.
     pub(super) fn record_ready(&mut self, id: MemberId, is_ready: bool) {
         let counts_as_ready = is_ready || self.config.anti_entropy.lacks(RepairRule::Vouched);
         self.join.record_peer_synced(id, counts_as_ready);

@@ -20,17 +20,17 @@ use crate::wire::{Compared, HOP_COLD, Message, Span};
 /// How a record arrived, which determines how it is forwarded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Source {
-    /// A rumor with this hop count. This member gossips the record with the next hop count.
+    /// By gossip, after this many hops. This member gossips the record on with the next hop count.
     Rumor(u8),
-    /// A large record that an anti-entropy session announced and a stream delivered. It is gossiped like a
-    /// rumor with this hop count.
+    /// Over a stream, because anti-entropy found a record too large for a datagram. The record is gossiped on
+    /// like a rumor with this hop count.
     Repair(u8),
-    /// The relay tree. This member must forward the record to this span.
+    /// Through the relay tree. This member must forward the record to the members in this range of the ring.
     Relay(Option<Span>),
-    /// A HELLO without `spread`, the WELCOME of a join, a batch, or an anti-entropy session. The record is
-    /// not forwarded.
+    /// In a way that needs no forwarding: in a join handshake (HELLO without `spread`, or WELCOME), in a
+    /// batch, or through anti-entropy.
     Quiet,
-    /// A PAGE that this member requested. The record is not forwarded.
+    /// In a page of the state download that this member requested. The record is not forwarded.
     Page,
 }
 
@@ -44,8 +44,8 @@ impl Source {
     }
 }
 
-/// Prepares a member record for sending. A dead member is sent as suspect, because only claims may declare a
-/// member dead.
+/// Prepares a member record for sending. A dead member is sent as suspect, because only a liveness claim,
+/// which names the accusers, may declare a member dead.
 pub(super) fn for_sending(member: Member) -> Member {
     let liveness = if member.liveness == Liveness::Dead { Liveness::Suspect } else { member.liveness };
     Member { liveness, ..member }
@@ -76,7 +76,7 @@ pub(super) fn find_for_repair(
     found
 }
 
-/// Both Merkle trees, for anti-entropy sessions.
+/// Gives anti-entropy access to the Merkle trees of the member table and of the entries.
 pub(super) struct Trees<'a> {
     pub(super) store: &'a mut Store,
     pub(super) roster: &'a Roster,
@@ -124,8 +124,8 @@ impl Gossip {
         }
     }
 
-    /// If `old` is an instance whose successor has since died or left, sends the successor's record to the
-    /// peer (`S6`). Anti-entropy compares only live members, so the peer would never learn of it otherwise.
+    /// Tells a peer that still lists the process `old` that a newer process took its name and has since died
+    /// or left (`S6`). Anti-entropy compares only live members, so the peer would never learn this otherwise.
     fn send_successor(&mut self, to: MemberId, old: &Member) {
         let newer = self.roster.by_name(old.name()).filter(|known| {
             let is_newer = (known.profile.generation, known.id()) > (old.profile.generation, old.id());
@@ -149,7 +149,8 @@ impl Gossip {
 
     /// Merges a member record. Returns whether it changed the member table.
     pub(super) fn merge_member(&mut self, now: Now, record: &Member, source: Source) -> bool {
-        // Treat a suspect record as alive. A suspicion needs accusers, which only claims carry.
+        // Treat a record that says "suspect" as alive. A suspicion needs accusers, and member records do not
+        // name any.
         let mut record = record.clone();
         if record.liveness == Liveness::Suspect {
             record.liveness = Liveness::Alive;
@@ -201,8 +202,9 @@ impl Gossip {
             self.relay.handle_record(now.mono, Record::Member(record), rumor, span, is_new && spread);
         }
         let hop = match source {
-            // Also gossip a claim, for members that the relay tree misses. A record's ID does not cover its
-            // incarnation, so announcing the ID would not reveal the change.
+            // If only the member's liveness or incarnation changed, gossip it as a claim too, for members
+            // that the relay tree misses. Announcing the record's ID would not work, because the ID does not
+            // cover the incarnation.
             Source::Relay(_) if !spread => Some(0),
             _ => source.next_hop(),
         };
@@ -229,8 +231,8 @@ impl Gossip {
         self.observed_addresses.forget(old);
     }
 
-    /// Whether an entry only renews an ephemeral value that this member has. A renewal's stamp looks old even
-    /// if it was just written.
+    /// Whether an entry only extends the TTL of an ephemeral value that this member has. A renewal keeps
+    /// almost the original timestamp, so it looks old even if it was just written.
     fn is_ephemeral_renewal(&self, now: Now, entry: &Entry) -> bool {
         entry.is_ephemeral()
             && self.store.get(now, &entry.key).is_some_and(|held| {
@@ -317,8 +319,8 @@ impl Gossip {
                 self.inherit_retention(now, key, version);
             }
             MergedEntry::Known => {}
-            // Entries with short retention (`S10`) often expire while a member is paused or partitioned, so a
-            // late one is not counted as rejected.
+            // Entries that are kept only briefly (`S10`) often expire while a member is paused or
+            // partitioned. Their late arrival is normal, so it is not counted as a rejection.
             MergedEntry::Refused(RefusedEntry::Old) if Retention::is_marked(version.writer) => {}
             MergedEntry::Refused(why) => {
                 self.traffic.dropped_records_refused += 1;
@@ -384,8 +386,8 @@ impl Gossip {
         }
     }
 
-    /// Starts replicating an entry that this member wrote. Returns true if the backlog is so large that the
-    /// entry may be left to anti-entropy.
+    /// Starts replicating an entry that this member wrote. Returns true if the replication queue is so long
+    /// that the entry may not be sent, and reach peers only through anti-entropy.
     pub(super) fn spread_own(&mut self, now: Now, entry: Arc<Entry>) -> bool {
         let id = self.store.rumor_of(&entry);
         self.extend_leave(now);
@@ -393,7 +395,8 @@ impl Gossip {
         let record = Record::Entry(entry.clone());
         if self.relay.carries(&record) || self.relay.batches_large(now.mono, &record, &self.roster) {
             self.rumors.drop_entry(&entry.key);
-            // A member that is leaving does not count itself as live.
+            // Without peers, there is no need to queue the entry. A leaving member does not count itself as
+            // live, so a count of 1 then means one peer.
             if self.roster.live_count() <= 1 && !self.leave.has_begun() && self.own_records_from() <= now.mono
             {
                 self.relay.put_unsent(now.mono, id);
@@ -425,9 +428,9 @@ impl Gossip {
         self.spread_member(now, me, id, true);
     }
 
-    /// How many seconds before a BEAT's `clock` the entries are compared. If a peer has pushed `clock` ahead
-    /// of the local wall clock, the difference is added, because this member cannot compare a time that is
-    /// still in its future.
+    /// The age, in seconds before a heartbeat's `clock`, of the state snapshot that the heartbeat offers for
+    /// comparison. If a peer has pushed `clock` ahead of the local wall clock, the difference is added,
+    /// because this member has no snapshot of a time in its future.
     pub(super) fn settle_secs(&self, now: Now, clock: Stamp) -> u8 {
         let ahead = clock.second().0.saturating_sub(now.wall.second().0);
         let ahead = ahead.min(CLOCK_AHEAD_MAX.as_secs() as u32) as u8;

@@ -1,4 +1,5 @@
-//! Connects short tombstones (`S10`) to the member table and to replication.
+//! Supports short tombstones (`S10`), which members keep only about as long as the TTL of the deleted value.
+//! The version of such an entry encodes that duration in its writer field, in place of the full member ID.
 
 use super::Gossip;
 use crate::entry::Version;
@@ -8,15 +9,15 @@ use crate::roster::{Roster, ring_position};
 use crate::store::Retention;
 use crate::time::Now;
 
-/// Generates a random member ID. It is never 0, and never has the mark that denotes short retention in a
-/// version's writer.
+/// Generates a random member ID. The ID is never 0, and avoids the bit pattern that marks an entry with a
+/// short tombstone (`S10`) in the writer field of a version.
 pub(super) fn draw_id(rng: &mut Rng) -> MemberId {
     let id = MemberId(rng.u64().max(1));
     if Retention::is_marked(id) { MemberId(id.0 ^ 1 << 8) } else { id }
 }
 
-/// The member that wrote this version. For an entry with short retention, the writer can be resolved only
-/// while it is live.
+/// The member that wrote this version. An entry with a short tombstone (`S10`) stores only the writer's ring
+/// position, so its writer can be found only while that member is live.
 pub(super) fn writer_of(version: Version, roster: &Roster) -> MemberId {
     let Some(place) = Retention::writer_place(version) else { return version.writer };
     let found = roster.live_at(roster.live_below(place));
@@ -33,8 +34,8 @@ impl Gossip {
         self.store.shorten_tombstones(namespace);
     }
 
-    /// Makes the key's current entry inherit the retention of the version `loser` that it has beaten, and
-    /// replicates the result.
+    /// Keeps the key's current entry at least as long as the superseded version `loser` would have been kept,
+    /// so that the superseded value cannot reappear. Replicates the entry if this changes it.
     pub(super) fn inherit_retention(&mut self, now: Now, key: &[u8], loser: Version) {
         if let Some(entry) = self.store.inherit_retention(now, key, loser) {
             self.acknowledge_entry(&entry);

@@ -1,5 +1,6 @@
-//! Handles long absences (`S7`): determines which peers may exchange old entries with this member, and drops
-//! its old entries if it was away for too long.
+//! Keeps a member that was away for a long time from resurrecting deleted keys (`S7`). Determines which peers
+//! may exchange old entries with this member, and drops this member's old entries if it was away for too
+//! long.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use crate::staleness::{HistorySummary, Reconciliation};
 use crate::time::{CLOCK_AHEAD_MAX, Now, Second};
 
 impl Gossip {
-    /// Records that this member's entries matched those of `peer` at the second `settled`.
+    /// Records that this member and `peer` had the same entries in their snapshots of the second `settled`.
     pub(super) fn record_match(&mut self, now: Now, peer: MemberId, settled: Second, how: Matched) {
         self.staleness.handle_match(now, peer, settled, &self.roster);
         self.health.heal.record_match(now.mono, peer, settled);
@@ -21,15 +22,16 @@ impl Gossip {
         }
         self.cold_start.record_match(peer, settled);
         self.health.capacity.end_pause(peer);
-        // A member whose clock is far behind rejects newer entries, so a match for a second far in its future
-        // does not prove that it has them all.
+        // Count the match towards readiness only if its time is not far in the future. A member whose clock
+        // is far behind rejects newer entries, so such a match does not prove that it has them all.
         if settled <= now.wall.second().plus(CLOCK_AHEAD_MAX.as_secs() as u32) {
             self.join.handle_match(now, peer, settled, how);
         }
     }
 
-    /// Whether this member and `peer` may exchange entries of any age. If not, starts a comparison of their
-    /// histories.
+    /// Whether this member and `peer` may exchange old entries without the risk of resurrecting deleted keys.
+    /// If not, asks the peer for its synchronization history, to find out whether either was away for too
+    /// long.
     pub(super) fn may_exchange_old(&mut self, now: Now, peer: MemberId) -> bool {
         let is_allowed = self.staleness.may_exchange_old(now, peer, &self.roster);
         if !is_allowed {
@@ -38,7 +40,8 @@ impl Gossip {
         is_allowed
     }
 
-    /// Sends HISTORY to `peer`, or to the source of the state pull if one is running.
+    /// Sends this member's synchronization history to `peer`, which responds with its own. During a state
+    /// download, it goes to the member that serves the download instead.
     pub(super) fn request_history(&mut self, now: Now, peer: MemberId) {
         let peer = self.staleness.history_partner(peer);
         if let Some(message) = self.staleness.next_request(now, peer, &self.roster) {
@@ -46,8 +49,9 @@ impl Gossip {
         }
     }
 
-    /// Handles HISTORY. If the two histories are compatible, the members can immediately exchange entries of
-    /// any age. Otherwise one side drops its old entries.
+    /// Handles a peer's synchronization history (HISTORY). If it is compatible with this member's, the two
+    /// can immediately exchange entries of any age. Otherwise one of them was away for too long, and drops
+    /// its old entries.
     pub(super) fn handle_history(
         &mut self,
         now: Now,
@@ -77,8 +81,8 @@ impl Gossip {
         }
     }
 
-    /// Recovers from too long an absence: drops old entries, takes a new generation, and pulls all entries
-    /// from `winner`.
+    /// Rejoins the cluster after an absence so long that this member may have missed deletes. Drops the old
+    /// entries, takes a new generation, and downloads all entries from the peer `winner`.
     pub(super) fn rejoin(&mut self, now: Now, winner: MemberId) {
         let until = self.staleness.old_until(now);
         self.orphan_ephemerals();
@@ -88,7 +92,8 @@ impl Gossip {
         let dropped = gone.len() as u64;
         self.dropped.extend(gone);
         self.staleness.handle_pull(now, winner, false, &self.roster);
-        // Cancel pending comparisons and sessions, because they refer to the dropped entries.
+        // Cancel pending Merkle root comparisons and anti-entropy sessions, because they refer to the dropped
+        // entries.
         self.beats.clear();
         let live: Vec<MemberId> = self.roster.live_ids().collect();
         live.into_iter().for_each(|id| self.sync.handle_gone(now, id));
@@ -100,8 +105,8 @@ impl Gossip {
         self.join.pull_again(now, &member, &self.roster);
     }
 
-    /// Finishes a rejoin after the pull. Dropped keys that the pull did not restore are reported to watchers
-    /// as deleted.
+    /// Finishes a rejoin once the state has been downloaded again. Keys that were dropped and did not come
+    /// back are reported to watchers as deleted.
     pub(super) fn end_rejoin(&mut self) {
         self.staleness.handle_joined();
         for (key, version) in std::mem::take(&mut self.dropped) {

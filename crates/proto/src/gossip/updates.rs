@@ -1,4 +1,5 @@
-//! Connects [`Updates`] to the engine: the commands behind `state.update`, and the actions of its rounds.
+//! Connects [`Updates`] to the engine: provides the commands behind `state.update`, and executes the
+//! resulting actions. A *round* is one attempt to read, change and write a key under its lock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,8 +57,8 @@ impl PeerProbes for Detector {
 
     fn probe(&mut self, now: Mono, id: MemberId, roster: &Roster) {
         self.probe_if_live(now, id, roster);
-        // Also check the link. Any datagram from the member completes the probe, which would hide a link that
-        // fails only in the outgoing direction.
+        // Also check that the member receives this member's datagrams. Any datagram from the member completes
+        // the probe above, so the probe misses a link that fails only in the outgoing direction.
         self.check_link(now, id);
     }
 }
@@ -73,8 +74,8 @@ impl Gossip {
         if bytes > bytes_max { Err(CallError::Value { bytes, bytes_max }) } else { Ok(()) }
     }
 
-    /// Like [`Gossip::lock`], for the lock that guards a state key (`U1`). [`Event::LockLost`] is also
-    /// emitted if the update round stalls (`U9`).
+    /// Like [`Gossip::lock`], for the lock that guards an atomic update of a key (`U1`). The lock is revoked,
+    /// with [`Event::LockLost`], if the update stops making progress (`U9`).
     ///
     /// # Errors
     /// [`CallError`] if there are too many lock requests or this member has left.
@@ -84,8 +85,9 @@ impl Gossip {
         Ok(request)
     }
 
-    /// Starts an update round under the lock `request`. All rounds for a key must use the same lock (`U1`).
-    /// [`Event::UpdateAdvanced`] is emitted when the value can be read, unless the lock is lost first.
+    /// Starts an atomic update of `key` under the lock with the number `request`. All updates of a key must
+    /// use the same lock (`U1`). [`Event::UpdateAdvanced`] is emitted when the value can be read, unless the
+    /// lock is lost first.
     ///
     /// # Errors
     /// [`CallError`] if the key is invalid or this member has left.
@@ -96,12 +98,12 @@ impl Gossip {
         Ok(())
     }
 
-    /// Reads the value that a prepared round will update.
+    /// Reads the current value for an atomic update. Call it after [`Event::UpdateAdvanced`].
     pub fn read_update(&mut self, now: Now, request: u64, key: &[u8]) -> Option<Arc<[u8]>> {
         self.with_updates(now, |updates, cx| updates.read(cx.view(), request, key))
     }
 
-    /// Atomically checks the locks and writes the result of a prepared round (`U3`).
+    /// Writes the result of an atomic update, provided that its locks are still held (`U3`).
     ///
     /// # Errors
     /// [`CallError`] if the value is too large, the store is full, or this member has left.
@@ -122,8 +124,8 @@ impl Gossip {
         let planned = entry.version;
         let entry = self.store.write(now, entry)?;
         if self.updates.fits_datagram(&entry) {
-            // The round sends the entry to every member itself. The relay tree would batch it, which adds up
-            // to 20 ms to each hop.
+            // Bypass the usual replication, because the update sends the entry to every member itself. The
+            // relay tree would batch the entry, which adds up to 20 ms to each hop.
             self.record_written(&entry, had_value);
             self.rumors.drop_entry(&entry.key);
         } else {
@@ -133,23 +135,25 @@ impl Gossip {
         Ok(UpdateWritten::Yes)
     }
 
-    /// Resumes a round that was suspended under the lock `before`, using the new lock `request` (`U10`).
+    /// Resumes an atomic update that stalled and lost the lock `before`, using the new lock `request`
+    /// (`U10`).
     ///
-    /// The round reserves a new stamp, and [`Event::UpdateAdvanced`] is emitted when the caller can write or
-    /// repeat its write. If another round has written the key, this round is discarded and
-    /// [`Event::LockLost`] is emitted instead.
+    /// The update reserves a new timestamp, and [`Event::UpdateAdvanced`] is emitted when the caller can
+    /// write or repeat its write. If another update has written the key meanwhile, this update is discarded
+    /// and [`Event::LockLost`] is emitted instead.
     pub fn resume_update(&mut self, now: Now, before: u64, request: u64, key: &[u8]) {
         self.with_updates(now, |updates, cx| updates.resume(cx, before, request, key));
     }
 
-    /// What the round of this lock is waiting for; `None` if there is no such round.
+    /// What the atomic update under the lock `request` is waiting for; `None` if there is no such update.
     pub fn update_status(&self, now: Now, request: u64, key: &[u8]) -> Option<UpdateStatus> {
         let (locks, lock_time) = (&self.locking.locks, self.locking.clock(now));
         let view = UpdateView { now, roster: &self.roster, store: &self.store, locks, lock_time };
         self.updates.status(view, request, key)
     }
 
-    /// Discards a round, whether or not it has finished. Anti-entropy replicates anything that it wrote.
+    /// Discards an atomic update, whether or not it has finished. Anti-entropy replicates anything that it
+    /// wrote.
     pub fn end_update(&mut self, request: u64, key: &[u8]) {
         self.updates.remove(request, self.roster.hasher().key_hash(key));
     }

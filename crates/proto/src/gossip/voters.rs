@@ -17,25 +17,26 @@ use crate::time::{Mono, Now};
 use crate::updates::UpdateRule;
 use crate::wire::{HEADER_CLUSTER, HEADER_UNREADY, Header};
 
-/// Position of the host hash within a member ID. The lower 32 bits set the ring position and the top bits
-/// order the IDs, so both must stay random.
+/// Bit offset within a member ID of the hash that identifies the member's machine. The hash sits in the
+/// middle, because the lower 32 bits set the ring position and the top bits order the IDs, so both must stay
+/// random.
 const HOST_SHIFT: u32 = 32;
 const HOST_MASK: u64 = (1 << 20) - 1;
 
-/// How long a quorum risk must last before it is reported. Brief risks are normal while members start or are
-/// replaced.
+/// How long a [`QuorumRisk`] must last before it is reported. Brief risks are normal while members start or
+/// are replaced.
 const RISK_DELAY: Duration = Duration::from_secs(10);
 
-/// Generates a member ID that embeds the host hash, if it is known. The ID carries the hash because older
-/// releases forward IDs unchanged, whereas they would reject a new record field and expose a new tag to the
-/// user.
+/// Generates a member ID that embeds a hash of this machine's identity, if that is known. The ID is used
+/// because older releases forward it unchanged. They would reject a new record field, and would show a new
+/// tag to the user.
 pub(super) fn draw_id_on_host(config: &Config, rng: &mut Rng) -> MemberId {
     let id = draw_id(rng);
     let Some(host) = config.host_hash else { return id };
     MemberId((id.0 & !(HOST_MASK << HOST_SHIFT) | (host & HOST_MASK) << HOST_SHIFT).max(1))
 }
 
-/// The capability bits that concern voters.
+/// The capability bits that peers use when they choose lock voters.
 pub(super) fn capabilities(config: &Config) -> u64 {
     CAN_RETIRE | if config.host_hash.is_some() { ID_NAMES_HOST } else { 0 }
 }
@@ -105,7 +106,8 @@ pub(super) struct Voters {
 }
 
 impl Gossip {
-    /// Passes a member's zone, host and address to the locks. `id` may be this member.
+    /// Passes a member's zone, machine and address to the locks, which spread the voters across them. `id`
+    /// may be this member.
     pub(super) fn update_placement(&mut self, id: MemberId) {
         let Some(profile) = self.roster.profile(id).filter(|p| p.revision & HAS_LOCKS != 0) else { return };
         let domains = Domains {
@@ -117,11 +119,12 @@ impl Gossip {
         self.locking.locks.set_placement(id, Placement { domains, can_retire });
     }
 
-    /// Records from a datagram's header whether its sender is synced. Returns whether the sender is a known
-    /// member.
+    /// Records whether the sender of a datagram has the complete state, as its header flags say. Returns
+    /// whether the sender is a known member.
     pub(super) fn record_synced(&mut self, now: Now, header: &Header) -> bool {
         let is_member = self.roster.liveness(header.sender).is_some();
-        // Some probes set no header flags, and so carry no information about this.
+        // Some probes set no header flags at all, so they do not say whether their sender has the complete
+        // state.
         if is_member && header.flags & HEADER_CLUSTER != 0 {
             let (at, is_synced) = (self.locking.clock(now), header.flags & HEADER_UNREADY == 0);
             self.join.record_source(header.sender, is_synced, &self.roster);
@@ -130,9 +133,9 @@ impl Gossip {
         is_member
     }
 
-    /// Whether `message` invites this member to become a voter, and must be ignored because this member has
-    /// missed writes (`U8`). A quorum of such voters would read stale values. The coordinator repeats the
-    /// invitation.
+    /// Whether `message` invites this member to become a lock voter, and must be ignored until this member
+    /// has caught up on missed writes (`U8`). Atomic updates could read stale values from a quorum of such
+    /// voters. The lock coordinator repeats the invitation.
     pub(crate) fn defers_invitation(&self, message: &LockMessage) -> bool {
         matches!(message.body, Body::Renew { .. })
             && self.health.heal.may_lack_updates()
@@ -145,8 +148,9 @@ impl Gossip {
         self.locks_term().filter(|term| term.voters.contains(&self.roster.my_id())).map(|term| term.group)
     }
 
-    /// Records missed writes if this member has just been removed from the voters of the group `before`. It
-    /// was removed for being unreachable, so updates were confirmed without it (`U8`).
+    /// Records that this member may have missed writes, if it has just been removed from the lock voters. It
+    /// was removed for being unreachable, so updates were confirmed without it (`U8`). `before` is the group
+    /// in which it voted until now.
     pub(crate) fn record_dropped_vote(&mut self, now: Now, before: Option<u64>) {
         let is_in_group = before.is_some() && self.locks_term().map(|term| term.group) == before;
         if is_in_group && self.group_voted_in().is_none() {
@@ -154,8 +158,8 @@ impl Gossip {
         }
     }
 
-    /// Compares entries with the coordinator whose invitation this member has deferred. In a large cluster,
-    /// regular heartbeats may reach no voter.
+    /// Compares entries with a lock coordinator that has invited this member to vote, so that this member can
+    /// catch up and accept. In a large cluster, regular heartbeats may never reach a voter.
     pub(super) fn compare_with_inviter(&mut self, now: Now, from: MemberId) {
         if self.join.is_ready() {
             self.detector.confirm(now, from);
@@ -168,8 +172,8 @@ impl Gossip {
         self.locks_term().is_none_or(|term| term.voters.contains(&id))
     }
 
-    /// The voters of the newest known term: the coordinator first, then the others by name. Empty before the
-    /// first lock.
+    /// The current lock voters as far as this member knows: the coordinator first, then the others by name.
+    /// Empty before the first lock.
     pub fn voters(&self) -> Vec<Voter> {
         let Some(state) = self.locks_state() else { return Vec::new() };
         let describe = |voter: &hearsay_locks::VoterState| {
@@ -216,8 +220,8 @@ impl Gossip {
         self.domain_at_risk(host_of, |host| format!("the host {}", host.label()))
     }
 
-    /// Finds a failure domain whose loss would break the quorum while live members elsewhere still need
-    /// locks.
+    /// Finds a zone or machine whose loss would leave the lock voters without a quorum, while live members
+    /// elsewhere would still need locks.
     fn domain_at_risk<'a, D: PartialEq>(
         &'a self,
         domain_of: impl Fn(&'a Profile) -> Option<D>,

@@ -1,5 +1,6 @@
-//! Hands the entries of a leaving member over to a member that stays, the *target* (`J5`). It covers the
-//! entries that no live writer would replicate after the leave.
+//! Makes sure that a leaving member's entries survive, by handing them over to a member that stays, the
+//! *target* (`J5`). This covers the entries that no live writer would replicate after the leave. The leaving
+//! member asks the target which entries it has (POLL), and offers it the missing ones (IHAVE).
 //!
 //! At each [deadline](Handover::deadline) the engine calls [`Handover::review_target`], sends what
 //! [`Handover::poll_request`] returns while it has bandwidth, and then calls [`Handover::schedule`].
@@ -19,73 +20,81 @@ use crate::roster::Roster;
 use crate::time::{Mono, Now, Second, Stamp};
 use crate::wire::Message;
 
-/// Maximum number of peers remembered as having had the same entries. A member exchanges heartbeats with
-/// about half as many.
+/// Maximum number of peers remembered as having had the same entries as this member. A member exchanges
+/// heartbeats with about half as many.
 const MATCHES_MAX: usize = 8;
 
-/// Interval between checks of a target that lacks entries.
+/// Interval between progress checks while the handover target has not confirmed all entries.
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
-/// An offer is repeated after this multiple of the response timeout.
+/// An entry that the handover target has not confirmed is offered again after this multiple of the response
+/// timeout.
 const OFFER_INTERVAL_FACTOR: u32 = 4;
-/// A target is replaced if it stays silent for the offer interval plus this time.
+/// Another handover target is chosen if the current one stays silent for this long after an offer was due to
+/// be repeated.
 const TARGET_TIMEOUT: Duration = Duration::from_millis(250);
-/// Once this many targets turn out to be leaving too, the leave is announced immediately. Otherwise, when all
-/// members leave, each would have to try every other one.
+/// Once this many peers have declined the handover because they are leaving too, the leave is announced
+/// immediately. Otherwise, when all members leave, each would have to try every other one.
 const REFUSALS_MAX: usize = 3;
-/// Bandwidth per entry on offer, in bytes per second, so that repeated offers take a small share of any
-/// bandwidth limit.
+/// One entry may be on offer to the handover target for each this many bytes per second of the bandwidth
+/// limit. This keeps repeated offers to a small share of the bandwidth.
 const BYTES_PER_OFFER: u64 = 4_000;
-/// Minimum and maximum number of entries on offer. The target remembers as many polled entries as the
-/// maximum, and confirms each when it arrives.
+/// Lower and upper bound of the limit on entries that are offered to the handover target at a time. The upper
+/// bound is the number of missing entries that the target can remember, to confirm them on arrival.
 const OFFERS_RANGE: (u64, u64) = (16, 1_000);
-/// Encoded size of one ID.
+/// Encoded size of an entry's ID, in bytes.
 const ID_BYTES: usize = 6;
-/// Encoded size of a POLL and an IHAVE that contain only the mark.
+/// Bytes that a handover datagram needs besides the entry IDs: the POLL and IHAVE headers, and the ID of this
+/// member's record.
 const EXTRA_BYTES: usize = 16;
 
-/// The entries of this member, as a handover reads them. The engine implements it.
+/// Read access to this member's entries for the handover. The engine implements it.
 pub trait HandoverEntries {
-    /// The IDs of the entries that pass `filter`. It searches all default values, and the entries written in
-    /// or after the second `from`.
+    /// The IDs of the entries that pass `filter`, among those written in or after the second `from`. Values
+    /// written by `setDefault` are included whatever their age.
     fn ids_from(&self, from: Second, filter: impl Fn(Version) -> bool) -> impl Iterator<Item = RumorId>;
     /// The stored versions that have this ID.
     fn versions_of(&self, id: RumorId) -> impl Iterator<Item = Version>;
-    /// Whether this version has not been replaced.
+    /// Whether the entry with this ID is still the stored version of its key.
     fn is_current(&self, id: RumorId) -> bool;
-    /// The member that wrote this version. The writer of a short entry (`S10`) is found only while it is
-    /// live.
+    /// The member that wrote this version. For an entry with a short tombstone (`S10`), the writer can be
+    /// found only while it is live.
     fn writer_of(&self, version: Version) -> MemberId;
-    /// Whether `id` wrote this version, also if it is not live.
+    /// Whether the member `id` wrote this version. Unlike `writer_of`, this also works if the member is not
+    /// live.
     fn is_written_by(&self, version: Version, id: MemberId) -> bool;
 }
 
-/// The handover of this member, and what it tracks before a leave to prepare one.
+/// Hands this member's entries over to a peer when it leaves. Before the leave, it tracks which peers already
+/// have which entries.
 pub struct Handover {
     matches: Matches,
     inherited: Inherited,
-    /// `None` unless this member is leaving and the handover has time left.
+    /// The handover in progress. `None` unless this member is leaving and the handover has time left.
     active: Option<Box<ActiveHandover>>,
-    /// Maximum number of IDs in one POLL.
+    /// Maximum number of entry IDs that one POLL asks the handover target about.
     poll_ids_max: usize,
-    /// Maximum number of entries on offer.
+    /// Maximum number of entries that are offered to the handover target and not confirmed yet.
     offers_max: usize,
 }
 
-/// The peers that had the same entries as this member.
+/// The peers whose entries recently matched this member's. Entries from before a match need no handover to
+/// that peer.
 #[derive(Default)]
 struct Matches {
-    /// Each peer has all local entries that were written before the paired second. The latest match comes
+    /// Each peer, with the second before which it has all of this member's entries. The latest match comes
     /// last.
     peers: Vec<(MemberId, Second)>,
-    /// When an entry last arrived whose stamp was old enough to be covered by comparisons.
+    /// When an entry with a timestamp in the past last arrived. Comparisons that began before then did not
+    /// include that entry, so their results are ignored.
     old_received_at: Mono,
 }
 
 impl Matches {
-    /// Records an entry that has just arrived. Earlier comparisons did not cover it, however old its stamp
-    /// is.
+    /// Records an entry that has just arrived. The matched peers may lack it, so each match is moved back to
+    /// the time of the entry's timestamp.
     fn record_entry(&mut self, now: Now, entry: &Entry) {
-        // Defaults are always handed over, and an ephemeral value with an old stamp was only renewed.
+        // Skip two kinds of entry with old timestamps: `setDefault` values, which are always handed over, and
+        // ephemeral values, which were only renewed.
         if !entry.version.stamp.is_default() && !entry.is_ephemeral() {
             let second = entry.version.stamp.second();
             self.peers.iter_mut().for_each(|(_, before)| *before = second.min(*before));
@@ -95,15 +104,16 @@ impl Matches {
         }
     }
 
-    /// The first second whose entries may be missing on all the selected `members`.
+    /// The second from which entries may be missing on all peers that `members` selects. One of those peers
+    /// has all older entries.
     fn first_missing_second(&self, members: impl Fn(MemberId) -> bool) -> Second {
         let matches = self.peers.iter().filter(|(id, _)| members(*id));
         matches.map(|(_, before)| *before).max().unwrap_or(Second(0))
     }
 }
 
-/// For each live writer, the newest stamp that this member has confirmed as a handover target. This member
-/// may begin its own leave before it learns that the writer has left.
+/// The entries that leaving peers have handed over to this member, as the newest timestamp per writer. This
+/// member must pass them on if it leaves too, even if it has not yet learned that their writer has left.
 #[derive(Default)]
 struct Inherited(BTreeMap<MemberId, Stamp>);
 
@@ -115,8 +125,8 @@ impl Inherited {
         }
     }
 
-    /// Whether an entry of this version is handed over. That includes the entries of writers that are gone,
-    /// because this member may have been their target.
+    /// Whether this member must hand over the entry with this version when it leaves. Besides its own and
+    /// inherited entries, that includes those of writers that are gone, because it may hold the only copy.
     fn must_hand_over(&self, version: Version, roster: &Roster, entries: &impl HandoverEntries) -> bool {
         let writer = entries.writer_of(version);
         let is_inherited = self.0.get(&writer).is_some_and(|newest| version.stamp <= *newest);
@@ -126,26 +136,29 @@ impl Inherited {
 
 /// A handover in progress.
 struct ActiveHandover {
-    /// The ID of this member's own record. Each POLL names it, so that the target answers even if it lacks
-    /// all entries, and so that a leaving member can distinguish the POLL from those of `spread`.
+    /// The ID of this member's own record, which every POLL of the handover includes. The target always has
+    /// this record, so it answers even if it lacks all entries. The ID also marks the POLL as part of a
+    /// handover.
     mark: RumorId,
-    /// `None` if no member stays.
+    /// The peer that receives the entries. `None` if no member stays.
     target: Option<HandoverTarget>,
     /// Members that have answered that they are leaving too.
     leaving: BTreeSet<MemberId>,
-    /// Earlier targets that did not answer.
+    /// Peers that were chosen as the handover target earlier, but did not answer.
     silent: BTreeSet<MemberId>,
-    /// Writers that have died or left since the last review. The target has not been polled for their entries
-    /// yet.
+    /// Members that have died or left since the last [`Handover::review_target`]. Their entries must be added
+    /// to the handover.
     gone: BTreeSet<MemberId>,
     check_at: Mono,
-    /// Until this time, the leave is not announced while the target lacks entries. `None` once it has passed.
+    /// Until this time, the leave announcement waits for the handover target to confirm all entries. `None`
+    /// once the time has passed.
     delays_leave_until: Option<Mono>,
     until: Mono,
 }
 
 impl ActiveHandover {
-    /// Prefers the member that last had the same entries, then any alive member, then a suspect.
+    /// Chooses the peer to hand the entries over to. Prefers the peer that last had the same entries, then
+    /// any alive member, then a suspect.
     fn choose_target(&self, matches: &Matches, roster: &Roster, rng: &mut Rng) -> Option<MemberId> {
         let may_stay = |id| !self.leaving.contains(&id) && !self.silent.contains(&id);
         let is_eligible = |id| roster.is_alive(id) && may_stay(id);
@@ -168,7 +181,7 @@ impl Handover {
         }
     }
 
-    /// Begins the handover of a leave that may take `timeout`.
+    /// Starts handing over this member's entries. `timeout` is the time limit of the whole leave.
     pub fn begin(&mut self, now: Mono, timeout: Duration, roster: &Roster) {
         self.active = Some(Box::new(ActiveHandover {
             mark: roster.hasher().member_rumor(&roster.me().profile),
@@ -191,13 +204,13 @@ impl Handover {
         self.active.as_ref().is_some_and(|active| active.target.is_some())
     }
 
-    /// Whether the target may still lack entries.
+    /// Whether the handover target may still lack some of this member's entries.
     pub fn is_pending(&self) -> bool {
         self.active.as_ref().is_some_and(|active| active.check_at != Mono::FAR)
     }
 
-    /// Whether the leave must not be announced yet. A target that is still joining would stop copying the
-    /// state from a member that has left.
+    /// Whether the leave announcement must wait for the handover. If the handover target is still joining, it
+    /// would stop downloading the state from a member that has left.
     pub fn delays_leave(&self) -> bool {
         let delays = |active: &ActiveHandover| {
             active.delays_leave_until.is_some() && active.leaving.len() < REFUSALS_MAX
@@ -234,7 +247,7 @@ impl Handover {
                 let is_own = |version| entries.is_written_by(version, roster.my_id());
                 entries.ids_from(self.matches.first_missing_second(|_| true), is_own).count()
             }
-            // This is the last member, so no cluster remains that could miss the writes.
+            // This is the last member, so there is no cluster left that could lose the writes.
             None => 0,
         })
     }
@@ -272,8 +285,8 @@ impl Handover {
         }
     }
 
-    /// Records that a member has died or left. It may be the target, or may have chosen this member as its
-    /// own target.
+    /// Records that a member has died or left. A running handover may then need a new target, and must
+    /// include that member's entries.
     pub fn handle_gone(&mut self, id: MemberId) {
         self.inherited.0.remove(&id);
         if let Some(active) = &mut self.active {
@@ -282,7 +295,7 @@ impl Handover {
         }
     }
 
-    /// Handles SEEN: `from` has these versions.
+    /// Handles the confirmation (SEEN) that the peer `from` has the entries with these IDs.
     pub fn handle_seen(&mut self, now: Mono, from: MemberId, ids: &[RumorId]) {
         let Some(active) = &mut self.active else { return };
         let Some(target) = active.target.as_mut().filter(|target| target.id == from) else { return };
@@ -293,7 +306,8 @@ impl Handover {
         }
     }
 
-    /// Handles BUSY. If it names the mark, `from` is leaving too.
+    /// Handles a BUSY response. If it refers to this member's handover, the peer `from` has declined because
+    /// it is leaving too.
     pub fn handle_busy(&mut self, from: MemberId, id: RumorId) {
         if let Some(active) = self.active.as_mut().filter(|active| active.mark == id) {
             active.leaving.insert(from);
@@ -301,8 +315,8 @@ impl Handover {
         }
     }
 
-    /// Handles POLL. If it belongs to a handover of `from`, this member becomes the target. A member that is
-    /// leaving returns the BUSY with which it declines.
+    /// Handles a POLL with which the leaving peer `from` may be handing over its entries. If so, this member
+    /// becomes responsible for them. If this member is leaving too, it returns a BUSY message to decline.
     pub fn handle_poll(
         &mut self,
         from: MemberId,
@@ -323,15 +337,16 @@ impl Handover {
         None
     }
 
-    /// Records that this member confirms a version that has arrived after `to` polled for it.
+    /// Records that this member confirms an entry that arrived after the peer `to` asked about it. If that
+    /// peer is handing over its entries, this member becomes responsible for the entry.
     pub fn record_confirmed(&mut self, to: MemberId, writer: MemberId, stamp: Stamp, roster: &Roster) {
         if self.inherited.0.contains_key(&to) || !roster.is_live(to) {
             self.inherited.record(writer, stamp, roster);
         }
     }
 
-    /// Replaces a target that is gone, leaving or silent, and finds the entries that the target may lack.
-    /// `wait` is the response timeout.
+    /// Chooses a new handover target if the current one is gone, leaving or silent. Then queues the entries
+    /// that the target may lack. `wait` is the response timeout.
     pub fn review_target(
         &mut self,
         now: Mono,
@@ -340,7 +355,8 @@ impl Handover {
         entries: &impl HandoverEntries,
         rng: &mut Rng,
     ) {
-        // After the timeout, a new target could not confirm anything.
+        // Keep the target once the leave has timed out, because a new one would have no time to confirm
+        // anything.
         let Some(active) = self.active.as_deref_mut().filter(|active| now < active.until) else { return };
         let gone = std::mem::take(&mut active.gone);
         active.target.take_if(|target| !roster.is_live(target.id) || active.leaving.contains(&target.id));
@@ -370,8 +386,8 @@ impl Handover {
         }
     }
 
-    /// Returns the target and the messages of its next datagram: a POLL, with an IHAVE for entries that it
-    /// lacks.
+    /// Returns the handover target and the next messages for it. A POLL asks which entries it has, and an
+    /// optional IHAVE offers entries that it lacks.
     pub fn poll_request(
         &mut self,
         now: Mono,
@@ -403,7 +419,7 @@ impl Handover {
         Some((target.id, messages))
     }
 
-    /// Sets the next deadline. Returns the target if it still has entries to confirm.
+    /// Schedules the next progress check. Returns the handover target if it still has entries to confirm.
     pub fn schedule(&mut self, now: Mono) -> Option<MemberId> {
         let active = self.active.as_deref_mut()?;
         let lacking =

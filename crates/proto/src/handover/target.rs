@@ -8,17 +8,18 @@ use crate::record::RumorId;
 use crate::tables::Timed;
 use crate::time::Mono;
 
-/// The member that takes over the entries, and the entries that it has not confirmed. Each entry moves from
-/// `unpolled` through `polled` to `offered`.
+/// The peer that takes over a leaving member's entries, and the entries that it has not confirmed. An entry
+/// starts in `unpolled`, moves to `polled` when the peer is asked about it, and to `offered` if the peer
+/// lacks it.
 pub(super) struct HandoverTarget {
     pub id: MemberId,
-    /// When the target last answered, or last had no entries to confirm.
+    /// When the peer last answered, or last had no entries to confirm.
     pub answered_at: Mono,
     unconfirmed: BTreeSet<RumorId>,
     unpolled: VecDeque<RumorId>,
-    /// Polled entries, each with the time after which it counts as missing on the target.
+    /// Entries that the peer was asked about, each with the time after which it counts as missing there.
     polled: VecDeque<(Mono, RumorId)>,
-    /// Offered entries, each due when its offer must be repeated.
+    /// Entries that were offered to the peer, each with the time at which to repeat the offer.
     offered: Timed<RumorId, ()>,
 }
 
@@ -36,7 +37,7 @@ impl HandoverTarget {
         self.unconfirmed.contains(id)
     }
 
-    /// Adds an entry that the target must confirm.
+    /// Adds an entry whose receipt the peer must confirm.
     pub fn add(&mut self, now: Mono, id: RumorId) {
         if self.unconfirmed.is_empty() {
             self.answered_at = now;
@@ -46,21 +47,23 @@ impl HandoverTarget {
         }
     }
 
-    /// Removes an entry, because the target has this version or a newer one has replaced it here.
+    /// Stops waiting for the confirmation of an entry, because the peer has it or a newer version has
+    /// replaced it locally.
     pub fn settle(&mut self, id: RumorId) {
         self.unconfirmed.remove(&id);
         self.offered.remove(&id);
     }
 
-    /// Takes up to `count` entries for their first POLL, which the target must answer within `wait`.
+    /// Takes up to `count` entries that the peer has not been asked about yet. Those that it does not confirm
+    /// within `wait` count as missing.
     pub fn take_unpolled(&mut self, now: Mono, wait: Duration, count: usize) -> Vec<RumorId> {
         let ids: Vec<RumorId> = self.unpolled.drain(..count.min(self.unpolled.len())).collect();
         self.polled.extend(ids.iter().map(|id| (now + wait, *id)));
         ids
     }
 
-    /// Takes up to `count` entries that the target lacks, to be offered now and repeated at `repeat_at`. At
-    /// most `window` entries are on offer at a time.
+    /// Takes up to `count` entries that the peer lacks, to be offered now and again at `repeat_at`. At most
+    /// `window` offers are unconfirmed at a time.
     pub fn take_missing(&mut self, now: Mono, repeat_at: Mono, window: usize, count: usize) -> Vec<RumorId> {
         let mut ids = Vec::new();
         while ids.len() < count {

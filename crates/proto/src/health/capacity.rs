@@ -1,5 +1,5 @@
-//! Tracks the replicated entries that a full store rejects: when anti-entropy pauses, and which writers must
-//! be sent STORE_FULL.
+//! Tracks the replicated entries that a full store rejects. Decides when anti-entropy pauses, and which
+//! writers must be notified that the store is full (STORE_FULL).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,33 +13,35 @@ use crate::roster::Roster;
 use crate::tables::Recent;
 use crate::time::Mono;
 
-/// Maximum members in each table. A full table evicts its oldest member.
+/// Maximum number of members in each table of [`Capacity`]. A full table evicts its oldest member.
 const MEMBERS_MAX: usize = 256;
 /// Minimum interval between two STORE_FULL notices to one writer.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a received notice stays valid. It outlasts the loss of the next notice.
+/// How long a peer counts as full after its last STORE_FULL notice. This is long enough to tolerate one lost
+/// notice.
 const NOTICE_TTL: Duration = Duration::from_secs(15);
-/// How long notices to a writer continue after its last rejected entry, unless the store has space again.
+/// How long a writer keeps getting STORE_FULL notices after its last rejected entry, unless the store has
+/// space again.
 const WRITER_TTL: Duration = Duration::from_secs(24 * 3600);
-/// How long a full member pauses anti-entropy after a session. Without a pause, each session would fetch the
-/// rejected entries again. The pause doubles up to [`PAUSE_MAX`].
+/// While its store is full, a member waits this long between anti-entropy sessions, because each session
+/// would fetch the rejected entries again. The wait doubles up to [`PAUSE_MAX`].
 const PAUSE: Backoff = Backoff::new(Duration::from_secs(5), PAUSE_MAX);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// How long the store is still reported as full after a pause, which gives the next session time to check
-/// again.
+/// How long the store is still reported as full after a pause of anti-entropy has ended. This gives the next
+/// session time to find out whether entries still do not fit.
 const REPORT_GRACE: Duration = Duration::from_secs(10);
-/// Number of rejected entries after which running sessions stop fetching missing keys. A lower count may only
-/// mean that some values are too large.
+/// After the store has rejected this many entries, running anti-entropy sessions stop fetching missing keys.
+/// Fewer rejections may only mean that a few values are too large.
 const REFUSED_MAX: usize = 512;
 
 /// A pause of anti-entropy, caused by a full store.
 #[derive(Clone, Copy)]
 struct Pause {
-    /// When the store last rejected an entry that a session had found.
+    /// When the store last rejected an entry that anti-entropy had fetched.
     since: Mono,
     length: Duration,
-    /// The store counts as full until it is smaller than this number of bytes. Any overwrite makes it accept
-    /// entries for a moment, which must not cancel the pause.
+    /// The store counts as full until its size drops below this many bytes. A full store briefly accepts
+    /// entries after any overwrite, which must not end the pause.
     free_below: usize,
     /// Number of entries that were rejected during this pause.
     refused: usize,
@@ -65,9 +67,9 @@ impl Pause {
 pub struct Capacity {
     /// Members whose entries this member has rejected.
     refused_writers: Recent<MemberId>,
-    /// The writers that were notified within [`NOTICE_INTERVAL`].
+    /// The writers that were sent STORE_FULL within the last [`NOTICE_INTERVAL`].
     notified: Recent<MemberId>,
-    /// Members that reject the entries of this member.
+    /// Peers that reject this member's entries because their stores are full.
     full_members: Recent<MemberId>,
     /// The number of replicated or restored entries that were rejected since the store became full.
     entries_refused: u64,
@@ -94,32 +96,33 @@ impl Capacity {
         self.is_memory_exhausted = is_exhausted;
     }
 
-    /// The last pause, unless a partition has healed since: this member may have missed deletes, which it
-    /// must fetch.
+    /// The latest pause of anti-entropy, or `None` if a partition has healed since. After a partition, this
+    /// member must run anti-entropy to fetch the deletes that it missed.
     fn last_pause(&self, heal: &Heal) -> Option<Pause> {
         self.pause.filter(|pause| !heal.has_returned_since(pause.since))
     }
 
-    /// Whether new anti-entropy sessions for entries are paused. A full member never stops them for good,
-    /// because it needs the deletes and overwrites of the keys that it holds, and these may free space.
+    /// Whether anti-entropy for entries is paused because the store is full. The pause is always temporary:
+    /// this member still needs the deletes and overwrites of its keys, which may free space.
     pub fn skips_repair(&self, now: Mono, store: StoreLevel, heal: &Heal) -> bool {
         self.last_pause(heal)
             .is_some_and(|pause| pause.is_still_full(store) && now < pause.since + pause.length)
     }
 
-    /// Whether running sessions repair only the keys that this member holds.
+    /// Whether anti-entropy must skip the keys that this member lacks, because the store has rejected too
+    /// many entries.
     pub fn skips_missing(&self, now: Mono, store: StoreLevel, heal: &Heal) -> bool {
         self.pause.is_some_and(|pause| pause.refused >= REFUSED_MAX) && self.skips_repair(now, store, heal)
     }
 
-    /// Whether a recent session found entries that still do not fit in the store.
+    /// Whether anti-entropy recently found entries that still do not fit in the store.
     pub fn has_missing_entries(&self, now: Mono, store: StoreLevel) -> bool {
         self.pause.is_some_and(|pause| {
             pause.is_still_full(store) && now < pause.since + pause.length + REPORT_GRACE
         })
     }
 
-    /// Begins or extends a pause, because a session with `peer` found an entry that does not fit in the
+    /// Begins or extends a pause of anti-entropy, because an entry fetched from `peer` did not fit in the
     /// store.
     pub fn pause_repair(&mut self, now: Mono, peer: MemberId, store: StoreLevel, heal: &Heal) {
         let (length, refused) = match self.last_pause(heal).map(|pause| (now.since(pause.since), pause)) {
@@ -132,7 +135,8 @@ impl Capacity {
         self.pause = Some(Pause { since: now, length, free_below, refused, peer });
     }
 
-    /// Cancels the pause that an entry of `peer` caused, because this member has all entries of that peer.
+    /// Resumes anti-entropy if it was paused because an entry from `peer` did not fit. Call it once this
+    /// member has all entries of that peer.
     pub fn end_pause(&mut self, peer: MemberId) {
         self.pause.take_if(|pause| pause.peer == peer);
     }
@@ -169,7 +173,7 @@ impl Capacity {
         self.refused_writers = Recent::new(MEMBERS_MAX, WRITER_TTL);
     }
 
-    /// Handles STORE_FULL: `from` rejects the entries of this member.
+    /// Records that the peer `from` rejects this member's entries because its store is full.
     pub fn record_full_member(&mut self, now: Mono, from: MemberId) {
         self.full_members.insert(now, from, ());
     }

@@ -11,27 +11,27 @@ use crate::roster::{GENERATION_AHEAD_MAX, Roster};
 use crate::tables::{Recent, make_room};
 use crate::time::{Mono, Now, millis};
 
-/// A clock whose offset exceeds this is reported as wrong.
+/// A clock that differs from the others by more than this many milliseconds is reported as wrong.
 const WRONG_OFFSET_MS: u64 = 10_000;
 
-/// Maximum difference between clocks that agree. A wrong clock is reported again only after its offset has
-/// dropped below this.
+/// Two clocks agree if they differ by at most this many milliseconds. After this member's clock was reported
+/// as wrong, it must agree with the others before it can be reported again.
 const AGREEMENT_MS: u64 = 5_000;
 
 /// Maximum peers whose clocks are compared. A full table evicts the peer with the oldest reading.
 const PEER_CLOCKS_MAX: usize = 64;
 
-/// Minimum change of an offset that triggers a new comparison.
+/// The clocks are compared again only if the offset to a peer has changed by at least this many milliseconds.
 const OFFSET_STEP_MS: u64 = 50;
 
 /// Interval at which a member sends its clock to a peer from which it only receives heartbeats.
 pub const CLOCK_SEND_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Delay before clocks that disagree without a majority are reported. Just after a start, some readings are
-/// still missing.
+/// If no majority of the clocks agrees, the disagreement is reported only after this delay. Just after a
+/// start, the readings of some peers are still missing.
 const NO_MAJORITY_DELAY: Duration = Duration::from_secs(10);
 
-/// Number of send intervals after which a clock reading expires.
+/// A peer's clock reading expires after this multiple of the interval at which readings arrive.
 const READING_TTL_INTERVALS: u32 = 3;
 
 /// If this process misses a deadline by at least this much, it counts as having been paused.
@@ -55,14 +55,14 @@ enum ClockState {
     Right,
     /// A majority of the clocks agree with each other, but not with this member's.
     Wrong,
-    /// There has been no majority since this time.
+    /// Since this time, no majority of the clocks has agreed with each other.
     Unclear(Mono),
 }
 
-/// Maximum entries of `far_clocks`: processes that cannot join this member because of their clock offset.
+/// Maximum number of processes remembered as unable to join because their clocks are too far off.
 const FAR_CLOCKS_MAX: usize = 16;
 
-/// How long a process in `far_clocks` is remembered.
+/// How long a process is remembered as unable to join because its clock is too far off.
 const FAR_CLOCKS_TTL: Duration = Duration::from_secs(60);
 
 /// A clock that differs from the others.
@@ -84,7 +84,7 @@ pub enum ClockOff {
 pub struct OwnOffset {
     /// How far the clock is ahead of the majority's, in milliseconds.
     pub off_ms: i64,
-    /// Whether the clock is wrong and the user must be notified. It is set once, until the clock has been
+    /// Whether the user must be notified that the clock is wrong. True only once, until the clock has been
     /// correct again.
     pub is_newly_wrong: bool,
 }
@@ -92,15 +92,16 @@ pub struct OwnOffset {
 /// The clocks of other members in comparison with this member's.
 pub struct Clocks {
     peers: BTreeMap<MemberId, PeerClock>,
-    /// Readings are ignored until this time, because they may have been queued in the socket while this
-    /// process was paused.
+    /// Peers' clock readings are ignored until this time, because they may have been queued in the socket
+    /// while this process was paused.
     stale_until: Mono,
-    /// The reference point for detecting a jump of this member's wall clock.
+    /// An earlier reading of both local clocks. If the wall clock has since advanced by a different amount
+    /// than the monotonic clock, it has jumped.
     steady_since: Option<Now>,
     /// Processes whose clock is too far off to join. Each has its name, and the milliseconds by which this
     /// member's clock is ahead.
     far_clocks: Recent<SocketAddr, (Arc<str>, i64)>,
-    /// See [`Clocks::off_ms`].
+    /// How far this member's clock is ahead of the majority's, in milliseconds.
     off_ms: i64,
     state: ClockState,
     /// Whether the user has been notified that this member's clock is wrong.
@@ -163,7 +164,8 @@ impl Clocks {
         }
     }
 
-    /// Compares all clocks, including this member's. If more than half of them agree, these are right.
+    /// Decides whether this member's clock is right. If more than half of all clocks agree with each other,
+    /// their time counts as correct.
     fn compare(&mut self, now: Mono) {
         let mut all: Vec<i64> = self.peers.values().map(|d| d.off_ms).collect();
         all.sort_unstable();
@@ -270,8 +272,8 @@ impl Clocks {
         is_far
     }
 
-    /// Detects a pause of this process, such as by SIGSTOP, from how late it is for its `deadline`. Call it
-    /// before setting the next deadline.
+    /// Detects that this process was paused (by SIGSTOP, for example) because it missed `deadline`. If so,
+    /// clock readings are ignored for a while. Call it before setting the next deadline.
     pub fn check_pause(&mut self, now: Mono, deadline: Mono) {
         if deadline < now && now.since(deadline) >= PAUSE_THRESHOLD {
             self.ignore_stale(now);

@@ -14,44 +14,49 @@ use crate::roster::Roster;
 use crate::tables::Recent;
 use crate::time::{Mono, Second};
 
-/// Maximum duration of a heal.
+/// The recovery from a partition counts as finished after this time, even if the replicas still differ.
 const HEAL_MAX: Duration = Duration::from_secs(30);
 
-/// Replaces [`QUIET_DELAY`] for a peer that was on this member's side of the partition. Two members of one
-/// side can have equal roots while both lack the same entries.
+/// How long after a partition a match with a peer from this member's own side counts as proof of recovery. It
+/// is longer than [`QUIET_DELAY`], because two members of one side can match while both lack the same
+/// entries.
 const SAME_SIDE_QUIET_DELAY: Duration = Duration::from_secs(5);
 
-/// How long after a dead member's return anti-entropy sessions start at the first difference (`S2`).
+/// For this long after a dead member returns, anti-entropy starts at the first Merkle root mismatch, without
+/// rechecking it (`S2`).
 const REVIVAL_FAST_SYNC_TTL: Duration = Duration::from_secs(60);
-/// The same period after this member's join, when many members lack the same entries.
+/// For this long after this member's join, anti-entropy also starts at the first mismatch, because many
+/// members lack the same entries then.
 const JOIN_FAST_SYNC_TTL: Duration = Duration::from_secs(10);
-/// A partitioned member declares the others dead. Its verdicts that arrive within this time of its return are
-/// treated as outdated.
+/// For this long after a member returns from a partition, its reports of dead members count as outdated.
+/// While it was cut off, it declared all others dead.
 const STALE_VERDICT_TTL: Duration = Duration::from_secs(5);
-/// An accusation that arrives within this time after this member was partitioned is attributed to the
-/// partition.
+/// How long after a partition this member still counts as recently cut off. Accusations against it in that
+/// time are attributed to the partition.
 const PARTITION_TTL: Duration = Duration::from_secs(5);
-/// Maximum entries of `revived`.
+/// Maximum number of members remembered as having returned from a partition.
 const REVIVED_MAX: usize = 1_024;
 
-/// Minimum time since the last member's return before equal Merkle roots complete a heal.
+/// Equal Merkle roots complete the recovery from a partition only if no dead member has returned for this
+/// long.
 const QUIET_DELAY: Duration = Duration::from_secs(1);
 
-/// The members that have returned from a partition, and the heal in progress.
+/// Tracks the recovery from a partition: which members have returned, and whether this member has missed
+/// writes.
 pub struct Heal {
     current: Option<CurrentHeal>,
-    /// Members from the other side of a recent partition, each with the time until which its verdicts are
-    /// outdated.
+    /// Members from the other side of a recent partition, each with the time until which its reports of dead
+    /// members count as outdated.
     revived: Recent<MemberId, Mono>,
-    /// When a dead member last returned, or this member last refuted its own death.
+    /// When a dead member last returned, or this member last refuted a report of its own death.
     returned_at: Option<Mono>,
     joined_at: Option<Mono>,
     /// When this member last seemed partitioned from the majority, which may have declared it dead.
     partitioned_at: Option<Mono>,
     /// Set while this member may lack writes, because lock holders could not reach it.
     missed: Option<MissedWrites>,
-    /// Like [`MissedWrites::until`], but it never expires, and only a match with a voter's entries clears it
-    /// (`U8`).
+    /// Set while this member may lack confirmed atomic updates (`U8`). Cleared only when its entries match
+    /// those of a lock voter as of this second or later; unlike `missed`, it never expires.
     missed_updates_until: Option<Second>,
 }
 
@@ -63,10 +68,10 @@ struct MissedWrites {
 
 struct CurrentHeal {
     since: Mono,
-    /// When a member last returned.
+    /// When the latest dead member returned.
     last_return_at: Mono,
     members: BTreeSet<Arc<str>>,
-    /// The counters of anti-entropy when the heal began.
+    /// The anti-entropy counters when the recovery began.
     before: SyncMetrics,
 }
 
@@ -90,8 +95,9 @@ impl Heal {
         self.revived.insert(now, id, now + STALE_VERDICT_TTL);
     }
 
-    /// Records that a seed has answered, or that old entries may be exchanged with a member again. That
-    /// member needs at least `patience` to reach a new verdict.
+    /// Records renewed contact with the member `id`: a seed has answered, or old entries may be exchanged
+    /// with it again. That member needs at least `patience` to declare anyone dead anew, so its earlier
+    /// reports of deaths are outdated.
     pub fn record_contact(&mut self, now: Mono, id: MemberId, patience: Duration) {
         self.returned_at = Some(now);
         let until = self.verdicts_outdated_until(now, id).max(now + patience.min(STALE_VERDICT_TTL));
@@ -107,7 +113,7 @@ impl Heal {
         self.partitioned_at.is_some_and(|at| at + PARTITION_TTL > now)
     }
 
-    /// Records that this member has refuted its own death.
+    /// Records that this member has refuted a report of its own death.
     pub fn record_refuted(&mut self, now: Mono) {
         self.returned_at = Some(now);
     }
@@ -117,16 +123,15 @@ impl Heal {
         self.returned_at.is_some_and(|at| at > time)
     }
 
-    /// Records that lock holders may have written without reaching this member, up to the current second
-    /// `clock`.
+    /// Records that this member may have missed writes by lock holders, up to the current second `clock`.
     pub fn record_missed(&mut self, now: Mono, clock: Second) {
         self.missed = Some(MissedWrites { since: now, until: clock.plus(1) });
         self.missed_updates_until = Some(clock.plus(1));
     }
 
-    /// Records that `id` has declared this member dead or did not know it. Ignored if `id` has only just
-    /// returned and this member was not partitioned itself, because a partitioned member declares all others
-    /// dead.
+    /// Records that this member may have missed writes, because the peer `id` considered it dead or did not
+    /// know it. Ignored if that peer was the one that was cut off and has only just returned, because an
+    /// isolated member declares all others dead.
     pub fn record_unseen_by(&mut self, now: Mono, clock: Second, id: MemberId) {
         if self.verdicts_outdated_until(now, id) <= now || self.was_cut_off(now) {
             self.revived.insert(now, id, now);
@@ -164,18 +169,20 @@ impl Heal {
         self.revived.remove(&id);
     }
 
-    /// The name, length and limit of the table `revived`.
+    /// The name, length and limit of the table of returned members, for audits.
     pub(super) fn size(&self) -> (&'static str, usize, usize) {
         self.revived.size("revived")
     }
 
-    /// Whether sessions may start at the first difference, without a second comparison (`S2`).
+    /// Whether anti-entropy may start at the first Merkle root mismatch, without rechecking it (`S2`). True
+    /// shortly after a partition or a join.
     pub fn may_skip_confirmation(&self, now: Mono) -> bool {
         let within = |at: Option<Mono>, time: Duration| at.is_some_and(|at| at + time > now);
         within(self.returned_at, REVIVAL_FAST_SYNC_TTL) || within(self.joined_at, JOIN_FAST_SYNC_TTL)
     }
 
-    /// Adds a returned member to the current heal, and begins a heal if there is none.
+    /// Records that the named member has returned from a partition, and starts tracking the recovery if it is
+    /// the first to return.
     pub fn begin(&mut self, now: Mono, name: Arc<str>, before: SyncMetrics) {
         let heal = self.current.get_or_insert_with(|| CurrentHeal {
             since: now,
@@ -187,13 +194,13 @@ impl Heal {
         heal.members.insert(name);
     }
 
-    /// When the current heal times out.
+    /// When the current recovery from a partition times out.
     pub fn deadline(&self) -> Mono {
         self.current.as_ref().map_or(Mono::FAR, |r| r.since + HEAL_MAX)
     }
 
-    /// Records whether this member is partitioned: it is in a minority, or all peers have been silent for the
-    /// failure detector's patience (`was_silent`).
+    /// Records whether this member is cut off from the cluster. It is if suspicions leave at most half of the
+    /// members alive, or if all peers have been silent for long enough to declare it dead (`was_silent`).
     pub fn check_cut_off(&mut self, now: Mono, roster: &Roster, was_silent: bool) {
         let (alive, live) = (roster.alive(), roster.live_count());
         let is_minority = alive < live && 2 * alive <= live + roster.dead();
@@ -202,13 +209,14 @@ impl Heal {
         }
     }
 
-    /// Whether equal Merkle roots with `peer` complete the current heal.
+    /// Whether having the same Merkle roots as `peer` completes the current recovery from a partition.
     pub fn is_completed_by(&self, now: Mono, peer: MemberId) -> bool {
         let quiet = if self.revived.contains(now, &peer) { QUIET_DELAY } else { SAME_SIDE_QUIET_DELAY };
         self.current.as_ref().is_some_and(|heal| heal.last_return_at + quiet <= now)
     }
 
-    /// Finishes the current heal and returns its summary. `after` has the current anti-entropy counters.
+    /// Ends the current recovery from a partition, and returns its summary. `after` has the current
+    /// anti-entropy counters.
     pub fn finish(&mut self, now: Mono, after: SyncMetrics) -> Option<Healed> {
         let CurrentHeal { since, members, before, .. } = self.current.take()?;
         Some(Healed {

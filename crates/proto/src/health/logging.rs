@@ -11,7 +11,7 @@ use crate::member::{Accuser, MemberId};
 use crate::roster::Roster;
 use crate::time::Mono;
 
-/// Rejections for the same reason are logged at most this often, with a count.
+/// Entries that the store rejects for the same reason are logged at most this often, with a count.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A replicated entry that the store has rejected.
@@ -23,7 +23,7 @@ pub struct Rejection<'a> {
     pub from: MemberId,
 }
 
-/// Holds the logging switch, and rate-limits the records of rejected entries.
+/// Knows whether logging is on, and rate-limits the log records about rejected entries.
 #[derive(Default)]
 pub struct Logger {
     is_on: bool,
@@ -41,7 +41,7 @@ impl Logger {
         *self = Logger { is_on, refusals: BTreeMap::new() };
     }
 
-    /// Counts a rejected entry, and returns its record unless the rate limit suppresses it.
+    /// Counts a rejected entry, and returns a log record for it unless the rate limit suppresses that.
     pub fn record_rejection(
         &mut self,
         now: Mono,
@@ -158,7 +158,7 @@ fn millis(time: Duration) -> Fact {
     Fact::Number(time.as_millis() as f64)
 }
 
-/// A phi, rounded to two decimals.
+/// Formats a suspicion level (phi) for the log, rounded to two decimals.
 fn phi(value: f64) -> Fact {
     Fact::Number((value * 100.0).round() / 100.0)
 }

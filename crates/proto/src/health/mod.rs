@@ -1,8 +1,8 @@
 //! Tracks the problems that a member reports to its user: wrong clocks, partitions, a full store, unreachable
 //! ports and dead members that have no replacement.
 //!
-//! Each part keeps its state private and sends nothing. It returns the event, log record or recipient, and
-//! the engine acts on that.
+//! The monitors send nothing themselves. They return events, log records or the members to notify, and the
+//! engine acts on those.
 
 mod capacity;
 mod clock;
@@ -47,12 +47,13 @@ impl Health {
         self.clocks.is_far(now, address) || self.reports.was_refused_as_full(now, address)
     }
 
-    /// Filters the unresponsive `seeds` down to those that suggest that this member is misconfigured.
+    /// Returns the unresponsive `seeds` if they suggest that this member is misconfigured, and an empty list
+    /// otherwise.
     pub fn silent_seeds(&self, now: Mono, mut seeds: Vec<SocketAddr>, roster: &Roster) -> Vec<SocketAddr> {
         let others = live_peers(roster);
         seeds.retain(|address| !self.is_unjoinable(now, address));
-        // Members with the same wrong encryption keys find only each other. They count as misconfigured if
-        // they are fewer than the silent seeds.
+        // Members that share the same wrong encryption keys still find each other, so having peers is not
+        // enough. Report the unresponsive seeds if they outnumber the live members.
         let outnumber = |seeds: &[SocketAddr]| others == 0 || seeds.len() > others + 1;
         if others > 0 && outnumber(&seeds) {
             seeds.retain(|&address| !roster.live_profiles().any(|profile| profile.address == address));

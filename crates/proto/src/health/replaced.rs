@@ -10,8 +10,9 @@ use crate::member::{Liveness, MemberId, Profile};
 use crate::roster::Roster;
 use crate::time::Now;
 
-/// Maximum time by which a replacement may start before the old process dies, in milliseconds. A process that
-/// started within this time of the old one's start counts as its sibling instead.
+/// A new process can count as the replacement of a dead member if it started at most this many milliseconds
+/// before the death. If it also started within this time of the dead member's own start, the two count as
+/// parallel replicas instead.
 const OVERLAP_MS: u64 = 300_000;
 
 /// A dead member and the time of its death, in milliseconds of the wall clock.
@@ -27,7 +28,8 @@ impl Death<'_> {
     }
 }
 
-/// The name up to its first separator, without a number: `api` of `api-7d4b9c6f5-x2x8z` and of `api3`.
+/// The part of a member name before its first separator, without trailing digits. Both `api-7d4b9c6f5-x2x8z`
+/// and `api3` give `api`.
 fn first_word(name: &str) -> &str {
     let word = name.split(['-', '_', '.', ':', ' ']).next().unwrap_or(name);
     word.trim_end_matches(|c: char| c.is_ascii_digit())

@@ -12,10 +12,11 @@ use crate::roster::Roster;
 use crate::tables::Recent;
 use crate::time::{Mono, Now};
 
-/// Maximum reports of each kind. A full table evicts its oldest report.
+/// Maximum number of stored connectivity reports of each kind. A full table evicts its oldest report.
 const REPORTS_MAX: usize = 64;
 
-/// How long a report stays valid. Its sender repeats it every 30 s while the cause lasts.
+/// How long a report of a connectivity problem stays valid. Its sender repeats it every 30 s while the
+/// problem lasts.
 const REPORT_TTL: Duration = Duration::from_secs(90);
 
 /// Maximum dead members that a health report names.
@@ -30,7 +31,8 @@ pub struct Lost {
     pub lasting: Duration,
 }
 
-/// The reports that still apply. `HealthSignals` describes the fields.
+/// The current connectivity problems and lost members. `HealthSignals` documents the fields of the same
+/// names.
 pub struct Findings {
     pub lost: Vec<Lost>,
     pub no_stream: Vec<Arc<str>>,
@@ -52,14 +54,14 @@ impl LiveAddresses {
     }
 }
 
-/// Recent reports from other processes about this member.
+/// Connectivity problems that other processes have recently reported to this member.
 pub struct Reports {
     /// Members that cannot open a stream to this one.
     no_stream: Recent<MemberId>,
     /// The names of processes whose streams arrive here, but whose datagrams do not.
     no_datagram: Recent<SocketAddr, Arc<str>>,
-    /// Joins that failed at `limits.membersMax`: the rejected process with its name, or the seed that
-    /// rejected this member.
+    /// Joins that failed because the cluster had reached `limits.membersMax`, by address. The value is the
+    /// name of a process that this member rejected, or `None` for a seed that rejected this member.
     full: Recent<SocketAddr, Option<Arc<str>>>,
 }
 
@@ -94,8 +96,9 @@ impl Reports {
         self.full.iter(now).any(|(at, _)| at == address)
     }
 
-    /// Returns the current reports, except those about processes that have joined since. `is_unjoinable`
-    /// identifies addresses whose datagrams do arrive.
+    /// Returns the current connectivity problems, except those of processes that have joined since.
+    /// `is_unjoinable` selects addresses that cannot join for another reason, so that they are not reported
+    /// as losing datagrams.
     pub fn findings(
         &self,
         now: Now,
@@ -121,7 +124,8 @@ impl Reports {
         }
     }
 
-    /// Collects the live members, unless there is no dead member or report to compare them with.
+    /// Collects the addresses and names of the live members. Skips the work if there is no dead member or
+    /// report to compare them with.
     fn live_addresses(&self, roster: &Roster) -> LiveAddresses {
         let has_no_reports =
             self.no_datagram.iter(Mono(0)).next().is_none() && self.full.iter(Mono(0)).next().is_none();

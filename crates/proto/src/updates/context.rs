@@ -12,26 +12,28 @@ use crate::roster::Roster;
 use crate::time::{HybridClock, Mono, Now};
 use crate::wire::Message;
 
-/// What the engine must do, in the order given. It must execute all actions before the next input.
+/// An action that atomic updates ask the engine to execute. The engine must execute all actions in order,
+/// before the next input.
 #[derive(Clone, PartialEq, Debug)]
 pub enum UpdateAction {
     Send {
         to: MemberId,
         message: Message,
     },
-    /// All live members have answered the read of a round (`U12`).
+    /// All live members have responded to the read phase of an update (`U12`).
     ReadCompleted,
-    /// Emit `Event::UpdateAdvanced`: the caller can read, or its write is confirmed.
+    /// Emit `Event::UpdateAdvanced`, because the caller can now read the value, or its write is confirmed.
     Advanced {
         request: u64,
     },
-    /// Release this key lock, and report it to its caller as lost.
+    /// Release the lock with this request number, and report it to the caller as lost.
     RevokeLock {
         request: u64,
     },
 }
 
-/// The store, as updates read it. The engine writes the results of rounds itself.
+/// The store operations that atomic updates need. It has no write method, because the engine writes the
+/// results itself.
 pub trait UpdateStore {
     /// The entry of a key, if it has a value.
     fn get(&self, now: Now, key: &[u8]) -> Option<Arc<Entry>>;
@@ -39,15 +41,16 @@ pub trait UpdateStore {
     fn entry_at(&self, key_hash: u64) -> Option<Arc<Entry>>;
     fn version_of(&self, key: &[u8]) -> Option<Version>;
     fn version_at(&self, key_hash: u64) -> Option<Version>;
-    /// The clock that stamps this member's writes.
+    /// The clock that issues the timestamps of this member's writes.
     fn clock(&mut self) -> &mut HybridClock;
 }
 
-/// The failure detector, as updates use it to time retries and to examine silent members.
+/// The failure detector operations that atomic updates need, to time retries and to probe unresponsive
+/// members.
 pub trait PeerProbes {
     /// How long a response may take, from recent round trips.
     fn response_timeout(&self) -> Duration;
-    /// Whether a live member answers only through relays (`D18`).
+    /// Whether a live member responds to pings through other members, but not directly (`D18`).
     fn is_unreachable(&self, id: MemberId) -> bool;
     /// Whether a member is being probed or is a suspect.
     fn is_probed_or_suspect(&self, id: MemberId) -> bool;
@@ -55,7 +58,7 @@ pub trait PeerProbes {
     fn probe(&mut self, now: Mono, id: MemberId, roster: &Roster);
 }
 
-/// The read-only engine state that decides whether a round can advance.
+/// The read-only engine state that decides whether an atomic update can advance to its next stage.
 #[derive(Clone, Copy)]
 pub struct UpdateView<'a> {
     pub now: Now,

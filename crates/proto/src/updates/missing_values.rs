@@ -7,14 +7,14 @@ use std::time::Duration;
 use crate::entry::Version;
 use crate::time::Mono;
 
-/// Maximum number of tracked keys. Further keys are not counted.
+/// Maximum number of keys tracked as blocked by a missing value. Further keys are not counted.
 const KEYS_MAX: usize = 1_024;
-/// A key is reported for this long after it last blocked a round.
+/// How long health reports count a key after its missing value last blocked an update.
 const REPORT_TTL: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(super) struct MissingValues {
-    /// By key hash: when the key last blocked a round, and the version that was stored then.
+    /// By key hash: when an update of the key was last blocked, and the version that was stored at that time.
     blocked: BTreeMap<u64, (Mono, Option<Version>)>,
 }
 
@@ -28,13 +28,13 @@ impl MissingValues {
         }
     }
 
-    /// Called when a round has read the key.
+    /// Stops counting a key as blocked, because an update has succeeded in reading it.
     pub(super) fn resolve(&mut self, key_hash: u64) {
         self.blocked.remove(&key_hash);
     }
 
-    /// The number of blocked keys. `stored` returns a key's version; if that has changed, a value has
-    /// arrived.
+    /// The number of keys whose updates are blocked by a missing value. `stored` returns a key's current
+    /// version. A key whose version has changed is not counted, because a new value has arrived.
     pub(super) fn count(&self, now: Mono, stored: impl Fn(u64) -> Option<Version>) -> usize {
         let is_blocked = |key_hash, at, version| now < at + REPORT_TTL && stored(key_hash) == version;
         self.blocked.iter().filter(|(key_hash, (at, version))| is_blocked(**key_hash, *at, *version)).count()

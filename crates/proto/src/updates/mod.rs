@@ -1,6 +1,6 @@
-//! Implements `state.update` in *rounds*. Under the lock of a key, a round reserves a stamp and reads the
-//! newest version from all live members. It then writes, and waits for their acknowledgements.
-//! `docs/protocol/updates.md` has the rules.
+//! Implements `state.update`. A *round* is one attempt to update a key under that key's lock. It reserves a
+//! timestamp for its write, and reads the newest version from all live members. It then writes, and waits for
+//! their acknowledgements. `docs/protocol/updates.md` has the rules.
 //!
 //! [`Updates`] neither sends nor writes anything itself. It queues [`UpdateAction`]s, and returns the entry
 //! to write.
@@ -32,48 +32,49 @@ use crate::record::{RecordHasher, RumorId};
 use crate::time::{Mono, Now, Stamp};
 use crate::wire::{HOP_COLD, Message, message_bytes};
 
-/// Maximum interval between the retries of a round. Retries are also when a round notices dead members and
-/// changed voters.
+/// Maximum interval at which an update repeats its unanswered requests. Each retry also checks whether
+/// members have died or the voters have changed.
 const RETRY_MAX: Duration = Duration::from_millis(250);
-/// Length of the send queue at which rounds stop retrying. The bandwidth limit may still be holding back
-/// their earlier requests.
+/// Updates skip their retries while the send queue has at least this many messages. The bandwidth limit may
+/// still be holding back their earlier requests.
 const BACKLOG_MIN: usize = 256;
 
-/// Rules that experiments switch off, to show that the simulator's checker notices.
+/// Safety rules of atomic updates. Experiments disable one at a time, to show that the simulator detects the
+/// resulting violations.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum UpdateRule {
-    /// `U3`: a round writes only while it holds the lock of the key.
+    /// `U3`: an update writes only while it holds the lock of the key.
     HeldWrite,
-    /// `U3`: a fenced round writes only while it holds the caller's lock.
+    /// `U3`: an update that is guarded by a second lock of the caller writes only while that lock is held.
     Fence,
-    /// `U4`: a round waits for every live member, not only for a quorum.
+    /// `U4`: an update waits for every live member, not only for a quorum.
     AllLive,
-    /// `U4`: the members that answered include a quorum of the voters.
+    /// `U4`: the members that respond to an update must include a quorum of the lock voters.
     Quorum,
-    /// `U4`: acknowledgements count only while the lock is held.
+    /// `U4`: acknowledgements of a write count only while the lock of the key is held.
     HeldConfirm,
-    /// `U5`: a round fetches the newest version that any member reports.
+    /// `U5`: an update fetches the newest version that any member reports.
     Read,
-    /// `U6`: a round writes with a stamp that it has reserved.
+    /// `U6`: an update writes with a timestamp that it has reserved on the other members.
     Reserve,
-    /// `U7`: a round writes even an unchanged value.
+    /// `U7`: an update writes the value even if it is unchanged.
     WriteBack,
     /// `U8`: a member that has missed writes does not become a voter until it has caught up.
     CaughtUp,
-    /// `U10`: a suspended round resumes only if no other round has written the key meanwhile.
+    /// `U10`: a stalled update resumes only if no other update has written the key meanwhile.
     Resume,
 }
 
-/// The TTL of the value that a round writes.
+/// The TTL of the value that an atomic update writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum UpdateTtl {
-    /// Keep the expiry time of the value that the round read.
+    /// Keep the expiry time of the previous value.
     Unchanged,
     /// Expire after this many milliseconds; `None` never expires.
     New(Option<u64>),
 }
 
-/// What a round writes.
+/// The new value that an atomic update writes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UpdateWrite {
     /// `None` deletes the key.
@@ -83,10 +84,10 @@ pub struct UpdateWrite {
     pub fence: Option<u64>,
 }
 
-/// The outcome of a round's write.
+/// The outcome of an atomic update's attempt to write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum UpdateWritten {
-    /// `Event::UpdateAdvanced` follows once the write is confirmed.
+    /// The write was accepted. `Event::UpdateAdvanced` follows once the other members have confirmed it.
     Yes,
     /// The lock of the key is no longer held.
     LockLost,
@@ -94,24 +95,27 @@ pub enum UpdateWritten {
     Fenced,
 }
 
-/// What the engine must do with the result of a round.
+/// Tells the engine whether to store the result of an atomic update.
 pub enum WritePlan {
     /// Write nothing, and return this outcome to the caller.
     Done(UpdateWritten),
-    /// Store this entry, then call [`Updates::confirm_write`]. `had_value` is true if the round read a value.
+    /// Store this entry, then call [`Updates::confirm_write`]. `had_value` is true if the key had a value
+    /// before.
     Store { entry: Entry, had_value: bool },
 }
 
-/// The rounds of this member, and the stamps that all members have reserved here.
+/// This member's atomic updates in progress, and the write timestamps that the updates of all members have
+/// reserved here.
 pub struct Updates {
-    /// The rounds by key hash. Each has a caller that removes it, and the host limits the number of callers.
+    /// The updates in progress, by key hash. The map is bounded, because each update has a caller that
+    /// removes it, and the host limits the number of callers.
     rounds: BTreeMap<u64, Round>,
     reservations: Reservations,
     rejected: Rejected,
     missing_values: MissingValues,
     stalls: Stalls,
     actions: VecDeque<UpdateAction>,
-    /// No retry or idle lock is due before this time.
+    /// The next timer: no update needs a retry, and no unused lock needs revoking, before this time.
     due: Option<Mono>,
     disabled_rule: Option<UpdateRule>,
     /// The payload size that every datagram can carry.
@@ -166,7 +170,7 @@ impl Updates {
         cfg!(feature = "experiments") && self.disabled_rule == Some(rule)
     }
 
-    /// Begins a round under the key lock `request`.
+    /// Begins an atomic update of `key`. `request` is the request number of the key's lock.
     pub fn begin(&mut self, cx: &mut UpdateContext<'_>, request: u64, key: &[u8]) {
         let key_hash = cx.roster.hasher().key_hash(key);
         self.stalls.forget(request);
@@ -174,13 +178,14 @@ impl Updates {
         self.reserve(cx, key_hash);
     }
 
-    /// Returns the value that a prepared round is to change, and remembers its version.
+    /// Returns the current value for an update that has finished its read phase, and remembers which version
+    /// was read.
     pub fn read(&mut self, view: UpdateView<'_>, request: u64, key: &[u8]) -> Option<Arc<[u8]>> {
         let round = self.rounds.get_mut(&view.roster.hasher().key_hash(key));
         let round =
             round.filter(|round| round.request == request && matches!(round.stage, Stage::Prepared))?;
-        // A TTL counts from the stamp, so a value that expires before the reserved stamp cannot be written
-        // again.
+        // Read as of the reserved timestamp if that is later than now. A TTL counts from the timestamp of the
+        // write, so a value that expires before then could not be written back.
         let wall = view.now.wall.max(round.reserved.stamp.wall());
         let entry = view.store.get(Now { wall, ..view.now }, key);
         let value = entry.as_ref().map(|entry| entry.value.clone());
@@ -188,7 +193,7 @@ impl Updates {
         value
     }
 
-    /// Checks the locks of a prepared round, and builds the entry that it writes (`U3`).
+    /// Checks that an update still holds its locks, and builds the entry to write (`U3`).
     pub fn plan_write(
         &mut self,
         cx: &mut UpdateContext<'_>,
@@ -207,7 +212,8 @@ impl Updates {
         };
         let (read, mut version) = (basis.as_ref().and_then(|basis| basis.entry.clone()), *reserved);
         let held = cx.store.version_of(key);
-        // Lookups of unknown keys must not fill the store with tombstones (`U7`).
+        // Write nothing if an unknown key stays without a value. Otherwise such updates would fill the store
+        // with tombstones (`U7`).
         let is_unknown = held.is_none() && write.value.is_none() && write.fence.is_none();
         let is_skipped = self.lacks(UpdateRule::WriteBack)
             && read.as_ref().map(|entry| &entry.value) == write.value.as_ref();
@@ -215,7 +221,8 @@ impl Updates {
             self.finish_round(cx.now.mono, key_hash, request);
             return WritePlan::Done(UpdateWritten::Yes);
         }
-        // Only a `set` or `delete` since the reservation can have a higher version.
+        // If a plain `set` or `delete` has written a higher version since the reservation, take a new
+        // timestamp so that this write wins.
         if held >= Some(version) || self.lacks(UpdateRule::Reserve) {
             version.stamp = cx.store.clock().issue(cx.now.wall);
         }
@@ -225,7 +232,7 @@ impl Updates {
         }
     }
 
-    /// Sends the stored result of a round to all live members, and waits for their acknowledgements.
+    /// Sends the entry that an update has stored to all live members, and waits for their acknowledgements.
     /// `planned` is the version in the [`WritePlan`].
     pub fn confirm_write(&mut self, cx: &UpdateContext<'_>, planned: Version, entry: Arc<Entry>) {
         let hasher = cx.roster.hasher();
@@ -238,20 +245,20 @@ impl Updates {
         self.begin_stage(cx, key_hash, Stage::Confirming { entry, id });
     }
 
-    /// Removes the round of this key lock, whether it has finished or not.
+    /// Removes the update that runs under the lock `request`, whether it has finished or not.
     pub fn remove(&mut self, request: u64, key_hash: u64) {
         if self.round(key_hash, request).is_some() {
             self.rounds.remove(&key_hash);
         }
     }
 
-    /// The round of a key, if it runs under the lock `request`.
+    /// The update in progress for a key, if it runs under the lock `request`.
     fn round(&self, key_hash: u64, request: u64) -> Option<&Round> {
         self.rounds.get(&key_hash).filter(|round| round.request == request)
     }
 
-    /// Issues a stamp that is higher than any that this member has seen, and reserves it on the other members
-    /// (`U6`).
+    /// Issues a timestamp for an update's write, and reserves it on the other members (`U6`). The timestamp
+    /// is higher than any that this member has seen.
     fn reserve(&mut self, cx: &mut UpdateContext<'_>, key_hash: u64) {
         let version = Version { stamp: cx.store.clock().issue(cx.now.wall), writer: cx.roster.my_id() };
         self.reservations.reserve(cx.now.wall, key_hash, version);
@@ -272,8 +279,8 @@ impl Updates {
         }
     }
 
-    /// Sends the request of the current stage to the members that have not answered it, and schedules the
-    /// retry.
+    /// Sends the request of an update's current stage to the members that have not answered it, and schedules
+    /// the retry.
     fn send_stage(&mut self, cx: &UpdateContext<'_>, key_hash: u64, is_first: bool) {
         let Some(round) = self.rounds.get(&key_hash) else { return };
         let unanswered = self.unanswered(cx.view(), round);
@@ -286,12 +293,14 @@ impl Updates {
             _ if !is_first && cx.queued_messages >= BACKLOG_MIN => Vec::new(),
             Stage::Prepared => Vec::new(),
             Stage::Reserving => vec![reserve()],
-            // Rumors announce a large entry first, so that members also fetch it from each other.
+            // At first, only ask who has a large entry. Gossip announces it, so that members also fetch it
+            // from each other.
             Stage::Confirming { entry, id } if is_first && !self.fits_datagram(entry) => {
                 vec![Message::Poll(vec![*id])]
             }
             Stage::Confirming { entry, id } if is_first => vec![offer(entry), Message::Poll(vec![*id])],
-            // A member sends NO_ROOM only for a reserved stamp, and it may have joined since the reservation.
+            // Repeat the reservation too, for members that have joined since. A member with a full store
+            // reports its rejection (NO_ROOM) only for a reserved write.
             Stage::Confirming { entry, id } => vec![reserve(), offer(entry), Message::Poll(vec![*id])],
         };
         for &to in &unanswered {
@@ -307,13 +316,13 @@ impl Updates {
         self.wake_at(retry_at);
     }
 
-    /// Whether the round sends this entry in a datagram. Members fetch a larger one over a stream.
+    /// Whether this entry is small enough to send in a datagram. Members fetch a larger one over a stream.
     pub fn fits_datagram(&self, entry: &Arc<Entry>) -> bool {
         message_bytes(&Message::entry(HOP_COLD, entry.clone())) <= self.max_payload
     }
 
-    /// The message that delivers an entry to one member: the entry itself, or an IHAVE if it is too large for
-    /// a datagram.
+    /// The message that delivers an entry to one member. If the entry is too large for a datagram, the
+    /// message only announces its ID, and the member fetches it.
     fn offer_of(&self, entry: &Arc<Entry>, hasher: &RecordHasher) -> Message {
         if self.fits_datagram(entry) {
             return Message::entry(HOP_COLD, entry.clone());
@@ -321,7 +330,8 @@ impl Updates {
         Message::IHave { repair: false, large: true, ids: vec![hasher.entry_rumor(entry)] }
     }
 
-    /// Finishes the current stage if it has all its answers (`U4`), and returns whether it did.
+    /// Moves an update to its next stage if all required members have answered (`U4`). Returns whether the
+    /// stage ended.
     fn advance(&mut self, cx: &UpdateContext<'_>, key_hash: u64) -> bool {
         let Some(round) = self.rounds.get(&key_hash) else { return false };
         let is_reading = matches!(round.stage, Stage::Reserving);
@@ -365,15 +375,15 @@ impl Updates {
         }
     }
 
-    /// The key hashes of the rounds that are due. At the deadline, the engine calls [`Updates::retry`] for
-    /// each, and then [`Updates::finish_timeout`]. Each retry thus sees the messages that the previous ones
-    /// have queued.
+    /// The key hashes of the updates that are due for a retry. The engine calls [`Updates::retry`] for each,
+    /// and then [`Updates::finish_timeout`]. Separate calls let each retry see how full the previous ones
+    /// have made the send queue.
     pub fn due_rounds(&self, now: Mono) -> Vec<u64> {
         self.rounds.iter().filter(|(_, round)| round.retry_at <= now).map(|(key_hash, _)| *key_hash).collect()
     }
 
-    /// Drops a round that has lost its lock. Otherwise repeats its requests, and suspends it if it has
-    /// stalled.
+    /// Repeats the unanswered requests of an update, and suspends the update if it has stalled. An update
+    /// that has lost its lock is dropped instead.
     pub fn retry(&mut self, cx: &mut UpdateContext<'_>, key_hash: u64) {
         let Some(round) = self.rounds.get(&key_hash) else { return };
         let ignores_loss = self.lacks(UpdateRule::HeldWrite) || self.lacks(UpdateRule::HeldConfirm);
@@ -387,14 +397,15 @@ impl Updates {
         }
     }
 
-    /// Revokes the idle key locks that are due, and sets the next deadline.
+    /// Revokes the update locks that their callers have left unused for too long, and sets the next deadline.
     pub fn finish_timeout(&mut self, now: Mono) {
         self.revoke_idle_locks(now);
         let retries = self.rounds.values().map(|round| round.retry_at);
         self.due = retries.chain(self.stalls.deadline()).min();
     }
 
-    /// Handles RESERVE: `from` is about to write with this stamp, and has the version `peer_version`.
+    /// Handles RESERVE, with which the peer `from` begins an update: it reserves the timestamp `stamp` for
+    /// its write, and asks for the key's newest version. `peer_version` is the version that the peer has.
     pub fn handle_reserve(
         &mut self,
         cx: &mut UpdateContext<'_>,
@@ -403,7 +414,8 @@ impl Updates {
         stamp: Stamp,
         peer_version: Option<Version>,
     ) {
-        // This member would reject the write, so the round must fail before it makes one.
+        // Do not respond if the timestamp is too far in the future. This member would reject the write, so
+        // the update must fail before it writes.
         if !cx.store.clock().observe(cx.now.wall, stamp) {
             return;
         }
@@ -422,8 +434,8 @@ impl Updates {
         self.send(from, Message::Reserved { key_hash, highest, held: rejected.or(held) });
     }
 
-    /// Handles RESERVED, which has the highest reservation of a key at `from` and the version that `from`
-    /// holds.
+    /// Handles RESERVED, the response of the peer `from` to an update's reservation. `highest` is the highest
+    /// version reserved for the key at that peer, and `held` is the version that the peer has.
     pub fn handle_reserved(
         &mut self,
         cx: &mut UpdateContext<'_>,
@@ -436,7 +448,8 @@ impl Updates {
         else {
             return;
         };
-        // A lower reservation answers an earlier RESERVE, and its version may be out of date.
+        // Ignore the response to an earlier, lower reservation, because the version that it reports may be
+        // outdated.
         if highest < reserved {
             return;
         }
@@ -444,8 +457,8 @@ impl Updates {
         if newest == reserved || self.lacks(UpdateRule::Reserve) {
             self.record_answer(cx, key_hash, from, held);
         } else if cx.store.clock().observe(cx.now.wall, newest.stamp) {
-            // A suspended round only waits for silent members to answer. Reserving a higher stamp would
-            // disturb the round that holds the lock.
+            // The peer knows a higher version, so reserve again above it. A suspended update has no lock and
+            // must not do that, because it would disturb the update that holds the lock.
             if is_suspended {
                 self.record_answer(cx, key_hash, from, held);
             } else {
@@ -454,7 +467,7 @@ impl Updates {
         }
     }
 
-    /// Handles SEEN: `from` has these versions.
+    /// Handles the acknowledgement (SEEN) that the peer `from` has the entries with these IDs.
     pub fn handle_seen(&mut self, cx: &UpdateContext<'_>, from: MemberId, ids: &[RumorId]) {
         for seen in ids {
             let first = u64::from(seen.bucket) << 48;
@@ -471,7 +484,7 @@ impl Updates {
     }
 }
 
-/// The entry that a round writes. `read` is the entry whose value it changed.
+/// Builds the entry that an update writes. `read` is the previous entry, whose expiry time may be kept.
 fn entry_of(now: Now, key: &[u8], version: Version, write: UpdateWrite, read: Option<&Entry>) -> Entry {
     let stamp_ms = version.stamp.wall().0;
     let expires_ms = match write.ttl {

@@ -1,5 +1,5 @@
-//! Lets rounds finish although a member's store rejects their entry. That member remembers the version
-//! instead, and answers NO_ROOM (`U11`).
+//! Lets an atomic update finish although some member's store has no room for the entry. That member remembers
+//! only the entry's version, and responds with NO_ROOM instead of an acknowledgement (`U11`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,16 +11,17 @@ use crate::member::MemberId;
 use crate::time::{Mono, Now, Wall};
 use crate::wire::Message;
 
-/// Maximum keys with a rejected version. Beyond that, the member sends no NO_ROOM, so rounds keep waiting for
-/// it.
+/// Maximum number of keys for which a rejected version is remembered. For further keys, this member does not
+/// report the rejection (NO_ROOM), so their updates keep waiting for it.
 const KEYS_MAX: usize = 65_536;
-/// Minimum interval between two sweeps of a full table for outdated versions.
+/// When the table of rejected versions is full, outdated versions are removed at most this often.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The newest version of each key that this member's store has rejected.
 #[derive(Default)]
 pub(super) struct Rejected {
-    /// Each version, with the time after which other members may have removed it.
+    /// By key hash: the rejected version, and the time after which its entry may have expired on the other
+    /// members.
     by_key_hash: BTreeMap<u64, (Version, Wall)>,
     sweep_at: Mono,
 }
@@ -30,8 +31,8 @@ impl Rejected {
         self.by_key_hash.get(&key_hash).filter(|(_, until)| wall < *until).map(|(version, _)| *version)
     }
 
-    /// Remembers a version, and returns false if the table is full. `held` returns the stored version of a
-    /// key.
+    /// Remembers a rejected version of a key. Returns false if the table is full. `held` looks up a key's
+    /// stored version, so that superseded rejections can be removed.
     fn insert(
         &mut self,
         now: Now,
@@ -59,7 +60,8 @@ impl Updates {
         (Some(rejected) > view.store.version_at(key_hash)).then_some(rejected)
     }
 
-    /// Whether a round must not read yet, because this member itself knows of a newer version than it has.
+    /// Whether an update must wait before it reads, because this member's store has rejected a newer version
+    /// of the key than the one it holds.
     pub(super) fn lacks_known_version(&self, view: UpdateView<'_>, round: &Round) -> bool {
         matches!(round.stage, Stage::Reserving)
             && self.rejected_version(view, view.roster.hasher().key_hash(&round.key)).is_some()
@@ -74,7 +76,8 @@ impl Updates {
         if !is_reserved && self.rejected_version(view, key_hash).is_none() {
             return;
         }
-        // Rejecting the delete of a key that this member does not have loses nothing.
+        // A rejected delete of a key that this member does not have need not be remembered, because it would
+        // change nothing.
         let is_noop_delete = entry.tombstone && store.version_at(key_hash).is_none();
         let lifetime_ms = u64::try_from(self.tombstone_lifetime.as_millis()).unwrap_or(u64::MAX);
         let ttl_ms = entry.ttl_ms.map_or(lifetime_ms, |ttl_ms| ttl_ms.min(lifetime_ms));
@@ -91,7 +94,8 @@ impl Updates {
         }
     }
 
-    /// Handles NO_ROOM: `from` has rejected this version, and reports it to later rounds.
+    /// Handles NO_ROOM: the store of the peer `from` has rejected this version. The peer remembers the
+    /// version, and will report it to later updates of the key.
     pub fn handle_no_room(
         &mut self,
         cx: &UpdateContext<'_>,

@@ -1,24 +1,24 @@
-//! The highest version that a round has reserved for each key (`U6`).
+//! Tracks, for each key, the highest version that an atomic update has reserved for its write (`U6`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::entry::Version;
 use crate::time::Wall;
 
-/// Maximum keys with their own reservation. Beyond that, the lowest reservation is evicted and becomes the
-/// floor for all keys.
+/// Maximum number of keys whose reserved version is tracked. Beyond that, the lowest reservation is evicted,
+/// and from then on counts as reserved for all keys.
 const KEYS_MAX: usize = 16_384;
 
 #[derive(Default)]
 pub(super) struct Reservations {
     by_key_hash: BTreeMap<u64, Version>,
     by_version: BTreeSet<(Version, u64)>,
-    /// At least as high as every evicted reservation.
+    /// A version that counts as reserved for every key. It is at least as high as every evicted reservation.
     floor: Version,
 }
 
 impl Reservations {
-    /// The reservation of a key, unless it was evicted.
+    /// The version reserved for a key, unless the reservation was evicted.
     pub(super) fn of(&self, key_hash: u64) -> Option<Version> {
         self.by_key_hash.get(&key_hash).copied()
     }

@@ -1,4 +1,5 @@
-//! The state of one round, and the rules that decide whether it has all its answers (`U4`).
+//! The state of a *round*, which is one attempt at an atomic update, and the rules that decide whether enough
+//! members have answered it (`U4`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,11 +13,11 @@ use crate::record::RumorId;
 use crate::time::Mono;
 
 pub(super) enum Stage {
-    /// Waits for RESERVED.
+    /// Waits for the live members to accept the reserved timestamp and to report their versions of the key.
     Reserving,
-    /// Waits for the caller to read and write.
+    /// Waits for the caller to read the value and write the new one.
     Prepared,
-    /// Waits for SEEN.
+    /// Waits for the live members to acknowledge the written entry.
     Confirming { entry: Arc<Entry>, id: RumorId },
 }
 
@@ -29,27 +30,27 @@ pub(super) struct Round {
     pub reserved: Version,
     /// The members that have answered in this stage, each with the version that it reported.
     pub answers: BTreeMap<MemberId, Option<Version>>,
-    /// The recipients of the last request that have not answered. Tracking them avoids a scan of the roster
+    /// The members that have not answered the latest request. Tracking them avoids a scan of the member table
     /// for each answer.
     pub awaited: BTreeSet<MemberId>,
-    /// The members that have sent NO_ROOM in this stage (`U11`).
+    /// The members that have reported in this stage that their store has no room for the key's entry (`U11`).
     pub full_members: BTreeSet<MemberId>,
     pub retry_at: Mono,
     pub retry_after: Duration,
     pub progress: Progress,
-    /// Whether the round has released its lock (`U9`). It keeps retrying the silent members, but finishes no
-    /// stage.
+    /// Whether the update has stalled and released its lock (`U9`). It keeps sending requests to unresponsive
+    /// members, but cannot advance until it resumes.
     pub is_suspended: bool,
-    /// How often the round has resumed (`U10`).
+    /// How many times the update has resumed after a stall (`U10`).
     pub resumptions: u32,
-    /// The version that the caller has read, or written since. A resumed round continues only if this is
-    /// still the newest version.
+    /// The version that the caller last read or wrote in this update. After a stall, the update resumes only
+    /// if this is still the key's newest version.
     pub basis: Option<Basis>,
 }
 
 pub(super) struct Basis {
     pub version: Option<Version>,
-    /// The entry of that version, if it has a value.
+    /// The entry with that version, or `None` if the key had no value.
     pub entry: Option<Arc<Entry>>,
 }
 
@@ -74,8 +75,8 @@ impl Round {
 }
 
 impl Updates {
-    /// Whether a member's answer satisfies the current stage. `held` is this member's version of the key: a
-    /// member that has reported a newer one counts only once that version has arrived.
+    /// Whether the member `id` has answered the current stage of an update. `held` is the local version of
+    /// the key. A member that has reported a newer version counts only once that version has arrived here.
     fn has_answered(&self, view: UpdateView<'_>, round: &Round, held: Option<Version>, id: MemberId) -> bool {
         if id == view.roster.my_id() {
             return true;
@@ -90,18 +91,18 @@ impl Updates {
         }
     }
 
-    /// The live members that the current stage still waits for.
+    /// The live members whose answers an update still needs in its current stage.
     pub(super) fn unanswered(&self, view: UpdateView<'_>, round: &Round) -> Vec<MemberId> {
         let held = view.store.version_of(&round.key);
         view.roster.live_ids().filter(|id| !self.has_answered(view, round, held, *id)).collect()
     }
 
-    /// Whether the members that have answered could elect a lock coordinator (`L2`). "All live members" alone
-    /// may be the minority side of a partition.
+    /// Whether the members that have answered an update include a quorum of the lock voters (`L2`). Answers
+    /// from all live members are not enough, because those may be the minority side of a partition.
     pub(super) fn has_quorum(&self, view: UpdateView<'_>, round: &Round) -> bool {
         let Some(term) = view.locks.term() else { return false };
         let held = view.store.version_of(&round.key);
-        // A write needs a quorum of copies (`U11`).
+        // A write must be stored by a quorum, so voters that had no room for it do not count (`U11`).
         let is_write = matches!(round.stage, Stage::Confirming { .. });
         let counts =
             |id| self.has_answered(view, round, held, id) && !(is_write && round.full_members.contains(&id));
@@ -110,7 +111,7 @@ impl Updates {
         answered * 2 > term.voters.len() || is_half && counts(term.coordinator)
     }
 
-    /// Whether the current stage has all its answers, and the round still holds its lock.
+    /// Whether an update has all the answers that its current stage needs, and still holds its lock.
     pub(super) fn is_stage_complete(&self, view: UpdateView<'_>, round: &Round) -> bool {
         !matches!(round.stage, Stage::Prepared)
             && (self.unanswered(view, round).is_empty() || self.lacks(UpdateRule::AllLive))

@@ -1,5 +1,5 @@
-//! Detects stalled rounds. A round that makes no progress releases the lock of its key (`U9`). It can resume
-//! under a new lock if no other round has written the key meanwhile (`U10`).
+//! Detects stalled atomic updates. An update that makes no progress is suspended, and releases the lock of
+//! its key (`U9`). It can resume under a new lock if no other update has written the key meanwhile (`U10`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,45 +13,47 @@ use super::{UpdateAction, UpdateContext, UpdateView, Updates};
 use crate::member::MemberId;
 use crate::time::Mono;
 
-/// How long a round may hold its key without progress.
+/// How long an update may hold the lock of its key without making progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// On a slow network, the timeout is at least this many round trips.
+/// On a slow network, [`STALL_TIMEOUT`] is extended to this many round trips.
 const STALL_ROUND_TRIPS: u32 = 3;
-/// The assumed transfer rate, by which a large entry extends the timeout.
+/// The transfer rate assumed when the stall timeout is extended for an update that writes a large value.
 const TRANSFER_BYTES_PER_SECOND: u64 = 256 << 10;
-/// Maximum doublings of the timeout for a resumed round, or for an event loop that blocks repeatedly. Without
-/// doubling, a slow caller would never finish a round.
+/// Maximum number of times that the stall timeout doubles. It doubles when an update resumes, and when the
+/// caller's event loop blocks repeatedly. Otherwise a slow caller would never finish an update.
 const DOUBLINGS_MAX: u32 = 2;
-/// The doublings are forgotten after this time without a blocked event loop.
+/// The stall timeout returns to its initial value once the caller's event loop has not blocked for this long.
 const DOUBLINGS_TTL: Duration = Duration::from_secs(60);
-/// Maximum silent members that a stalled round probes.
+/// Maximum number of unresponsive members that are probed when an update stalls.
 const PROBED_MAX: usize = 8;
 
-/// Why a round cannot finish its stage.
+/// Why an atomic update cannot advance.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum UpdateObstacle {
-    /// Live members have not answered.
+    /// Some live members have not answered.
     Silent,
-    /// The members that have answered do not form a quorum.
+    /// The members that have answered do not include a quorum of the lock voters.
     FewVoters,
-    /// The caller's store is full, or the stores of too many voters to leave a quorum (`U11`). Waiting does
-    /// not help.
+    /// This member's store is full, or so many voters have full stores that no quorum can store the value
+    /// (`U11`). Waiting does not help.
     NoRoom,
-    /// Full members have rejected a newer version, and no live member has it (`U11`).
+    /// Members with full stores have rejected a newer version of the key, and no live member has its value
+    /// (`U11`).
     MissingValue,
 }
 
-/// What a round is waiting for.
+/// What an atomic update is waiting for.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UpdateStatus {
-    /// Whether the round has released the lock of its key. Without an obstacle, it can resume.
+    /// Whether the update has stalled and released the lock of its key. It can resume once `obstacle` is
+    /// `None`.
     pub is_suspended: bool,
     pub obstacle: Option<UpdateObstacle>,
     /// Names of the members that cause the obstacle.
     pub members: Vec<Arc<str>>,
 }
 
-/// When a round last made progress.
+/// When an update began its current stage, and when it last made progress.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Progress {
     stage_began_at: Mono,
@@ -72,17 +74,19 @@ impl Progress {
     }
 }
 
-/// Tracks whether the holders of key locks make progress. The limit on lock requests bounds the tables.
+/// Tracks whether the callers that hold update locks make progress. Both collections are bounded, because a
+/// member has at most `REQUESTS_MAX` open lock requests.
 #[derive(Default)]
 pub(super) struct Stalls {
-    /// Requests for key locks that are not granted yet.
+    /// The request numbers of update locks that are not granted yet.
     requested: BTreeSet<u64>,
-    /// Held key locks without a running round, each with the time at which it became idle.
+    /// Update locks that are held while no update runs under them, each with the time at which it became
+    /// idle.
     idle: BTreeMap<u64, Mono>,
-    /// The progress of the round that got the latest answer.
+    /// The progress of the update that most recently got an answer from a peer.
     last_answered: Progress,
     doublings: u32,
-    /// When a key lock was last revoked because the event loop was blocked.
+    /// When an update lock was last revoked because the caller's event loop was blocked.
     blocked_at: Mono,
 }
 
@@ -91,7 +95,7 @@ impl Stalls {
         !self.idle.is_empty()
     }
 
-    /// Stops tracking a lock that is no longer held, or whose round has begun.
+    /// Stops tracking a lock, because it is no longer held or its update has begun.
     pub(super) fn forget(&mut self, request: u64) {
         self.requested.remove(&request);
         self.idle.remove(&request);
@@ -102,7 +106,8 @@ impl Stalls {
         self.last_answered = *progress;
     }
 
-    /// How long a key lock waits for the next step of the event loop.
+    /// How long the caller may take, from `since`, to use or release an update lock. The timeout grows if the
+    /// caller's event loop has blocked recently.
     fn caller_timeout(&self, since: Mono) -> Duration {
         let is_recent = self.blocked_at <= since && since < self.blocked_at + DOUBLINGS_TTL;
         Backoff::with_doublings(STALL_TIMEOUT, DOUBLINGS_MAX).delay(if is_recent {
@@ -112,8 +117,8 @@ impl Stalls {
         })
     }
 
-    /// Records that the event loop has not taken a step that was due at `since`. One blocked period counts
-    /// once, however many locks it stalls.
+    /// Records that the caller's event loop has been blocked since `since`, which doubles the timeout. One
+    /// blocked period counts once, however many locks it stalls.
     fn record_blocked(&mut self, now: Mono, since: Mono) {
         if since >= self.blocked_at {
             let before = if since < self.blocked_at + DOUBLINGS_TTL { self.doublings } else { 0 };
@@ -121,14 +126,15 @@ impl Stalls {
         }
     }
 
-    /// When the first idle lock must be revoked.
+    /// When the next update lock must be revoked because its caller has not used it.
     pub(super) fn deadline(&self) -> Option<Mono> {
         self.idle.values().map(|since| *since + self.caller_timeout(*since)).min()
     }
 }
 
 impl Updates {
-    /// Marks a lock request as a key lock, which is revoked if its round makes no progress.
+    /// Marks a lock request as guarding an atomic update, so that the lock is revoked if the update makes no
+    /// progress.
     pub fn track_lock(&mut self, request: u64) {
         self.stalls.requested.insert(request);
     }
@@ -138,7 +144,8 @@ impl Updates {
         self.stalls.forget(request);
     }
 
-    /// Updates the tracking of key locks when a lock is granted, lost or refused.
+    /// Starts the idle timeout of an update lock when it is granted, and stops tracking it when it is lost or
+    /// refused.
     pub fn handle_lock_event(&mut self, now: Mono, event: &LockEvent) {
         match *event {
             LockEvent::Granted { request, .. } if self.stalls.requested.remove(&request) => {
@@ -149,8 +156,8 @@ impl Updates {
         }
     }
 
-    /// Continues the round that was suspended under the lock `before`, under the new lock `request` (`U10`).
-    /// Revokes the new lock if that round is gone.
+    /// Resumes an update that stalled and lost the lock `before`, using the new lock `request` (`U10`).
+    /// Revokes the new lock if that update no longer exists.
     pub fn resume(&mut self, cx: &mut UpdateContext<'_>, before: u64, request: u64, key: &[u8]) {
         self.stalls.forget(request);
         let key_hash = cx.roster.hasher().key_hash(key);
@@ -163,7 +170,7 @@ impl Updates {
         self.reserve(cx, key_hash);
     }
 
-    /// What the round of this lock is waiting for; `None` if there is no such round.
+    /// What the update under the lock `request` is waiting for; `None` if there is no such update.
     pub fn status(&self, view: UpdateView<'_>, request: u64, key: &[u8]) -> Option<UpdateStatus> {
         let round = self.round(view.roster.hasher().key_hash(key), request)?;
         let (obstacle, ids) = self.obstacle_of(view, round).unzip();
@@ -191,13 +198,15 @@ impl Updates {
         }
     }
 
-    /// Starts the timeout within which the caller must begin a round under this key lock, or release it.
+    /// Starts the timeout within which the caller must either begin an update under this lock, or release the
+    /// lock.
     pub(super) fn await_caller(&mut self, now: Mono, request: u64) {
         self.stalls.idle.insert(request, now);
         self.wake_at(now + STALL_TIMEOUT);
     }
 
-    /// Revokes the key locks that a blocked event loop neither uses nor releases.
+    /// Revokes the update locks that the caller has neither used nor released in time, because its event loop
+    /// is blocked.
     pub(super) fn revoke_idle_locks(&mut self, now: Mono) {
         let stalls = &self.stalls;
         let due = stalls.idle.iter().filter(|(_, since)| **since + stalls.caller_timeout(**since) <= now);
@@ -207,12 +216,12 @@ impl Updates {
         }
     }
 
-    /// Revokes the lock of a round that has made no progress for too long (`U9`).
+    /// Suspends an update that has made no progress for too long, and revokes its lock (`U9`).
     pub(super) fn suspend_if_stalled(&mut self, cx: &mut UpdateContext<'_>, key_hash: u64) {
         let Some(round) = self.rounds.get(&key_hash) else { return };
         if round.is_suspended {
-            // Fail early: the caller need not wait for the silent members to learn that its round cannot
-            // resume.
+            // If the key has changed, the update can never resume. Drop it now, so that the caller need not
+            // wait for the unresponsive members.
             if self.is_superseded(cx.view(), round) {
                 self.abandon_round(key_hash);
             }
@@ -233,8 +242,8 @@ impl Updates {
         self.revoke_lock(request);
     }
 
-    /// Whether a round has waited too long for members that other callers may be able to reach. Probes those
-    /// members first.
+    /// Whether an update has waited too long for answers, and should release its lock to callers on other
+    /// members, which may have better connectivity. Unresponsive members are probed first.
     fn is_stalled(&mut self, cx: &mut UpdateContext<'_>, key_hash: u64) -> bool {
         let Some(round) = self.rounds.get(&key_hash) else { return false };
         let Some((obstacle, members)) = self.obstacle_of(cx.view(), round) else { return false };
@@ -246,12 +255,14 @@ impl Updates {
         }
         let (now, mut progress) = (cx.now.mono, round.progress);
         let timeout = stall_timeout(round, cx.peers.response_timeout());
-        // Under a bandwidth limit, the requests of this round are queued behind those of earlier rounds.
+        // Answers to earlier updates count as progress, because under a bandwidth limit this update's
+        // requests are queued behind theirs.
         let ahead = self.stalls.last_answered;
         if ahead.stage_began_at <= progress.stage_began_at {
             progress.record(ahead.at);
         }
-        // Every other round would wait for a suspect too, until it refutes or is declared dead.
+        // Waiting for a suspect is not a stall. Any other update would have to wait too, until the suspect
+        // responds or is declared dead.
         if members.iter().any(|id| !cx.roster.is_alive(*id)) {
             progress.record(now);
         }
@@ -273,7 +284,7 @@ impl Updates {
         is_due && !may_become_suspect
     }
 
-    /// Drops a round that cannot resume, because another round has written the key (`U10`).
+    /// Drops an update that cannot resume, because another update has written the key (`U10`).
     pub(super) fn abandon_round(&mut self, key_hash: u64) {
         if let Some(round) = self.rounds.remove(&key_hash).filter(|round| !round.is_suspended) {
             self.revoke_lock(round.request);
@@ -286,7 +297,7 @@ impl Updates {
     }
 }
 
-/// How long a round may wait for other members without progress.
+/// How long an update may wait for other members without progress before it counts as stalled.
 fn stall_timeout(round: &Round, response_timeout: Duration) -> Duration {
     let bytes = match &round.stage {
         Stage::Confirming { entry, .. } => entry.value.len() as u64,

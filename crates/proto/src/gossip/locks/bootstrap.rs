@@ -12,8 +12,8 @@ use crate::member::MemberId;
 use crate::output::CallError;
 use crate::time::{Mono, Now};
 
-/// Number of call intervals that a member waits before it bootstraps. Some calls may be lost, or arrive
-/// before the process listens.
+/// Before it bootstraps a group of voters, a new member waits for running members to contact it, for this
+/// multiple of [`CALL_INTERVAL`]. Some contact attempts may be lost, or arrive before the process listens.
 const CALLS_AWAITED: u32 = 4;
 
 /// Why a member that needs a lock has no group of voters.
@@ -26,43 +26,45 @@ pub enum BootstrapProblem {
 }
 
 impl Gossip {
-    /// Lets this member bootstrap without waiting for calls. Only for clusters in which every member's seed
-    /// knows all running members.
+    /// Lets this member bootstrap a group of voters without first waiting to be contacted by running members.
+    /// Use it only if every member's seed knows all running members.
     pub fn skip_bootstrap_wait(&mut self) {
         self.locking.skips_bootstrap_wait = true;
     }
 
-    /// Whether the bootstrap must still wait, because running members may not have had time to call this
-    /// member.
+    /// Whether this member must still wait before it bootstraps a group of voters, because members of an
+    /// existing cluster may not have had time to contact it.
     pub(in crate::gossip) fn awaits_calls(&self, at: Time) -> bool {
         if self.locking.skips_bootstrap_wait || self.config.locks.lacks(LockRule::AwaitCalls) {
             return false;
         }
         let detector = &self.config.detector;
         // Without liveness connections, running members do not notice that the previous process at this
-        // address has exited. They send it heartbeats instead of calls.
+        // address has exited. Their first contact is then a regular heartbeat, so wait for that too.
         let is_unnoticed = !detector.lines || self.roster.me().profile.is_forwarded();
         let heartbeat =
             if is_unnoticed { detector.beat_period.min(Duration::from_secs(2)) } else { Duration::ZERO };
         let wait = CALL_INTERVAL * CALLS_AWAITED + self.config.rtt_initial * 2 + heartbeat;
-        // A paused process answers no calls, so the wait starts again when it resumes.
+        // A paused process cannot be contacted, so the wait starts again when it resumes.
         let resumed_at = self.locking.pause.map_or(0, |(resumed, _)| self.locking.clock_at(resumed));
         at < self.locking.joined_at.max(resumed_at) + wait.as_micros() as Time
     }
 
-    /// Resumes calls and checks for missed writes. Call it after a message from which this member may have
-    /// learned its first term.
+    /// Starts contacting lost seeds and checks for missed writes, once this member learns that a group of
+    /// voters exists. Call it after each lock message that arrives while no group is known.
     pub(super) fn handle_first_term(&mut self, now: Now, from: MemberId) {
         let Some(bootstrapped_at_ms) = self.locks_term().map(Term::bootstrapped_at_ms) else { return };
         self.resume_calls(now);
-        // A joining member gets the term with its WELCOME. If it was synced before it learned of an older
-        // group, it has synced only with other restarted seeds, and lacks the writes of lock holders.
+        // A joining member normally learns of the voters before it is ready. If it became ready first, and
+        // the group is older than this process, it got its state only from other restarted seeds. It then
+        // lacks the writes of lock holders.
         if self.join.is_ready() && bootstrapped_at_ms < self.roster.me().profile.generation.0 {
             self.health.heal.record_unseen_by(now.mono, self.advertised_clock(now).second(), from);
         }
     }
 
-    /// Schedules calls to the seeds, because the member at one of them may be gone.
+    /// Resumes contacting the seeds that are not live members, so that a seed that restarts finds the
+    /// existing group of voters. Call it when a member may be gone.
     pub(in crate::gossip) fn resume_calls(&mut self, now: Now) {
         if self.locks_term().is_some() {
             self.join.resume_calls(now.mono, &self.roster, &mut self.rng);
@@ -83,8 +85,9 @@ impl Gossip {
         self.locks_term().is_some() && self.join.has_lost_seeds(&self.roster)
     }
 
-    /// Lets this member bootstrap one group within `time`, although `locks.bootstrap` is `'manual'`. Zero
-    /// withdraws the permission. Returns whether this member lacks a group.
+    /// Permits this member to bootstrap one group of voters within `time`, although `locks.bootstrap` is
+    /// `'manual'`. A `time` of zero withdraws the permission. Returns whether this member still lacks a
+    /// group.
     ///
     /// # Errors
     /// [`CallError::Left`].

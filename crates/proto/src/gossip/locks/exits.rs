@@ -1,5 +1,5 @@
-//! Connects the [`ExitDetector`] to the engine: sends its pings, and passes its verdicts to the locks
-//! (`L14`).
+//! Connects the [`ExitDetector`] to the engine: sends its pings, and tells the locks which processes have
+//! exited (`L14`).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,19 +14,20 @@ use crate::time::Now;
 use crate::wire::Message;
 
 impl Gossip {
-    /// Whether this member has evidence that another one has exited.
+    /// Whether this member has evidence that the process of the member `id` has exited, and is not just
+    /// unreachable.
     pub fn has_exit_evidence(&self, id: MemberId) -> bool {
         self.exit_verdict(id) == Verdict::Exited || self.locking.locks.has_exited(id)
     }
 
-    /// The members that the locks count as exited: by evidence, or only for reviving a group of voters
-    /// (`L15`).
+    /// The members whose processes the locks consider exited. This includes members that are only presumed to
+    /// have exited, which is enough to restore a lost quorum of voters (`L15`).
     pub fn locks_exited(&self) -> impl Iterator<Item = MemberId> + '_ {
         self.locking.locks.exited()
     }
 
-    /// The name and address of each member that counted as exited and then answered, within the last ten
-    /// minutes.
+    /// The name and address of each member that was wrongly considered exited and then answered a ping,
+    /// within the last ten minutes.
     pub fn refuted_exits(&self, now: Now) -> Vec<(Arc<str>, SocketAddr)> {
         self.exits.refuted(now.mono)
     }
@@ -38,12 +39,13 @@ impl Gossip {
         self.with_exits(now, |exits, cx| exits.handle_member(id, cx.roster));
     }
 
-    /// Records that a witness has seen a process exit; see [`ExitDetector::handle_witness`].
+    /// Records that this or another member has seen the process of `id` exit; see
+    /// [`ExitDetector::handle_witness`].
     pub(crate) fn record_exit_witness(&mut self, now: Now, id: MemberId, accused: Option<Incarnation>) {
         self.with_exits(now, |exits, cx| exits.handle_witness(id, accused, cx.roster));
     }
 
-    /// Gives an input to the exit detector, and executes the actions that it returns.
+    /// Runs `input` on the exit detector, and executes the actions that it returns.
     pub(in crate::gossip) fn with_exits<A: IntoIterator<Item = ExitAction>>(
         &mut self,
         now: Now,
@@ -106,7 +108,8 @@ impl Gossip {
         } else if self.locking.locks.counts_as_exited(id)
             && let Some(address) = self.address_of(id)
         {
-            // The news that the instance runs may be older than its exit, so only its answer clears the exit.
+            // The process counts as exited, but the member table lists it as live. The table may be outdated,
+            // so ping the process, and withdraw the exit only if it answers.
             self.with_exits(now, |exits, cx| exits.check_running(cx, id, address));
         }
         let locks = &mut self.locking.locks;
@@ -120,8 +123,8 @@ impl Gossip {
 
     fn contest_address(&mut self, now: Now, address: SocketAddr, new_id: Option<MemberId>) {
         let at = self.locking.time(now);
-        // With this rule disabled, a new record counts as evidence that the earlier instances at its address
-        // have exited.
+        // Only in experiments that disable the `FirstHand` rule: treat a new member record as evidence that
+        // earlier processes at the same address have exited.
         if self.config.locks.lacks(LockRule::FirstHand) && new_id.is_some() {
             for id in
                 self.exits.contenders(address, &self.roster).into_iter().filter(|id| new_id != Some(*id))

@@ -25,19 +25,20 @@ use crate::wire::{self, Message};
 pub use bootstrap::BootstrapProblem;
 use split_brain::SplitBrain;
 
-/// Where the clock of the locks starts, in microseconds. Times before the start of the process are then still
-/// above zero.
+/// The initial value of the clock that the locks use, in microseconds. It starts at one hour, so that times
+/// before the start of the process are still positive.
 const ORIGIN: Time = 3_600_000_000;
 
-/// Maximum dead members that a health report names.
+/// Maximum number of dead members that are listed by name when locks are unavailable.
 const NAMED_MAX: usize = 20;
 
-/// Maximum time after the join for which [`Gossip::has_met`] waits for the remaining seeds, in microseconds.
+/// Maximum time after the join for which a member waits to learn whether its remaining seeds are running, in
+/// microseconds; see [`Gossip::has_met`].
 const MEET_TIMEOUT: Time = 5_250_000;
 
-/// Shortest pause of this process that is reported as the reason why a lock was not granted.
+/// If this process was paused for at least this long, lock errors name the pause as their cause.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
-/// How long after a pause that reason is reported.
+/// How long after a pause of this process lock errors still name the pause as their cause.
 const PAUSE_REASON_TTL: Duration = Duration::from_secs(2);
 
 /// Once the missing voters have been dead or exited for this time, the locks are not expected to recover
@@ -47,7 +48,8 @@ const STUCK_TIMEOUT: Duration = Duration::from_secs(30);
 /// The locks of this member, and the state of seeds, storage and system sleep on which they depend.
 pub(super) struct Locking {
     pub(super) locks: Locks,
-    /// How long the machine has slept since the host's clock began, in microseconds (`L20`).
+    /// The total time that the machine has been suspended, in microseconds. The monotonic clock omits this
+    /// time, but lock leases must count it (`L20`).
     slept: Time,
     /// When this process last resumed, and how long it had been paused or asleep.
     pause: Option<(Mono, Duration)>,
@@ -59,13 +61,13 @@ pub(super) struct Locking {
     has_met: bool,
     skips_bootstrap_wait: bool,
     split_brain: SplitBrain,
-    /// The directory in which this member saves its votes (`L22`).
+    /// The ID of the storage directory in which this member saves its lock votes (`L22`).
     directory: Option<u64>,
-    /// The votes saved by earlier instances, buffered until all rows are restored.
+    /// The lock votes that earlier processes saved to disk, buffered until all rows are restored.
     restored: Restored,
-    /// The instance that last used the directory.
+    /// The member ID of the process that last used the storage directory.
     pub(super) previous_instance: Option<MemberId>,
-    /// The number of vote changes that will be on disk when the current batch is saved.
+    /// The number of changes to lock votes that will be on disk once the current storage batch is saved.
     saving: u64,
 }
 
@@ -101,7 +103,8 @@ impl Locking {
         ORIGIN + self.slept + at.0 / 1_000
     }
 
-    /// The earlier of the deadline of the locks and `exits_due`, which is on the same clock.
+    /// When the next timer of the locks or of the exit detector is due. `exits_due` is the exit detector's
+    /// deadline, on the clock of the locks.
     pub(super) fn deadline(&self, exits_due: Time) -> Mono {
         match self.locks.deadline().min(exits_due) {
             Time::MAX => Mono::FAR,
@@ -111,9 +114,9 @@ impl Locking {
 }
 
 impl Gossip {
-    /// Lets this member save its votes in a directory that no other process can use at the same time.
-    /// `directory` must differ for each directory, also for a copy of one. Call it after
-    /// [`Gossip::enable_persistence`] and before [`Gossip::restore`].
+    /// Makes this member save its lock votes in a storage directory that no other process can use at the same
+    /// time. `directory` is an ID that must be unique to that directory, and must differ for a copy of it.
+    /// Call it after [`Gossip::enable_persistence`] and before [`Gossip::restore`].
     pub fn use_directory(&mut self, directory: u64) {
         self.locking.directory = Some(directory);
         self.locking.locks.persist_votes();
@@ -125,8 +128,8 @@ impl Gossip {
         }
     }
 
-    /// Adds the changed votes to a storage batch. The first call also finishes the restore, because all rows
-    /// have been read by then.
+    /// Adds the changed lock votes to a storage batch. The first call also passes the votes restored from
+    /// disk to the locks, because all rows have been read by then.
     pub(crate) fn locks_save(&mut self, writes: &mut Vec<Write>) {
         let Some(directory) = self.locking.directory else { return };
         self.locking.restored.take().into_iter().for_each(|vote| self.locking.locks.restore_vote(vote));
@@ -139,7 +142,7 @@ impl Gossip {
         self.locking.saving = self.locking.locks.unsaved_votes().1;
     }
 
-    /// Notifies the locks that the current batch is on disk.
+    /// Notifies the locks that the votes in the current storage batch are on disk.
     pub(crate) fn locks_saved(&mut self) {
         self.locking.locks.handle_saved(self.locking.saving);
     }
@@ -171,7 +174,8 @@ impl Gossip {
     }
 
     fn update_locks_joined(&mut self, at: Time) {
-        // A lone member may bootstrap a group within the call that requests its first lock.
+        // Bring the seed information up to date now, because a lone member may bootstrap a group of voters
+        // during its first `lock` call.
         let counts = self.locking.locks.needs_unknown_seeds_at(at) && !self.presumes_dead(at);
         let unknown_seeds = if counts { self.unknown_seeds().len() } else { 0 };
         let joined = self.check_unseen_seeds(at);
@@ -179,14 +183,14 @@ impl Gossip {
         self.update_placement(self.roster.my_id());
     }
 
-    /// Whether `locks.presumeDeadAfterMs` has passed since the join, so that unknown processes at the seeds
-    /// count as dead (`L14`).
+    /// Whether `locks.presumeDeadAfterMs` has passed since the join. From then on, seeds that have never
+    /// responded are presumed dead (`L14`).
     pub(crate) fn presumes_dead(&self, at: Time) -> bool {
         let after = self.config.locks.presume_dead_after;
         after.is_some_and(|after| at >= self.locking.joined_at.saturating_add(after))
     }
 
-    /// The seeds at which a process may run that this member has never met.
+    /// The seeds that this member has never seen as members, but at which a process may be running.
     pub(crate) fn unknown_seeds(&self) -> Vec<String> {
         let mut unknown_seeds = self.seed_census().1;
         if !unknown_seeds.is_empty() {
@@ -223,11 +227,12 @@ impl Gossip {
         Duration::from_micros(self.locking.locks.report_event_loop(at))
     }
 
-    /// Whether this member has met the rest of the cluster: since the join, each seed has been a live member
-    /// or has refused a port check. Members that start together may at first see only some of the others.
+    /// Whether this member has probably found the whole cluster: since the join, each seed has been a live
+    /// member or has had its ports closed. Members that start together may at first see only some of the
+    /// others.
     ///
     /// This is a heuristic. It becomes true after [`MEET_TIMEOUT`] in any case, because a seed may never
-    /// return. Unlike the locks, it also trusts refusals from other machines.
+    /// return. Unlike the locks, it also trusts closed ports on other machines.
     pub fn has_met(&mut self, now: Now) -> bool {
         if !self.locking.has_met {
             let at = self.locking.time(now);
@@ -245,7 +250,7 @@ impl Gossip {
         self.locking.locks.state()
     }
 
-    /// The newest term of the locks that this member knows.
+    /// The newest known term, which names the lock coordinator and its voters.
     pub fn locks_term(&self) -> Option<&Term> {
         self.locking.locks.term()
     }
@@ -294,7 +299,8 @@ impl Gossip {
         Some(format!("{answer} of {all} {answers}; missing: {}", missing.join(", ")))
     }
 
-    /// Which voters have been silent recently but still count as live, as text for the user.
+    /// Explains to the user why a lock was not granted although no voter is dead yet: this process was
+    /// paused, or some voters have stopped responding.
     fn locks_silent(&self, now: Now) -> String {
         // After a pause of this process, all others look silent.
         if let Some((_, pause)) = self.locking.pause.filter(|(at, _)| now.mono.since(*at) < PAUSE_REASON_TTL)
@@ -338,8 +344,8 @@ impl Gossip {
             let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
             return Some(format!("if all dead members have exited, call forceLeave for each: {dead}{more}"));
         }
-        // `forceLeave` does not work for a member whose name was taken over, or for one that has already
-        // exited.
+        // Otherwise suggest restarting the live voters, because `forceLeave` does not work for a member that
+        // has already exited or whose name was taken over.
         let is_stuck = missing.iter().all(|v| v.since >= STUCK_TIMEOUT || v.since.is_zero());
         let live = list(&mut live.iter().map(|v| v.id)).filter(|_| is_stuck)?;
         Some(format!("if they have exited, restart the remaining voters: {live}"))
@@ -373,7 +379,7 @@ impl Gossip {
         self.record_dropped_vote(now, voted_in);
     }
 
-    /// Forgets a member that is dead or has left.
+    /// Removes a dead or departed member from the locks and the exit detector.
     pub(crate) fn locks_forget(&mut self, id: MemberId) {
         self.exits.forget(id);
         self.locking.locks.forget(id);
@@ -406,7 +412,7 @@ impl Gossip {
         held
     }
 
-    /// Adds the newest known term to a heartbeat, if that is due.
+    /// Sends the newest known lock coordinator and voter list along with a heartbeat, if that is due.
     pub(crate) fn piggyback_term(&mut self, now: Now, to: MemberId) {
         if self.exits.is_addressable(to) {
             let at = self.locking.time(now);

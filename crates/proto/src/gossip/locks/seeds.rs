@@ -13,8 +13,8 @@ use crate::output::SeedCheck;
 use crate::time::Now;
 
 impl Gossip {
-    /// The number of seeds that are live members, including this one, and the seeds at which another process
-    /// may run. No process runs at a seed on this machine whose ports have just refused.
+    /// Returns the number of seeds that are live members (including this one), and the other seeds at which a
+    /// process may be running. A seed on this machine is left out if its ports were just found closed.
     pub(super) fn seed_census(&self) -> (usize, Vec<String>) {
         let is_vacant = |at| self.locking.seed_checks.is_vacant_for_locks(at) && self.trusts_refusal(at);
         self.join.census(&self.roster, &is_vacant)
@@ -25,14 +25,14 @@ impl Gossip {
             || self.config.locks.lacks(LockRule::LocalRefusal)
     }
 
-    /// The time of the oldest refusal among the seeds that are not live members, local or remote; 0 if any of
-    /// them has not refused.
+    /// The time since which every seed that is not a live member has been found with closed ports, on any
+    /// machine. 0 if one of them has never been found closed.
     pub(super) fn seeds_refused_at(&self) -> Time {
         self.locking.seed_checks.all_refused_at(|at| self.join.live_at(at, &self.roster).is_some())
     }
 
-    /// Records whether this member has ever seen more than half of its seeds. From then on it knows the
-    /// cluster, and its member table shows whether it is in the majority.
+    /// Records whether this member has ever seen more than half of its seeds as members. From then on, its
+    /// member table is complete enough to show whether it is on the majority side of a partition.
     pub(crate) fn record_seed_majority(&mut self) {
         if !self.locking.has_seen_majority {
             let (here, unseen) = self.seed_census();
@@ -40,9 +40,9 @@ impl Gossip {
         }
     }
 
-    /// Whether this member may bootstrap a group of voters with the members that it sees. Until it has seen
-    /// more than half of the seeds at which a process may run, an unreachable cluster may have locks of its
-    /// own.
+    /// Whether this member may bootstrap a group of voters with the members that it sees. It must first have
+    /// seen more than half of the seeds that may be running. Otherwise the other seeds might form an
+    /// unreachable cluster with its own locks.
     fn may_bootstrap(&mut self, at: Time) -> bool {
         if self.locking.locks.term().is_some() {
             return true;
@@ -51,8 +51,8 @@ impl Gossip {
         self.locking.has_seen_majority || self.join.is_ready() && self.presumes_dead(at)
     }
 
-    /// Updates the seed checks, and returns what the locks must know about the join and the seeds that were
-    /// not live members.
+    /// Updates the list of seeds whose ports are checked. Returns the progress of the join and the results of
+    /// those checks, from which the locks decide whether to bootstrap a group of voters.
     pub(super) fn check_unseen_seeds(&mut self, at: Time) -> Joined {
         if self.locking.locks.lacks_group_at(at) {
             self.locking.seed_checks.set(self.join.addresses_to_find(&self.roster));
@@ -67,14 +67,14 @@ impl Gossip {
             (Vec::new(), 0)
         };
         joining_members.retain(|id| self.roster.profile(*id).is_some_and(|p| p.revision & HAS_LOCKS != 0));
-        // A lone member becomes ready late, because a process might still start at its seeds. Locks need not
-        // wait for that.
+        // A lone member delays its readiness, because its seeds might still start. Locks need not wait for
+        // that if all seeds were found closed after the join.
         let is_alone = self.roster.live_count() == 1
             && self.join.knows_seeds()
             && (1..Time::MAX).contains(&vacant_at)
             && vacant_at > self.locking.joined_at;
-        // Unlike this member's readiness, `ready` does not wait for a silent seed, because the bootstrap has
-        // its own wait for that seed.
+        // Unlike this member's readiness, `ready` does not wait for unresponsive seeds, because the locks
+        // wait for those themselves before they bootstrap.
         Joined {
             ready: (self.join.has_compared() || is_alone) && self.may_bootstrap(at),
             at: self.locking.joined_at,
@@ -108,9 +108,9 @@ impl Gossip {
         self.locking.seed_checks.take_checks(at, is_lock_waiting)
     }
 
-    /// While a lock waits for seeds, sends HELLO to those whose ports did not refuse the latest check.
-    /// Members that started at the same moment may have formed separate clusters, and the lock would
-    /// otherwise wait until a periodic contact merges them (`J4`).
+    /// While a lock request waits for seeds, tries to join the seeds whose ports were not found closed.
+    /// Members that started at the same moment may have formed separate clusters. The lock would otherwise
+    /// wait until a periodic contact merges them (`J4`).
     pub(crate) fn send_hello_to_open_seeds(&mut self, now: Now) {
         if self.locking.locks.needs_seed_check() {
             let at = self.locking.clock(now);
@@ -120,8 +120,8 @@ impl Gossip {
         }
     }
 
-    /// Sends HELLO to all seeds that are not live members. A member that has joined through another seed
-    /// would otherwise contact them only after many seconds (`J4`).
+    /// Sends a join request (HELLO) to all seeds that are not live members. A member that has joined through
+    /// another seed would otherwise contact them only after many seconds (`J4`).
     pub(super) fn send_hello_to_unseen_seeds(&mut self, now: Now) {
         for seed in self.locking.seed_checks.addresses() {
             self.join.send_hello_if_unseen(now, seed, &self.roster);
@@ -134,7 +134,7 @@ impl Gossip {
         self.locking.seed_checks.handle_closed(check);
     }
 
-    /// Handles a port check that both ports of the address have refused.
+    /// Handles a port check that found both the UDP and the TCP port of a seed closed.
     pub fn handle_seed_refused(&mut self, now: Now, check: SeedCheck) {
         if self.locking.seed_checks.handle_refused(check) {
             self.locks_timeout(now);

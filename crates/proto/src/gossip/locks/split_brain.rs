@@ -1,8 +1,8 @@
 //! Detects that two groups of voters have merged after both had granted locks (`L18`), so that every member
 //! can report it.
 //!
-//! A member that leaves a granting group notifies the voters of its new group. A voter that knows that its
-//! own group granted locks too confirms the split brain to all members.
+//! When a member switches away from a group that has granted locks, it notifies the voters of its new group.
+//! If such a voter knows that its own group has granted locks too, it reports the split brain to all members.
 
 use std::time::Duration;
 
@@ -12,32 +12,34 @@ use crate::member::MemberId;
 use crate::time::{Mono, Now};
 use crate::wire::Message;
 
-/// How long a merge is reported.
+/// How long health reports mention that two groups of voters have merged.
 const REPORT_TTL: Duration = Duration::from_secs(600);
-/// Notices are datagrams, so each is sent this many times.
+/// How many times each split-brain notice is sent, because datagrams can be lost.
 const NOTICE_COPIES: u8 = 3;
 const NOTICE_INTERVAL: Duration = Duration::from_millis(200);
-/// A group that has granted locks for a shorter time than this may have started only after the merge.
+/// A group of voters counts towards a split brain only if it has granted locks for at least this long.
+/// Otherwise its first grant may have come after the merge.
 const GRANTING_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct SplitBrain {
-    /// The group that is known to have granted locks, and when this member learned that.
+    /// The ID of this member's group of voters if it is known to have granted locks, and when this member
+    /// learned that.
     granting: Option<(u64, Mono)>,
-    /// The notice being sent: when it is due next, how many copies are left, and whether it confirms the
-    /// split brain.
+    /// The pending split-brain notice: when to send it next, how many copies are left, and whether the split
+    /// brain is confirmed or only suspected.
     notice: Option<(Mono, u8, bool)>,
     merged_at: Option<Mono>,
 }
 
 impl Gossip {
-    /// Time since this member learned that two groups merged after both had granted locks; `None` after ten
-    /// minutes.
+    /// Time since this member learned of a split brain, in which two groups of voters had both granted locks
+    /// before they merged. `None` after ten minutes.
     pub fn groups_merged(&self, now: Now) -> Option<Duration> {
         self.locking.split_brain.merged_at.map(|at| now.mono.since(at)).filter(|ago| *ago < REPORT_TTL)
     }
 
-    /// Records that this member's group grants locks.
+    /// Records that this member's group of voters has granted a lock.
     pub(super) fn record_granting(&mut self, now: Now) {
         let Some(group) = self.locks_term().map(|term| term.group) else { return };
         let granting = &mut self.locking.split_brain.granting;
@@ -46,9 +48,9 @@ impl Gossip {
         }
     }
 
-    /// Starts a notice if this member has left a granting group. Call it after each lock message.
-    /// `was_working` is true if, before that message, this member had a group whose voters had not all
-    /// exited.
+    /// Schedules a split-brain notice if this member has switched away from a group of voters that granted
+    /// locks. Call it after each lock message. `was_working` is whether this member had a group before that
+    /// message, with at least one voter that had not exited.
     pub(super) fn watch_group(&mut self, now: Now, was_working: bool) {
         let group = self.locks_term().map(|term| term.group);
         let split_brain = &mut self.locking.split_brain;
@@ -60,7 +62,8 @@ impl Gossip {
         }
     }
 
-    /// Handles GROUPS_MERGED.
+    /// Handles a peer's notice that two groups of voters have merged. If the split brain is only suspected
+    /// and this member's group has granted locks too, confirms it to all members.
     pub(in crate::gossip) fn handle_groups_merged(&mut self, now: Now, is_confirmed: bool) {
         let split_brain = &mut self.locking.split_brain;
         let has_granted = split_brain.granting.is_some_and(|(_, since)| since + GRANTING_MIN <= now.mono);
