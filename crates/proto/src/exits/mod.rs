@@ -28,7 +28,7 @@ use crate::time::Mono;
 
 /// Maximum number of pending pings to supposedly exited processes, and of wrong exits remembered for health
 /// reports. A full table evicts its oldest entry.
-const RECENT_MAX: usize = 64;
+const DOUBTED_EXITS_MAX: usize = 64;
 /// How long a supposedly exited process has to answer a ping. After this time, its next message triggers
 /// another ping.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -130,7 +130,7 @@ impl InstanceFacts {
 /// Whether closed ports prove that no process runs at a seed (`L17`). A firewall can make ports look closed,
 /// so this holds only for seeds on this member's own machine. `is_interface` is true if a local network
 /// interface has the seed's IP address.
-pub fn refusal_counts(seed: SocketAddr, me: &Profile, is_interface: bool) -> bool {
+pub fn is_port_refusal_trusted(seed: SocketAddr, me: &Profile, is_interface: bool) -> bool {
     is_interface || seed.ip().is_loopback() || seed.ip() == me.address.ip() && !me.is_forwarded()
 }
 
@@ -188,8 +188,8 @@ impl ExitDetector {
             instances: BTreeMap::new(),
             pings: BTreeMap::new(),
             expiring: BTreeMap::new(),
-            checks: Recent::new(RECENT_MAX, CHECK_TIMEOUT),
-            refuted: Recent::new(RECENT_MAX, REFUTED_TTL),
+            checks: Recent::new(DOUBTED_EXITS_MAX, CHECK_TIMEOUT),
+            refuted: Recent::new(DOUBTED_EXITS_MAX, REFUTED_TTL),
         }
     }
 
@@ -234,7 +234,7 @@ impl ExitDetector {
     }
 
     /// Whether another live member advertises the same address as the member `id`.
-    fn has_rival(&self, id: MemberId) -> bool {
+    fn has_live_member_at_same_address(&self, id: MemberId) -> bool {
         let Some(address) = self.address_of(id) else { return false };
         self.instances.iter().any(|(other, i)| *other != id && i.is_live && i.address == address)
     }
@@ -324,7 +324,7 @@ impl ExitDetector {
 
     /// The processes that may have lost this address, because this member or another live member advertises
     /// it too.
-    pub fn contenders(&self, address: SocketAddr, roster: &Roster) -> Vec<MemberId> {
+    pub fn instances_sharing_address(&self, address: SocketAddr, roster: &Roster) -> Vec<MemberId> {
         let is_own = address == roster.me().address();
         let at_address = || self.instances.iter().filter(|(_, instance)| instance.address == address);
         let live = at_address().filter(|(_, instance)| instance.is_live).count();
@@ -345,7 +345,7 @@ impl ExitDetector {
     ) -> Vec<ExitAction> {
         let is_own = address == cx.roster.me().address();
         let mut actions = Vec::new();
-        for id in self.contenders(address, cx.roster) {
+        for id in self.instances_sharing_address(address, cx.roster) {
             if cx.locks.has_exited(id) && cx.roster.liveness(id).is_none() {
                 self.forget(id);
                 continue;
@@ -360,7 +360,7 @@ impl ExitDetector {
             }
             if is_own {
                 // No ping is needed, because the address is this member's own.
-                actions.extend(self.displace(cx.lock_time, id));
+                actions.extend(self.record_address_lost(cx.lock_time, id));
             } else {
                 let ping = || AddressPing { seq: cx.rng.u32(), tries: 0, due: cx.lock_time };
                 self.pings.entry(id).or_insert_with(ping);
@@ -374,7 +374,7 @@ impl ExitDetector {
         let mut actions = Vec::new();
         let due = self.pings.iter().filter(|(_, ping)| ping.due <= cx.lock_time);
         for id in due.map(|(id, _)| *id).collect::<Vec<_>>() {
-            if !self.has_rival(id) {
+            if !self.has_live_member_at_same_address(id) {
                 self.clear_contest(id);
             } else if cx.locks.has_exited(id) {
                 self.pings.remove(&id);
@@ -452,14 +452,14 @@ impl ExitDetector {
                 self.clear_contest(id);
                 Vec::new()
             }
-            Some(id) => self.displace(cx.lock_time, id).into_iter().collect(),
+            Some(id) => self.record_address_lost(cx.lock_time, id).into_iter().collect(),
             None => Vec::new(),
         }
     }
 
     /// Records that another process has answered at the address of `id`. The process `id` may still be
     /// running without a network and holding locks, so its leases must expire first.
-    fn displace(&mut self, at: Time, id: MemberId) -> Option<ExitAction> {
+    fn record_address_lost(&mut self, at: Time, id: MemberId) -> Option<ExitAction> {
         self.pings.remove(&id);
         let instance = self.instances.get_mut(&id)?;
         (instance.is_contested, instance.displaced_at) = (true, Some(at));
@@ -530,7 +530,7 @@ mod tests {
                 address,
                 tags: Tags::new(),
             };
-            refusal_counts(seed.parse().unwrap(), &me, is_interface)
+            is_port_refusal_trusted(seed.parse().unwrap(), &me, is_interface)
         };
         assert!(counts("127.0.0.1:7947", 0, false) && counts("[::1]:7947", 0, false));
         assert!(counts("10.0.0.1:7947", 0, false) && counts("192.168.0.1:7947", 0, true));

@@ -16,7 +16,7 @@ const ADDRESSES_MAX: usize = 64;
 /// For readiness, a seed whose ports were found closed counts as not running for this long. Kernels
 /// rate-limit their "port closed" replies, so many checks get none. A member that starts there meanwhile is
 /// found by the next join request.
-const VACANT_TTL: Time = 10_000 * MS;
+const CLOSED_PORTS_TTL: Time = 10_000 * MS;
 
 /// For the locks, a seed whose ports were found closed counts as not running for this many check intervals.
 /// After that, a process may have started there and may hold a lock.
@@ -91,8 +91,8 @@ impl SeedChecks {
     /// Whether this address seemed to have no process recently enough for this member to become ready without
     /// that seed.
     pub fn is_vacant_for_readiness(&self, at: SocketAddr) -> bool {
-        self.has_refused(at, VACANT_TTL)
-            || self.closed.get(&at).is_some_and(|closed| closed + VACANT_TTL >= self.requested_at)
+        self.has_refused(at, CLOSED_PORTS_TTL)
+            || self.closed.get(&at).is_some_and(|closed| closed + CLOSED_PORTS_TTL >= self.requested_at)
     }
 
     /// The time since which every seed that is not a live member has been found with closed ports, on any
@@ -108,7 +108,7 @@ impl SeedChecks {
     /// Returns the members that have appeared at the checked seeds, and the time since which all other seeds
     /// were found without a process. That time is 0 if it is unknown, and [`Time::MAX`] if there is no other
     /// seed.
-    pub fn survey(
+    pub fn summarize_results(
         &self,
         member_at: impl Fn(SocketAddr) -> Option<MemberId>,
         trusts_refusal: impl Fn(SocketAddr) -> bool,
@@ -143,7 +143,7 @@ impl SeedChecks {
 
     /// Returns the seeds at which a process may run, because the latest check did not find their ports closed
     /// in time. The result of each check is returned only once.
-    pub fn take_unrefused(&mut self, now: Time) -> Vec<SocketAddr> {
+    pub fn take_possibly_running_seeds(&mut self, now: Time) -> Vec<SocketAddr> {
         let is_due = self.hello_sent_for < self.requested_at && now >= self.requested_at + REFUSAL_TIMEOUT;
         if !is_due || self.addresses.len() > ADDRESSES_MAX {
             return Vec::new();

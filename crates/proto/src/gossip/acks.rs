@@ -33,15 +33,21 @@ impl Gossip {
         members: usize,
         timeout: Duration,
     ) -> Result<u64, CallError> {
-        self.check_open()?;
+        self.check_can_write()?;
         self.store.check_user_key(key)?;
         let newest = self.store.version_of(key);
         let requested = version.or(newest).ok_or(CallError::UnknownKey)?;
         let key_hash = self.roster.hasher().key_hash(key);
         let target = Target {
             key: Arc::from(key),
-            asked: PolledKey { key_hash, version: requested, tag: self.rumor_of(key, requested).tag },
-            newer: newest.filter(|newest| *newest > requested).map(|newest| self.rumor_of(key, newest)),
+            asked: PolledKey {
+                key_hash,
+                version: requested,
+                tag: self.rumor_id_of_version(key, requested).tag,
+            },
+            newer: newest
+                .filter(|newest| *newest > requested)
+                .map(|newest| self.rumor_id_of_version(key, newest)),
         };
         let latest = newest.unwrap_or(requested).max(requested);
         self.acks.wait(now, target, members, age(now, latest), timeout, &self.roster)
@@ -59,7 +65,7 @@ impl Gossip {
         self.acks.cancel(waiter);
     }
 
-    fn rumor_of(&self, key: &[u8], version: Version) -> RumorId {
+    fn rumor_id_of_version(&self, key: &[u8], version: Version) -> RumorId {
         let hasher = self.roster.hasher();
         hasher.version(hasher.key_hash(key), key, version).rumor()
     }
@@ -87,11 +93,11 @@ impl Gossip {
 
     pub(super) fn handle_poll(&mut self, now: Now, from: MemberId, ids: Vec<RumorId>) {
         self.roster.index_rumors();
-        if self.handover_polled(from, &ids) {
+        if self.handle_handover_poll(from, &ids) {
             return;
         }
         let (seen, missing): (Vec<RumorId>, Vec<RumorId>) =
-            ids.into_iter().partition(|&id| self.knows(id, false));
+            ids.into_iter().partition(|&id| self.knows_record(id, false));
         self.acks.record_query(now.mono, from, missing.into_iter());
         if !seen.is_empty() {
             self.post(from, Message::Seen(seen), Class::Entries);
@@ -117,7 +123,7 @@ impl Gossip {
         self.handover.handle_seen(now.mono, from, ids);
     }
 
-    pub(super) fn run_acks(&mut self, action: AckAction) {
+    pub(super) fn run_ack_action(&mut self, action: AckAction) {
         match action {
             AckAction::Emit(event) => self.emit(event),
             AckAction::Send { to, message } => self.post(to, message, Class::Entries),

@@ -17,7 +17,7 @@ impl Gossip {
     /// The first call enables address discovery; without it, the member keeps its configured address.
     /// `Event::AddressChosen` reports the first choice and each change.
     pub fn handle_local(&mut self, now: Now, local: Local) {
-        if self.check_open().is_ok() {
+        if self.check_can_write().is_ok() {
             let (me, alone) = (self.roster.me().address(), self.is_alone());
             let choice = self.own_address.handle_local(now.mono, local, me, alone);
             self.apply_address_choice(now, choice);

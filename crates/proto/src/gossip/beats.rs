@@ -8,23 +8,23 @@ use crate::tables::remove_and_shrink;
 use crate::time::{Mono, Second};
 use crate::wire::Roots;
 
-/// Table size at which heartbeats older than [`ROOTS_TTL`] are pruned.
-const ROOTS_PRUNE_AT: usize = 256;
-const ROOTS_TTL: Duration = Duration::from_secs(10);
+/// Table size at which heartbeats older than [`PENDING_BEAT_TTL`] are pruned.
+const PENDING_BEATS_PRUNE_AT: usize = 256;
+const PENDING_BEAT_TTL: Duration = Duration::from_secs(10);
 /// Maximum number of unacknowledged heartbeats to track.
-const ROOTS_MAX: usize = 4 * ROOTS_PRUNE_AT;
+const PENDING_BEATS_MAX: usize = 4 * PENDING_BEATS_PRUNE_AT;
 
 /// The heartbeats that await an acknowledgement, keyed by receiver and sequence number. Each value has the
 /// send time, the second of the state snapshot that was offered for comparison, and the Merkle roots sent.
 #[derive(Default)]
-pub(super) struct Beats(BTreeMap<(MemberId, u32), (Mono, Second, Roots)>);
+pub(super) struct PendingBeats(BTreeMap<(MemberId, u32), (Mono, Second, Roots)>);
 
-impl Beats {
+impl PendingBeats {
     pub(super) fn record(&mut self, now: Mono, (to, seq): (MemberId, u32), settled: Second, roots: Roots) {
-        if self.0.len() >= ROOTS_PRUNE_AT {
-            self.0.retain(|_, (at, ..)| *at + ROOTS_TTL > now);
+        if self.0.len() >= PENDING_BEATS_PRUNE_AT {
+            self.0.retain(|_, (at, ..)| *at + PENDING_BEAT_TTL > now);
         }
-        if self.0.len() < ROOTS_MAX {
+        if self.0.len() < PENDING_BEATS_MAX {
             self.0.insert((to, seq), (now, settled, roots));
         }
     }
@@ -45,6 +45,6 @@ impl Beats {
     }
 
     pub(super) fn size(&self) -> (&'static str, usize, usize) {
-        ("heartbeats", self.0.len(), ROOTS_MAX)
+        ("heartbeats", self.0.len(), PENDING_BEATS_MAX)
     }
 }

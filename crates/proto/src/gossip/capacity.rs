@@ -41,30 +41,31 @@ impl Gossip {
         self.health.capacity.clear_rejections();
     }
 
-    fn store_level(&self) -> StoreLevel {
+    fn store_fill_level(&self) -> StoreLevel {
         StoreLevel { bytes: self.store.bytes(), is_full: self.store.is_full() }
     }
 
     /// Whether anti-entropy of entries is paused because the store is full.
-    pub(super) fn skips_repair(&self, now: Now) -> bool {
-        self.health.capacity.skips_repair(now.mono, self.store_level(), &self.health.heal)
+    pub(super) fn is_repair_paused(&self, now: Now) -> bool {
+        self.health.capacity.is_repair_paused(now.mono, self.store_fill_level(), &self.health.heal)
     }
 
     /// Whether anti-entropy must skip the keys that this member lacks, because the store has no space for
     /// them. Existing keys are still repaired.
     pub(super) fn skips_missing(&self, now: Now) -> bool {
-        self.health.capacity.skips_missing(now.mono, self.store_level(), &self.health.heal)
+        self.health.capacity.skips_missing(now.mono, self.store_fill_level(), &self.health.heal)
     }
 
     /// Whether the store rejects writes, or recently had no space for entries that anti-entropy found. The
     /// second check keeps the result stable after an overwrite, when a full store briefly accepts entries.
     pub(super) fn is_store_full(&self, now: Now) -> bool {
-        self.store.rejects_writes() || self.health.capacity.has_missing_entries(now.mono, self.store_level())
+        self.store.rejects_writes()
+            || self.health.capacity.has_missing_entries(now.mono, self.store_fill_level())
     }
 
     /// Pauses anti-entropy, because an entry fetched from `peer` did not fit in the store.
     pub(super) fn pause_repair(&mut self, now: Now, peer: MemberId) {
-        let level = self.store_level();
+        let level = self.store_fill_level();
         self.health.capacity.pause_repair(now.mono, peer, level, &self.health.heal);
         self.sync.handle_store_full();
     }

@@ -21,8 +21,8 @@ impl Gossip {
         }
         let latest = now.wall.0.saturating_add(GENERATION_AHEAD_MAX.as_millis() as u64 / 2);
         if self.roster.profile(self.roster.my_id()).is_some_and(|me| me.generation.0 > latest) {
-            self.run_join(now, JoinAction::Renew { generation: Generation(now.wall.0) });
-            self.run_join(now, JoinAction::StartDetector);
+            self.run_join_action(now, JoinAction::Renew { generation: Generation(now.wall.0) });
+            self.run_join_action(now, JoinAction::StartDetector);
         }
     }
 

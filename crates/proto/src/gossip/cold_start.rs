@@ -15,7 +15,7 @@ use crate::time::{Mono, Now};
 use crate::wire::{Message, SavedVoters};
 
 /// Number of random peers to which a member periodically sends its saved voter list while voters are missing.
-const REPORT_PEERS: usize = 3;
+const VOTER_LIST_FANOUT: usize = 3;
 
 impl Gossip {
     /// The names of the missing voters that block updates after a full cluster restart, and how long updates
@@ -37,7 +37,7 @@ impl Gossip {
         }
         match self.locks_state() {
             Some(_) => self.locks_problem(),
-            None => self.locks_missing(),
+            None => self.describe_missing_voters(),
         }
     }
 
@@ -74,7 +74,7 @@ impl Gossip {
     /// Returns whether this member may respond to the read request (RESERVE) of a peer's atomic update. If
     /// this member may lack confirmed updates, it first sends its saved voter list, so that a requester
     /// without storage also waits for the missing voters.
-    pub(super) fn admits_reserve(&mut self, from: MemberId) -> bool {
+    pub(super) fn may_answer_update_read(&mut self, from: MemberId) -> bool {
         if !self.cold_start.is_current() {
             self.report_saved_voters(from, true);
         }
@@ -82,7 +82,7 @@ impl Gossip {
     }
 
     /// Records that all live members have responded to the read phase of a local update.
-    pub(super) fn record_update(&mut self) {
+    pub(super) fn record_completed_read(&mut self) {
         let term = self.locking.locks.term();
         if term.is_some_and(|term| self.cold_start.record_update(term, &self.roster)) {
             self.report_saved_voters_to_all();
@@ -124,7 +124,7 @@ impl Gossip {
         let named = self.cold_start.missing(&self.roster);
         let named = named.iter().filter_map(|name| self.roster.by_name(name)).map(|member| member.id());
         let mut peers: Vec<MemberId> = named.collect();
-        peers.extend(self.roster.pick_live(&mut self.rng, REPORT_PEERS));
+        peers.extend(self.roster.pick_live(&mut self.rng, VOTER_LIST_FANOUT));
         peers.retain(|id| *id != self.roster.my_id() && self.roster.is_live(*id));
         peers.sort_unstable();
         peers.dedup();

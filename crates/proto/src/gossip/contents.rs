@@ -7,7 +7,7 @@ use crate::wire::{Cluster, HOP_COLD, Message};
 
 /// A summary of a datagram's messages.
 #[derive(Default)]
-pub(super) struct Contents {
+pub(super) struct DatagramSummary {
     /// Whether the datagram has a message of the join handshake. Such datagrams are accepted from unknown
     /// senders too.
     pub has_join_message: bool,
@@ -29,9 +29,9 @@ pub(super) struct Contents {
     pub wall_ms: Option<u64>,
 }
 
-impl Contents {
-    pub fn of(messages: &[Message]) -> Contents {
-        let mut contents = Contents::default();
+impl DatagramSummary {
+    pub fn of(messages: &[Message]) -> DatagramSummary {
+        let mut contents = DatagramSummary::default();
         messages.iter().for_each(|message| contents.add(message));
         contents.is_repair |= contents.is_in_session;
         contents

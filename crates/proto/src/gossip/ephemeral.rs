@@ -13,7 +13,7 @@ use crate::output::{CallError, Written};
 use crate::time::{Mono, Now};
 
 /// Delay before retrying to write an ephemeral value that did not fit in the store.
-const STORE_FULL_DELAY: Duration = Duration::from_secs(2);
+const STORE_FULL_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Minimum time between two batches of TTL renewals for ephemeral values.
 const RENEW_INTERVAL: Duration = Duration::from_millis(250);
@@ -53,12 +53,12 @@ impl Gossip {
     /// # Errors
     /// Same as [`Gossip::set`].
     pub fn set_ephemeral(&mut self, now: Now, key: &[u8], value: Arc<[u8]>) -> Result<Written, CallError> {
-        self.check_open()?;
+        self.check_can_write()?;
         let me = self.roster.my_id();
         self.expect_writer(me);
         let had_value = self.store.is_known_to_watchers(key);
         let entry = self.store.set_ephemeral(now, key, value, me)?;
-        Ok(self.spread_written(now, entry, had_value))
+        Ok(self.publish_local_write(now, entry, had_value))
     }
 
     /// Tells the store whether `writer` is live, which decides whether its ephemeral values are visible. Call
@@ -95,7 +95,7 @@ impl Gossip {
     }
 
     /// Queues this member's ephemeral values for rewriting under a new ID. Call it before the ID changes.
-    pub(crate) fn orphan_ephemerals(&mut self) {
+    pub(crate) fn queue_ephemerals_for_rewrite(&mut self) {
         let own = self.store.ephemerals_of(self.roster.my_id());
         self.ephemerals.orphans.extend(own.into_iter().map(|entry| (entry.key.clone(), entry)));
     }
@@ -139,7 +139,7 @@ impl Gossip {
                 || self.set_ephemeral(now, &key, entry.value.clone()).is_err()
             {
                 if self.ephemerals.refused.is_empty() {
-                    self.ephemerals.retry_at = now.mono + STORE_FULL_DELAY;
+                    self.ephemerals.retry_at = now.mono + STORE_FULL_RETRY_DELAY;
                 }
                 self.ephemerals.refused.insert(key, entry);
             }

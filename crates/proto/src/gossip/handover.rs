@@ -75,13 +75,13 @@ impl Gossip {
     }
 
     /// Reports a newly stored entry to the handover, which may have to pass it on before this member leaves.
-    pub(super) fn handover_changed(&mut self, now: Now, entry: &Entry, id: RumorId) {
+    pub(super) fn notify_handover_of_entry(&mut self, now: Now, entry: &Entry, id: RumorId) {
         self.handover.handle_entry(now, entry, id, &self.roster, &Entries(&self.store, &self.roster));
     }
 
     /// Handles a POLL with which a leaving peer may be handing its writes over to this member. Returns true
     /// if this member declined because it is leaving too.
-    pub(super) fn handover_polled(&mut self, from: MemberId, ids: &[RumorId]) -> bool {
+    pub(super) fn handle_handover_poll(&mut self, from: MemberId, ids: &[RumorId]) -> bool {
         let (entries, is_leaving) = (Entries(&self.store, &self.roster), self.leave.has_begun());
         let Some(busy) = self.handover.handle_poll(from, ids, is_leaving, &self.roster, &entries) else {
             return false;

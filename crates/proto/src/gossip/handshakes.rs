@@ -37,7 +37,7 @@ impl Gossip {
     /// Lock grants, acknowledgements and responses refer to numbers that their receiver chose, so replaying
     /// them to another member would mislead it. Heartbeats and similar messages are not restricted, because
     /// they must also reach a process that has replaced their receiver.
-    pub(crate) fn binding(&self, to: MemberId, message: &Message) -> Option<MemberId> {
+    pub(crate) fn restricted_receiver(&self, to: MemberId, message: &Message) -> Option<MemberId> {
         let needs_binding = match message {
             Message::Locks(locks) => !matches!(locks.body, Body::Ask { .. } | Body::Term(_) | Body::Known),
             Message::Done { .. } | Message::Answer { .. } | Message::Leaving(_) | Message::Seen(_) => true,

@@ -110,14 +110,14 @@ impl Gossip {
 
     /// Records whether this member has just been partitioned or paused. Call it for each datagram from a live
     /// member, before the failure detector sees that datagram.
-    pub(super) fn check_cut_off(&mut self, now: Now) {
+    pub(super) fn detect_own_partition(&mut self, now: Now) {
         let was_silent = self.detector.silence(now) >= self.config.detector.patience;
-        self.health.heal.check_cut_off(now.mono, &self.roster, was_silent);
+        self.health.heal.detect_own_partition(now.mono, &self.roster, was_silent);
     }
 
     /// Records that this member has the same members and entries as `peer`, which may complete the recovery
     /// from a partition.
-    pub(super) fn record_equal(&mut self, now: Now, peer: MemberId) {
+    pub(super) fn record_equal_roots(&mut self, now: Now, peer: MemberId) {
         if self.health.heal.is_completed_by(now.mono, peer) {
             self.end_heal(now);
         }

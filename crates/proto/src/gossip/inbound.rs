@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use super::Gossip;
 use super::bulk::shed_entries;
-use super::contents::Contents;
+use super::contents::DatagramSummary;
 use super::notice_limiter::Notice;
-use super::records::{Source, Trees, find_record, for_sending};
+use super::records::{MerkleTrees, Source, find_record, with_dead_as_suspect};
 use crate::budget::Class;
 use crate::detector::AckMatch;
 use crate::join::{HOP_REFUSED, HelloVerdict, Matched, PullProgress, WelcomeVerdict};
@@ -55,7 +55,7 @@ impl Gossip {
     /// clock reading is ignored, because it is stale.
     pub fn handle_late_datagram(&mut self, now: Now, from: SocketAddr, plain: &[u8]) {
         if !self.has_stopped() {
-            self.health.clocks.ignore_stale(now.mono);
+            self.health.clocks.ignore_stale_readings(now.mono);
             self.process_datagram(now, from, plain, true);
             self.run_actions(now);
         }
@@ -74,7 +74,7 @@ impl Gossip {
             return;
         }
         self.join.handle_sender_alive(now, sender);
-        let contents = Contents::of(&decoded.messages);
+        let contents = DatagramSummary::of(&decoded.messages);
         if contents.has_direct_ack {
             self.pass_acks_to_exits(now, from, sender, &decoded.messages);
         }
@@ -102,7 +102,7 @@ impl Gossip {
         if self.roster.liveness(sender).is_some() {
             self.relay.handle_header(sender, decoded.header.flags);
         }
-        let is_known = self.record_synced(now, &decoded.header);
+        let is_known = self.record_sender_synced(now, &decoded.header);
         // Handle DIFF last, because it can end the anti-entropy session that the other messages belong to.
         let mut messages = decoded.messages;
         if contents.has_diff {
@@ -115,7 +115,7 @@ impl Gossip {
             self.handle_message(now, from, message);
         }
         if !is_known {
-            self.record_synced(now, &decoded.header);
+            self.record_sender_synced(now, &decoded.header);
         }
     }
 
@@ -133,7 +133,7 @@ impl Gossip {
     fn record_sender(&mut self, now: Now, from: SocketAddr, sender: MemberId) {
         let Some(recorded) = self.roster.profile(sender).map(|p| p.address) else { return };
         if self.roster.is_live(sender) {
-            self.check_cut_off(now);
+            self.detect_own_partition(now);
         }
         self.detector.handle_sender_alive(now, sender);
         self.send_accusation(now, sender);
@@ -169,7 +169,11 @@ impl Gossip {
         if let Some(successor) = self.roster.successor(sender) {
             self.traffic.dropped_stale_generation += 1;
             if self.notice_limiter.is_due(now.mono, Notice::Successor, sender) {
-                self.post_to(from, Message::member(HOP_COLD, for_sending(successor)), Class::Members);
+                self.post_to(
+                    from,
+                    Message::member(HOP_COLD, with_dead_as_suspect(successor)),
+                    Class::Members,
+                );
             }
             return;
         }
@@ -245,7 +249,7 @@ impl Gossip {
             | Message::PartialList { .. } => {
                 self.sync.set_skips_missing(self.skips_missing(now));
                 let mut trees =
-                    Trees { store: &mut self.store, roster: &self.roster, index: &mut self.index };
+                    MerkleTrees { store: &mut self.store, roster: &self.roster, index: &mut self.index };
                 let synced = self.staleness.last_synced(now, from.id, &self.roster);
                 self.sync.handle_message(now, from.id, &message, synced, &mut trees);
             }
@@ -259,7 +263,7 @@ impl Gossip {
             Message::PollKeys(keys) => self.handle_poll_keys(now, from.id, &keys),
             Message::Seen(ids) => self.handle_seen(now, from.id, &ids),
             Message::Reserve { key_hash, stamp, held } => {
-                if self.admits_reserve(from.id) {
+                if self.may_answer_update_read(from.id) {
                     self.with_updates(now, |updates, cx| {
                         updates.handle_reserve(cx, from.id, key_hash, stamp, held)
                     });
@@ -332,7 +336,7 @@ impl Gossip {
 
     /// The Merkle roots of the member table and the entries, to send in a heartbeat. `None` while this member
     /// is joining.
-    pub(super) fn roots(&mut self, now: Now, clock: Stamp) -> Option<Roots> {
+    pub(super) fn heartbeat_roots(&mut self, now: Now, clock: Stamp) -> Option<Roots> {
         if self.join.is_joining() {
             return None;
         }
@@ -364,23 +368,23 @@ impl Gossip {
             self.join.record_comparable();
             // Update the replication lag only if the entries were actually compared. A member with a slow
             // clock cannot compare them at the heartbeat's time, and recording that would hide its lag.
-            self.record_compared(now, from, entries);
+            self.update_replication_lag(now, from, entries);
         }
-        if entries == Compared::Differ && self.skips_repair(now) {
+        if entries == Compared::Differ && self.is_repair_paused(now) {
             entries = Compared::Not;
         }
-        self.record_ready(from, sender.is_ready);
+        self.record_peer_readiness(from, sender.is_ready);
         if entries == Compared::Equal {
             self.handover.record_match(from, settled, now.mono);
             self.record_match(now, from, settled, Matched::Beat);
         }
         if (members, entries) == (Compared::Equal, Compared::Equal) {
-            self.record_equal(now, from);
+            self.record_equal_roots(now, from);
         }
         self.sync.handle_beat(now, from, members, entries);
         let flags = AckFlags { to_beat: true, watched, members, entries };
         self.post(from, Message::Ack { seq: beat.seq, flags, origin: None }, Class::Detector);
-        self.send_awaits(now, from);
+        self.send_awaited_members(now, from);
         if !beat.once {
             self.record_clock(now, from, beat.clock.wall().0);
             self.send_clock(now, from);
@@ -403,7 +407,7 @@ impl Gossip {
         let AckMatch::Beat { at, .. } = matched else { return };
         let Some((settled, roots)) = self.beats.take(from, seq) else { return };
         if (flags.members, flags.entries) == (Compared::Equal, Compared::Equal) {
-            self.record_equal(now, from);
+            self.record_equal_roots(now, from);
         }
         if flags.members == Compared::Equal {
             self.index.handle_equal();
@@ -411,8 +415,8 @@ impl Gossip {
         if flags.entries != Compared::Not {
             self.join.record_comparable();
         }
-        self.record_ready(from, sender.is_ready);
-        self.record_compared(now, from, flags.entries);
+        self.record_peer_readiness(from, sender.is_ready);
+        self.update_replication_lag(now, from, flags.entries);
         let entries = match flags.entries {
             Compared::Equal => {
                 self.handover.record_match(from, settled, at);
@@ -420,7 +424,7 @@ impl Gossip {
                 Compared::Equal
             }
             Compared::Differ | Compared::Far
-                if self.skips_repair(now) || !self.may_exchange_old(now, from) =>
+                if self.is_repair_paused(now) || !self.may_exchange_old(now, from) =>
             {
                 Compared::Not
             }
@@ -447,17 +451,17 @@ impl Gossip {
 
     /// Sends a heartbeat with this member's clock and Merkle roots, and keeps the roots until it is
     /// acknowledged.
-    pub(super) fn beat(&mut self, now: Now, to: MemberId, seq: u32, once: bool, deaf: bool) {
+    pub(super) fn send_heartbeat(&mut self, now: Now, to: MemberId, seq: u32, once: bool, deaf: bool) {
         let clock = self.advertised_clock(now);
         let settle_secs = self.settle_secs(now, clock);
-        let roots = self.roots(now, clock);
+        let roots = self.heartbeat_roots(now, clock);
         if let Some(roots) = roots {
             let settled = clock.second().minus(u32::from(settle_secs));
             self.beats.record(now.mono, (to, seq), settled, roots);
         }
         self.post(to, Message::Beat(Beat { seq, clock, settle_secs, once, deaf, roots }), Class::Detector);
         self.piggyback_term(now, to);
-        self.send_awaits(now, to);
+        self.send_awaited_members(now, to);
     }
 
     fn handle_hello(&mut self, now: Now, cookie: u64, spread: bool, member: &Member, from: Sender<'_>) {
@@ -470,7 +474,9 @@ impl Gossip {
         match verdict {
             // The joining member's clock is too skewed to exchange records or entries. Do not admit it, but
             // send a WELCOME so that it learns this member's time.
-            HelloVerdict::Accept { .. } if self.health.clocks.check_far(now, member, from.wall_ms) => {
+            HelloVerdict::Accept { .. }
+                if self.health.clocks.check_excessive_skew(now, member, from.wall_ms) =>
+            {
                 if let Some(welcome) = self.join.welcome(now, member.id(), 0, &self.roster, &mut self.rng) {
                     self.send_join_message(now, member.address(), at, welcome);
                 }
@@ -482,13 +488,13 @@ impl Gossip {
                 let has_cluster =
                     from.is_ready && from.cluster.is_some_and(|cluster| !cluster.ids.is_empty());
                 if has_cluster && self.roster.live_count() == 1 && !self.join.is_joining() {
-                    self.health.heal.record_unseen_by(
+                    self.health.heal.record_considered_absent_by(
                         now.mono,
                         self.advertised_clock(now).second(),
                         member.id(),
                     );
                 }
-                self.admit(now, member, at, spread);
+                self.admit_member(now, member, at, spread);
             }
             HelloVerdict::Reply { message } => self.post_to(at, message, Class::Detector),
             HelloVerdict::Drop => {}
@@ -499,7 +505,7 @@ impl Gossip {
     ///
     /// If the response (WELCOME) cannot be sent yet, an unknown member is not added either, and will retry.
     /// Otherwise peers would send heartbeats to a member that does not know them, and would declare it dead.
-    pub(super) fn admit(&mut self, now: Now, member: &Member, at: SocketAddr, spread: bool) {
+    pub(super) fn admit_member(&mut self, now: Now, member: &Member, at: SocketAddr, spread: bool) {
         let is_unknown = self.roster.liveness(member.id()).is_none();
         let bytes = self.store.bytes();
         let welcome = self.join.welcome(now, member.id(), bytes, &self.roster, &mut self.rng);
@@ -525,7 +531,7 @@ impl Gossip {
         }
         if spread {
             let id = self.roster.hasher().member_rumor(&known.profile);
-            self.spread_member(now, known, id, false);
+            self.replicate_member_record(now, known, id, false);
         }
         // Contact the new member once. No peer monitors it before its first heartbeats, so an early crash
         // would go unnoticed.
@@ -546,7 +552,7 @@ impl Gossip {
     ) {
         let Some(cluster) = from.cluster else { return };
         if self.join.has_pending_hello(now, from.address)
-            && self.health.clocks.check_far(now, member, from.wall_ms)
+            && self.health.clocks.check_excessive_skew(now, member, from.wall_ms)
         {
             self.join.record_unjoinable(now.mono);
             return;
@@ -584,7 +590,7 @@ impl Gossip {
         // Do not look up small records that anti-entropy announces. Anti-entropy looks them up itself, and
         // one frame can announce thousands.
         let (known, unknown): (Vec<RumorId>, Vec<RumorId>) =
-            ids.iter().filter(|_| large || !repair).partition(|&&id| self.knows(id, large));
+            ids.iter().filter(|_| large || !repair).partition(|&&id| self.knows_record(id, large));
         // Do not fetch gossiped large records while this member is handing over its writes before a leave.
         // They would compete for bandwidth, and add to the entries to hand over.
         if large && (repair || !self.handover.is_pending()) {
@@ -615,7 +621,7 @@ impl Gossip {
     }
 
     fn handle_want(&mut self, now: Now, from: MemberId, repair: bool, ids: &[RumorId]) {
-        self.record_wants(from, ids);
+        self.record_requests_for_mtu(from, ids);
         self.roster.index_rumors();
         if repair {
             self.sync.handle_want(now, from, ids);
@@ -638,7 +644,7 @@ impl Gossip {
 
     pub(super) fn handle_page(&mut self, now: Now, sender: Sender<'_>, page: &Page) {
         let from = sender.id;
-        self.record_ready(from, sender.is_ready);
+        self.record_peer_readiness(from, sender.is_ready);
         // Check the timestamps of the entries first, because `handle_page` makes this member ready on the
         // last page, before that page's records are merged.
         for record in &page.records {

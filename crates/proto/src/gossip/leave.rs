@@ -64,7 +64,7 @@ impl Gossip {
         }
         self.leave = Leave::Preparing { until: now.mono + timeout, has_locks: true };
         self.begin_handover(now, timeout);
-        if !self.locks_leave(now) {
+        if !self.release_locks_for_leave(now) {
             self.announce_leave(now);
         }
     }
@@ -94,7 +94,7 @@ impl Gossip {
         if self.roster.live_count() == 0 {
             return self.end_leave(now);
         }
-        let claim = self.alive_claim();
+        let claim = self.own_liveness_claim();
         self.rumors.put_claim(now, claim, &mut self.rng);
         // Announce the leave through the relay tree too, which reaches all members within milliseconds. The
         // gossip above covers members that the tree misses.
@@ -104,11 +104,11 @@ impl Gossip {
         if self.relay.carries(&me) {
             self.relay.put_me(now.mono, me, id);
         }
-        self.leave = self.running_leave(now, until);
+        self.leave = self.announcing_phase(now, until);
     }
 
     fn end_leave(&mut self, now: Now) {
-        while self.pack(now) {}
+        while self.pack_next_datagrams(now) {}
         self.end_handover();
         self.leave = Leave::Done;
         self.emit(Event::LeaveEnded);
@@ -119,19 +119,19 @@ impl Gossip {
         self.messenger.is_busy || self.handover.is_pending()
     }
 
-    fn running_leave(&self, now: Now, until: Mono) -> Leave {
-        let time = self.spread_time();
+    fn announcing_phase(&self, now: Now, until: Mono) -> Leave {
+        let time = self.rumor_propagation_time();
         Leave::Running { earliest_end: now.mono + time / 4, spread: Some(now.mono + time), until }
     }
 
     /// Whether the leave announcement and this member's last writes have been delivered. Members further down
     /// the relay tree may still lack them briefly.
-    fn has_announced(&self) -> bool {
+    fn is_leave_delivered(&self) -> bool {
         self.relay.is_done() && !self.rumors.is_spreading_entries()
     }
 
     /// The estimated time for a rumor to reach all members.
-    fn spread_time(&self) -> Duration {
+    fn rumor_propagation_time(&self) -> Duration {
         let rounds = ((self.roster.live_count() as f64 + 1.0).ln() / 3.0).ceil() as u32 + 1;
         self.config.gossip.interval * rounds + Duration::from_millis(50)
     }
@@ -139,12 +139,12 @@ impl Gossip {
     /// If this member is leaving, delays the end of the leave so that a new write has time to replicate.
     pub(crate) fn extend_leave(&mut self, now: Now) {
         if let Leave::Running { until, .. } = self.leave {
-            self.leave = self.running_leave(now, until);
+            self.leave = self.announcing_phase(now, until);
         }
     }
 
     /// Returns an error if this member is leaving, has left or was stopped.
-    pub(crate) fn check_member(&self) -> Result<(), CallError> {
+    pub(crate) fn check_not_leaving(&self) -> Result<(), CallError> {
         if self.leave.has_begun() || self.conflicted { Err(CallError::Left) } else { Ok(()) }
     }
 
@@ -153,16 +153,16 @@ impl Gossip {
         matches!(self.leave, Leave::Preparing { .. } | Leave::Running { .. }) && self.messenger.is_busy
     }
 
-    /// Returns an error if the user can no longer write or send messages. Unlike [`Gossip::check_member`], it
-    /// succeeds while a leaving member still has responses to send.
-    pub(crate) fn check_open(&self) -> Result<(), CallError> {
-        if self.is_answering() { Ok(()) } else { self.check_member() }
+    /// Returns an error if the user can no longer write or send messages. Unlike
+    /// [`Gossip::check_not_leaving`], it succeeds while a leaving member still has responses to send.
+    pub(crate) fn check_can_write(&self) -> Result<(), CallError> {
+        if self.is_answering() { Ok(()) } else { self.check_not_leaving() }
     }
 
     pub(crate) fn leave_deadline(&self) -> Mono {
         let (spread, until) = match self.leave {
             Leave::Running { earliest_end, spread, until } => {
-                (spread.map(|spread| if self.has_announced() { earliest_end } else { spread }), until)
+                (spread.map(|spread| if self.is_leave_delivered() { earliest_end } else { spread }), until)
             }
             Leave::Preparing { until, has_locks: false } => return until,
             _ => return Mono::FAR,
@@ -177,14 +177,14 @@ impl Gossip {
             self.continue_leave(now);
         }
         if let Leave::Running { earliest_end, spread: Some(spread), until } = self.leave {
-            if earliest_end <= now.mono && self.has_announced() {
+            if earliest_end <= now.mono && self.is_leave_delivered() {
                 self.leave = Leave::Running { earliest_end, spread: None, until };
             } else if spread <= now.mono {
                 // If the process was paused, it could not gossip the leave announcement and its last writes
                 // in the meantime, so restart the wait.
                 let late = now.mono.since(spread) > PAUSE_THRESHOLD && until > now.mono;
                 let propagated = Leave::Running { earliest_end, spread: None, until };
-                self.leave = if late { self.running_leave(now, until) } else { propagated };
+                self.leave = if late { self.announcing_phase(now, until) } else { propagated };
             }
         }
         let Leave::Running { spread, until, .. } = self.leave else { return };

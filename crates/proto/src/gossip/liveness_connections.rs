@@ -57,12 +57,12 @@ impl Gossip {
     /// Records that the liveness connection to a member has opened or closed.
     pub fn handle_connection(&mut self, now: Now, id: MemberId, is_open: bool) {
         self.detector.handle_connection(now, id, is_open);
-        self.update_unwatched(id);
+        self.report_missing_connection(id);
     }
 
     /// Tells the locks whether the liveness connection to the member `id` is still missing. Without that
     /// connection, this member would not notice the exit of that member's process (`L12`).
-    pub(crate) fn update_unwatched(&mut self, id: MemberId) {
+    pub(crate) fn report_missing_connection(&mut self, id: MemberId) {
         let can_witness =
             self.roster.profile(self.roster.my_id()).is_some_and(|p| p.has_liveness_connections())
                 && self.roster.profile(id).is_some_and(|p| p.has_liveness_connections() && !p.is_forwarded());
@@ -80,7 +80,7 @@ impl Gossip {
 
     /// Queues outputs that ask the host to update its liveness connections, and to check the ports of members
     /// and seeds. Returns whether any output is queued.
-    pub(super) fn queue_checks(&mut self, now: Now) -> bool {
+    pub(super) fn queue_connection_checks(&mut self, now: Now) -> bool {
         if self.detector.take_new_partners() {
             self.output(Output::RefreshLivenessConnections);
         }
@@ -102,7 +102,7 @@ impl Gossip {
         self.record_exit_witness(now, id, None);
         if self.roster.is_live(id) {
             self.log_process_exit(id);
-            self.accuse_as(now, id, Accuser::witness(self.roster.my_id()));
+            self.suspect_member(now, id, Accuser::witness(self.roster.my_id()));
         }
     }
 
@@ -125,7 +125,7 @@ impl Gossip {
 
     /// Marks the member `id` as suspect, gossips the suspicion, and notifies the suspect directly (`D7`).
     /// `accuser` names this member and its evidence: a suspicion level (phi), or a witnessed process exit.
-    pub(crate) fn accuse_as(&mut self, now: Now, id: MemberId, accuser: Accuser) {
+    pub(crate) fn suspect_member(&mut self, now: Now, id: MemberId, accuser: Accuser) {
         let Some((incarnation, liveness)) = self.roster.status(id) else { return };
         if !liveness.is_live() {
             return;

@@ -61,7 +61,7 @@ impl Gossip {
     /// # Errors
     /// [`CallError::UnknownMember`], [`CallError::Gone`], or [`CallError::Left`] if this member has left.
     pub fn request_target(&self, name: &str) -> Result<Member, CallError> {
-        self.check_open()?;
+        self.check_can_write()?;
         let member = self.member(name).ok_or(CallError::UnknownMember)?;
         match member.liveness {
             Liveness::Alive | Liveness::Suspect => Ok(member),
@@ -77,7 +77,7 @@ impl Gossip {
     /// # Errors
     /// [`CallError::Tags`], or [`CallError::Left`] if this member has left.
     pub fn query_targets(&self, tags: &Tags) -> Result<BTreeMap<MemberId, Arc<str>>, CallError> {
-        self.check_open()?;
+        self.check_can_write()?;
         check_tags(tags)?;
         let is_target = |member: &Member| member.liveness.is_live() && has_tags(&member.profile.tags, tags);
         let targets = self.members_not_left(false).into_iter().filter(is_target);
@@ -108,7 +108,7 @@ impl Gossip {
                 }
                 let has_key =
                     matches!(&message, Message::DirectTo { topic, .. } if &**topic == OPERATOR_TOPIC);
-                if !has_key && self.datagram_carries(to, message_bytes(&message)) {
+                if !has_key && self.fits_in_datagram_to(to, message_bytes(&message)) {
                     self.post(to, message, Class::Entries);
                 } else {
                     self.transfer.send(now, to, message, &self.roster);

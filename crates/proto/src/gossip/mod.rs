@@ -82,7 +82,7 @@ use crate::updates::Updates;
 pub use crate::updates::{UpdateObstacle, UpdateRule, UpdateStatus, UpdateTtl, UpdateWrite, UpdateWritten};
 use crate::wire;
 
-use beats::Beats;
+use beats::PendingBeats;
 pub use health::HealthSignals;
 use leave::Leave;
 pub use liveness_connections::ConnectionPeer;
@@ -106,7 +106,7 @@ pub struct Identity {
 }
 
 /// Capacity to which the output queue shrinks when it is empty.
-const READY_CAPACITY: usize = 4;
+const OUTPUT_QUEUE_IDLE_CAPACITY: usize = 4;
 
 /// Generates `handle_timeout` and `deadline` from one list of `deadline => handler` pairs. Due handlers run
 /// in the order of the list.
@@ -178,7 +178,7 @@ pub struct Gossip {
     changes: u64,
     is_watched: bool,
     notice_limiter: NoticeLimiter,
-    beats: Beats,
+    beats: PendingBeats,
     health: Health,
     leave: Leave,
     handover: Handover,
@@ -211,7 +211,7 @@ impl Gossip {
         let profile = Profile {
             name: Arc::from(identity.name),
             generation: Generation(stored.max(now.wall.0).min(Generation::MAX.0)),
-            id: voters::draw_id_on_host(&config, &mut rng),
+            id: voters::generate_member_id_with_host(&config, &mut rng),
             revision: RESERVES_STAMPS | repairs | voters::capabilities(&config) | bulk::capabilities(&config),
             address: identity.address,
             tags: identity.tags,
@@ -258,7 +258,7 @@ impl Gossip {
             changes: 0,
             is_watched: true,
             notice_limiter: NoticeLimiter::new(),
-            beats: Beats::default(),
+            beats: PendingBeats::default(),
             health: Health::new(&config),
             leave: Leave::No,
             handover: Handover::new(&config),
@@ -289,12 +289,12 @@ impl Gossip {
         self.updates.deadline() => self.updates_timeout(now),
         self.rumors.deadline() => self.rumors_timeout(now),
         self.sync.deadline() => self.sync_timeout(now),
-        self.store.deadline() => self.expire(now),
+        self.store.deadline() => self.handle_expired_entries(now),
         self.renewal_deadline() => self.renew_ephemerals(now),
         self.roster.deadline() => self.forget_members(now),
         self.health.heal.deadline() => self.end_heal(now),
         self.locking.deadline(self.exits.deadline()) => self.locks_timeout(now),
-        self.calls_deadline() => self.join.call_seeds(now.mono, &self.roster, &mut self.rng),
+        self.seed_contact_deadline() => self.join.call_seeds(now.mono, &self.roster, &mut self.rng),
         self.split_brain_deadline() => self.split_brain_timeout(now),
         self.cold_start_deadline() => self.cold_start_timeout(now),
         self.handover.deadline() => self.handover_timeout(now),
@@ -313,8 +313,8 @@ impl Gossip {
     /// Removes members that died or left long ago.
     fn forget_members(&mut self, now: Now) {
         for member in self.roster.handle_timeout(now.mono) {
-            self.retire(now, member.id());
-            self.locks_forget(member.id());
+            self.remove_member_state(now, member.id());
+            self.forget_lock_peer(member.id());
             self.emit(Event::MemberForgotten(member));
         }
     }
@@ -336,15 +336,15 @@ impl Gossip {
             }
             self.run_actions(now);
             self.update_writers();
-            if !self.ready.is_empty() || self.pack(now) || self.pack_batch(now) {
+            if !self.ready.is_empty() || self.pack_next_datagrams(now) || self.queue_storage_batch(now) {
                 continue;
             }
             let due = self.deadline();
             if due > now.mono {
-                if self.queue_checks(now) {
+                if self.queue_connection_checks(now) {
                     continue;
                 }
-                self.ready.shrink_to(READY_CAPACITY);
+                self.ready.shrink_to(OUTPUT_QUEUE_IDLE_CAPACITY);
                 self.wait_deadline = due;
                 return Output::Wait(due);
             }

@@ -22,7 +22,7 @@ impl Gossip {
     }
 
     /// Whether a message of `bytes` fits in a datagram to this member.
-    pub(super) fn datagram_carries(&mut self, to: MemberId, bytes: usize) -> bool {
+    pub(super) fn fits_in_datagram_to(&mut self, to: MemberId, bytes: usize) -> bool {
         bytes <= self.config.base_max_payload()
             || self.address_of(to).is_some_and(|address| bytes <= self.max_payload_to(address))
     }
@@ -30,7 +30,7 @@ impl Gossip {
     /// Splits an oversized message into parts that fit in a datagram on any network path. A record is
     /// replaced by an announcement of its ID, so that the receiver fetches it over a stream. A message that
     /// cannot be split is dropped and counted.
-    pub(super) fn split(&mut self, message: Message) -> Vec<Message> {
+    pub(super) fn split_message(&mut self, message: Message) -> Vec<Message> {
         let max_payload = self.config.base_max_payload();
         let ids_max = max_payload.saturating_sub(4) / 6;
         let of_ids = |ids: Vec<RumorId>, make: &dyn Fn(Vec<RumorId>) -> Message| {
@@ -65,7 +65,7 @@ impl Gossip {
 
     /// Records a peer's requests for records. A repeated request means that the response was lost, which may
     /// indicate that the path MTU has shrunk.
-    pub(super) fn record_wants(&mut self, from: MemberId, ids: &[RumorId]) {
+    pub(super) fn record_requests_for_mtu(&mut self, from: MemberId, ids: &[RumorId]) {
         let Some(address) = self.address_of(from) else { return };
         for &id in ids {
             self.mtu.record_answer(address, from, id, &mut self.rng);

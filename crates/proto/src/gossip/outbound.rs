@@ -22,10 +22,10 @@ use crate::wire::{
 pub(super) const OUTBOX_MAX: usize = 16_384;
 
 /// Maximum number of empty per-address send queues kept for reuse.
-const SPARE_MAX: usize = 16;
+const SPARE_QUEUES_MAX: usize = 16;
 
 /// An empty send queue is kept for reuse only if its capacity is at most this many messages.
-const SPARE_CAPACITY_MAX: usize = 8;
+const SPARE_QUEUE_CAPACITY_MAX: usize = 8;
 
 /// A message in the send queue.
 struct QueuedMessage {
@@ -122,8 +122,8 @@ impl Outbox {
         if !queue.is_empty() {
             self.turns.push_back(to);
         } else if let Some(queue) = self.waiting.remove(&to)
-            && queue.capacity() <= SPARE_CAPACITY_MAX
-            && self.spare.len() < SPARE_MAX
+            && queue.capacity() <= SPARE_QUEUE_CAPACITY_MAX
+            && self.spare.len() < SPARE_QUEUES_MAX
         {
             self.spare.push(queue);
         }
@@ -164,8 +164,9 @@ impl Gossip {
         Header { flags: flags | HEADER_CLUSTER, ..Header::new(self.label, self.roster.my_id()) }
     }
 
-    /// Queues a message for an address. A message that exceeds the path MTU goes through [`Gossip::split`].
-    /// If it cannot be split, or [`OUTBOX_MAX`] messages are already queued, it is dropped and counted.
+    /// Queues a message for an address. A message that exceeds the path MTU goes through
+    /// [`Gossip::split_message`]. If it cannot be split, or [`OUTBOX_MAX`] messages are already queued, it is
+    /// dropped and counted.
     pub(crate) fn post_to(&mut self, to: SocketAddr, message: Message, class: Class) {
         self.queue_message(to, None, message, class);
     }
@@ -173,7 +174,7 @@ impl Gossip {
     fn queue_message(&mut self, to: SocketAddr, bound_to: Option<MemberId>, message: Message, class: Class) {
         let bytes = wire::message_bytes(&message);
         if bytes > self.config.base_max_payload() && bytes > self.max_payload_to(to) {
-            for part in self.split(message) {
+            for part in self.split_message(message) {
                 self.queue_message(to, bound_to, part, class);
             }
             return;
@@ -196,7 +197,7 @@ impl Gossip {
         if let Some(address) = self.address_of(to)
             && to != self.roster.my_id()
         {
-            self.queue_message(address, self.binding(to, &message), message, class);
+            self.queue_message(address, self.restricted_receiver(to, &message), message, class);
         }
     }
 
@@ -206,12 +207,12 @@ impl Gossip {
         // Flush the queue for this address first. Otherwise older messages could fill the datagram and split
         // `messages` across two.
         while self.outbox.has(address) {
-            self.pack_for(now, address);
+            self.pack_datagram_for(now, address);
         }
         for message in messages {
-            self.queue_message(address, self.binding(to, &message), message, class);
+            self.queue_message(address, self.restricted_receiver(to, &message), message, class);
         }
-        self.pack_for(now, address);
+        self.pack_datagram_for(now, address);
     }
 
     /// Queues a liveness claim for one member (`D7`, `D13`). The bandwidth limit never delays it.
@@ -221,12 +222,12 @@ impl Gossip {
 
     /// Builds the next datagrams from the send queue, the relay tree or the rumors, in that order of
     /// priority. Returns false if there is nothing to send.
-    pub(crate) fn pack(&mut self, now: Now) -> bool {
+    pub(crate) fn pack_next_datagrams(&mut self, now: Now) -> bool {
         if let Some(to) = self.outbox.next() {
-            self.pack_for(now, to);
+            self.pack_datagram_for(now, to);
             return true;
         }
-        if self.relay.deadline(self.own_records_from()) <= now.mono && self.pack_relay(now) {
+        if self.relay.deadline(self.own_records_from()) <= now.mono && self.pack_relay_datagram(now) {
             return true;
         }
         let payload = self.rumors.poll_datagram(now, &self.roster, &mut self.budget, &mut self.rng);
@@ -255,7 +256,7 @@ impl Gossip {
     }
 
     /// Builds the next relay tree datagram. Returns false if there is none.
-    fn pack_relay(&mut self, now: Now) -> bool {
+    fn pack_relay_datagram(&mut self, now: Now) -> bool {
         self.roster.index_rumors();
         let (store, roster) = (&self.store, &self.roster);
         let is_replaced = |tree, id: RumorId, since| match tree {
@@ -309,7 +310,7 @@ impl Gossip {
     }
 
     /// Builds one datagram from the messages queued for `to`. Messages that do not fit stay queued.
-    fn pack_for(&mut self, now: Now, to: SocketAddr) {
+    fn pack_datagram_for(&mut self, now: Now, to: SocketAddr) {
         let base = self.config.base_max_payload();
         let may_be_long = self.config.max_payload() > base && self.outbox.bytes(to) > base;
         let max_payload = if may_be_long { self.max_payload_to(to) } else { base };

@@ -71,7 +71,7 @@ impl Gossip {
                 self.store.clock.adopt(own.clock);
                 self.locking.previous_instance = Some(own.id);
             }
-            Write::Member(row) if votes::is_vote(row) => self.locks_restore(row),
+            Write::Member(row) if votes::is_vote(row) => self.restore_vote_row(row),
             Write::Member(row) if cold_start::is_row(row) => self.cold_start.restore(now.mono, row),
             Write::Member(row) => match self.persistence.restore_cluster(row) {
                 Some(id) => self.join.restore_cluster(id),
@@ -109,7 +109,7 @@ impl Gossip {
     /// Records that the batch `seq` is durable, so it would survive a power loss.
     pub fn handle_persisted(&mut self, seq: u64) {
         if self.persistence.handle_persisted(seq) {
-            self.locks_saved();
+            self.mark_votes_saved();
         }
     }
 
@@ -122,7 +122,7 @@ impl Gossip {
         // Save the timestamp of the newest write instead of the wall clock, which may be wrong.
         let mut writes = self.persistence.begin_batch(now, &self.roster, self.store.clock.newest(), history);
         self.persistence.save_clusters(self.join.cluster_ids(), self.roster.me().address(), &mut writes);
-        self.locks_save(&mut writes);
+        self.append_unsaved_votes(&mut writes);
         self.cold_start.save(&self.roster, &mut writes);
         self.store.take_unsaved(&mut writes, persistence::ROWS_MAX, persistence::BYTES_MAX);
         let (recorded, taken) = self.store.unsaved_counts();
@@ -153,7 +153,7 @@ impl Gossip {
     /// either together with the batch, or before it calls [`Gossip::handle_votes_persisted`].
     pub fn take_votes(&mut self) -> Vec<Write> {
         let mut writes = Vec::new();
-        self.locks_save(&mut writes);
+        self.append_unsaved_votes(&mut writes);
         // Include the voter list. Otherwise a full disk would keep an outdated list after this member voted
         // for a new one.
         self.cold_start.save(&self.roster, &mut writes);
@@ -163,11 +163,11 @@ impl Gossip {
     /// Records that the lock votes are on disk, although the rest of the pending batch is not. This covers
     /// the votes in that batch and those returned by [`Gossip::take_votes`].
     pub fn handle_votes_persisted(&mut self) {
-        self.locks_saved();
+        self.mark_votes_saved();
     }
 
     /// Queues a batch of changes for the host to save to disk, if one is due. Returns whether it did.
-    pub(super) fn pack_batch(&mut self, now: Now) -> bool {
+    pub(super) fn queue_storage_batch(&mut self, now: Now) -> bool {
         let (recorded, taken) = self.store.unsaved_counts();
         self.persistence.record_changes(now.mono, recorded, taken, &self.roster, self.join.cluster_ids());
         let has_voters = self.persistence.is_on() && self.cold_start.has_unsaved(&self.roster);

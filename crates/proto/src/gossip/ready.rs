@@ -49,7 +49,7 @@ impl Gossip {
 
     /// Tells a peer for which dead members' state this member is still waiting. The peer may not know those
     /// members, if it joined after they died.
-    pub(super) fn send_awaits(&mut self, now: Now, to: MemberId) {
+    pub(super) fn send_awaited_members(&mut self, now: Now, to: MemberId) {
         let awaited = self.awaited_members(now);
         if !awaited.is_empty() {
             self.post(to, Message::Awaits(awaited), Class::Detector);
@@ -63,7 +63,7 @@ impl Gossip {
     }
 
     /// Records whether a peer had the complete state when it compared or sent its entries.
-    pub(super) fn record_ready(&mut self, id: MemberId, is_ready: bool) {
+    pub(super) fn record_peer_readiness(&mut self, id: MemberId, is_ready: bool) {
         let counts_as_ready = is_ready || self.config.anti_entropy.lacks(RepairRule::Vouched);
         self.join.record_peer_synced(id, counts_as_ready);
     }

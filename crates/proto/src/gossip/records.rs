@@ -46,14 +46,14 @@ impl Source {
 
 /// Prepares a member record for sending. A dead member is sent as suspect, because only a liveness claim,
 /// which names the accusers, may declare a member dead.
-pub(super) fn for_sending(member: Member) -> Member {
+pub(super) fn with_dead_as_suspect(member: Member) -> Member {
     let liveness = if member.liveness == Liveness::Dead { Liveness::Suspect } else { member.liveness };
     Member { liveness, ..member }
 }
 
 /// The record with this ID, or the newer version that has replaced it.
 pub(super) fn find_record(store: &Store, roster: &Roster, id: RumorId) -> Option<Record> {
-    let member = || roster.find_rumor(id).map(for_sending).map(Record::Member);
+    let member = || roster.find_rumor(id).map(with_dead_as_suspect).map(Record::Member);
     store.find(id).map(Record::Entry).or_else(member)
 }
 
@@ -77,13 +77,13 @@ pub(super) fn find_for_repair(
 }
 
 /// Gives anti-entropy access to the Merkle trees of the member table and of the entries.
-pub(super) struct Trees<'a> {
+pub(super) struct MerkleTrees<'a> {
     pub(super) store: &'a mut Store,
     pub(super) roster: &'a Roster,
     pub(super) index: &'a mut MemberIndex,
 }
 
-impl Replicas for Trees<'_> {
+impl Replicas for MerkleTrees<'_> {
     fn root(&mut self, now: Now, tree: Tree, settled: Second) -> Option<u32> {
         match tree {
             Tree::Members => Some(self.roster.root()),
@@ -132,7 +132,7 @@ impl Gossip {
             is_newer && !known.liveness.is_live()
         });
         if let Some(newer) = newer {
-            self.post(to, Message::member(HOP_COLD, for_sending(newer)), Class::Members);
+            self.post(to, Message::member(HOP_COLD, with_dead_as_suspect(newer)), Class::Members);
         }
     }
 
@@ -160,17 +160,17 @@ impl Gossip {
         let merged = self.roster.merge(now, &record);
         let (is_new, spread) = match &merged {
             Merged::New => {
-                self.member_changed(now, id, None);
+                self.handle_liveness_change(now, id, None);
                 (true, true)
             }
             Merged::Replaced { old, .. } => {
-                self.retire(now, *old);
-                self.member_changed(now, id, None);
+                self.remove_member_state(now, *old);
+                self.handle_liveness_change(now, id, None);
                 (true, true)
             }
             Merged::Updated { profile, live } => {
                 if let Some(was) = live {
-                    self.member_changed(now, id, Some(*was));
+                    self.handle_liveness_change(now, id, Some(*was));
                 }
                 if *profile {
                     self.update_locks_member(now, id);
@@ -220,7 +220,7 @@ impl Gossip {
     }
 
     /// Removes all state for a member ID, after the instance was replaced or the member was forgotten.
-    pub(super) fn retire(&mut self, now: Now, old: MemberId) {
+    pub(super) fn remove_member_state(&mut self, now: Now, old: MemberId) {
         self.detector.handle_member(now, old, &self.roster, &mut self.rng);
         self.forget(now, old);
         self.staleness.handle_forgotten(old);
@@ -297,7 +297,7 @@ impl Gossip {
                 }
                 self.join.record_entry(entry.version.stamp);
                 self.acknowledge_entry(&entry);
-                self.handover_changed(now, &entry, rumor);
+                self.notify_handover_of_entry(now, &entry, rumor);
                 let hop = match source {
                     Source::Relay(_) => None,
                     _ => source.next_hop().or(arrived.hot.then_some(HOP_COLD)),
@@ -352,10 +352,15 @@ impl Gossip {
             return;
         }
         let origin = self.roster.profile(self.writer_of(entry.version)).map(|p| p.name.clone());
-        self.emit_numbered(kind, entry.clone(), origin);
+        self.emit_state_changed(kind, entry.clone(), origin);
     }
 
-    pub(super) fn emit_numbered(&mut self, kind: ChangeKind, entry: Arc<Entry>, origin: Option<Arc<str>>) {
+    pub(super) fn emit_state_changed(
+        &mut self,
+        kind: ChangeKind,
+        entry: Arc<Entry>,
+        origin: Option<Arc<str>>,
+    ) {
         self.changes += 1;
         self.emit(Event::StateChanged(Change { number: self.changes, kind, entry, origin }));
     }
@@ -372,7 +377,7 @@ impl Gossip {
     }
 
     /// Notifies watchers of expired entries, and of ephemeral values whose writers have gone or returned.
-    pub(super) fn expire(&mut self, now: Now) {
+    pub(super) fn handle_expired_entries(&mut self, now: Now) {
         let expired = self.store.handle_timeout(now);
         if self.store.take_revived_ephemerals() {
             self.update_live_writers();
@@ -391,7 +396,7 @@ impl Gossip {
     pub(super) fn spread_own(&mut self, now: Now, entry: Arc<Entry>) -> bool {
         let id = self.store.rumor_of(&entry);
         self.extend_leave(now);
-        self.handover_changed(now, &entry, id);
+        self.notify_handover_of_entry(now, &entry, id);
         let record = Record::Entry(entry.clone());
         if self.relay.carries(&record) || self.relay.batches_large(now.mono, &record, &self.roster) {
             self.rumors.drop_entry(&entry.key);
@@ -412,7 +417,7 @@ impl Gossip {
 
     /// Replicates a member record to the cluster: either this member's own (`own`), or that of a member it
     /// has just admitted.
-    pub(super) fn spread_member(&mut self, now: Now, member: Member, id: RumorId, own: bool) {
+    pub(super) fn replicate_member_record(&mut self, now: Now, member: Member, id: RumorId, own: bool) {
         let record = Record::Member(member.clone());
         match self.relay.carries(&record) {
             true if own => self.relay.put_me(now.mono, record, id),
@@ -422,10 +427,10 @@ impl Gossip {
     }
 
     /// Replicates this member's own record after a change.
-    pub(super) fn spread_me(&mut self, now: Now) {
+    pub(super) fn replicate_own_record(&mut self, now: Now) {
         let me = self.roster.me();
         let id = self.roster.hasher().member_rumor(&me.profile);
-        self.spread_member(now, me, id, true);
+        self.replicate_member_record(now, me, id, true);
     }
 
     /// The age, in seconds before a heartbeat's `clock`, of the state snapshot that the heartbeat offers for
@@ -439,7 +444,7 @@ impl Gossip {
 
     /// Whether this member has this version of a record or a newer one. `large` is whether the record is too
     /// large for a datagram.
-    pub(super) fn knows(&self, id: RumorId, large: bool) -> bool {
+    pub(super) fn knows_record(&self, id: RumorId, large: bool) -> bool {
         // Member records are never large, so a member record with the same ID would only be a collision.
         if large {
             self.store.knows_large(id)
@@ -469,7 +474,7 @@ impl Gossip {
     }
 
     /// Records the result of comparing entries with `peer`, whether or not an anti-entropy session follows.
-    pub(super) fn record_compared(&mut self, now: Now, peer: MemberId, entries: Compared) {
+    pub(super) fn update_replication_lag(&mut self, now: Now, peer: MemberId, entries: Compared) {
         match entries {
             Compared::Equal => self.sync.lag.record_match(now.mono, peer),
             Compared::Differ | Compared::Far => self.sync.lag.record_difference(now.mono, peer),
@@ -480,7 +485,7 @@ impl Gossip {
     pub(super) fn sync_timeout(&mut self, now: Now) {
         self.sync.set_rtt(self.detector.rtt_max_recent());
         self.sync.set_skips_missing(self.skips_missing(now));
-        let mut trees = Trees { store: &mut self.store, roster: &self.roster, index: &mut self.index };
+        let mut trees = MerkleTrees { store: &mut self.store, roster: &self.roster, index: &mut self.index };
         self.sync.handle_timeout(now, &mut trees, &mut self.rng);
     }
 }

@@ -11,7 +11,7 @@ use crate::time::Now;
 
 /// Generates a random member ID. The ID is never 0, and avoids the bit pattern that marks an entry with a
 /// short tombstone (`S10`) in the writer field of a version.
-pub(super) fn draw_id(rng: &mut Rng) -> MemberId {
+pub(super) fn generate_member_id(rng: &mut Rng) -> MemberId {
     let id = MemberId(rng.u64().max(1));
     if Retention::is_marked(id) { MemberId(id.0 ^ 1 << 8) } else { id }
 }

@@ -85,7 +85,7 @@ impl Gossip {
     /// entries, takes a new generation, and downloads all entries from the peer `winner`.
     pub(super) fn rejoin(&mut self, now: Now, winner: MemberId) {
         let until = self.staleness.old_until(now);
-        self.orphan_ephemerals();
+        self.queue_ephemerals_for_rewrite();
         let gone = self.store.drop_until(now, until);
         self.rumors.drop_entries_until(until);
         self.relay.drop_entries_until(until);
@@ -101,7 +101,7 @@ impl Gossip {
         let Some(member) = self.roster.get(winner) else { return };
         let known = self.roster.me().profile.generation.0.saturating_add(1);
         let generation = Generation(known.max(now.wall.0).min(Generation::MAX.0));
-        self.run_join(now, JoinAction::Renew { generation });
+        self.run_join_action(now, JoinAction::Renew { generation });
         self.join.pull_again(now, &member, &self.roster);
     }
 
@@ -112,7 +112,7 @@ impl Gossip {
         for (key, version) in std::mem::take(&mut self.dropped) {
             let entry = Entry { key, value: Arc::default(), version, tombstone: true, ttl_ms: None };
             let origin = self.roster.profile(self.writer_of(version)).map(|p| p.name.clone());
-            self.emit_numbered(ChangeKind::Delete, Arc::new(entry), origin);
+            self.emit_state_changed(ChangeKind::Delete, Arc::new(entry), origin);
         }
     }
 }

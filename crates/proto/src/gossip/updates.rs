@@ -92,7 +92,7 @@ impl Gossip {
     /// # Errors
     /// [`CallError`] if the key is invalid or this member has left.
     pub fn begin_update(&mut self, now: Now, request: u64, key: &[u8]) -> Result<(), CallError> {
-        self.check_open()?;
+        self.check_can_write()?;
         self.store.check_user_key(key)?;
         self.with_updates(now, |updates, cx| updates.begin(cx, request, key));
         Ok(())
@@ -114,7 +114,7 @@ impl Gossip {
         key: &[u8],
         write: UpdateWrite,
     ) -> Result<UpdateWritten, CallError> {
-        self.check_open()?;
+        self.check_can_write()?;
         self.check_write(key, write.value.as_ref().map_or(0, |value| value.len()))?;
         let (entry, had_value) =
             match self.with_updates(now, |updates, cx| updates.plan_write(cx, request, key, write)) {
@@ -126,10 +126,10 @@ impl Gossip {
         if self.updates.fits_datagram(&entry) {
             // Bypass the usual replication, because the update sends the entry to every member itself. The
             // relay tree would batch the entry, which adds up to 20 ms to each hop.
-            self.record_written(&entry, had_value);
+            self.notify_local_write(&entry, had_value);
             self.rumors.drop_entry(&entry.key);
         } else {
-            self.spread_written(now, entry.clone(), had_value);
+            self.publish_local_write(now, entry.clone(), had_value);
         }
         self.with_updates(now, |updates, cx| updates.confirm_write(cx, planned, entry));
         Ok(UpdateWritten::Yes)
@@ -194,15 +194,15 @@ impl Gossip {
         };
         let result = input(&mut self.updates, &mut cx);
         while let Some(action) = self.updates.poll_action() {
-            self.run_update(now, action);
+            self.run_update_action(now, action);
         }
         result
     }
 
-    fn run_update(&mut self, now: Now, action: UpdateAction) {
+    fn run_update_action(&mut self, now: Now, action: UpdateAction) {
         match action {
             UpdateAction::Send { to, message } => self.post(to, message, Class::Entries),
-            UpdateAction::ReadCompleted => self.record_update(),
+            UpdateAction::ReadCompleted => self.record_completed_read(),
             UpdateAction::Advanced { request } => self.emit(Event::UpdateAdvanced { request }),
             UpdateAction::RevokeLock { request } => {
                 self.unlock(now, request);

@@ -9,7 +9,7 @@ use hearsay_locks::types::Presence;
 use hearsay_locks::{Body, Domains, LockMessage, Placement};
 
 use super::Gossip;
-use super::retention::draw_id;
+use super::retention::generate_member_id;
 use crate::config::Config;
 use crate::member::{CAN_RETIRE, HAS_LOCKS, ID_NAMES_HOST, MemberId, Profile};
 use crate::rng::Rng;
@@ -25,13 +25,13 @@ const HOST_MASK: u64 = (1 << 20) - 1;
 
 /// How long a [`QuorumRisk`] must last before it is reported. Brief risks are normal while members start or
 /// are replaced.
-const RISK_DELAY: Duration = Duration::from_secs(10);
+const QUORUM_RISK_REPORT_DELAY: Duration = Duration::from_secs(10);
 
 /// Generates a member ID that embeds a hash of this machine's identity, if that is known. The ID is used
 /// because older releases forward it unchanged. They would reject a new record field, and would show a new
 /// tag to the user.
-pub(super) fn draw_id_on_host(config: &Config, rng: &mut Rng) -> MemberId {
-    let id = draw_id(rng);
+pub(super) fn generate_member_id_with_host(config: &Config, rng: &mut Rng) -> MemberId {
+    let id = generate_member_id(rng);
     let Some(host) = config.host_hash else { return id };
     MemberId((id.0 & !(HOST_MASK << HOST_SHIFT) | (host & HOST_MASK) << HOST_SHIFT).max(1))
 }
@@ -121,7 +121,7 @@ impl Gossip {
 
     /// Records whether the sender of a datagram has the complete state, as its header flags say. Returns
     /// whether the sender is a known member.
-    pub(super) fn record_synced(&mut self, now: Now, header: &Header) -> bool {
+    pub(super) fn record_sender_synced(&mut self, now: Now, header: &Header) -> bool {
         let is_member = self.roster.liveness(header.sender).is_some();
         // Some probes set no header flags at all, so they do not say whether their sender has the complete
         // state.
@@ -139,22 +139,22 @@ impl Gossip {
     pub(crate) fn defers_invitation(&self, message: &LockMessage) -> bool {
         matches!(message.body, Body::Renew { .. })
             && self.health.heal.may_lack_updates()
-            && self.group_voted_in().is_none()
+            && self.own_voter_group().is_none()
             && !self.updates.lacks(UpdateRule::CaughtUp)
     }
 
     /// The ID of the voter group that this member belongs to, if it is a voter.
-    pub(crate) fn group_voted_in(&self) -> Option<u64> {
+    pub(crate) fn own_voter_group(&self) -> Option<u64> {
         self.locks_term().filter(|term| term.voters.contains(&self.roster.my_id())).map(|term| term.group)
     }
 
     /// Records that this member may have missed writes, if it has just been removed from the lock voters. It
     /// was removed for being unreachable, so updates were confirmed without it (`U8`). `before` is the group
     /// in which it voted until now.
-    pub(crate) fn record_dropped_vote(&mut self, now: Now, before: Option<u64>) {
+    pub(crate) fn record_removal_from_voters(&mut self, now: Now, before: Option<u64>) {
         let is_in_group = before.is_some() && self.locks_term().map(|term| term.group) == before;
-        if is_in_group && self.group_voted_in().is_none() {
-            self.health.heal.record_missed(now.mono, self.advertised_clock(now).second());
+        if is_in_group && self.own_voter_group().is_none() {
+            self.health.heal.record_missed_writes(now.mono, self.advertised_clock(now).second());
         }
     }
 
@@ -193,13 +193,13 @@ impl Gossip {
         voters
     }
 
-    /// A zone or host whose loss would make locks unavailable, once that risk has lasted for [`RISK_DELAY`].
-    /// Call it every few seconds.
+    /// A zone or host whose loss would make locks unavailable, once that risk has lasted for
+    /// [`QUORUM_RISK_REPORT_DELAY`]. Call it every few seconds.
     pub fn quorum_risk(&mut self, now: Now) -> Option<QuorumRisk> {
         let risk = self.zone_at_risk().or_else(|| self.host_at_risk());
         let since = self.voters.risk_since.unwrap_or(now.mono);
         self.voters.risk_since = risk.is_some().then_some(since);
-        risk.filter(|_| since + RISK_DELAY <= now.mono)
+        risk.filter(|_| since + QUORUM_RISK_REPORT_DELAY <= now.mono)
     }
 
     fn zone_at_risk(&self) -> Option<QuorumRisk> {

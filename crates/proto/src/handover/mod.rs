@@ -22,7 +22,7 @@ use crate::wire::Message;
 
 /// Maximum number of peers remembered as having had the same entries as this member. A member exchanges
 /// heartbeats with about half as many.
-const MATCHES_MAX: usize = 8;
+const MATCHED_PEERS_MAX: usize = 8;
 
 /// Interval between progress checks while the handover target has not confirmed all entries.
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
@@ -34,18 +34,18 @@ const OFFER_INTERVAL_FACTOR: u32 = 4;
 const TARGET_TIMEOUT: Duration = Duration::from_millis(250);
 /// Once this many peers have declined the handover because they are leaving too, the leave is announced
 /// immediately. Otherwise, when all members leave, each would have to try every other one.
-const REFUSALS_MAX: usize = 3;
+const DECLINING_PEERS_MAX: usize = 3;
 /// One entry may be on offer to the handover target for each this many bytes per second of the bandwidth
 /// limit. This keeps repeated offers to a small share of the bandwidth.
-const BYTES_PER_OFFER: u64 = 4_000;
+const BANDWIDTH_PER_OFFER: u64 = 4_000;
 /// Lower and upper bound of the limit on entries that are offered to the handover target at a time. The upper
 /// bound is the number of missing entries that the target can remember, to confirm them on arrival.
-const OFFERS_RANGE: (u64, u64) = (16, 1_000);
+const PENDING_OFFERS_LIMIT_RANGE: (u64, u64) = (16, 1_000);
 /// Encoded size of an entry's ID, in bytes.
 const ID_BYTES: usize = 6;
 /// Bytes that a handover datagram needs besides the entry IDs: the POLL and IHAVE headers, and the ID of this
 /// member's record.
-const EXTRA_BYTES: usize = 16;
+const POLL_OVERHEAD_BYTES: usize = 16;
 
 /// Read access to this member's entries for the handover. The engine implements it.
 pub trait HandoverEntries {
@@ -67,8 +67,8 @@ pub trait HandoverEntries {
 /// Hands this member's entries over to a peer when it leaves. Before the leave, it tracks which peers already
 /// have which entries.
 pub struct Handover {
-    matches: Matches,
-    inherited: Inherited,
+    matches: MatchedPeers,
+    inherited: InheritedWrites,
     /// The handover in progress. `None` unless this member is leaving and the handover has time left.
     active: Option<Box<ActiveHandover>>,
     /// Maximum number of entry IDs that one POLL asks the handover target about.
@@ -80,7 +80,7 @@ pub struct Handover {
 /// The peers whose entries recently matched this member's. Entries from before a match need no handover to
 /// that peer.
 #[derive(Default)]
-struct Matches {
+struct MatchedPeers {
     /// Each peer, with the second before which it has all of this member's entries. The latest match comes
     /// last.
     peers: Vec<(MemberId, Second)>,
@@ -89,7 +89,7 @@ struct Matches {
     old_received_at: Mono,
 }
 
-impl Matches {
+impl MatchedPeers {
     /// Records an entry that has just arrived. The matched peers may lack it, so each match is moved back to
     /// the time of the entry's timestamp.
     fn record_entry(&mut self, now: Now, entry: &Entry) {
@@ -115,9 +115,9 @@ impl Matches {
 /// The entries that leaving peers have handed over to this member, as the newest timestamp per writer. This
 /// member must pass them on if it leaves too, even if it has not yet learned that their writer has left.
 #[derive(Default)]
-struct Inherited(BTreeMap<MemberId, Stamp>);
+struct InheritedWrites(BTreeMap<MemberId, Stamp>);
 
-impl Inherited {
+impl InheritedWrites {
     fn record(&mut self, writer: MemberId, stamp: Stamp, roster: &Roster) {
         if roster.is_live(writer) {
             let newest = self.0.entry(writer).or_insert(stamp);
@@ -159,7 +159,7 @@ struct ActiveHandover {
 impl ActiveHandover {
     /// Chooses the peer to hand the entries over to. Prefers the peer that last had the same entries, then
     /// any alive member, then a suspect.
-    fn choose_target(&self, matches: &Matches, roster: &Roster, rng: &mut Rng) -> Option<MemberId> {
+    fn choose_target(&self, matches: &MatchedPeers, roster: &Roster, rng: &mut Rng) -> Option<MemberId> {
         let may_stay = |id| !self.leaving.contains(&id) && !self.silent.contains(&id);
         let is_eligible = |id| roster.is_alive(id) && may_stay(id);
         let matched = matches.peers.iter().rev().map(|(id, _)| *id).find(|id| is_eligible(*id));
@@ -172,11 +172,12 @@ impl ActiveHandover {
 impl Handover {
     pub fn new(config: &Config) -> Handover {
         Handover {
-            matches: Matches::default(),
-            inherited: Inherited::default(),
+            matches: MatchedPeers::default(),
+            inherited: InheritedWrites::default(),
             active: None,
-            poll_ids_max: config.base_max_payload().saturating_sub(EXTRA_BYTES) / ID_BYTES,
-            offers_max: (config.datagram_rate() / BYTES_PER_OFFER).clamp(OFFERS_RANGE.0, OFFERS_RANGE.1)
+            poll_ids_max: config.base_max_payload().saturating_sub(POLL_OVERHEAD_BYTES) / ID_BYTES,
+            offers_max: (config.datagram_rate() / BANDWIDTH_PER_OFFER)
+                .clamp(PENDING_OFFERS_LIMIT_RANGE.0, PENDING_OFFERS_LIMIT_RANGE.1)
                 as usize,
         }
     }
@@ -213,7 +214,7 @@ impl Handover {
     /// would stop downloading the state from a member that has left.
     pub fn delays_leave(&self) -> bool {
         let delays = |active: &ActiveHandover| {
-            active.delays_leave_until.is_some() && active.leaving.len() < REFUSALS_MAX
+            active.delays_leave_until.is_some() && active.leaving.len() < DECLINING_PEERS_MAX
         };
         self.is_pending() && self.active.as_deref().is_some_and(delays)
     }
@@ -260,7 +261,7 @@ impl Handover {
         }
         let peers = &mut self.matches.peers;
         peers.retain(|(id, _)| *id != peer);
-        if peers.len() >= MATCHES_MAX {
+        if peers.len() >= MATCHED_PEERS_MAX {
             peers.remove(0);
         }
         peers.push((peer, settled));
@@ -300,7 +301,7 @@ impl Handover {
         let Some(active) = &mut self.active else { return };
         let Some(target) = active.target.as_mut().filter(|target| target.id == from) else { return };
         target.answered_at = now;
-        ids.iter().for_each(|id| target.settle(*id));
+        ids.iter().for_each(|id| target.remove_unconfirmed(*id));
         if target.has_confirmed_all() && active.check_at != Mono::FAR {
             active.check_at = now;
         }
@@ -410,7 +411,7 @@ impl Handover {
             return None;
         }
         let (held, replaced): (Vec<_>, Vec<_>) = ids.into_iter().partition(|id| entries.is_current(*id));
-        replaced.into_iter().for_each(|id| target.settle(id));
+        replaced.into_iter().for_each(|id| target.remove_unconfirmed(id));
         let mut messages =
             vec![Message::Poll([active.mark].into_iter().chain(held.iter().copied()).collect())];
         if is_offer && !held.is_empty() {

@@ -49,7 +49,7 @@ impl HandoverTarget {
 
     /// Stops waiting for the confirmation of an entry, because the peer has it or a newer version has
     /// replaced it locally.
-    pub fn settle(&mut self, id: RumorId) {
+    pub fn remove_unconfirmed(&mut self, id: RumorId) {
         self.unconfirmed.remove(&id);
         self.offered.remove(&id);
     }

@@ -22,21 +22,21 @@ const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
 const NOTICE_TTL: Duration = Duration::from_secs(15);
 /// How long a writer keeps getting STORE_FULL notices after its last rejected entry, unless the store has
 /// space again.
-const WRITER_TTL: Duration = Duration::from_secs(24 * 3600);
+const REJECTED_WRITER_TTL: Duration = Duration::from_secs(24 * 3600);
 /// While its store is full, a member waits this long between anti-entropy sessions, because each session
-/// would fetch the rejected entries again. The wait doubles up to [`PAUSE_MAX`].
-const PAUSE: Backoff = Backoff::new(Duration::from_secs(5), PAUSE_MAX);
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// would fetch the rejected entries again. The wait doubles up to [`REPAIR_PAUSE_MAX`].
+const REPAIR_PAUSE: Backoff = Backoff::new(Duration::from_secs(5), REPAIR_PAUSE_MAX);
+const REPAIR_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// How long the store is still reported as full after a pause of anti-entropy has ended. This gives the next
 /// session time to find out whether entries still do not fit.
-const REPORT_GRACE: Duration = Duration::from_secs(10);
+const FULL_REPORT_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// After the store has rejected this many entries, running anti-entropy sessions stop fetching missing keys.
 /// Fewer rejections may only mean that a few values are too large.
-const REFUSED_MAX: usize = 512;
+const REJECTED_ENTRIES_MAX: usize = 512;
 
 /// A pause of anti-entropy, caused by a full store.
 #[derive(Clone, Copy)]
-struct Pause {
+struct RepairPause {
     /// When the store last rejected an entry that anti-entropy had fetched.
     since: Mono,
     length: Duration,
@@ -57,7 +57,7 @@ pub struct StoreLevel {
     pub is_full: bool,
 }
 
-impl Pause {
+impl RepairPause {
     fn is_still_full(&self, store: StoreLevel) -> bool {
         store.is_full || store.bytes >= self.free_below
     }
@@ -73,7 +73,7 @@ pub struct Capacity {
     full_members: Recent<MemberId>,
     /// The number of replicated or restored entries that were rejected since the store became full.
     entries_refused: u64,
-    pause: Option<Pause>,
+    pause: Option<RepairPause>,
     is_memory_exhausted: bool,
     /// The store size at which a value of the maximum size does not fit.
     limit_bytes: usize,
@@ -82,7 +82,7 @@ pub struct Capacity {
 impl Capacity {
     pub(super) fn new(config: &Config) -> Capacity {
         Capacity {
-            refused_writers: Recent::new(MEMBERS_MAX, WRITER_TTL),
+            refused_writers: Recent::new(MEMBERS_MAX, REJECTED_WRITER_TTL),
             notified: Recent::new(MEMBERS_MAX, NOTICE_INTERVAL),
             full_members: Recent::new(MEMBERS_MAX, NOTICE_TTL),
             entries_refused: 0,
@@ -98,13 +98,13 @@ impl Capacity {
 
     /// The latest pause of anti-entropy, or `None` if a partition has healed since. After a partition, this
     /// member must run anti-entropy to fetch the deletes that it missed.
-    fn last_pause(&self, heal: &Heal) -> Option<Pause> {
+    fn last_pause(&self, heal: &Heal) -> Option<RepairPause> {
         self.pause.filter(|pause| !heal.has_returned_since(pause.since))
     }
 
     /// Whether anti-entropy for entries is paused because the store is full. The pause is always temporary:
     /// this member still needs the deletes and overwrites of its keys, which may free space.
-    pub fn skips_repair(&self, now: Mono, store: StoreLevel, heal: &Heal) -> bool {
+    pub fn is_repair_paused(&self, now: Mono, store: StoreLevel, heal: &Heal) -> bool {
         self.last_pause(heal)
             .is_some_and(|pause| pause.is_still_full(store) && now < pause.since + pause.length)
     }
@@ -112,13 +112,14 @@ impl Capacity {
     /// Whether anti-entropy must skip the keys that this member lacks, because the store has rejected too
     /// many entries.
     pub fn skips_missing(&self, now: Mono, store: StoreLevel, heal: &Heal) -> bool {
-        self.pause.is_some_and(|pause| pause.refused >= REFUSED_MAX) && self.skips_repair(now, store, heal)
+        self.pause.is_some_and(|pause| pause.refused >= REJECTED_ENTRIES_MAX)
+            && self.is_repair_paused(now, store, heal)
     }
 
     /// Whether anti-entropy recently found entries that still do not fit in the store.
     pub fn has_missing_entries(&self, now: Mono, store: StoreLevel) -> bool {
         self.pause.is_some_and(|pause| {
-            pause.is_still_full(store) && now < pause.since + pause.length + REPORT_GRACE
+            pause.is_still_full(store) && now < pause.since + pause.length + FULL_REPORT_GRACE_PERIOD
         })
     }
 
@@ -127,12 +128,14 @@ impl Capacity {
     pub fn pause_repair(&mut self, now: Mono, peer: MemberId, store: StoreLevel, heal: &Heal) {
         let (length, refused) = match self.last_pause(heal).map(|pause| (now.since(pause.since), pause)) {
             Some((elapsed, last)) if elapsed < last.length => (last.length, last.refused.saturating_add(1)),
-            Some((elapsed, last)) if elapsed < last.length + PAUSE_MAX => (PAUSE.next(last.length), 1),
-            _ => (PAUSE.first(), 1),
+            Some((elapsed, last)) if elapsed < last.length + REPAIR_PAUSE_MAX => {
+                (REPAIR_PAUSE.next(last.length), 1)
+            }
+            _ => (REPAIR_PAUSE.first(), 1),
         };
         let is_at_limit = store.bytes >= self.limit_bytes && !self.is_memory_exhausted;
         let free_below = if is_at_limit { store.bytes - store.bytes / 64 } else { usize::MAX };
-        self.pause = Some(Pause { since: now, length, free_below, refused, peer });
+        self.pause = Some(RepairPause { since: now, length, free_below, refused, peer });
     }
 
     /// Resumes anti-entropy if it was paused because an entry from `peer` did not fit. Call it once this
@@ -170,7 +173,7 @@ impl Capacity {
     /// Resets the count of rejected entries and stops notifying their writers.
     pub fn clear_rejections(&mut self) {
         self.entries_refused = 0;
-        self.refused_writers = Recent::new(MEMBERS_MAX, WRITER_TTL);
+        self.refused_writers = Recent::new(MEMBERS_MAX, REJECTED_WRITER_TTL);
     }
 
     /// Records that the peer `from` rejects this member's entries because its store is full.

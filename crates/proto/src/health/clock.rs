@@ -16,13 +16,13 @@ const WRONG_OFFSET_MS: u64 = 10_000;
 
 /// Two clocks agree if they differ by at most this many milliseconds. After this member's clock was reported
 /// as wrong, it must agree with the others before it can be reported again.
-const AGREEMENT_MS: u64 = 5_000;
+const AGREEING_OFFSET_MAX_MS: u64 = 5_000;
 
 /// Maximum peers whose clocks are compared. A full table evicts the peer with the oldest reading.
 const PEER_CLOCKS_MAX: usize = 64;
 
 /// The clocks are compared again only if the offset to a peer has changed by at least this many milliseconds.
-const OFFSET_STEP_MS: u64 = 50;
+const OFFSET_CHANGE_MIN_MS: u64 = 50;
 
 /// Interval at which a member sends its clock to a peer from which it only receives heartbeats.
 pub const CLOCK_SEND_INTERVAL: Duration = Duration::from_secs(10);
@@ -123,12 +123,12 @@ impl Default for Clocks {
     }
 }
 
-/// Returns the longest range of `sorted` whose values lie within [`AGREEMENT_MS`] of each other.
+/// Returns the longest range of `sorted` whose values lie within [`AGREEING_OFFSET_MAX_MS`] of each other.
 fn largest_agreement(sorted: &[i64]) -> &[i64] {
     let mut best: &[i64] = &[];
     for (start, &first) in sorted.iter().enumerate() {
         let rest = sorted.get(start..).unwrap_or_default();
-        let count = rest.partition_point(|&off| off.abs_diff(first) <= AGREEMENT_MS);
+        let count = rest.partition_point(|&off| off.abs_diff(first) <= AGREEING_OFFSET_MAX_MS);
         if count > best.len() {
             best = rest.get(..count).unwrap_or_default();
         }
@@ -160,13 +160,13 @@ impl Clocks {
     /// Forgets the clock of a member that is gone.
     pub fn forget(&mut self, now: Mono, id: MemberId) {
         if self.peers.remove(&id).is_some() {
-            self.compare(now);
+            self.compare_clocks(now);
         }
     }
 
     /// Decides whether this member's clock is right. If more than half of all clocks agree with each other,
     /// their time counts as correct.
-    fn compare(&mut self, now: Mono) {
+    fn compare_clocks(&mut self, now: Mono) {
         let mut all: Vec<i64> = self.peers.values().map(|d| d.off_ms).collect();
         all.sort_unstable();
         let others = median(&all);
@@ -184,14 +184,14 @@ impl Clocks {
 
     /// Detects a jump of this member's wall clock, and shifts all peer offsets by it without waiting for new
     /// readings.
-    fn follow_jump(&mut self, now: Now) {
+    fn adjust_for_clock_jump(&mut self, now: Now) {
         let since = self.steady_since.get_or_insert(now);
         let expected = since.wall.0.saturating_add(millis(now.mono.since(since.mono)));
         let jump_ms = (now.wall.0 as i64).saturating_sub(expected as i64);
-        if jump_ms.unsigned_abs() >= OFFSET_STEP_MS {
+        if jump_ms.unsigned_abs() >= OFFSET_CHANGE_MIN_MS {
             *since = now;
             self.peers.values_mut().for_each(|peer| peer.off_ms = peer.off_ms.saturating_add(jump_ms));
-            self.compare(now.mono);
+            self.compare_clocks(now.mono);
         }
     }
 
@@ -203,7 +203,7 @@ impl Clocks {
         let has_dropped_any = self.peers.len() < known;
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.received_at = now;
-            if !has_dropped_any && peer.off_ms.abs_diff(off_ms) < OFFSET_STEP_MS {
+            if !has_dropped_any && peer.off_ms.abs_diff(off_ms) < OFFSET_CHANGE_MIN_MS {
                 return;
             }
             peer.off_ms = off_ms;
@@ -211,12 +211,12 @@ impl Clocks {
             make_room(&mut self.peers, &from, PEER_CLOCKS_MAX, |peer| peer.received_at);
             self.peers.insert(from, PeerClock { received_at: now, off_ms });
         }
-        self.compare(now);
+        self.compare_clocks(now);
     }
 
     /// The clocks that are over 10 s off, including those of processes that cannot join.
     fn wrong_clocks(&self, now: Mono) -> Vec<ClockOff> {
-        let mut wrong = self.wrong_members(now);
+        let mut wrong = self.wrong_member_clocks(now);
         wrong.extend(
             self.far_clocks.iter(now).map(|(at, (name, ms))| ClockOff::Far(Arc::clone(name), *at, *ms)),
         );
@@ -228,7 +228,7 @@ impl Clocks {
         self.far_clocks.contains(now, address)
     }
 
-    fn wrong_members(&self, now: Mono) -> Vec<ClockOff> {
+    fn wrong_member_clocks(&self, now: Mono) -> Vec<ClockOff> {
         let far = |off_ms: &i64| off_ms.unsigned_abs() > WRONG_OFFSET_MS;
         match self.state {
             ClockState::Wrong => Some(self.off_ms).filter(far).map(ClockOff::Own).into_iter().collect(),
@@ -260,7 +260,7 @@ impl Clocks {
 
     /// Returns whether a joining process and this member would reject each other's records, because their
     /// clocks are too far apart. Health reports name such a process for a minute.
-    pub fn check_far(&mut self, now: Now, member: &Member, wall_ms: Option<u64>) -> bool {
+    pub fn check_excessive_skew(&mut self, now: Now, member: &Member, wall_ms: Option<u64>) -> bool {
         let Some(wall_ms) = wall_ms else { return false };
         let off_ms = (now.wall.0 as i64).saturating_sub(wall_ms as i64);
         let is_far = u128::from(off_ms.unsigned_abs()) > GENERATION_AHEAD_MAX.as_millis();
@@ -276,13 +276,13 @@ impl Clocks {
     /// clock readings are ignored for a while. Call it before setting the next deadline.
     pub fn check_pause(&mut self, now: Mono, deadline: Mono) {
         if deadline < now && now.since(deadline) >= PAUSE_THRESHOLD {
-            self.ignore_stale(now);
+            self.ignore_stale_readings(now);
         }
     }
 
     /// Ignores the clocks of other members for [`CATCH_UP_DELAY`], because their datagrams have waited in the
     /// socket.
-    pub fn ignore_stale(&mut self, now: Mono) {
+    pub fn ignore_stale_readings(&mut self, now: Mono) {
         self.stale_until = now + CATCH_UP_DELAY;
     }
 
@@ -299,14 +299,14 @@ impl Clocks {
             return None;
         }
         let ttl = CLOCK_SEND_INTERVAL.max(beat_period) * READING_TTL_INTERVALS;
-        self.follow_jump(now);
+        self.adjust_for_clock_jump(now);
         self.record(now.mono, from, (now.wall.0 as i64).saturating_sub(wall_ms as i64), ttl);
         let distance_ms = self.off_ms.unsigned_abs();
         let is_newly_wrong =
             self.state == ClockState::Wrong && distance_ms > WRONG_OFFSET_MS && !self.is_reported;
         if is_newly_wrong {
             self.is_reported = true;
-        } else if distance_ms < AGREEMENT_MS {
+        } else if distance_ms < AGREEING_OFFSET_MAX_MS {
             self.is_reported = false;
         }
         Some(OwnOffset { off_ms: self.off_ms, is_newly_wrong })
@@ -346,12 +346,12 @@ mod tests {
     fn local_clock_jump_is_reported_without_new_readings() {
         let mut clock = clock(&[20, 0, -10]);
         let at = |mono_ms: u64, wall: u64| Now { mono: Mono(mono_ms * 1_000_000), wall: Wall(wall) };
-        clock.follow_jump(at(1_000, 500_000));
-        clock.follow_jump(at(2_000, 501_000));
+        clock.adjust_for_clock_jump(at(1_000, 500_000));
+        clock.adjust_for_clock_jump(at(2_000, 501_000));
         assert_eq!(clock.off_ms(), 0);
-        clock.follow_jump(at(3_000, 562_000));
+        clock.adjust_for_clock_jump(at(3_000, 562_000));
         assert_eq!(clock.wrong_clocks(Mono(1)), [ClockOff::Own(60_000)]);
-        clock.follow_jump(at(4_000, 503_000));
+        clock.adjust_for_clock_jump(at(4_000, 503_000));
         assert_eq!(clock.wrong_clocks(Mono(1)), []);
     }
 

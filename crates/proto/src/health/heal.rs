@@ -15,7 +15,7 @@ use crate::tables::Recent;
 use crate::time::{Mono, Second};
 
 /// The recovery from a partition counts as finished after this time, even if the replicas still differ.
-const HEAL_MAX: Duration = Duration::from_secs(30);
+const HEAL_DURATION_MAX: Duration = Duration::from_secs(30);
 
 /// How long after a partition a match with a peer from this member's own side counts as proof of recovery. It
 /// is longer than [`QUIET_DELAY`], because two members of one side can match while both lack the same
@@ -33,7 +33,7 @@ const JOIN_FAST_SYNC_TTL: Duration = Duration::from_secs(10);
 const STALE_VERDICT_TTL: Duration = Duration::from_secs(5);
 /// How long after a partition this member still counts as recently cut off. Accusations against it in that
 /// time are attributed to the partition.
-const PARTITION_TTL: Duration = Duration::from_secs(5);
+const RECENT_PARTITION_WINDOW: Duration = Duration::from_secs(5);
 /// Maximum number of members remembered as having returned from a partition.
 const REVIVED_MAX: usize = 1_024;
 
@@ -90,7 +90,7 @@ impl Heal {
     }
 
     /// Records that a dead member has returned.
-    pub fn record_back(&mut self, now: Mono, id: MemberId) {
+    pub fn record_member_returned(&mut self, now: Mono, id: MemberId) {
         self.returned_at = Some(now);
         self.revived.insert(now, id, now + STALE_VERDICT_TTL);
     }
@@ -109,12 +109,12 @@ impl Heal {
     }
 
     /// Whether this member was recently partitioned or paused, so that others may have declared it dead.
-    pub fn was_cut_off(&self, now: Mono) -> bool {
-        self.partitioned_at.is_some_and(|at| at + PARTITION_TTL > now)
+    pub fn was_recently_partitioned(&self, now: Mono) -> bool {
+        self.partitioned_at.is_some_and(|at| at + RECENT_PARTITION_WINDOW > now)
     }
 
     /// Records that this member has refuted a report of its own death.
-    pub fn record_refuted(&mut self, now: Mono) {
+    pub fn record_own_death_refuted(&mut self, now: Mono) {
         self.returned_at = Some(now);
     }
 
@@ -124,7 +124,7 @@ impl Heal {
     }
 
     /// Records that this member may have missed writes by lock holders, up to the current second `clock`.
-    pub fn record_missed(&mut self, now: Mono, clock: Second) {
+    pub fn record_missed_writes(&mut self, now: Mono, clock: Second) {
         self.missed = Some(MissedWrites { since: now, until: clock.plus(1) });
         self.missed_updates_until = Some(clock.plus(1));
     }
@@ -132,10 +132,10 @@ impl Heal {
     /// Records that this member may have missed writes, because the peer `id` considered it dead or did not
     /// know it. Ignored if that peer was the one that was cut off and has only just returned, because an
     /// isolated member declares all others dead.
-    pub fn record_unseen_by(&mut self, now: Mono, clock: Second, id: MemberId) {
-        if self.verdicts_outdated_until(now, id) <= now || self.was_cut_off(now) {
+    pub fn record_considered_absent_by(&mut self, now: Mono, clock: Second, id: MemberId) {
+        if self.verdicts_outdated_until(now, id) <= now || self.was_recently_partitioned(now) {
             self.revived.insert(now, id, now);
-            self.record_missed(now, clock);
+            self.record_missed_writes(now, clock);
         }
     }
 
@@ -147,8 +147,8 @@ impl Heal {
     }
 
     /// Whether this member may lack writes that lock holders made while they could not reach it.
-    pub fn lacks_missed(&self, now: Mono) -> bool {
-        self.missed.as_ref().is_some_and(|missed| missed.since + HEAL_MAX > now)
+    pub fn may_lack_lock_writes(&self, now: Mono) -> bool {
+        self.missed.as_ref().is_some_and(|missed| missed.since + HEAL_DURATION_MAX > now)
     }
 
     /// Records that this member's entries equal those of a voter as of the second `settled`.
@@ -196,12 +196,12 @@ impl Heal {
 
     /// When the current recovery from a partition times out.
     pub fn deadline(&self) -> Mono {
-        self.current.as_ref().map_or(Mono::FAR, |r| r.since + HEAL_MAX)
+        self.current.as_ref().map_or(Mono::FAR, |r| r.since + HEAL_DURATION_MAX)
     }
 
     /// Records whether this member is cut off from the cluster. It is if suspicions leave at most half of the
     /// members alive, or if all peers have been silent for long enough to declare it dead (`was_silent`).
-    pub fn check_cut_off(&mut self, now: Mono, roster: &Roster, was_silent: bool) {
+    pub fn detect_own_partition(&mut self, now: Mono, roster: &Roster, was_silent: bool) {
         let (alive, live) = (roster.alive(), roster.live_count());
         let is_minority = alive < live && 2 * alive <= live + roster.dead();
         if is_minority || was_silent {

@@ -13,7 +13,7 @@ use crate::time::Now;
 /// A new process can count as the replacement of a dead member if it started at most this many milliseconds
 /// before the death. If it also started within this time of the dead member's own start, the two count as
 /// parallel replicas instead.
-const OVERLAP_MS: u64 = 300_000;
+const REPLACEMENT_OVERLAP_MAX_MS: u64 = 300_000;
 
 /// A dead member and the time of its death, in milliseconds of the wall clock.
 struct Death<'a> {
@@ -24,7 +24,9 @@ struct Death<'a> {
 impl Death<'_> {
     fn is_followed_by(&self, other: &Profile) -> bool {
         let (began, started) = (self.profile.generation.0, other.generation.0);
-        started >= self.at || started + OVERLAP_MS >= self.at && started >= began + OVERLAP_MS
+        started >= self.at
+            || started + REPLACEMENT_OVERLAP_MAX_MS >= self.at
+                && started >= began + REPLACEMENT_OVERLAP_MAX_MS
     }
 }
 
@@ -77,7 +79,7 @@ pub(super) fn replaced_members(now: Now, roster: &Roster) -> BTreeSet<MemberId> 
         Some(Death { profile: profile(*id)?, at: now.wall.0.saturating_sub(ago) })
     });
     let deaths: Vec<Death<'_>> = deaths.collect();
-    let earliest = deaths.first().map_or(0, |death| death.at.saturating_sub(OVERLAP_MS));
+    let earliest = deaths.first().map_or(0, |death| death.at.saturating_sub(REPLACEMENT_OVERLAP_MAX_MS));
     let all = roster.live_ids().chain(gone.iter().map(|(id, _)| *id)).filter_map(profile);
     replaced(&deaths, all.filter(|p| p.generation.0 >= earliest).collect())
 }

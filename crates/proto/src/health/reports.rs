@@ -20,7 +20,7 @@ const REPORTS_MAX: usize = 64;
 const REPORT_TTL: Duration = Duration::from_secs(90);
 
 /// Maximum dead members that a health report names.
-const LOST_MAX: usize = 64;
+const LOST_MEMBERS_MAX: usize = 64;
 
 /// A dead member that has no replacement.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -160,5 +160,5 @@ fn lost_members(now: Now, roster: &Roster, live: &LiveAddresses) -> Vec<Lost> {
         let (name, address) = (Arc::clone(&profile.name), profile.address);
         (!live.has(&address, &name)).then(|| Lost { name, address, lasting: now.mono.since(since) })
     });
-    lost.take(LOST_MAX).collect()
+    lost.take(LOST_MEMBERS_MAX).collect()
 }

@@ -20,10 +20,10 @@ use hearsay_base::Backoff;
 
 pub use self::context::{PeerProbes, UpdateAction, UpdateContext, UpdateStore, UpdateView};
 use self::missing_values::MissingValues;
-use self::no_room::Rejected;
+use self::no_room::RejectedVersions;
 use self::reservations::Reservations;
-use self::round::{Basis, Round, Stage};
-use self::stalls::{Progress, Stalls};
+use self::round::{ObservedVersion, Round, Stage};
+use self::stalls::{Progress, StallTracker};
 pub use self::stalls::{UpdateObstacle, UpdateStatus};
 use crate::config::Config;
 use crate::entry::{Entry, Version, is_ephemeral_ttl};
@@ -34,10 +34,10 @@ use crate::wire::{HOP_COLD, Message, message_bytes};
 
 /// Maximum interval at which an update repeats its unanswered requests. Each retry also checks whether
 /// members have died or the voters have changed.
-const RETRY_MAX: Duration = Duration::from_millis(250);
+const RETRY_INTERVAL_MAX: Duration = Duration::from_millis(250);
 /// Updates skip their retries while the send queue has at least this many messages. The bandwidth limit may
 /// still be holding back their earlier requests.
-const BACKLOG_MIN: usize = 256;
+const CONGESTED_QUEUE_LEN: usize = 256;
 
 /// Safety rules of atomic updates. Experiments disable one at a time, to show that the simulator detects the
 /// resulting violations.
@@ -111,9 +111,9 @@ pub struct Updates {
     /// removes it, and the host limits the number of callers.
     rounds: BTreeMap<u64, Round>,
     reservations: Reservations,
-    rejected: Rejected,
+    rejected: RejectedVersions,
     missing_values: MissingValues,
-    stalls: Stalls,
+    stalls: StallTracker,
     actions: VecDeque<UpdateAction>,
     /// The next timer: no update needs a retry, and no unused lock needs revoking, before this time.
     due: Option<Mono>,
@@ -128,9 +128,9 @@ impl Updates {
         Updates {
             rounds: BTreeMap::new(),
             reservations: Reservations::default(),
-            rejected: Rejected::default(),
+            rejected: RejectedVersions::default(),
             missing_values: MissingValues::default(),
-            stalls: Stalls::default(),
+            stalls: StallTracker::default(),
             actions: VecDeque::new(),
             due: None,
             disabled_rule: None,
@@ -189,7 +189,7 @@ impl Updates {
         let wall = view.now.wall.max(round.reserved.stamp.wall());
         let entry = view.store.get(Now { wall, ..view.now }, key);
         let value = entry.as_ref().map(|entry| entry.value.clone());
-        round.basis = Some(Basis { version: view.store.version_of(key), entry });
+        round.basis = Some(ObservedVersion { version: view.store.version_of(key), entry });
         value
     }
 
@@ -227,7 +227,7 @@ impl Updates {
             version.stamp = cx.store.clock().issue(cx.now.wall);
         }
         WritePlan::Store {
-            entry: entry_of(cx.now, key, version, write, read.as_deref()),
+            entry: build_updated_entry(cx.now, key, version, write, read.as_deref()),
             had_value: read.is_some(),
         }
     }
@@ -240,7 +240,7 @@ impl Updates {
         if let Some(round) = self.rounds.get_mut(&key_hash) {
             round.reserved = planned;
             let written = Some(entry.clone()).filter(|entry| !entry.tombstone);
-            round.basis = Some(Basis { version: Some(entry.version), entry: written });
+            round.basis = Some(ObservedVersion { version: Some(entry.version), entry: written });
         }
         self.begin_stage(cx, key_hash, Stage::Confirming { entry, id });
     }
@@ -274,23 +274,23 @@ impl Updates {
         round.full_members.clear();
         round.progress = Progress::new(cx.now.mono);
         round.retry_after = cx.peers.response_timeout();
-        if !self.advance(cx, key_hash) {
-            self.send_stage(cx, key_hash, true);
+        if !self.try_advance_stage(cx, key_hash) {
+            self.send_stage_requests(cx, key_hash, true);
         }
     }
 
     /// Sends the request of an update's current stage to the members that have not answered it, and schedules
     /// the retry.
-    fn send_stage(&mut self, cx: &UpdateContext<'_>, key_hash: u64, is_first: bool) {
+    fn send_stage_requests(&mut self, cx: &UpdateContext<'_>, key_hash: u64, is_first: bool) {
         let Some(round) = self.rounds.get(&key_hash) else { return };
-        let unanswered = self.unanswered(cx.view(), round);
+        let unanswered = self.unanswered_members(cx.view(), round);
         let reserve = || {
             let held = cx.store.version_of(&round.key);
             Message::Reserve { key_hash, stamp: round.reserved.stamp, held }
         };
-        let offer = |entry| self.offer_of(entry, cx.roster.hasher());
+        let offer = |entry| self.entry_or_announcement(entry, cx.roster.hasher());
         let messages = match &round.stage {
-            _ if !is_first && cx.queued_messages >= BACKLOG_MIN => Vec::new(),
+            _ if !is_first && cx.queued_messages >= CONGESTED_QUEUE_LEN => Vec::new(),
             Stage::Prepared => Vec::new(),
             Stage::Reserving => vec![reserve()],
             // At first, only ask who has a large entry. Gossip announces it, so that members also fetch it
@@ -308,7 +308,7 @@ impl Updates {
                 self.send(to, message.clone());
             }
         }
-        let backoff = Backoff::new(Duration::ZERO, RETRY_MAX.max(cx.peers.response_timeout()));
+        let backoff = Backoff::new(Duration::ZERO, RETRY_INTERVAL_MAX.max(cx.peers.response_timeout()));
         let Some(round) = self.rounds.get_mut(&key_hash) else { return };
         round.awaited = unanswered.into_iter().collect();
         let retry_at = cx.now.mono + round.retry_after;
@@ -323,7 +323,7 @@ impl Updates {
 
     /// The message that delivers an entry to one member. If the entry is too large for a datagram, the
     /// message only announces its ID, and the member fetches it.
-    fn offer_of(&self, entry: &Arc<Entry>, hasher: &RecordHasher) -> Message {
+    fn entry_or_announcement(&self, entry: &Arc<Entry>, hasher: &RecordHasher) -> Message {
         if self.fits_datagram(entry) {
             return Message::entry(HOP_COLD, entry.clone());
         }
@@ -332,7 +332,7 @@ impl Updates {
 
     /// Moves an update to its next stage if all required members have answered (`U4`). Returns whether the
     /// stage ended.
-    fn advance(&mut self, cx: &UpdateContext<'_>, key_hash: u64) -> bool {
+    fn try_advance_stage(&mut self, cx: &UpdateContext<'_>, key_hash: u64) -> bool {
         let Some(round) = self.rounds.get(&key_hash) else { return false };
         let is_reading = matches!(round.stage, Stage::Reserving);
         if !self.is_stage_complete(cx.view(), round) || is_reading && cx.awaits_voters {
@@ -354,7 +354,7 @@ impl Updates {
 
     fn finish_round(&mut self, now: Mono, key_hash: u64, request: u64) {
         self.rounds.remove(&key_hash);
-        self.await_caller(now, request);
+        self.start_idle_lock_timeout(now, request);
         self.actions.push_back(UpdateAction::Advanced { request });
     }
 
@@ -371,7 +371,7 @@ impl Updates {
         }
         round.awaited.remove(&from);
         if round.awaited.is_empty() {
-            self.advance(cx, key_hash);
+            self.try_advance_stage(cx, key_hash);
         }
     }
 
@@ -389,8 +389,8 @@ impl Updates {
         let ignores_loss = self.lacks(UpdateRule::HeldWrite) || self.lacks(UpdateRule::HeldConfirm);
         if !cx.view().holds_lock(round.request) && !round.is_suspended && !ignores_loss {
             self.rounds.remove(&key_hash);
-        } else if !self.advance(cx, key_hash) {
-            self.send_stage(cx, key_hash, false);
+        } else if !self.try_advance_stage(cx, key_hash) {
+            self.send_stage_requests(cx, key_hash, false);
             if !ignores_loss {
                 self.suspend_if_stalled(cx, key_hash);
             }
@@ -425,7 +425,7 @@ impl Updates {
             && !self.lacks(UpdateRule::Read)
             && let Some(entry) = cx.store.entry_at(key_hash)
         {
-            self.send(from, self.offer_of(&entry, cx.roster.hasher()));
+            self.send(from, self.entry_or_announcement(&entry, cx.roster.hasher()));
         }
         let rejected = self.rejected_version(cx.view(), key_hash);
         if let Some(version) = rejected {
@@ -485,7 +485,13 @@ impl Updates {
 }
 
 /// Builds the entry that an update writes. `read` is the previous entry, whose expiry time may be kept.
-fn entry_of(now: Now, key: &[u8], version: Version, write: UpdateWrite, read: Option<&Entry>) -> Entry {
+fn build_updated_entry(
+    now: Now,
+    key: &[u8],
+    version: Version,
+    write: UpdateWrite,
+    read: Option<&Entry>,
+) -> Entry {
     let stamp_ms = version.stamp.wall().0;
     let expires_ms = match write.ttl {
         UpdateTtl::New(ttl_ms) => ttl_ms.map(|ttl| stamp_ms.max(now.wall.0).saturating_add(ttl)),

@@ -19,14 +19,14 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The newest version of each key that this member's store has rejected.
 #[derive(Default)]
-pub(super) struct Rejected {
+pub(super) struct RejectedVersions {
     /// By key hash: the rejected version, and the time after which its entry may have expired on the other
     /// members.
     by_key_hash: BTreeMap<u64, (Version, Wall)>,
     sweep_at: Mono,
 }
 
-impl Rejected {
+impl RejectedVersions {
     fn get(&self, wall: Wall, key_hash: u64) -> Option<Version> {
         self.by_key_hash.get(&key_hash).filter(|(_, until)| wall < *until).map(|(version, _)| *version)
     }
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn newest_rejected_version_is_kept_until_it_expires() {
-        let mut table = Rejected::default();
+        let mut table = RejectedVersions::default();
         assert!(table.insert(at(1), 7, (version(20), Wall(5_000)), |_| None));
         assert!(table.insert(at(1), 7, (version(10), Wall(9_000)), |_| None));
         assert_eq!((table.get(Wall(4_999), 7), table.get(Wall(5_000), 7)), (Some(version(20)), None));
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn a_full_table_forgets_only_versions_that_have_expired_or_arrived() {
-        let mut table = Rejected::default();
+        let mut table = RejectedVersions::default();
         for key_hash in 0..KEYS_MAX as u64 {
             let until = Wall(if key_hash == 0 { 3_000 } else { 60_000 });
             assert!(table.insert(at(1), key_hash, (version(10), until), |_| None));

@@ -45,10 +45,10 @@ pub(super) struct Round {
     pub resumptions: u32,
     /// The version that the caller last read or wrote in this update. After a stall, the update resumes only
     /// if this is still the key's newest version.
-    pub basis: Option<Basis>,
+    pub basis: Option<ObservedVersion>,
 }
 
-pub(super) struct Basis {
+pub(super) struct ObservedVersion {
     pub version: Option<Version>,
     /// The entry with that version, or `None` if the key had no value.
     pub entry: Option<Arc<Entry>>,
@@ -92,7 +92,7 @@ impl Updates {
     }
 
     /// The live members whose answers an update still needs in its current stage.
-    pub(super) fn unanswered(&self, view: UpdateView<'_>, round: &Round) -> Vec<MemberId> {
+    pub(super) fn unanswered_members(&self, view: UpdateView<'_>, round: &Round) -> Vec<MemberId> {
         let held = view.store.version_of(&round.key);
         view.roster.live_ids().filter(|id| !self.has_answered(view, round, held, *id)).collect()
     }
@@ -114,7 +114,7 @@ impl Updates {
     /// Whether an update has all the answers that its current stage needs, and still holds its lock.
     pub(super) fn is_stage_complete(&self, view: UpdateView<'_>, round: &Round) -> bool {
         !matches!(round.stage, Stage::Prepared)
-            && (self.unanswered(view, round).is_empty() || self.lacks(UpdateRule::AllLive))
+            && (self.unanswered_members(view, round).is_empty() || self.lacks(UpdateRule::AllLive))
             && !self.lacks_known_version(view, round)
             && (self.has_quorum(view, round) || self.lacks(UpdateRule::Quorum))
             && (view.holds_lock(round.request) || self.lacks(UpdateRule::HeldConfirm))

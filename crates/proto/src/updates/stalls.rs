@@ -21,11 +21,11 @@ const STALL_ROUND_TRIPS: u32 = 3;
 const TRANSFER_BYTES_PER_SECOND: u64 = 256 << 10;
 /// Maximum number of times that the stall timeout doubles. It doubles when an update resumes, and when the
 /// caller's event loop blocks repeatedly. Otherwise a slow caller would never finish an update.
-const DOUBLINGS_MAX: u32 = 2;
+const TIMEOUT_DOUBLINGS_MAX: u32 = 2;
 /// The stall timeout returns to its initial value once the caller's event loop has not blocked for this long.
-const DOUBLINGS_TTL: Duration = Duration::from_secs(60);
+const TIMEOUT_RESET_DELAY: Duration = Duration::from_secs(60);
 /// Maximum number of unresponsive members that are probed when an update stalls.
-const PROBED_MAX: usize = 8;
+const PROBED_MEMBERS_MAX: usize = 8;
 
 /// Why an atomic update cannot advance.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -77,7 +77,7 @@ impl Progress {
 /// Tracks whether the callers that hold update locks make progress. Both collections are bounded, because a
 /// member has at most `REQUESTS_MAX` open lock requests.
 #[derive(Default)]
-pub(super) struct Stalls {
+pub(super) struct StallTracker {
     /// The request numbers of update locks that are not granted yet.
     requested: BTreeSet<u64>,
     /// Update locks that are held while no update runs under them, each with the time at which it became
@@ -90,7 +90,7 @@ pub(super) struct Stalls {
     blocked_at: Mono,
 }
 
-impl Stalls {
+impl StallTracker {
     pub(super) fn has_idle_locks(&self) -> bool {
         !self.idle.is_empty()
     }
@@ -109,8 +109,8 @@ impl Stalls {
     /// How long the caller may take, from `since`, to use or release an update lock. The timeout grows if the
     /// caller's event loop has blocked recently.
     fn caller_timeout(&self, since: Mono) -> Duration {
-        let is_recent = self.blocked_at <= since && since < self.blocked_at + DOUBLINGS_TTL;
-        Backoff::with_doublings(STALL_TIMEOUT, DOUBLINGS_MAX).delay(if is_recent {
+        let is_recent = self.blocked_at <= since && since < self.blocked_at + TIMEOUT_RESET_DELAY;
+        Backoff::with_doublings(STALL_TIMEOUT, TIMEOUT_DOUBLINGS_MAX).delay(if is_recent {
             self.doublings
         } else {
             0
@@ -121,8 +121,8 @@ impl Stalls {
     /// blocked period counts once, however many locks it stalls.
     fn record_blocked(&mut self, now: Mono, since: Mono) {
         if since >= self.blocked_at {
-            let before = if since < self.blocked_at + DOUBLINGS_TTL { self.doublings } else { 0 };
-            (self.doublings, self.blocked_at) = ((before + 1).min(DOUBLINGS_MAX), now);
+            let before = if since < self.blocked_at + TIMEOUT_RESET_DELAY { self.doublings } else { 0 };
+            (self.doublings, self.blocked_at) = ((before + 1).min(TIMEOUT_DOUBLINGS_MAX), now);
         }
     }
 
@@ -149,7 +149,7 @@ impl Updates {
     pub fn handle_lock_event(&mut self, now: Mono, event: &LockEvent) {
         match *event {
             LockEvent::Granted { request, .. } if self.stalls.requested.remove(&request) => {
-                self.await_caller(now, request);
+                self.start_idle_lock_timeout(now, request);
             }
             LockEvent::Lost { request } | LockEvent::Refused { request, .. } => self.forget_lock(request),
             _ => {}
@@ -181,7 +181,7 @@ impl Updates {
 
     fn obstacle_of(&self, view: UpdateView<'_>, round: &Round) -> Option<(UpdateObstacle, Vec<MemberId>)> {
         let me = view.roster.my_id();
-        let unanswered = self.unanswered(view, round);
+        let unanswered = self.unanswered_members(view, round);
         let silent: Vec<MemberId> =
             unanswered.iter().copied().filter(|id| !round.full_members.contains(id)).collect();
         match round.stage {
@@ -200,7 +200,7 @@ impl Updates {
 
     /// Starts the timeout within which the caller must either begin an update under this lock, or release the
     /// lock.
-    pub(super) fn await_caller(&mut self, now: Mono, request: u64) {
+    pub(super) fn start_idle_lock_timeout(&mut self, now: Mono, request: u64) {
         self.stalls.idle.insert(request, now);
         self.wake_at(now + STALL_TIMEOUT);
     }
@@ -272,7 +272,7 @@ impl Updates {
         }
         if is_due && !std::mem::replace(&mut progress.has_probed, true) {
             let me = cx.roster.my_id();
-            for id in members.iter().filter(|id| **id != me).take(PROBED_MAX) {
+            for id in members.iter().filter(|id| **id != me).take(PROBED_MEMBERS_MAX) {
                 cx.peers.probe(now, *id, cx.roster);
             }
         }
@@ -305,7 +305,7 @@ fn stall_timeout(round: &Round, response_timeout: Duration) -> Duration {
     };
     let transfer = Duration::from_millis(bytes * 1_000 / TRANSFER_BYTES_PER_SECOND);
     let timeout = STALL_TIMEOUT.max(response_timeout * STALL_ROUND_TRIPS);
-    Backoff::with_doublings(timeout + transfer, DOUBLINGS_MAX).delay(round.resumptions)
+    Backoff::with_doublings(timeout + transfer, TIMEOUT_DOUBLINGS_MAX).delay(round.resumptions)
 }
 
 #[cfg(test)]
@@ -318,8 +318,8 @@ mod tests {
 
     #[test]
     fn caller_timeout_doubles_per_event_loop_block_up_to_its_limit_and_then_resets() {
-        let mut stalls = Stalls::default();
-        let timeout = |stalls: &Stalls, since| stalls.caller_timeout(at(since)).as_secs();
+        let mut stalls = StallTracker::default();
+        let timeout = |stalls: &StallTracker, since| stalls.caller_timeout(at(since)).as_secs();
         assert_eq!(timeout(&stalls, 0), 2);
         stalls.record_blocked(at(2), at(0));
         assert_eq!(timeout(&stalls, 1), 2, "another lock of the same block");

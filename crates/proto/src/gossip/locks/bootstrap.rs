@@ -59,7 +59,7 @@ impl Gossip {
         // the group is older than this process, it got its state only from other restarted seeds. It then
         // lacks the writes of lock holders.
         if self.join.is_ready() && bootstrapped_at_ms < self.roster.me().profile.generation.0 {
-            self.health.heal.record_unseen_by(now.mono, self.advertised_clock(now).second(), from);
+            self.health.heal.record_considered_absent_by(now.mono, self.advertised_clock(now).second(), from);
         }
     }
 
@@ -71,7 +71,7 @@ impl Gossip {
         }
     }
 
-    pub(in crate::gossip) fn calls_deadline(&self) -> Mono {
+    pub(in crate::gossip) fn seed_contact_deadline(&self) -> Mono {
         let is_calling = !self.leave.has_begun() && !self.config.locks.lacks(LockRule::CallSeeds);
         let term = self.locks_term().filter(|_| is_calling);
         term.map_or(Mono::FAR, |term| {
@@ -92,7 +92,7 @@ impl Gossip {
     /// # Errors
     /// [`CallError::Left`].
     pub fn permit_bootstrap(&mut self, now: Now, time: Duration) -> Result<bool, CallError> {
-        self.check_member()?;
+        self.check_not_leaving()?;
         let at = self.locking.time(now);
         let time = Time::try_from(time.as_micros()).unwrap_or(Time::MAX);
         self.locking.locks.permit_bootstrap(at.saturating_add(time));
@@ -105,6 +105,6 @@ impl Gossip {
             return Some(BootstrapProblem::Manual);
         }
         let is_stalled = self.locking.locks.is_bootstrap_stalled() && self.locks_state().is_none();
-        is_stalled.then(|| self.locks_missing()).flatten().map(BootstrapProblem::NoQuorum)
+        is_stalled.then(|| self.describe_missing_voters()).flatten().map(BootstrapProblem::NoQuorum)
     }
 }

@@ -34,7 +34,7 @@ impl Gossip {
 
     /// Notifies the locks of a new member, or of a change of its liveness or record.
     pub(crate) fn update_locks_member(&mut self, now: Now, id: MemberId) {
-        self.update_unwatched(id);
+        self.report_missing_connection(id);
         self.update_placement(id);
         self.with_exits(now, |exits, cx| exits.handle_member(id, cx.roster));
     }
@@ -59,11 +59,11 @@ impl Gossip {
             rng: &mut self.rng,
         };
         for action in input(&mut self.exits, &mut cx) {
-            self.run_exit(now, action);
+            self.run_exit_action(now, action);
         }
     }
 
-    fn run_exit(&mut self, now: Now, action: ExitAction) {
+    fn run_exit_action(&mut self, now: Now, action: ExitAction) {
         match action {
             ExitAction::Ping { to, seq } => {
                 self.post_to(to, Message::Ping { seq, origin: None }, Class::Detector)
@@ -126,8 +126,11 @@ impl Gossip {
         // Only in experiments that disable the `FirstHand` rule: treat a new member record as evidence that
         // earlier processes at the same address have exited.
         if self.config.locks.lacks(LockRule::FirstHand) && new_id.is_some() {
-            for id in
-                self.exits.contenders(address, &self.roster).into_iter().filter(|id| new_id != Some(*id))
+            for id in self
+                .exits
+                .instances_sharing_address(address, &self.roster)
+                .into_iter()
+                .filter(|id| new_id != Some(*id))
             {
                 self.locking.locks.handle_peer(at, id, Presence::Exited);
             }

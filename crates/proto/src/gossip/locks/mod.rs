@@ -27,23 +27,23 @@ use split_brain::SplitBrain;
 
 /// The initial value of the clock that the locks use, in microseconds. It starts at one hour, so that times
 /// before the start of the process are still positive.
-const ORIGIN: Time = 3_600_000_000;
+const LOCK_CLOCK_START: Time = 3_600_000_000;
 
 /// Maximum number of dead members that are listed by name when locks are unavailable.
-const NAMED_MAX: usize = 20;
+const LISTED_DEAD_MEMBERS_MAX: usize = 20;
 
 /// Maximum time after the join for which a member waits to learn whether its remaining seeds are running, in
 /// microseconds; see [`Gossip::has_met`].
-const MEET_TIMEOUT: Time = 5_250_000;
+const SEED_DISCOVERY_TIMEOUT: Time = 5_250_000;
 
 /// If this process was paused for at least this long, lock errors name the pause as their cause.
-const PAUSE_MIN: Duration = Duration::from_secs(1);
+const REPORTED_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// How long after a pause of this process lock errors still name the pause as their cause.
 const PAUSE_REASON_TTL: Duration = Duration::from_secs(2);
 
 /// Once the missing voters have been dead or exited for this time, the locks are not expected to recover
 /// without an operator.
-const STUCK_TIMEOUT: Duration = Duration::from_secs(30);
+const VOTER_RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The locks of this member, and the state of seeds, storage and system sleep on which they depend.
 pub(super) struct Locking {
@@ -100,7 +100,7 @@ impl Locking {
     }
 
     fn clock_at(&self, at: Mono) -> Time {
-        ORIGIN + self.slept + at.0 / 1_000
+        LOCK_CLOCK_START + self.slept + at.0 / 1_000
     }
 
     /// When the next timer of the locks or of the exit detector is due. `exits_due` is the exit detector's
@@ -108,7 +108,9 @@ impl Locking {
     pub(super) fn deadline(&self, exits_due: Time) -> Mono {
         match self.locks.deadline().min(exits_due) {
             Time::MAX => Mono::FAR,
-            at => Mono(at.saturating_sub(ORIGIN + self.slept).saturating_add(1).saturating_mul(1_000)),
+            at => {
+                Mono(at.saturating_sub(LOCK_CLOCK_START + self.slept).saturating_add(1).saturating_mul(1_000))
+            }
         }
     }
 }
@@ -122,7 +124,7 @@ impl Gossip {
         self.locking.locks.persist_votes();
     }
 
-    pub(crate) fn locks_restore(&mut self, row: &SavedPeer) {
+    pub(crate) fn restore_vote_row(&mut self, row: &SavedPeer) {
         if let Some(directory) = self.locking.directory {
             self.locking.restored.add(row, directory);
         }
@@ -130,7 +132,7 @@ impl Gossip {
 
     /// Adds the changed lock votes to a storage batch. The first call also passes the votes restored from
     /// disk to the locks, because all rows have been read by then.
-    pub(crate) fn locks_save(&mut self, writes: &mut Vec<Write>) {
+    pub(crate) fn append_unsaved_votes(&mut self, writes: &mut Vec<Write>) {
         let Some(directory) = self.locking.directory else { return };
         self.locking.restored.take().into_iter().for_each(|vote| self.locking.locks.restore_vote(vote));
         if let Some(id) = self.locking.previous_instance.take() {
@@ -143,7 +145,7 @@ impl Gossip {
     }
 
     /// Notifies the locks that the votes in the current storage batch are on disk.
-    pub(crate) fn locks_saved(&mut self) {
+    pub(crate) fn mark_votes_saved(&mut self) {
         self.locking.locks.handle_saved(self.locking.saving);
     }
 
@@ -152,7 +154,7 @@ impl Gossip {
     pub fn set_slept(&mut self, slept: Duration) {
         let slept = Time::try_from(slept.as_micros()).unwrap_or(0);
         let more = Duration::from_micros(slept.saturating_sub(self.locking.slept));
-        if more >= PAUSE_MIN {
+        if more >= REPORTED_PAUSE_MIN {
             self.locking.pause = Some((self.wait_deadline, more));
         }
         self.locking.slept = self.locking.slept.max(slept);
@@ -165,7 +167,7 @@ impl Gossip {
     /// # Errors
     /// [`CallError`]: too many requests, or this member has left.
     pub fn lock(&mut self, now: Now, key: LockKey, timeout: Duration) -> Result<u64, CallError> {
-        self.check_member()?;
+        self.check_not_leaving()?;
         let at = self.locking.time(now);
         self.update_locks_joined(at);
         let timeout = Time::try_from(timeout.as_micros()).unwrap_or(Time::MAX / 2);
@@ -176,7 +178,7 @@ impl Gossip {
     fn update_locks_joined(&mut self, at: Time) {
         // Bring the seed information up to date now, because a lone member may bootstrap a group of voters
         // during its first `lock` call.
-        let counts = self.locking.locks.needs_unknown_seeds_at(at) && !self.presumes_dead(at);
+        let counts = self.locking.locks.needs_unknown_seeds_at(at) && !self.presumes_unknown_seeds_dead(at);
         let unknown_seeds = if counts { self.unknown_seeds().len() } else { 0 };
         let joined = self.check_unseen_seeds(at);
         self.locking.locks.set_joined(joined, unknown_seeds);
@@ -185,7 +187,7 @@ impl Gossip {
 
     /// Whether `locks.presumeDeadAfterMs` has passed since the join. From then on, seeds that have never
     /// responded are presumed dead (`L14`).
-    pub(crate) fn presumes_dead(&self, at: Time) -> bool {
+    pub(crate) fn presumes_unknown_seeds_dead(&self, at: Time) -> bool {
         let after = self.config.locks.presume_dead_after;
         after.is_some_and(|after| at >= self.locking.joined_at.saturating_add(after))
     }
@@ -201,7 +203,7 @@ impl Gossip {
     }
 
     /// Records that the join has finished, so this member has contacted all its seeds.
-    pub(crate) fn locks_joined(&mut self, now: Now) {
+    pub(crate) fn record_join_end_for_locks(&mut self, now: Now) {
         if self.locking.joined_at == 0 {
             self.locking.joined_at = self.locking.clock(now);
         }
@@ -231,14 +233,15 @@ impl Gossip {
     /// member or has had its ports closed. Members that start together may at first see only some of the
     /// others.
     ///
-    /// This is a heuristic. It becomes true after [`MEET_TIMEOUT`] in any case, because a seed may never
-    /// return. Unlike the locks, it also trusts closed ports on other machines.
+    /// This is a heuristic. It becomes true after [`SEED_DISCOVERY_TIMEOUT`] in any case, because a seed may
+    /// never return. Unlike the locks, it also trusts closed ports on other machines.
     pub fn has_met(&mut self, now: Now) -> bool {
         if !self.locking.has_met {
             let at = self.locking.time(now);
             self.locking.locks.request_seed_check(at);
             let joined_at = self.check_unseen_seeds(at).at;
-            let has_checked_rest = self.seeds_refused_at() > joined_at || at >= joined_at + MEET_TIMEOUT;
+            let has_checked_rest =
+                self.seeds_refused_at() > joined_at || at >= joined_at + SEED_DISCOVERY_TIMEOUT;
             self.locking.has_met = self.locking.seed_checks.is_empty() || joined_at > 0 && has_checked_rest;
         }
         self.locking.has_met
@@ -257,7 +260,7 @@ impl Gossip {
 
     /// Which voters are missing, as text for the user:
     /// `1 of 3 voters answers; missing: api-2 (dead for 40 s)`. `None` if all are alive.
-    pub fn locks_missing(&self) -> Option<String> {
+    pub fn describe_missing_voters(&self) -> Option<String> {
         if self.locking.locks.awaits_operator() {
             return Some("locks.bootstrap is 'manual', so run `hearsay bootstrap-locks` once".to_owned());
         }
@@ -301,7 +304,7 @@ impl Gossip {
 
     /// Explains to the user why a lock was not granted although no voter is dead yet: this process was
     /// paused, or some voters have stopped responding.
-    fn locks_silent(&self, now: Now) -> String {
+    fn describe_silent_voters(&self, now: Now) -> String {
         // After a pause of this process, all others look silent.
         if let Some((_, pause)) = self.locking.pause.filter(|(at, _)| now.mono.since(*at) < PAUSE_REASON_TTL)
         {
@@ -324,13 +327,14 @@ impl Gossip {
     /// be granted, or if no member has ever requested one.
     pub fn locks_problem(&self) -> Option<String> {
         let state = self.locks_state().filter(|state| !state.can_decide)?;
-        let missing = self.locks_missing()?;
-        let remedy = self.locks_remedy(&state).map_or(String::new(), |remedy| format!("; {remedy}"));
+        let missing = self.describe_missing_voters()?;
+        let remedy =
+            self.describe_lock_recovery(&state).map_or(String::new(), |remedy| format!("; {remedy}"));
         Some(missing + &remedy)
     }
 
     /// What the user can do if the missing voters do not come back (`L15`).
-    fn locks_remedy(&self, state: &LocksState) -> Option<String> {
+    fn describe_lock_recovery(&self, state: &LocksState) -> Option<String> {
         let list = |ids: &mut dyn Iterator<Item = MemberId>| {
             let names: Option<Vec<Arc<str>>> = ids.map(|id| self.name_of(id)).collect();
             names.filter(|names| !names.is_empty()).map(|names| names.join(", "))
@@ -339,14 +343,14 @@ impl Gossip {
             state.voters.iter().partition(|v| v.presence == Presence::Alive);
         let is_known = |id: &MemberId| self.roster.liveness(*id) == Some(Liveness::Dead);
         if !state.dead.is_empty() && state.dead.iter().all(is_known) {
-            let (named, more) = state.dead.split_at(state.dead.len().min(NAMED_MAX));
+            let (named, more) = state.dead.split_at(state.dead.len().min(LISTED_DEAD_MEMBERS_MAX));
             let dead = list(&mut named.iter().copied())?;
             let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
             return Some(format!("if all dead members have exited, call forceLeave for each: {dead}{more}"));
         }
         // Otherwise suggest restarting the live voters, because `forceLeave` does not work for a member that
         // has already exited or whose name was taken over.
-        let is_stuck = missing.iter().all(|v| v.since >= STUCK_TIMEOUT || v.since.is_zero());
+        let is_stuck = missing.iter().all(|v| v.since >= VOTER_RECOVERY_TIMEOUT || v.since.is_zero());
         let live = list(&mut live.iter().map(|v| v.id)).filter(|_| is_stuck)?;
         Some(format!("if they have exited, restart the remaining voters: {live}"))
     }
@@ -369,31 +373,31 @@ impl Gossip {
         if self.locking.locks.is_bootstrap_query(from, &message) {
             self.send_hello_to_unseen_seeds(now);
         }
-        let voted_in = self.group_voted_in().filter(|_| !self.locking.locks.is_retiring(at));
+        let voted_in = self.own_voter_group().filter(|_| !self.locking.locks.is_retiring(at));
         let (had_term, was_working) = (self.locks_term().is_some(), !self.locking.locks.lacks_group_at(at));
         self.locking.locks.handle(at, from, message);
-        self.watch_group(now, was_working);
+        self.detect_group_switch(now, was_working);
         if !had_term {
             self.handle_first_term(now, from);
         }
-        self.record_dropped_vote(now, voted_in);
+        self.record_removal_from_voters(now, voted_in);
     }
 
     /// Removes a dead or departed member from the locks and the exit detector.
-    pub(crate) fn locks_forget(&mut self, id: MemberId) {
+    pub(crate) fn forget_lock_peer(&mut self, id: MemberId) {
         self.exits.forget(id);
         self.locking.locks.forget(id);
     }
 
     /// Gives up all locks, because this process continues under a new ID.
-    pub(crate) fn locks_renew(&mut self, now: Now, id: MemberId) {
+    pub(crate) fn reset_locks_for_new_id(&mut self, now: Now, id: MemberId) {
         let at = self.locking.time(now);
         self.locking.locks.renew(at, id);
     }
 
     /// Releases all locks and the coordinator role before the leave is announced (`L16`). Returns false if
     /// there is nothing to release.
-    pub(crate) fn locks_leave(&mut self, now: Now) -> bool {
+    pub(crate) fn release_locks_for_leave(&mut self, now: Now) -> bool {
         if self.locking.locks.is_idle() {
             return false;
         }
@@ -431,20 +435,20 @@ impl Gossip {
     fn detect_pause(&mut self, now: Now) {
         self.locking.locks.set_synced(self.join.is_ready());
         let late = now.mono.since(self.wait_deadline.min(now.mono));
-        if late >= PAUSE_MIN {
+        if late >= REPORTED_PAUSE_MIN {
             self.locking.pause = Some((now.mono, late));
         }
     }
 
     /// Sends one message or emits one event of the locks. Returns false if none is pending.
-    pub(crate) fn run_locks(&mut self, now: Now) -> bool {
+    pub(crate) fn run_next_lock_action(&mut self, now: Now) -> bool {
         self.detect_pause(now);
         if let Some((to, message)) = self.locking.locks.poll_message() {
             if self.exits.is_contested(to) {
                 return true;
             }
             let message = Message::Locks(Box::new(message));
-            if self.datagram_carries(to, wire::message_bytes(&message)) {
+            if self.fits_in_datagram_to(to, wire::message_bytes(&message)) {
                 self.post(to, message, Class::Detector);
             } else {
                 self.transfer.send(now, to, message, &self.roster);
@@ -454,7 +458,7 @@ impl Gossip {
         match self.locking.locks.poll_event().inspect(|event| self.updates.handle_lock_event(now.mono, event))
         {
             Some(LockEvent::Granted { request, token }) => {
-                self.record_granting(now);
+                self.record_group_has_granted(now);
                 self.emit(Event::LockGranted { request, token });
             }
             Some(LockEvent::Lost { request }) => self.emit(Event::LockLost { request }),
@@ -463,8 +467,8 @@ impl Gossip {
                     Refusal::Held(holder) => LockRefusal::Held(holder.and_then(|id| self.name_of(id))),
                     Refusal::Full => LockRefusal::Full,
                     Refusal::NoQuorum => {
-                        let problem = self.locks_problem().or_else(|| self.locks_missing());
-                        LockRefusal::NoQuorum(problem.unwrap_or_else(|| self.locks_silent(now)))
+                        let problem = self.locks_problem().or_else(|| self.describe_missing_voters());
+                        LockRefusal::NoQuorum(problem.unwrap_or_else(|| self.describe_silent_voters(now)))
                     }
                 };
                 self.emit(Event::LockRefused { request, why });

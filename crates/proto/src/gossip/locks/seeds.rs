@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use hearsay_locks::Joined;
 use hearsay_locks::types::{LockRule, Time};
 
-use crate::exits::refusal_counts;
+use crate::exits::is_port_refusal_trusted;
 use crate::gossip::Gossip;
 use crate::member::HAS_LOCKS;
 use crate::output::SeedCheck;
@@ -21,7 +21,7 @@ impl Gossip {
     }
 
     fn trusts_refusal(&self, seed: SocketAddr) -> bool {
-        refusal_counts(seed, &self.roster.me().profile, self.own_address.has_interface(seed.ip()))
+        is_port_refusal_trusted(seed, &self.roster.me().profile, self.own_address.has_interface(seed.ip()))
             || self.config.locks.lacks(LockRule::LocalRefusal)
     }
 
@@ -48,7 +48,7 @@ impl Gossip {
             return true;
         }
         self.record_seed_majority();
-        self.locking.has_seen_majority || self.join.is_ready() && self.presumes_dead(at)
+        self.locking.has_seen_majority || self.join.is_ready() && self.presumes_unknown_seeds_dead(at)
     }
 
     /// Updates the list of seeds whose ports are checked. Returns the progress of the join and the results of
@@ -62,7 +62,7 @@ impl Gossip {
         }
         let (mut joining_members, vacant_at) = if self.locking.locks.needs_seed_check() {
             let member_at = |seed| self.join.live_at(seed, &self.roster);
-            self.locking.seed_checks.survey(member_at, |seed| self.trusts_refusal(seed))
+            self.locking.seed_checks.summarize_results(member_at, |seed| self.trusts_refusal(seed))
         } else {
             (Vec::new(), 0)
         };
@@ -114,7 +114,7 @@ impl Gossip {
     pub(crate) fn send_hello_to_open_seeds(&mut self, now: Now) {
         if self.locking.locks.needs_seed_check() {
             let at = self.locking.clock(now);
-            for seed in self.locking.seed_checks.take_unrefused(at) {
+            for seed in self.locking.seed_checks.take_possibly_running_seeds(at) {
                 self.join.send_hello_if_unseen(now, seed, &self.roster);
             }
         }

@@ -13,13 +13,13 @@ use crate::time::{Mono, Now};
 use crate::wire::Message;
 
 /// How long health reports mention that two groups of voters have merged.
-const REPORT_TTL: Duration = Duration::from_secs(600);
+const SPLIT_BRAIN_REPORT_TTL: Duration = Duration::from_secs(600);
 /// How many times each split-brain notice is sent, because datagrams can be lost.
 const NOTICE_COPIES: u8 = 3;
 const NOTICE_INTERVAL: Duration = Duration::from_millis(200);
 /// A group of voters counts towards a split brain only if it has granted locks for at least this long.
 /// Otherwise its first grant may have come after the merge.
-const GRANTING_MIN: Duration = Duration::from_secs(1);
+const GRANTING_DURATION_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct SplitBrain {
@@ -36,11 +36,15 @@ impl Gossip {
     /// Time since this member learned of a split brain, in which two groups of voters had both granted locks
     /// before they merged. `None` after ten minutes.
     pub fn groups_merged(&self, now: Now) -> Option<Duration> {
-        self.locking.split_brain.merged_at.map(|at| now.mono.since(at)).filter(|ago| *ago < REPORT_TTL)
+        self.locking
+            .split_brain
+            .merged_at
+            .map(|at| now.mono.since(at))
+            .filter(|ago| *ago < SPLIT_BRAIN_REPORT_TTL)
     }
 
     /// Records that this member's group of voters has granted a lock.
-    pub(super) fn record_granting(&mut self, now: Now) {
+    pub(super) fn record_group_has_granted(&mut self, now: Now) {
         let Some(group) = self.locks_term().map(|term| term.group) else { return };
         let granting = &mut self.locking.split_brain.granting;
         if granting.is_none_or(|(known, _)| known != group) {
@@ -51,14 +55,14 @@ impl Gossip {
     /// Schedules a split-brain notice if this member has switched away from a group of voters that granted
     /// locks. Call it after each lock message. `was_working` is whether this member had a group before that
     /// message, with at least one voter that had not exited.
-    pub(super) fn watch_group(&mut self, now: Now, was_working: bool) {
+    pub(super) fn detect_group_switch(&mut self, now: Now, was_working: bool) {
         let group = self.locks_term().map(|term| term.group);
         let split_brain = &mut self.locking.split_brain;
         if split_brain.granting.take_if(|(known, _)| Some(*known) != group).is_some() && was_working {
             split_brain.notice.get_or_insert((now.mono, NOTICE_COPIES, false));
         }
         if self.locking.locks.is_granting() {
-            self.record_granting(now);
+            self.record_group_has_granted(now);
         }
     }
 
@@ -66,8 +70,9 @@ impl Gossip {
     /// and this member's group has granted locks too, confirms it to all members.
     pub(in crate::gossip) fn handle_groups_merged(&mut self, now: Now, is_confirmed: bool) {
         let split_brain = &mut self.locking.split_brain;
-        let has_granted = split_brain.granting.is_some_and(|(_, since)| since + GRANTING_MIN <= now.mono);
-        let is_new_merge = split_brain.merged_at.is_none_or(|at| at + GRANTING_MIN * 10 <= now.mono);
+        let has_granted =
+            split_brain.granting.is_some_and(|(_, since)| since + GRANTING_DURATION_MIN <= now.mono);
+        let is_new_merge = split_brain.merged_at.is_none_or(|at| at + GRANTING_DURATION_MIN * 10 <= now.mono);
         if is_new_merge && (is_confirmed || has_granted) {
             split_brain.merged_at = Some(now.mono);
             if !is_confirmed {

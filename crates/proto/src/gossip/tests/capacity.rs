@@ -108,7 +108,7 @@ fn store_stays_reported_as_full_after_an_overwrite_while_a_key_is_missing() {
     world.join(b, 0);
     world.run(secs(15));
     ["held", "missing"].into_iter().for_each(|key| write(&mut world, key, &"1".repeat(600)));
-    world.run_until(secs(30), |w| w.hosts[b].gossip.skips_repair(w.now_of(b)));
+    world.run_until(secs(30), |w| w.hosts[b].gossip.is_repair_paused(w.now_of(b)));
     let is_full = |world: &World| world.hosts[b].gossip.health_signals(world.now_of(b)).store_full;
     write(&mut world, "held", &"2".repeat(600));
     world.run(secs(1));

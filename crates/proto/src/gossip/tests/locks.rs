@@ -97,7 +97,7 @@ fn lone_member_gets_no_lock_while_a_seed_has_never_been_seen() {
     world.run(secs(20));
     leave_and_stop(&mut world, 1);
     assert!(!gets_a_lock(&mut world, 0));
-    let missing = world.hosts[0].gossip.locks_missing().unwrap();
+    let missing = world.hosts[0].gossip.describe_missing_voters().unwrap();
     assert!(missing.ends_with(&format!("not seen yet: {}", address(2))), "{missing}");
 }
 

@@ -262,8 +262,8 @@ fn leave_while_alone_or_joining_finishes_immediately_and_stops_the_join() {
     }
     world.command(1, |g, now| g.leave(now, secs(2)));
     world.command(1, |g, now| {
-        g.run_join(now, crate::join::JoinAction::StartDetector);
-        g.run_join(now, crate::join::JoinAction::Renew { generation: Generation::MAX });
+        g.run_join_action(now, crate::join::JoinAction::StartDetector);
+        g.run_join_action(now, crate::join::JoinAction::Renew { generation: Generation::MAX });
     });
     assert_eq!(world.hosts[1].gossip.detector.partners().count(), 0);
     assert_eq!(world.hosts[1].gossip.me().unwrap().liveness, Liveness::Left);
@@ -379,8 +379,8 @@ fn left_member_is_revived_by_a_newer_incarnation_but_not_by_a_late_verdict() {
     let claim =
         |incarnation, liveness| Message::Claims(vec![Claim::plain(c, Incarnation(incarnation), liveness)]);
     world.inject(0, world.id(1), address(1), &[claim(1, Liveness::Left)]);
-    world.command(0, |g, now| g.declare(now, c, Liveness::Alive, false));
-    world.command(0, |g, now| g.declare(now, c, Liveness::Dead, false));
+    world.command(0, |g, now| g.apply_liveness_verdict(now, c, Liveness::Alive, false));
+    world.command(0, |g, now| g.apply_liveness_verdict(now, c, Liveness::Dead, false));
     assert_eq!(world.liveness(0, "c"), Some(Liveness::Left));
     world.inject(0, world.id(1), address(1), &[claim(2, Liveness::Left)]);
     world.inject(0, world.id(1), address(1), &[claim(3, Liveness::Alive)]);
@@ -569,7 +569,7 @@ fn own_ephemeral_values_are_restored_after_a_new_id_as_soon_as_they_fit() {
         for (key, bytes) in [("big", 60), ("deleted", 2), ("small", 2)] {
             g.set_ephemeral(now, key.as_bytes(), value(&"x".repeat(bytes))).unwrap();
         }
-        g.orphan_ephemerals();
+        g.queue_ephemerals_for_rewrite();
         g.store.drop_until(now, Stamp(u64::MAX));
         g.set(now, b"other", value(&"x".repeat(1_004)), None).unwrap();
         assert_eq!(g.delete(now, b"deleted").unwrap(), None);
