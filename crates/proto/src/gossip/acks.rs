@@ -1,5 +1,5 @@
-//! Connects [`ReplicationAcks`](crate::acks::ReplicationAcks) to the engine. It tracks which members have a
-//! given version of a key.
+//! Connects the engine to [`ReplicationAcks`](crate::acks::ReplicationAcks), which tracks the members that
+//! have confirmed receiving a given version of a key.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,15 +33,21 @@ impl Gossip {
         members: usize,
         timeout: Duration,
     ) -> Result<u64, CallError> {
-        self.check_open()?;
+        self.check_can_write()?;
         self.store.check_user_key(key)?;
         let newest = self.store.version_of(key);
         let requested = version.or(newest).ok_or(CallError::UnknownKey)?;
         let key_hash = self.roster.hasher().key_hash(key);
         let target = Target {
             key: Arc::from(key),
-            asked: PolledKey { key_hash, version: requested, tag: self.rumor_of(key, requested).tag },
-            newer: newest.filter(|newest| *newest > requested).map(|newest| self.rumor_of(key, newest)),
+            asked: PolledKey {
+                key_hash,
+                version: requested,
+                tag: self.rumor_id_of_version(key, requested).tag,
+            },
+            newer: newest
+                .filter(|newest| *newest > requested)
+                .map(|newest| self.rumor_id_of_version(key, newest)),
         };
         let latest = newest.unwrap_or(requested).max(requested);
         self.acks.wait(now, target, members, age(now, latest), timeout, &self.roster)
@@ -49,7 +55,8 @@ impl Gossip {
 
     /// The time needed to declare a member dead after its host vanishes, including a safety margin.
     pub fn detection_time(&self) -> Duration {
-        // A suspect with a single accuser gets twice the patience to refute the suspicion.
+        // A suspect that only one peer accuses gets twice the usual time (`patience`) to prove that it is
+        // alive.
         self.config.detector.patience * 2 + SUSPICION_DELAY_MAX
     }
 
@@ -58,13 +65,13 @@ impl Gossip {
         self.acks.cancel(waiter);
     }
 
-    fn rumor_of(&self, key: &[u8], version: Version) -> RumorId {
+    fn rumor_id_of_version(&self, key: &[u8], version: Version) -> RumorId {
         let hasher = self.roster.hasher();
         hasher.version(hasher.key_hash(key), key, version).rumor()
     }
 
-    /// Reports a written or merged entry to local waiters, and acknowledges it to peers that polled for it
-    /// before it arrived.
+    /// Reports a newly stored entry to the local callers that wait for its replication. Also acknowledges the
+    /// entry to peers that asked about it before it arrived.
     pub(super) fn acknowledge_entry(&mut self, entry: &Entry) {
         if !self.acks.is_empty() {
             let hasher = self.roster.hasher();
@@ -86,19 +93,19 @@ impl Gossip {
 
     pub(super) fn handle_poll(&mut self, now: Now, from: MemberId, ids: Vec<RumorId>) {
         self.roster.index_rumors();
-        if self.handover_polled(from, &ids) {
+        if self.handle_handover_poll(from, &ids) {
             return;
         }
         let (seen, missing): (Vec<RumorId>, Vec<RumorId>) =
-            ids.into_iter().partition(|&id| self.knows(id, false));
+            ids.into_iter().partition(|&id| self.knows_record(id, false));
         self.acks.record_query(now.mono, from, missing.into_iter());
         if !seen.is_empty() {
             self.post(from, Message::Seen(seen), Class::Entries);
         }
     }
 
-    /// Handles POLL_KEYS. Acknowledges each version that this member has or has superseded, and remembers the
-    /// others to acknowledge them on arrival.
+    /// Handles POLL_KEYS, in which a peer asks whether this member has certain versions of keys. Versions
+    /// that are stored or superseded are acknowledged now, and the others when they arrive.
     pub(super) fn handle_poll_keys(&mut self, now: Now, from: MemberId, keys: &[PolledKey]) {
         let (held, missing): (Vec<PolledKey>, Vec<PolledKey>) =
             keys.iter().partition(|key| self.store.version_at(key.key_hash) >= Some(key.version));
@@ -116,7 +123,7 @@ impl Gossip {
         self.handover.handle_seen(now.mono, from, ids);
     }
 
-    pub(super) fn run_acks(&mut self, action: AckAction) {
+    pub(super) fn run_ack_action(&mut self, action: AckAction) {
         match action {
             AckAction::Emit(event) => self.emit(event),
             AckAction::Send { to, message } => self.post(to, message, Class::Entries),

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use super::Gossip;
 use super::bulk::shed_entries;
-use super::contents::Contents;
+use super::contents::DatagramSummary;
 use super::notice_limiter::Notice;
-use super::records::{Source, Trees, find_record, for_sending};
+use super::records::{MerkleTrees, Source, find_record, with_dead_as_suspect};
 use crate::budget::Class;
 use crate::detector::AckMatch;
 use crate::join::{HOP_REFUSED, HelloVerdict, Matched, PullProgress, WelcomeVerdict};
@@ -29,13 +29,14 @@ const FIRST_CONTACT_DELAY: Duration = Duration::from_secs(1);
 pub(super) struct Sender<'a> {
     pub id: MemberId,
     pub address: SocketAddr,
-    /// Whether the datagram belongs to an anti-entropy session, in which case `S6` applies to its claims.
+    /// Whether the datagram belongs to an anti-entropy session. If so, outdated liveness claims in it are
+    /// answered with a correction (`S6`).
     pub in_session: bool,
     /// Whether the sender has the complete state (`J1`).
     pub is_ready: bool,
-    /// The CLUSTER message in the same datagram.
+    /// The CLUSTER message in the same datagram, which identifies the sender's cluster.
     pub cluster: Option<&'a Cluster>,
-    /// The sender's wall clock, which accompanies HELLO and WELCOME.
+    /// The sender's wall clock, which is sent with join requests and their responses.
     pub wall_ms: Option<u64>,
 }
 
@@ -49,12 +50,12 @@ impl Gossip {
         }
     }
 
-    /// Like [`Gossip::handle_datagram`], for a host that cannot keep up with its socket (`D17`). Drops
-    /// entries, so that the heartbeats queued behind them are acknowledged in time, and ignores the sender's
-    /// clock.
+    /// Like [`Gossip::handle_datagram`], for a host that cannot keep up with its socket (`D17`). Replicated
+    /// entries are dropped, so that the heartbeats queued behind them are acknowledged in time. The sender's
+    /// clock reading is ignored, because it is stale.
     pub fn handle_late_datagram(&mut self, now: Now, from: SocketAddr, plain: &[u8]) {
         if !self.has_stopped() {
-            self.health.clocks.ignore_stale(now.mono);
+            self.health.clocks.ignore_stale_readings(now.mono);
             self.process_datagram(now, from, plain, true);
             self.run_actions(now);
         }
@@ -73,7 +74,7 @@ impl Gossip {
             return;
         }
         self.join.handle_sender_alive(now, sender);
-        let contents = Contents::of(&decoded.messages);
+        let contents = DatagramSummary::of(&decoded.messages);
         if contents.has_direct_ack {
             self.pass_acks_to_exits(now, from, sender, &decoded.messages);
         }
@@ -101,8 +102,8 @@ impl Gossip {
         if self.roster.liveness(sender).is_some() {
             self.relay.handle_header(sender, decoded.header.flags);
         }
-        let is_known = self.record_synced(now, &decoded.header);
-        // Handle DIFF last, because it can close the session that the other messages belong to.
+        let is_known = self.record_sender_synced(now, &decoded.header);
+        // Handle DIFF last, because it can end the anti-entropy session that the other messages belong to.
         let mut messages = decoded.messages;
         if contents.has_diff {
             messages.sort_by_key(|m| matches!(m, Message::Diff { .. }));
@@ -114,12 +115,12 @@ impl Gossip {
             self.handle_message(now, from, message);
         }
         if !is_known {
-            self.record_synced(now, &decoded.header);
+            self.record_sender_synced(now, &decoded.header);
         }
     }
 
-    /// Passes a datagram's direct ACKs to the exit detector. Its pings may be answered by an unknown sender
-    /// too.
+    /// Passes the ACKs that were not relayed to the exit detector. This includes ACKs from unknown senders,
+    /// because the exit detector pings addresses to learn which process runs there.
     fn pass_acks_to_exits(&mut self, now: Now, from: SocketAddr, sender: MemberId, messages: &[Message]) {
         for message in messages {
             if let Message::Ack { seq, origin: None, .. } = *message {
@@ -132,14 +133,14 @@ impl Gossip {
     fn record_sender(&mut self, now: Now, from: SocketAddr, sender: MemberId) {
         let Some(recorded) = self.roster.profile(sender).map(|p| p.address) else { return };
         if self.roster.is_live(sender) {
-            self.check_cut_off(now);
+            self.detect_own_partition(now);
         }
         self.detector.handle_sender_alive(now, sender);
         self.send_accusation(now, sender);
         self.observed_addresses.handle_source(now.mono, sender, recorded, from, false, &mut self.rng);
-        // The sender may have changed its address, and its new record may have been lost. Anti-entropy cannot
-        // repair that, because responses go to the old address. A CHALLENGE to the source address makes the
-        // sender resend its record in a HELLO.
+        // The sender may have changed its address, and the announcement may have been lost. Anti-entropy
+        // cannot repair that, because responses go to the old address. Send a CHALLENGE to the datagram's
+        // source, which makes the sender resend its member record.
         if recorded != from
             && !self.observed_addresses.is_known(sender)
             && self.notice_limiter.is_due(now.mono, Notice::Moved, sender)
@@ -162,13 +163,17 @@ impl Gossip {
         None
     }
 
-    /// Responds to an unknown sender with a CHALLENGE (`J3`). If the sender is an instance that has been
-    /// replaced, it gets its successor's record instead.
+    /// Asks an unknown sender to introduce itself, by sending it a CHALLENGE (`J3`). If a newer process has
+    /// taken the sender's name, the sender gets the record of that process instead.
     fn handle_unknown_sender(&mut self, now: Now, from: SocketAddr, sender: MemberId) {
         if let Some(successor) = self.roster.successor(sender) {
             self.traffic.dropped_stale_generation += 1;
             if self.notice_limiter.is_due(now.mono, Notice::Successor, sender) {
-                self.post_to(from, Message::member(HOP_COLD, for_sending(successor)), Class::Members);
+                self.post_to(
+                    from,
+                    Message::member(HOP_COLD, with_dead_as_suspect(successor)),
+                    Class::Members,
+                );
             }
             return;
         }
@@ -244,7 +249,7 @@ impl Gossip {
             | Message::PartialList { .. } => {
                 self.sync.set_skips_missing(self.skips_missing(now));
                 let mut trees =
-                    Trees { store: &mut self.store, roster: &self.roster, index: &mut self.index };
+                    MerkleTrees { store: &mut self.store, roster: &self.roster, index: &mut self.index };
                 let synced = self.staleness.last_synced(now, from.id, &self.roster);
                 self.sync.handle_message(now, from.id, &message, synced, &mut trees);
             }
@@ -258,7 +263,7 @@ impl Gossip {
             Message::PollKeys(keys) => self.handle_poll_keys(now, from.id, &keys),
             Message::Seen(ids) => self.handle_seen(now, from.id, &ids),
             Message::Reserve { key_hash, stamp, held } => {
-                if self.admits_reserve(from.id) {
+                if self.may_answer_update_read(from.id) {
                     self.with_updates(now, |updates, cx| {
                         updates.handle_reserve(cx, from.id, key_hash, stamp, held)
                     });
@@ -307,8 +312,8 @@ impl Gossip {
         }
     }
 
-    /// Handles a claim. If an anti-entropy session claims that a dead or departed member is alive, corrects
-    /// the sender (`S6`).
+    /// Handles a peer's claim about a member's liveness. If the peer claims during anti-entropy that a dead
+    /// or departed member is alive, it is sent a correction (`S6`).
     fn handle_claim_from(&mut self, now: Now, from: Sender<'_>, claim: &Claim) {
         if !from.in_session {
             self.handle_claim(now, from.id, claim);
@@ -329,8 +334,9 @@ impl Gossip {
         }
     }
 
-    /// The Merkle roots to send in a BEAT. `None` while this member is joining.
-    pub(super) fn roots(&mut self, now: Now, clock: Stamp) -> Option<Roots> {
+    /// The Merkle roots of the member table and the entries, to send in a heartbeat. `None` while this member
+    /// is joining.
+    pub(super) fn heartbeat_roots(&mut self, now: Now, clock: Stamp) -> Option<Roots> {
         if self.join.is_joining() {
             return None;
         }
@@ -342,8 +348,8 @@ impl Gossip {
         })
     }
 
-    /// Handles BEAT: passes it to the failure detector, compares its Merkle roots, and immediately responds
-    /// with an ACK (`D2`, `D3`, `S1`).
+    /// Handles a heartbeat: passes it to the failure detector, compares its Merkle roots with the local ones,
+    /// and immediately acknowledges it with the result (`D2`, `D3`, `S1`).
     fn handle_beat(&mut self, now: Now, sender: Sender<'_>, beat: &Beat) {
         let from = sender.id;
         if !self.store.clock.observe(now.wall, beat.clock) {
@@ -360,25 +366,25 @@ impl Gossip {
         let (members, mut entries) = sync::compare(beat.roots.as_ref(), mine.as_ref());
         if entries != Compared::Not {
             self.join.record_comparable();
-            // Record only actual comparisons. A member with a slow clock cannot compare at the heartbeat's
-            // second, and recording that would hide its replication lag.
-            self.record_compared(now, from, entries);
+            // Update the replication lag only if the entries were actually compared. A member with a slow
+            // clock cannot compare them at the heartbeat's time, and recording that would hide its lag.
+            self.update_replication_lag(now, from, entries);
         }
-        if entries == Compared::Differ && self.skips_repair(now) {
+        if entries == Compared::Differ && self.is_repair_paused(now) {
             entries = Compared::Not;
         }
-        self.record_ready(from, sender.is_ready);
+        self.record_peer_readiness(from, sender.is_ready);
         if entries == Compared::Equal {
             self.handover.record_match(from, settled, now.mono);
             self.record_match(now, from, settled, Matched::Beat);
         }
         if (members, entries) == (Compared::Equal, Compared::Equal) {
-            self.record_equal(now, from);
+            self.record_equal_roots(now, from);
         }
         self.sync.handle_beat(now, from, members, entries);
         let flags = AckFlags { to_beat: true, watched, members, entries };
         self.post(from, Message::Ack { seq: beat.seq, flags, origin: None }, Class::Detector);
-        self.send_awaits(now, from);
+        self.send_awaited_members(now, from);
         if !beat.once {
             self.record_clock(now, from, beat.clock.wall().0);
             self.send_clock(now, from);
@@ -401,7 +407,7 @@ impl Gossip {
         let AckMatch::Beat { at, .. } = matched else { return };
         let Some((settled, roots)) = self.beats.take(from, seq) else { return };
         if (flags.members, flags.entries) == (Compared::Equal, Compared::Equal) {
-            self.record_equal(now, from);
+            self.record_equal_roots(now, from);
         }
         if flags.members == Compared::Equal {
             self.index.handle_equal();
@@ -409,8 +415,8 @@ impl Gossip {
         if flags.entries != Compared::Not {
             self.join.record_comparable();
         }
-        self.record_ready(from, sender.is_ready);
-        self.record_compared(now, from, flags.entries);
+        self.record_peer_readiness(from, sender.is_ready);
+        self.update_replication_lag(now, from, flags.entries);
         let entries = match flags.entries {
             Compared::Equal => {
                 self.handover.record_match(from, settled, at);
@@ -418,7 +424,7 @@ impl Gossip {
                 Compared::Equal
             }
             Compared::Differ | Compared::Far
-                if self.skips_repair(now) || !self.may_exchange_old(now, from) =>
+                if self.is_repair_paused(now) || !self.may_exchange_old(now, from) =>
             {
                 Compared::Not
             }
@@ -443,18 +449,19 @@ impl Gossip {
         self.sync.handle_comparison(now, &comparison, &mut self.rng);
     }
 
-    /// Sends a BEAT with this member's clock and Merkle roots, and keeps the roots until the ACK arrives.
-    pub(super) fn beat(&mut self, now: Now, to: MemberId, seq: u32, once: bool, deaf: bool) {
+    /// Sends a heartbeat with this member's clock and Merkle roots, and keeps the roots until it is
+    /// acknowledged.
+    pub(super) fn send_heartbeat(&mut self, now: Now, to: MemberId, seq: u32, once: bool, deaf: bool) {
         let clock = self.advertised_clock(now);
         let settle_secs = self.settle_secs(now, clock);
-        let roots = self.roots(now, clock);
+        let roots = self.heartbeat_roots(now, clock);
         if let Some(roots) = roots {
             let settled = clock.second().minus(u32::from(settle_secs));
             self.beats.record(now.mono, (to, seq), settled, roots);
         }
         self.post(to, Message::Beat(Beat { seq, clock, settle_secs, once, deaf, roots }), Class::Detector);
         self.piggyback_term(now, to);
-        self.send_awaits(now, to);
+        self.send_awaited_members(now, to);
     }
 
     fn handle_hello(&mut self, now: Now, cookie: u64, spread: bool, member: &Member, from: Sender<'_>) {
@@ -467,25 +474,27 @@ impl Gossip {
         match verdict {
             // The joining member's clock is too skewed to exchange records or entries. Do not admit it, but
             // send a WELCOME so that it learns this member's time.
-            HelloVerdict::Accept { .. } if self.health.clocks.check_far(now, member, from.wall_ms) => {
+            HelloVerdict::Accept { .. }
+                if self.health.clocks.check_excessive_skew(now, member, from.wall_ms) =>
+            {
                 if let Some(welcome) = self.join.welcome(now, member.id(), 0, &self.roster, &mut self.rng) {
                     self.send_join_message(now, member.address(), at, welcome);
                 }
             }
             HelloVerdict::Accept { spread } => {
-                // This member was alone and is found by a cluster that ran without it, as happens when the
-                // only seed restarts. It may therefore have missed writes, unless it is still joining and
-                // will pull the state anyway.
+                // If a running cluster contacts this member while it is alone, this member may have missed
+                // writes. That happens when the only seed restarts. It does not matter during a join, which
+                // downloads the state anyway.
                 let has_cluster =
                     from.is_ready && from.cluster.is_some_and(|cluster| !cluster.ids.is_empty());
                 if has_cluster && self.roster.live_count() == 1 && !self.join.is_joining() {
-                    self.health.heal.record_unseen_by(
+                    self.health.heal.record_considered_absent_by(
                         now.mono,
                         self.advertised_clock(now).second(),
                         member.id(),
                     );
                 }
-                self.admit(now, member, at, spread);
+                self.admit_member(now, member, at, spread);
             }
             HelloVerdict::Reply { message } => self.post_to(at, message, Class::Detector),
             HelloVerdict::Drop => {}
@@ -494,9 +503,9 @@ impl Gossip {
 
     /// Admits a joining member that has proved its address (`J2`), and responds to it at the address `at`.
     ///
-    /// If a WELCOME cannot be sent yet, an unknown member is not added either, and will retry. Otherwise
-    /// peers would send heartbeats to a member that does not know them, and would declare it dead.
-    pub(super) fn admit(&mut self, now: Now, member: &Member, at: SocketAddr, spread: bool) {
+    /// If the response (WELCOME) cannot be sent yet, an unknown member is not added either, and will retry.
+    /// Otherwise peers would send heartbeats to a member that does not know them, and would declare it dead.
+    pub(super) fn admit_member(&mut self, now: Now, member: &Member, at: SocketAddr, spread: bool) {
         let is_unknown = self.roster.liveness(member.id()).is_none();
         let bytes = self.store.bytes();
         let welcome = self.join.welcome(now, member.id(), bytes, &self.roster, &mut self.rng);
@@ -522,7 +531,7 @@ impl Gossip {
         }
         if spread {
             let id = self.roster.hasher().member_rumor(&known.profile);
-            self.spread_member(now, known, id, false);
+            self.replicate_member_record(now, known, id, false);
         }
         // Contact the new member once. No peer monitors it before its first heartbeats, so an early crash
         // would go unnoticed.
@@ -543,7 +552,7 @@ impl Gossip {
     ) {
         let Some(cluster) = from.cluster else { return };
         if self.join.has_pending_hello(now, from.address)
-            && self.health.clocks.check_far(now, member, from.wall_ms)
+            && self.health.clocks.check_excessive_skew(now, member, from.wall_ms)
         {
             self.join.record_unjoinable(now.mono);
             return;
@@ -578,19 +587,20 @@ impl Gossip {
 
     fn handle_ihave(&mut self, now: Now, from: MemberId, repair: bool, large: bool, ids: &[RumorId]) {
         self.roster.index_rumors();
-        // Skip the small records of an anti-entropy session: it looks them up itself, and a frame can have
-        // thousands.
+        // Do not look up small records that anti-entropy announces. Anti-entropy looks them up itself, and
+        // one frame can announce thousands.
         let (known, unknown): (Vec<RumorId>, Vec<RumorId>) =
-            ids.iter().filter(|_| large || !repair).partition(|&&id| self.knows(id, large));
-        // Do not fetch gossiped large records during a handover. That would take bandwidth from the handover
-        // targets, and add to the entries to hand over.
+            ids.iter().filter(|_| large || !repair).partition(|&&id| self.knows_record(id, large));
+        // Do not fetch gossiped large records while this member is handing over its writes before a leave.
+        // They would compete for bandwidth, and add to the entries to hand over.
         if large && (repair || !self.handover.is_pending()) {
             for &id in &unknown {
                 self.transfer.handle_announced(now, from, id, repair, &self.roster);
             }
         }
-        // A known ID may collide with that of a different record (`S8`), so fetch it anyway. Collisions are
-        // unlikely, so this does not count as a repair in progress.
+        // A full anti-entropy session also fetches records whose IDs are already known, because two different
+        // records can have the same ID (`S8`). Collisions are unlikely, so these fetches do not count as a
+        // repair in progress.
         if large && repair && self.sync.is_full_with(from) {
             for &id in &known {
                 self.transfer.handle_announced(now, from, id, false, &self.roster);
@@ -611,7 +621,7 @@ impl Gossip {
     }
 
     fn handle_want(&mut self, now: Now, from: MemberId, repair: bool, ids: &[RumorId]) {
-        self.record_wants(from, ids);
+        self.record_requests_for_mtu(from, ids);
         self.roster.index_rumors();
         if repair {
             self.sync.handle_want(now, from, ids);
@@ -634,9 +644,9 @@ impl Gossip {
 
     pub(super) fn handle_page(&mut self, now: Now, sender: Sender<'_>, page: &Page) {
         let from = sender.id;
-        self.record_ready(from, sender.is_ready);
-        // Inspect the stamps first, because the last page makes this member ready before its records are
-        // merged.
+        self.record_peer_readiness(from, sender.is_ready);
+        // Check the timestamps of the entries first, because `handle_page` makes this member ready on the
+        // last page, before that page's records are merged.
         for record in &page.records {
             match record {
                 Record::Entry(entry) if entry.version.stamp.is_ahead(now.wall) => {

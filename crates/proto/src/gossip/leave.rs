@@ -9,8 +9,8 @@ use crate::output::{CallError, Event};
 use crate::record::Record;
 use crate::time::{Mono, Now};
 
-/// A leave timer that fires later than this indicates that the process was paused, so gossip needs extra
-/// rounds.
+/// If the leave timer fires more than this late, the process is assumed to have been paused, and the leave
+/// announcement gets more time to propagate.
 const PAUSE_THRESHOLD: Duration = Duration::from_millis(50);
 
 /// The phase of a graceful leave.
@@ -25,9 +25,11 @@ pub(super) enum Leave {
     },
     /// The member announces its leave, while it finishes pending responses and the handover.
     Running {
-        /// The earliest time to finish, which applies if the announcement and last writes are acknowledged.
+        /// The earliest time at which the leave may finish. It applies once peers have acknowledged the
+        /// announcement and this member's last writes.
         earliest_end: Mono,
-        /// When the announcement and the last writes will have propagated. `None` once they have.
+        /// When the announcement and this member's last writes are expected to have reached all members.
+        /// `None` once they have.
         spread: Option<Mono>,
         /// The deadline for the leave, even if work is still pending.
         until: Mono,
@@ -50,8 +52,8 @@ impl Gossip {
     /// Starts a graceful leave.
     ///
     /// The leave is announced once the peers have this member's broadcasts and one peer has its writes, or
-    /// after half of `timeout`. This member can still write and send until its last response, because a
-    /// handler may need to.
+    /// after half of `timeout`. This member can still write and send until it has answered its last request,
+    /// because a request handler may need to.
     ///
     /// [`Event::LeaveEnded`] is emitted within `timeout`, as soon as all members are notified, accepted
     /// queries are answered, and this member's messages and writes are acknowledged.
@@ -62,7 +64,7 @@ impl Gossip {
         }
         self.leave = Leave::Preparing { until: now.mono + timeout, has_locks: true };
         self.begin_handover(now, timeout);
-        if !self.locks_leave(now) {
+        if !self.release_locks_for_leave(now) {
             self.announce_leave(now);
         }
     }
@@ -92,21 +94,21 @@ impl Gossip {
         if self.roster.live_count() == 0 {
             return self.end_leave(now);
         }
-        let claim = self.alive_claim();
+        let claim = self.own_liveness_claim();
         self.rumors.put_claim(now, claim, &mut self.rng);
-        // The relay tree reaches all members within milliseconds. The gossiped claim covers any that it
-        // misses.
+        // Announce the leave through the relay tree too, which reaches all members within milliseconds. The
+        // gossip above covers members that the tree misses.
         let me = self.roster.me();
         let id = self.roster.hasher().member_rumor(&me.profile);
         let me = Record::Member(me);
         if self.relay.carries(&me) {
             self.relay.put_me(now.mono, me, id);
         }
-        self.leave = self.running_leave(now, until);
+        self.leave = self.announcing_phase(now, until);
     }
 
     fn end_leave(&mut self, now: Now) {
-        while self.pack(now) {}
+        while self.pack_next_datagrams(now) {}
         self.end_handover();
         self.leave = Leave::Done;
         self.emit(Event::LeaveEnded);
@@ -117,32 +119,32 @@ impl Gossip {
         self.messenger.is_busy || self.handover.is_pending()
     }
 
-    fn running_leave(&self, now: Now, until: Mono) -> Leave {
-        let time = self.spread_time();
+    fn announcing_phase(&self, now: Now, until: Mono) -> Leave {
+        let time = self.rumor_propagation_time();
         Leave::Running { earliest_end: now.mono + time / 4, spread: Some(now.mono + time), until }
     }
 
-    /// Whether the announcement and the last writes have been delivered. Members further down the relay tree
-    /// may still lack them briefly.
-    fn has_announced(&self) -> bool {
+    /// Whether the leave announcement and this member's last writes have been delivered. Members further down
+    /// the relay tree may still lack them briefly.
+    fn is_leave_delivered(&self) -> bool {
         self.relay.is_done() && !self.rumors.is_spreading_entries()
     }
 
     /// The estimated time for a rumor to reach all members.
-    fn spread_time(&self) -> Duration {
+    fn rumor_propagation_time(&self) -> Duration {
         let rounds = ((self.roster.live_count() as f64 + 1.0).ln() / 3.0).ceil() as u32 + 1;
         self.config.gossip.interval * rounds + Duration::from_millis(50)
     }
 
-    /// Extends a running leave after a write, to give the write time to replicate.
+    /// If this member is leaving, delays the end of the leave so that a new write has time to replicate.
     pub(crate) fn extend_leave(&mut self, now: Now) {
         if let Leave::Running { until, .. } = self.leave {
-            self.leave = self.running_leave(now, until);
+            self.leave = self.announcing_phase(now, until);
         }
     }
 
     /// Returns an error if this member is leaving, has left or was stopped.
-    pub(crate) fn check_member(&self) -> Result<(), CallError> {
+    pub(crate) fn check_not_leaving(&self) -> Result<(), CallError> {
         if self.leave.has_begun() || self.conflicted { Err(CallError::Left) } else { Ok(()) }
     }
 
@@ -151,16 +153,16 @@ impl Gossip {
         matches!(self.leave, Leave::Preparing { .. } | Leave::Running { .. }) && self.messenger.is_busy
     }
 
-    /// Returns an error if the user can no longer write or send. Unlike [`Gossip::check_member`], it allows
-    /// both while a leaving member finishes its responses.
-    pub(crate) fn check_open(&self) -> Result<(), CallError> {
-        if self.is_answering() { Ok(()) } else { self.check_member() }
+    /// Returns an error if the user can no longer write or send messages. Unlike
+    /// [`Gossip::check_not_leaving`], it succeeds while a leaving member still has responses to send.
+    pub(crate) fn check_can_write(&self) -> Result<(), CallError> {
+        if self.is_answering() { Ok(()) } else { self.check_not_leaving() }
     }
 
     pub(crate) fn leave_deadline(&self) -> Mono {
         let (spread, until) = match self.leave {
             Leave::Running { earliest_end, spread, until } => {
-                (spread.map(|spread| if self.has_announced() { earliest_end } else { spread }), until)
+                (spread.map(|spread| if self.is_leave_delivered() { earliest_end } else { spread }), until)
             }
             Leave::Preparing { until, has_locks: false } => return until,
             _ => return Mono::FAR,
@@ -175,14 +177,14 @@ impl Gossip {
             self.continue_leave(now);
         }
         if let Leave::Running { earliest_end, spread: Some(spread), until } = self.leave {
-            if earliest_end <= now.mono && self.has_announced() {
+            if earliest_end <= now.mono && self.is_leave_delivered() {
                 self.leave = Leave::Running { earliest_end, spread: None, until };
             } else if spread <= now.mono {
-                // If the process was paused, the announcement and the last writes missed gossip rounds, so
-                // restart the wait.
+                // If the process was paused, it could not gossip the leave announcement and its last writes
+                // in the meantime, so restart the wait.
                 let late = now.mono.since(spread) > PAUSE_THRESHOLD && until > now.mono;
                 let propagated = Leave::Running { earliest_end, spread: None, until };
-                self.leave = if late { self.running_leave(now, until) } else { propagated };
+                self.leave = if late { self.announcing_phase(now, until) } else { propagated };
             }
         }
         let Leave::Running { spread, until, .. } = self.leave else { return };

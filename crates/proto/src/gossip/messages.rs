@@ -12,15 +12,17 @@ use crate::output::CallError;
 use crate::time::{Now, Wall, answer_wait};
 use crate::wire::{Message, message_bytes};
 
-/// The topic of `keys install`, also defined in `ts/messages/topic.ts`. Its direct messages contain an
-/// encryption key, so they are never sent in datagrams, which lack forward secrecy (`H4`).
+/// The topic on which the `keys install` command distributes encryption keys; also defined in
+/// `ts/messages/topic.ts`. Its direct messages are sent only over streams, because datagrams lack forward
+/// secrecy (`H4`).
 const OPERATOR_TOPIC: &str = "\0hearsay/operator";
 
 /// What the engine knows about the messenger, and the notifications queued for it.
 #[derive(Default)]
 pub(super) struct MessengerLink {
     queued: Vec<FromEngine>,
-    /// Whether the messenger has read the view, which it does only to send or receive messages.
+    /// Whether the messenger has ever called [`Gossip::view`]. It does so only to send or receive messages,
+    /// so until then it needs no notifications about members that are gone.
     has_read_view: bool,
     /// Whether this member is leaving and still owes responses or awaits acknowledgements.
     pub(super) is_busy: bool,
@@ -59,7 +61,7 @@ impl Gossip {
     /// # Errors
     /// [`CallError::UnknownMember`], [`CallError::Gone`], or [`CallError::Left`] if this member has left.
     pub fn request_target(&self, name: &str) -> Result<Member, CallError> {
-        self.check_open()?;
+        self.check_can_write()?;
         let member = self.member(name).ok_or(CallError::UnknownMember)?;
         match member.liveness {
             Liveness::Alive | Liveness::Suspect => Ok(member),
@@ -75,7 +77,7 @@ impl Gossip {
     /// # Errors
     /// [`CallError::Tags`], or [`CallError::Left`] if this member has left.
     pub fn query_targets(&self, tags: &Tags) -> Result<BTreeMap<MemberId, Arc<str>>, CallError> {
-        self.check_open()?;
+        self.check_can_write()?;
         check_tags(tags)?;
         let is_target = |member: &Member| member.liveness.is_live() && has_tags(&member.profile.tags, tags);
         let targets = self.members_not_left(false).into_iter().filter(is_target);
@@ -87,7 +89,7 @@ impl Gossip {
         std::mem::take(&mut self.messenger.queued)
     }
 
-    /// Handles one output of `Messenger::take_for_engine`.
+    /// Handles a message to send or a status change from the messenger (see `Messenger::take_for_engine`).
     pub fn handle_messenger(&mut self, now: Now, input: ToEngine) {
         match input {
             _ if self.has_stopped() => {}
@@ -100,13 +102,13 @@ impl Gossip {
                 self.post(to, message, Class::Detector);
             }
             ToEngine::Send { to, mut message } => {
-                // Name the recipient, so that a later instance at the same address ignores the message.
+                // Add the recipient's ID, so that a later process at the same address ignores the message.
                 if let Message::Direct { seq, topic, payload } = message {
                     message = Message::DirectTo { to, seq, topic, payload };
                 }
                 let has_key =
                     matches!(&message, Message::DirectTo { topic, .. } if &**topic == OPERATOR_TOPIC);
-                if !has_key && self.datagram_carries(to, message_bytes(&message)) {
+                if !has_key && self.fits_in_datagram_to(to, message_bytes(&message)) {
                     self.post(to, message, Class::Entries);
                 } else {
                     self.transfer.send(now, to, message, &self.roster);

@@ -82,7 +82,7 @@ use crate::updates::Updates;
 pub use crate::updates::{UpdateObstacle, UpdateRule, UpdateStatus, UpdateTtl, UpdateWrite, UpdateWritten};
 use crate::wire;
 
-use beats::Beats;
+use beats::PendingBeats;
 pub use health::HealthSignals;
 use leave::Leave;
 pub use liveness_connections::ConnectionPeer;
@@ -106,7 +106,7 @@ pub struct Identity {
 }
 
 /// Capacity to which the output queue shrinks when it is empty.
-const READY_CAPACITY: usize = 4;
+const OUTPUT_QUEUE_IDLE_CAPACITY: usize = 4;
 
 /// Generates `handle_timeout` and `deadline` from one list of `deadline => handler` pairs. Due handlers run
 /// in the order of the list.
@@ -146,8 +146,8 @@ pub struct Gossip {
     sync: Sync,
     index: MemberIndex,
     staleness: Staleness,
-    /// User keys whose old entries were dropped after a long absence (`S7`) and have not been pulled again
-    /// yet.
+    /// The keys and versions of old entries that this member dropped after a long absence (`S7`), and has not
+    /// downloaded again yet.
     dropped: BTreeMap<Key, Version>,
     join: Join,
     own_address: OwnAddress,
@@ -170,19 +170,20 @@ pub struct Gossip {
     wait_deadline: Mono,
     traffic: Traffic,
     messages: MessageCounts,
-    /// Events that the engine counts on behalf of the detector and the rumors, and adds to their metrics.
+    /// Failure detector and gossip events that the engine counts itself. They are added to the metrics of
+    /// those components.
     detector_counts: DetectorMetrics,
     rumor_counts: RumorMetrics,
     /// Total number of changes to user keys.
     changes: u64,
     is_watched: bool,
     notice_limiter: NoticeLimiter,
-    beats: Beats,
+    beats: PendingBeats,
     health: Health,
     leave: Leave,
     handover: Handover,
-    /// The member and address of the latest state pull. A seed may be reached at an address other than the
-    /// one it advertises.
+    /// The member from which the state was last downloaded, and the address used. A seed may be reached at an
+    /// address other than the one it advertises.
     pull_source: Option<(MemberId, SocketAddr)>,
     locking: locks::Locking,
     exits: ExitDetector,
@@ -210,7 +211,7 @@ impl Gossip {
         let profile = Profile {
             name: Arc::from(identity.name),
             generation: Generation(stored.max(now.wall.0).min(Generation::MAX.0)),
-            id: voters::draw_id_on_host(&config, &mut rng),
+            id: voters::generate_member_id_with_host(&config, &mut rng),
             revision: RESERVES_STAMPS | repairs | voters::capabilities(&config) | bulk::capabilities(&config),
             address: identity.address,
             tags: identity.tags,
@@ -257,7 +258,7 @@ impl Gossip {
             changes: 0,
             is_watched: true,
             notice_limiter: NoticeLimiter::new(),
-            beats: Beats::default(),
+            beats: PendingBeats::default(),
             health: Health::new(&config),
             leave: Leave::No,
             handover: Handover::new(&config),
@@ -288,18 +289,18 @@ impl Gossip {
         self.updates.deadline() => self.updates_timeout(now),
         self.rumors.deadline() => self.rumors_timeout(now),
         self.sync.deadline() => self.sync_timeout(now),
-        self.store.deadline() => self.expire(now),
+        self.store.deadline() => self.handle_expired_entries(now),
         self.renewal_deadline() => self.renew_ephemerals(now),
         self.roster.deadline() => self.forget_members(now),
         self.health.heal.deadline() => self.end_heal(now),
         self.locking.deadline(self.exits.deadline()) => self.locks_timeout(now),
-        self.calls_deadline() => self.join.call_seeds(now.mono, &self.roster, &mut self.rng),
+        self.seed_contact_deadline() => self.join.call_seeds(now.mono, &self.roster, &mut self.rng),
         self.split_brain_deadline() => self.split_brain_timeout(now),
         self.cold_start_deadline() => self.cold_start_timeout(now),
         self.handover.deadline() => self.handover_timeout(now),
         self.leave_deadline() => self.leave_timeout(now),
-        // These timers only wake the host: `poll_output` itself sends relay datagrams and emits storage
-        // batches.
+        // These timers need no handler. They only make the host call `poll_output`, which sends the relay
+        // tree's datagrams and emits the batches to save to disk.
         self.relay.deadline(self.own_records_from()) => {},
         self.persistence.deadline(self.store.unsaved_counts().1) => {},
     }
@@ -312,8 +313,8 @@ impl Gossip {
     /// Removes members that died or left long ago.
     fn forget_members(&mut self, now: Now) {
         for member in self.roster.handle_timeout(now.mono) {
-            self.retire(now, member.id());
-            self.locks_forget(member.id());
+            self.remove_member_state(now, member.id());
+            self.forget_lock_peer(member.id());
             self.emit(Event::MemberForgotten(member));
         }
     }
@@ -323,8 +324,8 @@ impl Gossip {
     pub fn poll_output(&mut self, now: Now, buf: &mut Vec<u8>) -> Output {
         buf.clear();
         self.health.clocks.check_pause(now.mono, self.wait_deadline);
-        // Limit the passes, so that a deadline stuck in the past cannot make the host spin. At the limit, the
-        // host waits for a millisecond.
+        // Limit how often timers run in one call, so that a deadline stuck in the past cannot cause a busy
+        // loop. At the limit, the host is told to wait for a millisecond.
         let mut passes = 0;
         loop {
             if let Some(ready) = self.ready.pop_front() {
@@ -335,15 +336,15 @@ impl Gossip {
             }
             self.run_actions(now);
             self.update_writers();
-            if !self.ready.is_empty() || self.pack(now) || self.pack_batch(now) {
+            if !self.ready.is_empty() || self.pack_next_datagrams(now) || self.queue_storage_batch(now) {
                 continue;
             }
             let due = self.deadline();
             if due > now.mono {
-                if self.queue_checks(now) {
+                if self.queue_connection_checks(now) {
                     continue;
                 }
-                self.ready.shrink_to(READY_CAPACITY);
+                self.ready.shrink_to(OUTPUT_QUEUE_IDLE_CAPACITY);
                 self.wait_deadline = due;
                 return Output::Wait(due);
             }
@@ -372,7 +373,7 @@ impl Gossip {
         self.output(Output::Event(event));
     }
 
-    /// Queues an output that carries no bytes.
+    /// Queues an output for the host. Not for datagrams or stream frames, which carry bytes.
     fn output(&mut self, output: Output) {
         self.ready.push_back(ReadyOutput::Other(output));
     }

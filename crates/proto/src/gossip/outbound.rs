@@ -21,18 +21,19 @@ use crate::wire::{
 /// Maximum number of queued messages. Further messages are dropped and counted as overload.
 pub(super) const OUTBOX_MAX: usize = 16_384;
 
-/// Maximum number of empty queues kept for reuse.
-const SPARE_MAX: usize = 16;
+/// Maximum number of empty per-address send queues kept for reuse.
+const SPARE_QUEUES_MAX: usize = 16;
 
-/// Maximum capacity of a queue kept for reuse, in messages.
-const SPARE_CAPACITY_MAX: usize = 8;
+/// An empty send queue is kept for reuse only if its capacity is at most this many messages.
+const SPARE_QUEUE_CAPACITY_MAX: usize = 8;
 
 /// A message in the send queue.
 struct QueuedMessage {
     message: Message,
     bytes: usize,
     class: Class,
-    /// The only process that may accept the message, if it is bound to one (`H6`).
+    /// If set, the datagram is authenticated for this process only, so that it cannot be replayed to another
+    /// (`H6`).
     bound_to: Option<MemberId>,
 }
 
@@ -40,7 +41,7 @@ struct QueuedMessage {
 #[derive(Default)]
 pub(super) struct Outbox {
     waiting: BTreeMap<SocketAddr, VecDeque<QueuedMessage>>,
-    /// The round-robin order. Addresses without queued messages are skipped.
+    /// The order in which the addresses are served. Addresses without queued messages are skipped.
     turns: VecDeque<SocketAddr>,
     /// The total number of queued messages.
     pub(super) len: usize,
@@ -52,7 +53,8 @@ pub(super) struct Outbox {
 struct Batch {
     messages: Vec<Message>,
     bytes: usize,
-    /// The highest-priority traffic class among the messages. The whole datagram is charged to it.
+    /// The highest-priority traffic class among the messages. The whole datagram counts against the bandwidth
+    /// of that class.
     class: Class,
     bound_to: Option<MemberId>,
 }
@@ -120,8 +122,8 @@ impl Outbox {
         if !queue.is_empty() {
             self.turns.push_back(to);
         } else if let Some(queue) = self.waiting.remove(&to)
-            && queue.capacity() <= SPARE_CAPACITY_MAX
-            && self.spare.len() < SPARE_MAX
+            && queue.capacity() <= SPARE_QUEUE_CAPACITY_MAX
+            && self.spare.len() < SPARE_QUEUES_MAX
         {
             self.spare.push(queue);
         }
@@ -162,8 +164,9 @@ impl Gossip {
         Header { flags: flags | HEADER_CLUSTER, ..Header::new(self.label, self.roster.my_id()) }
     }
 
-    /// Queues a message for an address. A message that exceeds the path MTU goes through [`Gossip::split`].
-    /// If it cannot be split, or [`OUTBOX_MAX`] messages are already queued, it is dropped and counted.
+    /// Queues a message for an address. A message that exceeds the path MTU goes through
+    /// [`Gossip::split_message`]. If it cannot be split, or [`OUTBOX_MAX`] messages are already queued, it is
+    /// dropped and counted.
     pub(crate) fn post_to(&mut self, to: SocketAddr, message: Message, class: Class) {
         self.queue_message(to, None, message, class);
     }
@@ -171,7 +174,7 @@ impl Gossip {
     fn queue_message(&mut self, to: SocketAddr, bound_to: Option<MemberId>, message: Message, class: Class) {
         let bytes = wire::message_bytes(&message);
         if bytes > self.config.base_max_payload() && bytes > self.max_payload_to(to) {
-            for part in self.split(message) {
+            for part in self.split_message(message) {
                 self.queue_message(to, bound_to, part, class);
             }
             return;
@@ -194,7 +197,7 @@ impl Gossip {
         if let Some(address) = self.address_of(to)
             && to != self.roster.my_id()
         {
-            self.queue_message(address, self.binding(to, &message), message, class);
+            self.queue_message(address, self.restricted_receiver(to, &message), message, class);
         }
     }
 
@@ -204,27 +207,27 @@ impl Gossip {
         // Flush the queue for this address first. Otherwise older messages could fill the datagram and split
         // `messages` across two.
         while self.outbox.has(address) {
-            self.pack_for(now, address);
+            self.pack_datagram_for(now, address);
         }
         for message in messages {
-            self.queue_message(address, self.binding(to, &message), message, class);
+            self.queue_message(address, self.restricted_receiver(to, &message), message, class);
         }
-        self.pack_for(now, address);
+        self.pack_datagram_for(now, address);
     }
 
-    /// Queues a claim for one member (`D7`, `D13`). The bandwidth limit never delays it.
+    /// Queues a liveness claim for one member (`D7`, `D13`). The bandwidth limit never delays it.
     pub(crate) fn post_claim(&mut self, to: MemberId, claim: Claim) {
         self.post(to, Message::Claims(vec![claim]), Class::Detector);
     }
 
     /// Builds the next datagrams from the send queue, the relay tree or the rumors, in that order of
     /// priority. Returns false if there is nothing to send.
-    pub(crate) fn pack(&mut self, now: Now) -> bool {
+    pub(crate) fn pack_next_datagrams(&mut self, now: Now) -> bool {
         if let Some(to) = self.outbox.next() {
-            self.pack_for(now, to);
+            self.pack_datagram_for(now, to);
             return true;
         }
-        if self.relay.deadline(self.own_records_from()) <= now.mono && self.pack_relay(now) {
+        if self.relay.deadline(self.own_records_from()) <= now.mono && self.pack_relay_datagram(now) {
             return true;
         }
         let payload = self.rumors.poll_datagram(now, &self.roster, &mut self.budget, &mut self.rng);
@@ -246,14 +249,14 @@ impl Gossip {
         true
     }
 
-    /// The time from which this member may send its own records. A joining member first waits for the member
-    /// list, unless it is already leaving.
+    /// The time from which this member may start replicating its own writes and member record. A joining
+    /// member first waits for the member list, unless it is already leaving.
     pub(crate) fn own_records_from(&self) -> Mono {
         if self.leave.has_begun() { Mono(0) } else { self.join.own_records_from() }
     }
 
     /// Builds the next relay tree datagram. Returns false if there is none.
-    fn pack_relay(&mut self, now: Now) -> bool {
+    fn pack_relay_datagram(&mut self, now: Now) -> bool {
         self.roster.index_rumors();
         let (store, roster) = (&self.store, &self.roster);
         let is_replaced = |tree, id: RumorId, since| match tree {
@@ -307,7 +310,7 @@ impl Gossip {
     }
 
     /// Builds one datagram from the messages queued for `to`. Messages that do not fit stay queued.
-    fn pack_for(&mut self, now: Now, to: SocketAddr) {
+    fn pack_datagram_for(&mut self, now: Now, to: SocketAddr) {
         let base = self.config.base_max_payload();
         let may_be_long = self.config.max_payload() > base && self.outbox.bytes(to) > base;
         let max_payload = if may_be_long { self.max_payload_to(to) } else { base };
@@ -355,7 +358,7 @@ fn order_in_datagram(message: &Message) -> u8 {
     }
 }
 
-/// Merges adjacent CLAIMS messages, and removes duplicate claims.
+/// Merges adjacent messages with liveness claims into one, and removes duplicate claims.
 fn merge_claims(messages: &mut Vec<Message>) {
     messages.dedup_by(|message, before| match (before, message) {
         (Message::Claims(known), Message::Claims(more)) if known.len() + more.len() <= CLAIMS_MAX => {

@@ -20,17 +20,17 @@ use crate::wire::{Compared, HOP_COLD, Message, Span};
 /// How a record arrived, which determines how it is forwarded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Source {
-    /// A rumor with this hop count. This member gossips the record with the next hop count.
+    /// By gossip, after this many hops. This member gossips the record on with the next hop count.
     Rumor(u8),
-    /// A large record that an anti-entropy session announced and a stream delivered. It is gossiped like a
-    /// rumor with this hop count.
+    /// Over a stream, because anti-entropy found a record too large for a datagram. The record is gossiped on
+    /// like a rumor with this hop count.
     Repair(u8),
-    /// The relay tree. This member must forward the record to this span.
+    /// Through the relay tree. This member must forward the record to the members in this range of the ring.
     Relay(Option<Span>),
-    /// A HELLO without `spread`, the WELCOME of a join, a batch, or an anti-entropy session. The record is
-    /// not forwarded.
+    /// In a way that needs no forwarding: in a join handshake (HELLO without `spread`, or WELCOME), in a
+    /// batch, or through anti-entropy.
     Quiet,
-    /// A PAGE that this member requested. The record is not forwarded.
+    /// In a page of the state download that this member requested. The record is not forwarded.
     Page,
 }
 
@@ -44,16 +44,16 @@ impl Source {
     }
 }
 
-/// Prepares a member record for sending. A dead member is sent as suspect, because only claims may declare a
-/// member dead.
-pub(super) fn for_sending(member: Member) -> Member {
+/// Prepares a member record for sending. A dead member is sent as suspect, because only a liveness claim,
+/// which names the accusers, may declare a member dead.
+pub(super) fn with_dead_as_suspect(member: Member) -> Member {
     let liveness = if member.liveness == Liveness::Dead { Liveness::Suspect } else { member.liveness };
     Member { liveness, ..member }
 }
 
 /// The record with this ID, or the newer version that has replaced it.
 pub(super) fn find_record(store: &Store, roster: &Roster, id: RumorId) -> Option<Record> {
-    let member = || roster.find_rumor(id).map(for_sending).map(Record::Member);
+    let member = || roster.find_rumor(id).map(with_dead_as_suspect).map(Record::Member);
     store.find(id).map(Record::Entry).or_else(member)
 }
 
@@ -76,14 +76,14 @@ pub(super) fn find_for_repair(
     found
 }
 
-/// Both Merkle trees, for anti-entropy sessions.
-pub(super) struct Trees<'a> {
+/// Gives anti-entropy access to the Merkle trees of the member table and of the entries.
+pub(super) struct MerkleTrees<'a> {
     pub(super) store: &'a mut Store,
     pub(super) roster: &'a Roster,
     pub(super) index: &'a mut MemberIndex,
 }
 
-impl Replicas for Trees<'_> {
+impl Replicas for MerkleTrees<'_> {
     fn root(&mut self, now: Now, tree: Tree, settled: Second) -> Option<u32> {
         match tree {
             Tree::Members => Some(self.roster.root()),
@@ -124,15 +124,15 @@ impl Gossip {
         }
     }
 
-    /// If `old` is an instance whose successor has since died or left, sends the successor's record to the
-    /// peer (`S6`). Anti-entropy compares only live members, so the peer would never learn of it otherwise.
+    /// Tells a peer that still lists the process `old` that a newer process took its name and has since died
+    /// or left (`S6`). Anti-entropy compares only live members, so the peer would never learn this otherwise.
     fn send_successor(&mut self, to: MemberId, old: &Member) {
         let newer = self.roster.by_name(old.name()).filter(|known| {
             let is_newer = (known.profile.generation, known.id()) > (old.profile.generation, old.id());
             is_newer && !known.liveness.is_live()
         });
         if let Some(newer) = newer {
-            self.post(to, Message::member(HOP_COLD, for_sending(newer)), Class::Members);
+            self.post(to, Message::member(HOP_COLD, with_dead_as_suspect(newer)), Class::Members);
         }
     }
 
@@ -149,7 +149,8 @@ impl Gossip {
 
     /// Merges a member record. Returns whether it changed the member table.
     pub(super) fn merge_member(&mut self, now: Now, record: &Member, source: Source) -> bool {
-        // Treat a suspect record as alive. A suspicion needs accusers, which only claims carry.
+        // Treat a record that says "suspect" as alive. A suspicion needs accusers, and member records do not
+        // name any.
         let mut record = record.clone();
         if record.liveness == Liveness::Suspect {
             record.liveness = Liveness::Alive;
@@ -159,17 +160,17 @@ impl Gossip {
         let merged = self.roster.merge(now, &record);
         let (is_new, spread) = match &merged {
             Merged::New => {
-                self.member_changed(now, id, None);
+                self.handle_liveness_change(now, id, None);
                 (true, true)
             }
             Merged::Replaced { old, .. } => {
-                self.retire(now, *old);
-                self.member_changed(now, id, None);
+                self.remove_member_state(now, *old);
+                self.handle_liveness_change(now, id, None);
                 (true, true)
             }
             Merged::Updated { profile, live } => {
                 if let Some(was) = live {
-                    self.member_changed(now, id, Some(*was));
+                    self.handle_liveness_change(now, id, Some(*was));
                 }
                 if *profile {
                     self.update_locks_member(now, id);
@@ -201,8 +202,9 @@ impl Gossip {
             self.relay.handle_record(now.mono, Record::Member(record), rumor, span, is_new && spread);
         }
         let hop = match source {
-            // Also gossip a claim, for members that the relay tree misses. A record's ID does not cover its
-            // incarnation, so announcing the ID would not reveal the change.
+            // If only the member's liveness or incarnation changed, gossip it as a claim too, for members
+            // that the relay tree misses. Announcing the record's ID would not work, because the ID does not
+            // cover the incarnation.
             Source::Relay(_) if !spread => Some(0),
             _ => source.next_hop(),
         };
@@ -218,7 +220,7 @@ impl Gossip {
     }
 
     /// Removes all state for a member ID, after the instance was replaced or the member was forgotten.
-    pub(super) fn retire(&mut self, now: Now, old: MemberId) {
+    pub(super) fn remove_member_state(&mut self, now: Now, old: MemberId) {
         self.detector.handle_member(now, old, &self.roster, &mut self.rng);
         self.forget(now, old);
         self.staleness.handle_forgotten(old);
@@ -229,8 +231,8 @@ impl Gossip {
         self.observed_addresses.forget(old);
     }
 
-    /// Whether an entry only renews an ephemeral value that this member has. A renewal's stamp looks old even
-    /// if it was just written.
+    /// Whether an entry only extends the TTL of an ephemeral value that this member has. A renewal keeps
+    /// almost the original timestamp, so it looks old even if it was just written.
     fn is_ephemeral_renewal(&self, now: Now, entry: &Entry) -> bool {
         entry.is_ephemeral()
             && self.store.get(now, &entry.key).is_some_and(|held| {
@@ -295,7 +297,7 @@ impl Gossip {
                 }
                 self.join.record_entry(entry.version.stamp);
                 self.acknowledge_entry(&entry);
-                self.handover_changed(now, &entry, rumor);
+                self.notify_handover_of_entry(now, &entry, rumor);
                 let hop = match source {
                     Source::Relay(_) => None,
                     _ => source.next_hop().or(arrived.hot.then_some(HOP_COLD)),
@@ -317,8 +319,8 @@ impl Gossip {
                 self.inherit_retention(now, key, version);
             }
             MergedEntry::Known => {}
-            // Entries with short retention (`S10`) often expire while a member is paused or partitioned, so a
-            // late one is not counted as rejected.
+            // Entries that are kept only briefly (`S10`) often expire while a member is paused or
+            // partitioned. Their late arrival is normal, so it is not counted as a rejection.
             MergedEntry::Refused(RefusedEntry::Old) if Retention::is_marked(version.writer) => {}
             MergedEntry::Refused(why) => {
                 self.traffic.dropped_records_refused += 1;
@@ -350,10 +352,15 @@ impl Gossip {
             return;
         }
         let origin = self.roster.profile(self.writer_of(entry.version)).map(|p| p.name.clone());
-        self.emit_numbered(kind, entry.clone(), origin);
+        self.emit_state_changed(kind, entry.clone(), origin);
     }
 
-    pub(super) fn emit_numbered(&mut self, kind: ChangeKind, entry: Arc<Entry>, origin: Option<Arc<str>>) {
+    pub(super) fn emit_state_changed(
+        &mut self,
+        kind: ChangeKind,
+        entry: Arc<Entry>,
+        origin: Option<Arc<str>>,
+    ) {
         self.changes += 1;
         self.emit(Event::StateChanged(Change { number: self.changes, kind, entry, origin }));
     }
@@ -370,7 +377,7 @@ impl Gossip {
     }
 
     /// Notifies watchers of expired entries, and of ephemeral values whose writers have gone or returned.
-    pub(super) fn expire(&mut self, now: Now) {
+    pub(super) fn handle_expired_entries(&mut self, now: Now) {
         let expired = self.store.handle_timeout(now);
         if self.store.take_revived_ephemerals() {
             self.update_live_writers();
@@ -384,16 +391,17 @@ impl Gossip {
         }
     }
 
-    /// Starts replicating an entry that this member wrote. Returns true if the backlog is so large that the
-    /// entry may be left to anti-entropy.
+    /// Starts replicating an entry that this member wrote. Returns true if the replication queue is so long
+    /// that the entry may not be sent, and reach peers only through anti-entropy.
     pub(super) fn spread_own(&mut self, now: Now, entry: Arc<Entry>) -> bool {
         let id = self.store.rumor_of(&entry);
         self.extend_leave(now);
-        self.handover_changed(now, &entry, id);
+        self.notify_handover_of_entry(now, &entry, id);
         let record = Record::Entry(entry.clone());
         if self.relay.carries(&record) || self.relay.batches_large(now.mono, &record, &self.roster) {
             self.rumors.drop_entry(&entry.key);
-            // A member that is leaving does not count itself as live.
+            // Without peers, there is no need to queue the entry. A leaving member does not count itself as
+            // live, so a count of 1 then means one peer.
             if self.roster.live_count() <= 1 && !self.leave.has_begun() && self.own_records_from() <= now.mono
             {
                 self.relay.put_unsent(now.mono, id);
@@ -409,7 +417,7 @@ impl Gossip {
 
     /// Replicates a member record to the cluster: either this member's own (`own`), or that of a member it
     /// has just admitted.
-    pub(super) fn spread_member(&mut self, now: Now, member: Member, id: RumorId, own: bool) {
+    pub(super) fn replicate_member_record(&mut self, now: Now, member: Member, id: RumorId, own: bool) {
         let record = Record::Member(member.clone());
         match self.relay.carries(&record) {
             true if own => self.relay.put_me(now.mono, record, id),
@@ -419,15 +427,15 @@ impl Gossip {
     }
 
     /// Replicates this member's own record after a change.
-    pub(super) fn spread_me(&mut self, now: Now) {
+    pub(super) fn replicate_own_record(&mut self, now: Now) {
         let me = self.roster.me();
         let id = self.roster.hasher().member_rumor(&me.profile);
-        self.spread_member(now, me, id, true);
+        self.replicate_member_record(now, me, id, true);
     }
 
-    /// How many seconds before a BEAT's `clock` the entries are compared. If a peer has pushed `clock` ahead
-    /// of the local wall clock, the difference is added, because this member cannot compare a time that is
-    /// still in its future.
+    /// The age, in seconds before a heartbeat's `clock`, of the state snapshot that the heartbeat offers for
+    /// comparison. If a peer has pushed `clock` ahead of the local wall clock, the difference is added,
+    /// because this member has no snapshot of a time in its future.
     pub(super) fn settle_secs(&self, now: Now, clock: Stamp) -> u8 {
         let ahead = clock.second().0.saturating_sub(now.wall.second().0);
         let ahead = ahead.min(CLOCK_AHEAD_MAX.as_secs() as u32) as u8;
@@ -436,7 +444,7 @@ impl Gossip {
 
     /// Whether this member has this version of a record or a newer one. `large` is whether the record is too
     /// large for a datagram.
-    pub(super) fn knows(&self, id: RumorId, large: bool) -> bool {
+    pub(super) fn knows_record(&self, id: RumorId, large: bool) -> bool {
         // Member records are never large, so a member record with the same ID would only be a collision.
         if large {
             self.store.knows_large(id)
@@ -466,7 +474,7 @@ impl Gossip {
     }
 
     /// Records the result of comparing entries with `peer`, whether or not an anti-entropy session follows.
-    pub(super) fn record_compared(&mut self, now: Now, peer: MemberId, entries: Compared) {
+    pub(super) fn update_replication_lag(&mut self, now: Now, peer: MemberId, entries: Compared) {
         match entries {
             Compared::Equal => self.sync.lag.record_match(now.mono, peer),
             Compared::Differ | Compared::Far => self.sync.lag.record_difference(now.mono, peer),
@@ -477,7 +485,7 @@ impl Gossip {
     pub(super) fn sync_timeout(&mut self, now: Now) {
         self.sync.set_rtt(self.detector.rtt_max_recent());
         self.sync.set_skips_missing(self.skips_missing(now));
-        let mut trees = Trees { store: &mut self.store, roster: &self.roster, index: &mut self.index };
+        let mut trees = MerkleTrees { store: &mut self.store, roster: &self.roster, index: &mut self.index };
         self.sync.handle_timeout(now, &mut trees, &mut self.rng);
     }
 }

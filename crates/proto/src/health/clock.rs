@@ -11,27 +11,27 @@ use crate::roster::{GENERATION_AHEAD_MAX, Roster};
 use crate::tables::{Recent, make_room};
 use crate::time::{Mono, Now, millis};
 
-/// A clock whose offset exceeds this is reported as wrong.
+/// A clock that differs from the others by more than this many milliseconds is reported as wrong.
 const WRONG_OFFSET_MS: u64 = 10_000;
 
-/// Maximum difference between clocks that agree. A wrong clock is reported again only after its offset has
-/// dropped below this.
-const AGREEMENT_MS: u64 = 5_000;
+/// Two clocks agree if they differ by at most this many milliseconds. After this member's clock was reported
+/// as wrong, it must agree with the others before it can be reported again.
+const AGREEING_OFFSET_MAX_MS: u64 = 5_000;
 
 /// Maximum peers whose clocks are compared. A full table evicts the peer with the oldest reading.
 const PEER_CLOCKS_MAX: usize = 64;
 
-/// Minimum change of an offset that triggers a new comparison.
-const OFFSET_STEP_MS: u64 = 50;
+/// The clocks are compared again only if the offset to a peer has changed by at least this many milliseconds.
+const OFFSET_CHANGE_MIN_MS: u64 = 50;
 
 /// Interval at which a member sends its clock to a peer from which it only receives heartbeats.
 pub const CLOCK_SEND_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Delay before clocks that disagree without a majority are reported. Just after a start, some readings are
-/// still missing.
+/// If no majority of the clocks agrees, the disagreement is reported only after this delay. Just after a
+/// start, the readings of some peers are still missing.
 const NO_MAJORITY_DELAY: Duration = Duration::from_secs(10);
 
-/// Number of send intervals after which a clock reading expires.
+/// A peer's clock reading expires after this multiple of the interval at which readings arrive.
 const READING_TTL_INTERVALS: u32 = 3;
 
 /// If this process misses a deadline by at least this much, it counts as having been paused.
@@ -55,14 +55,14 @@ enum ClockState {
     Right,
     /// A majority of the clocks agree with each other, but not with this member's.
     Wrong,
-    /// There has been no majority since this time.
+    /// Since this time, no majority of the clocks has agreed with each other.
     Unclear(Mono),
 }
 
-/// Maximum entries of `far_clocks`: processes that cannot join this member because of their clock offset.
+/// Maximum number of processes remembered as unable to join because their clocks are too far off.
 const FAR_CLOCKS_MAX: usize = 16;
 
-/// How long a process in `far_clocks` is remembered.
+/// How long a process is remembered as unable to join because its clock is too far off.
 const FAR_CLOCKS_TTL: Duration = Duration::from_secs(60);
 
 /// A clock that differs from the others.
@@ -84,7 +84,7 @@ pub enum ClockOff {
 pub struct OwnOffset {
     /// How far the clock is ahead of the majority's, in milliseconds.
     pub off_ms: i64,
-    /// Whether the clock is wrong and the user must be notified. It is set once, until the clock has been
+    /// Whether the user must be notified that the clock is wrong. True only once, until the clock has been
     /// correct again.
     pub is_newly_wrong: bool,
 }
@@ -92,15 +92,16 @@ pub struct OwnOffset {
 /// The clocks of other members in comparison with this member's.
 pub struct Clocks {
     peers: BTreeMap<MemberId, PeerClock>,
-    /// Readings are ignored until this time, because they may have been queued in the socket while this
-    /// process was paused.
+    /// Peers' clock readings are ignored until this time, because they may have been queued in the socket
+    /// while this process was paused.
     stale_until: Mono,
-    /// The reference point for detecting a jump of this member's wall clock.
+    /// An earlier reading of both local clocks. If the wall clock has since advanced by a different amount
+    /// than the monotonic clock, it has jumped.
     steady_since: Option<Now>,
     /// Processes whose clock is too far off to join. Each has its name, and the milliseconds by which this
     /// member's clock is ahead.
     far_clocks: Recent<SocketAddr, (Arc<str>, i64)>,
-    /// See [`Clocks::off_ms`].
+    /// How far this member's clock is ahead of the majority's, in milliseconds.
     off_ms: i64,
     state: ClockState,
     /// Whether the user has been notified that this member's clock is wrong.
@@ -122,12 +123,12 @@ impl Default for Clocks {
     }
 }
 
-/// Returns the longest range of `sorted` whose values lie within [`AGREEMENT_MS`] of each other.
+/// Returns the longest range of `sorted` whose values lie within [`AGREEING_OFFSET_MAX_MS`] of each other.
 fn largest_agreement(sorted: &[i64]) -> &[i64] {
     let mut best: &[i64] = &[];
     for (start, &first) in sorted.iter().enumerate() {
         let rest = sorted.get(start..).unwrap_or_default();
-        let count = rest.partition_point(|&off| off.abs_diff(first) <= AGREEMENT_MS);
+        let count = rest.partition_point(|&off| off.abs_diff(first) <= AGREEING_OFFSET_MAX_MS);
         if count > best.len() {
             best = rest.get(..count).unwrap_or_default();
         }
@@ -159,12 +160,13 @@ impl Clocks {
     /// Forgets the clock of a member that is gone.
     pub fn forget(&mut self, now: Mono, id: MemberId) {
         if self.peers.remove(&id).is_some() {
-            self.compare(now);
+            self.compare_clocks(now);
         }
     }
 
-    /// Compares all clocks, including this member's. If more than half of them agree, these are right.
-    fn compare(&mut self, now: Mono) {
+    /// Decides whether this member's clock is right. If more than half of all clocks agree with each other,
+    /// their time counts as correct.
+    fn compare_clocks(&mut self, now: Mono) {
         let mut all: Vec<i64> = self.peers.values().map(|d| d.off_ms).collect();
         all.sort_unstable();
         let others = median(&all);
@@ -182,14 +184,14 @@ impl Clocks {
 
     /// Detects a jump of this member's wall clock, and shifts all peer offsets by it without waiting for new
     /// readings.
-    fn follow_jump(&mut self, now: Now) {
+    fn adjust_for_clock_jump(&mut self, now: Now) {
         let since = self.steady_since.get_or_insert(now);
         let expected = since.wall.0.saturating_add(millis(now.mono.since(since.mono)));
         let jump_ms = (now.wall.0 as i64).saturating_sub(expected as i64);
-        if jump_ms.unsigned_abs() >= OFFSET_STEP_MS {
+        if jump_ms.unsigned_abs() >= OFFSET_CHANGE_MIN_MS {
             *since = now;
             self.peers.values_mut().for_each(|peer| peer.off_ms = peer.off_ms.saturating_add(jump_ms));
-            self.compare(now.mono);
+            self.compare_clocks(now.mono);
         }
     }
 
@@ -201,7 +203,7 @@ impl Clocks {
         let has_dropped_any = self.peers.len() < known;
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.received_at = now;
-            if !has_dropped_any && peer.off_ms.abs_diff(off_ms) < OFFSET_STEP_MS {
+            if !has_dropped_any && peer.off_ms.abs_diff(off_ms) < OFFSET_CHANGE_MIN_MS {
                 return;
             }
             peer.off_ms = off_ms;
@@ -209,12 +211,12 @@ impl Clocks {
             make_room(&mut self.peers, &from, PEER_CLOCKS_MAX, |peer| peer.received_at);
             self.peers.insert(from, PeerClock { received_at: now, off_ms });
         }
-        self.compare(now);
+        self.compare_clocks(now);
     }
 
     /// The clocks that are over 10 s off, including those of processes that cannot join.
     fn wrong_clocks(&self, now: Mono) -> Vec<ClockOff> {
-        let mut wrong = self.wrong_members(now);
+        let mut wrong = self.wrong_member_clocks(now);
         wrong.extend(
             self.far_clocks.iter(now).map(|(at, (name, ms))| ClockOff::Far(Arc::clone(name), *at, *ms)),
         );
@@ -226,7 +228,7 @@ impl Clocks {
         self.far_clocks.contains(now, address)
     }
 
-    fn wrong_members(&self, now: Mono) -> Vec<ClockOff> {
+    fn wrong_member_clocks(&self, now: Mono) -> Vec<ClockOff> {
         let far = |off_ms: &i64| off_ms.unsigned_abs() > WRONG_OFFSET_MS;
         match self.state {
             ClockState::Wrong => Some(self.off_ms).filter(far).map(ClockOff::Own).into_iter().collect(),
@@ -258,7 +260,7 @@ impl Clocks {
 
     /// Returns whether a joining process and this member would reject each other's records, because their
     /// clocks are too far apart. Health reports name such a process for a minute.
-    pub fn check_far(&mut self, now: Now, member: &Member, wall_ms: Option<u64>) -> bool {
+    pub fn check_excessive_skew(&mut self, now: Now, member: &Member, wall_ms: Option<u64>) -> bool {
         let Some(wall_ms) = wall_ms else { return false };
         let off_ms = (now.wall.0 as i64).saturating_sub(wall_ms as i64);
         let is_far = u128::from(off_ms.unsigned_abs()) > GENERATION_AHEAD_MAX.as_millis();
@@ -270,17 +272,17 @@ impl Clocks {
         is_far
     }
 
-    /// Detects a pause of this process, such as by SIGSTOP, from how late it is for its `deadline`. Call it
-    /// before setting the next deadline.
+    /// Detects that this process was paused (by SIGSTOP, for example) because it missed `deadline`. If so,
+    /// clock readings are ignored for a while. Call it before setting the next deadline.
     pub fn check_pause(&mut self, now: Mono, deadline: Mono) {
         if deadline < now && now.since(deadline) >= PAUSE_THRESHOLD {
-            self.ignore_stale(now);
+            self.ignore_stale_readings(now);
         }
     }
 
     /// Ignores the clocks of other members for [`CATCH_UP_DELAY`], because their datagrams have waited in the
     /// socket.
-    pub fn ignore_stale(&mut self, now: Mono) {
+    pub fn ignore_stale_readings(&mut self, now: Mono) {
         self.stale_until = now + CATCH_UP_DELAY;
     }
 
@@ -297,14 +299,14 @@ impl Clocks {
             return None;
         }
         let ttl = CLOCK_SEND_INTERVAL.max(beat_period) * READING_TTL_INTERVALS;
-        self.follow_jump(now);
+        self.adjust_for_clock_jump(now);
         self.record(now.mono, from, (now.wall.0 as i64).saturating_sub(wall_ms as i64), ttl);
         let distance_ms = self.off_ms.unsigned_abs();
         let is_newly_wrong =
             self.state == ClockState::Wrong && distance_ms > WRONG_OFFSET_MS && !self.is_reported;
         if is_newly_wrong {
             self.is_reported = true;
-        } else if distance_ms < AGREEMENT_MS {
+        } else if distance_ms < AGREEING_OFFSET_MAX_MS {
             self.is_reported = false;
         }
         Some(OwnOffset { off_ms: self.off_ms, is_newly_wrong })
@@ -344,12 +346,12 @@ mod tests {
     fn local_clock_jump_is_reported_without_new_readings() {
         let mut clock = clock(&[20, 0, -10]);
         let at = |mono_ms: u64, wall: u64| Now { mono: Mono(mono_ms * 1_000_000), wall: Wall(wall) };
-        clock.follow_jump(at(1_000, 500_000));
-        clock.follow_jump(at(2_000, 501_000));
+        clock.adjust_for_clock_jump(at(1_000, 500_000));
+        clock.adjust_for_clock_jump(at(2_000, 501_000));
         assert_eq!(clock.off_ms(), 0);
-        clock.follow_jump(at(3_000, 562_000));
+        clock.adjust_for_clock_jump(at(3_000, 562_000));
         assert_eq!(clock.wrong_clocks(Mono(1)), [ClockOff::Own(60_000)]);
-        clock.follow_jump(at(4_000, 503_000));
+        clock.adjust_for_clock_jump(at(4_000, 503_000));
         assert_eq!(clock.wrong_clocks(Mono(1)), []);
     }
 

@@ -10,9 +10,10 @@ use crate::member::{Liveness, MemberId, Profile};
 use crate::roster::Roster;
 use crate::time::Now;
 
-/// Maximum time by which a replacement may start before the old process dies, in milliseconds. A process that
-/// started within this time of the old one's start counts as its sibling instead.
-const OVERLAP_MS: u64 = 300_000;
+/// A new process can count as the replacement of a dead member if it started at most this many milliseconds
+/// before the death. If it also started within this time of the dead member's own start, the two count as
+/// parallel replicas instead.
+const REPLACEMENT_OVERLAP_MAX_MS: u64 = 300_000;
 
 /// A dead member and the time of its death, in milliseconds of the wall clock.
 struct Death<'a> {
@@ -23,11 +24,14 @@ struct Death<'a> {
 impl Death<'_> {
     fn is_followed_by(&self, other: &Profile) -> bool {
         let (began, started) = (self.profile.generation.0, other.generation.0);
-        started >= self.at || started + OVERLAP_MS >= self.at && started >= began + OVERLAP_MS
+        started >= self.at
+            || started + REPLACEMENT_OVERLAP_MAX_MS >= self.at
+                && started >= began + REPLACEMENT_OVERLAP_MAX_MS
     }
 }
 
-/// The name up to its first separator, without a number: `api` of `api-7d4b9c6f5-x2x8z` and of `api3`.
+/// The part of a member name before its first separator, without trailing digits. Both `api-7d4b9c6f5-x2x8z`
+/// and `api3` give `api`.
 fn first_word(name: &str) -> &str {
     let word = name.split(['-', '_', '.', ':', ' ']).next().unwrap_or(name);
     word.trim_end_matches(|c: char| c.is_ascii_digit())
@@ -75,7 +79,7 @@ pub(super) fn replaced_members(now: Now, roster: &Roster) -> BTreeSet<MemberId> 
         Some(Death { profile: profile(*id)?, at: now.wall.0.saturating_sub(ago) })
     });
     let deaths: Vec<Death<'_>> = deaths.collect();
-    let earliest = deaths.first().map_or(0, |death| death.at.saturating_sub(OVERLAP_MS));
+    let earliest = deaths.first().map_or(0, |death| death.at.saturating_sub(REPLACEMENT_OVERLAP_MAX_MS));
     let all = roster.live_ids().chain(gone.iter().map(|(id, _)| *id)).filter_map(profile);
     replaced(&deaths, all.filter(|p| p.generation.0 >= earliest).collect())
 }
