@@ -17,43 +17,48 @@ use crate::roster::Roster;
 use crate::time::{Mono, Now};
 use crate::wire::{Message, POLLED_KEYS_MAX, PolledKey};
 
-/// Maximum number of concurrent waits. Further calls are rejected.
+/// Maximum number of calls that wait concurrently for a write to replicate. Further calls are rejected.
 pub const WAITERS_MAX: usize = 1_024;
-/// Maximum number of acknowledgements that all waits together may need. Further calls are rejected.
+/// Maximum number of acknowledgements that all waiting calls together may need. Further calls are rejected.
 const AWAITED_MAX: usize = 1 << 18;
-/// Maximum number of POLLs in a burst. With [`POLL_INTERVAL`], this allows at most 500 in any second.
+/// Maximum number of acknowledgement requests (POLL) in a burst. With [`POLL_INTERVAL`], this allows at most
+/// 500 in any second.
 const POLL_BURST: u32 = 50;
-/// Minimum time between POLLs once the burst is used up.
+/// Minimum time between acknowledgement requests (POLL) once [`POLL_BURST`] is used up.
 const POLL_INTERVAL: Duration = Duration::from_micros(2_223);
-/// Delay between the last POLL of a round and the next round.
+/// If acknowledgements are still missing after one round of polling peers, the next round starts after this
+/// delay.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
-/// Number of members that a round polls in addition to the acknowledgements still needed.
+/// Each round of polling asks this many more members than the number of acknowledgements still needed.
 const EXTRA_TARGETS: usize = 3;
-/// Estimated replication delay for each doubling of the cluster size. The first round starts immediately,
-/// because a member that lacks the version responds when it arrives. The second round only recovers lost
-/// responses, so it waits until the version has probably reached every member.
+/// Estimated replication delay for each doubling of the cluster size, which sets the time between the first
+/// two rounds of polling. The first round starts immediately, because a member that lacks the version
+/// responds once the version arrives. The second round only recovers lost responses, so it waits until the
+/// version has probably reached every member.
 const SPREAD_ROUND_INTERVAL: Duration = Duration::from_millis(25);
-/// Maximum number of peers' polls that are kept pending until their version arrives here.
+/// Maximum number of acknowledgement requests from peers that are kept until the requested version arrives
+/// here.
 const PENDING_POLLS_MAX: usize = 1_024;
-/// How long a peer's poll stays pending.
+/// How long a peer's acknowledgement request is kept while the requested version has not arrived here.
 const PENDING_POLL_TTL: Duration = Duration::from_secs(1);
-/// Maximum number of unconfirmed members that a timed-out wait reports by name.
+/// When a wait for replication times out, it names at most this many of the members that did not acknowledge.
 const MISSING_NAMES_MAX: usize = 10;
-/// Maximum number of IDs in one POLL.
+/// Maximum number of version IDs in one acknowledgement request (POLL).
 const POLL_IDS_MAX: usize = 200;
-/// Maximum length of [`Waiter::polled_newer`]. When it is full, the oldest version is evicted.
+/// Maximum number of newer versions of the awaited key that one waiting call remembers. Beyond this, the
+/// oldest is evicted.
 const POLLED_NEWER_MAX: usize = 16;
 
 /// An action that the engine executes for [`ReplicationAcks`].
 #[derive(Clone, PartialEq, Debug)]
 pub enum AckAction {
-    /// Send a POLL or POLL_KEYS in a datagram.
+    /// Send an acknowledgement request (POLL or POLL_KEYS) in a datagram.
     Send { to: MemberId, message: Message },
     /// Emit an event to the user.
     Emit(Event),
 }
 
-/// The version that a caller waits for.
+/// The version of a key whose replication a caller is waiting for.
 pub struct Target {
     pub key: Key,
     pub asked: PolledKey,
@@ -64,20 +69,20 @@ pub struct Target {
 /// A call that waits for enough members to acknowledge a version.
 struct Waiter {
     target: Target,
-    /// Newer versions that earlier POLLs named. A late acknowledgement of one still counts, even if the key
-    /// has changed again.
+    /// Newer versions of the key that peers were also asked to acknowledge. A late acknowledgement of any of
+    /// them still counts, even if the key has changed again.
     polled_newer: VecDeque<RumorId>,
     /// Number of acknowledgements needed from other members.
     wanted: usize,
     /// Members that have acknowledged the version.
     confirmed: BTreeSet<MemberId>,
-    /// Members that this round has yet to poll.
+    /// Members that have yet to be asked for an acknowledgement in the current round of polling.
     unpolled: BTreeSet<MemberId>,
-    /// When the next round begins.
+    /// When the next round of polling peers begins.
     next_round: Mono,
-    /// Time from the current round to the next one.
+    /// Time from the current round of polling to the next one.
     round_interval: Duration,
-    /// Whether the first round has started.
+    /// Whether the first round of polling peers has started.
     has_polled: bool,
     /// When the wait times out.
     until: Mono,
@@ -89,7 +94,8 @@ impl Waiter {
         ids.iter().any(|id| *id == asked.id() || Some(*id) == *newer || self.polled_newer.contains(id))
     }
 
-    /// Returns the IDs to put in a POLL, and remembers the newer version among them.
+    /// Returns the version IDs to ask a peer about: the awaited version, and the key's latest version if that
+    /// is newer. Remembers the newer version, so that its acknowledgement counts.
     fn poll(&mut self) -> impl Iterator<Item = RumorId> {
         if let Some(newer) = self.target.newer.filter(|newer| self.polled_newer.back() != Some(newer)) {
             if self.polled_newer.len() == POLLED_NEWER_MAX {
@@ -112,25 +118,26 @@ impl Waiter {
     }
 }
 
-/// Tracks local waits for acknowledgements, and peers' polls for versions that have not arrived yet.
+/// Tracks replication acknowledgements in both directions: local calls that wait for them, and peers'
+/// requests for versions that have not arrived here yet.
 #[derive(Default)]
 pub struct ReplicationAcks {
     actions: VecDeque<AckAction>,
     waiters: BTreeMap<u64, Waiter>,
     next_number: u64,
-    /// Total number of acknowledgements that all waits need.
+    /// Total number of acknowledgements that all waiting calls need.
     awaited: usize,
-    /// Versions that this member lacks, with the members that polled for each.
+    /// Versions that this member lacks, each with the peers that asked for its acknowledgement.
     pending_polls: BTreeMap<RumorId, BTreeSet<MemberId>>,
-    /// The same polls in arrival order, for expiry.
+    /// The requests in `pending_polls` in arrival order, for expiring them.
     pending_by_time: VecDeque<(Mono, RumorId, MemberId)>,
-    /// Pending POLL_KEYS requests. Maps (key hash, requester, ID) to the requested version and the arrival
-    /// time.
+    /// Peers' requests (POLL_KEYS) to acknowledge a key once it has at least a given version here. Maps (key
+    /// hash, requester, version ID) to the requested version and the request's arrival time.
     pending_key_polls: BTreeMap<(u64, MemberId, RumorId), (Version, Mono)>,
     /// Token bucket: the number of POLLs that may be sent now.
     tokens: u32,
     tokens_at: Mono,
-    /// Number of the next waiter to serve, in round-robin order.
+    /// The key in `waiters` of the call whose peers are polled next. Calls are served in round-robin order.
     turn: u64,
     /// How many POLLs were sent, and how many members confirmed a version.
     pub metrics: MessagingMetrics,
@@ -141,11 +148,12 @@ impl ReplicationAcks {
         ReplicationAcks { tokens: POLL_BURST, tokens_at: now.mono, ..ReplicationAcks::default() }
     }
 
-    /// Starts waiting until `wanted` other members have the target version or a newer one. Returns the number
-    /// that [`Event::Confirmed`] will carry. `age` is the version's age by the local wall clock.
+    /// Starts waiting until `wanted` other members have the version `target` or a newer one. Returns the
+    /// number that identifies this wait in [`Event::Confirmed`]. `age` is the version's age by the local wall
+    /// clock.
     ///
     /// # Errors
-    /// [`CallError::TooMany`].
+    /// [`CallError::TooMany`] if too many calls are waiting already.
     pub fn wait(
         &mut self,
         now: Now,
@@ -197,8 +205,8 @@ impl ReplicationAcks {
         }
     }
 
-    /// Stops polling a member that left, died or was replaced. Waits continue even if too few members remain,
-    /// because a replacement can still acknowledge.
+    /// Stops polling a member that left, died or restarted. Calls keep waiting even if too few members
+    /// remain, because a replacement member can still acknowledge.
     pub fn handle_gone(&mut self, id: MemberId) {
         for waiter in self.waiters.values_mut() {
             waiter.unpolled.remove(&id);
@@ -212,8 +220,8 @@ impl ReplicationAcks {
         }
     }
 
-    /// Handles an entry that was written or merged here. An acknowledgement of it also satisfies waits for
-    /// older versions of its key.
+    /// Handles an entry that was written or merged here. If calls are waiting for an older version of its
+    /// key, an acknowledgement of this newer version now counts for them too.
     pub fn handle_changed(&mut self, entry: &Entry, id: impl Fn() -> RumorId) {
         let targets = self.waiters.values_mut().map(|waiter| &mut waiter.target);
         let mut newer = None;
@@ -223,7 +231,8 @@ impl ReplicationAcks {
         }
     }
 
-    /// Records that `to` polled for versions that this member lacks, so that it can respond when they arrive.
+    /// Records that `to` asked for acknowledgements of versions that this member lacks, so that this member
+    /// can respond when they arrive.
     pub fn record_query(&mut self, now: Mono, to: MemberId, ids: impl Iterator<Item = RumorId>) {
         for id in ids {
             if self.pending_polls.entry(id).or_default().insert(to) {
@@ -252,13 +261,13 @@ impl ReplicationAcks {
         }
     }
 
-    /// Whether any peer's poll is pending.
+    /// Whether any peer is waiting for this member to acknowledge a version that has not arrived yet.
     pub fn has_pending_polls(&self) -> bool {
         !self.pending_polls.is_empty() || !self.pending_key_polls.is_empty()
     }
 
-    /// Removes the pending key polls that the newly arrived `version` satisfies. Returns each requester with
-    /// the ID to acknowledge.
+    /// Removes the pending requests for this key that the newly arrived `version` satisfies. Returns each
+    /// requester with the version ID to acknowledge.
     pub fn take_key_requesters(&mut self, key_hash: u64, version: Version) -> Vec<(MemberId, RumorId)> {
         let first = (key_hash, MemberId(0), RumorId { bucket: 0, tag: 0 });
         let of_key = self.pending_key_polls.range(first..).take_while(|((hash, ..), _)| *hash == key_hash);
@@ -270,12 +279,12 @@ impl ReplicationAcks {
         answered
     }
 
-    /// Removes the pending polls for a newly arrived version, and returns their senders.
+    /// Removes the pending acknowledgement requests for a newly arrived version, and returns their senders.
     pub fn take_requesters(&mut self, id: RumorId) -> BTreeSet<MemberId> {
         self.pending_polls.remove(&id).unwrap_or_default()
     }
 
-    /// Handles SEEN, by which `from` acknowledges these versions.
+    /// Handles a SEEN message, with which `from` acknowledges that it has the versions `ids`.
     pub fn handle_seen(&mut self, from: MemberId, ids: &[RumorId]) {
         let mut done = Vec::new();
         let seen = &mut self.metrics.seen_received;
@@ -301,7 +310,8 @@ impl ReplicationAcks {
         self.waiters.values().map(|w| w.deadline(send_at)).min().unwrap_or(Mono::FAR)
     }
 
-    /// Times out waits, starts due rounds, and sends as many POLLs as the rate limit allows.
+    /// Fails the waiting calls that have timed out, and asks peers for missing acknowledgements as far as the
+    /// rate limit allows.
     pub fn handle_timeout(&mut self, now: Now, roster: &Roster, rng: &mut Rng) {
         let gained = now.mono.since(self.tokens_at).as_nanos() / POLL_INTERVAL.as_nanos();
         let gained = u32::try_from(gained).unwrap_or(u32::MAX);
@@ -339,8 +349,8 @@ impl ReplicationAcks {
         }
     }
 
-    /// Picks the next member to poll. Returns it with the IDs that any waiter needs from it, and with the
-    /// awaited versions that have been overwritten.
+    /// Picks the next member to ask for acknowledgements. Returns the member, the version IDs that any
+    /// waiting call needs from it, and the keys whose awaited version has since been overwritten.
     fn next_poll(&mut self, now: Mono) -> Option<(MemberId, Vec<RumorId>, Vec<PolledKey>)> {
         let has_round = |(number, w): (&u64, &Waiter)| w.unpolled.first().map(|to| (*number, *to));
         let turn = self.waiters.range(self.turn..).find_map(has_round);
@@ -371,12 +381,12 @@ impl ReplicationAcks {
         self.actions.pop_front()
     }
 
-    /// The number of active waits.
+    /// The number of calls that are waiting for acknowledgements.
     pub fn len(&self) -> usize {
         self.waiters.len()
     }
 
-    /// Whether no wait is active.
+    /// Whether no call is waiting for acknowledgements.
     pub fn is_empty(&self) -> bool {
         self.waiters.is_empty()
     }

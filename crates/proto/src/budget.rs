@@ -1,5 +1,5 @@
 //! The bandwidth budget: one limit for all datagrams and frames, divided among three token buckets. Bulk
-//! transfers over streams may have a higher limit, and use whatever other traffic leaves of it.
+//! transfers over streams may have a second, higher limit, of which they get what other traffic does not use.
 
 use std::time::Duration;
 
@@ -15,13 +15,14 @@ pub const BACKLOG_DELAY_MAX: Duration = Duration::from_secs(1);
 /// The traffic class of a datagram, in order of decreasing priority.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Class {
-    /// BEAT, ACK, PING, direct claims, HELLO, CHALLENGE and WELCOME. Charged to the `Members` bucket, but
-    /// never delayed.
+    /// Failure detection and the join handshake: BEAT, ACK, PING, direct liveness claims, HELLO, CHALLENGE
+    /// and WELCOME. Charged to the `Members` bucket, but never delayed.
     Detector,
-    /// Indirect probes (`D5`), also charged to the `Members` bucket. They are delayed once it is overdrawn by
-    /// [`OVERDRAFT`], because each probe uses several relays and is retried.
+    /// Pings through relays (`D5`), also charged to the `Members` bucket. They can be numerous, because each
+    /// probe uses several relays and is retried. They are therefore delayed once the bucket is overdrawn by
+    /// [`OVERDRAFT`].
     Relayed,
-    /// Claims and member records.
+    /// Member records, and claims about the liveness of members.
     Members,
     /// Entries of the shared state.
     Entries,
@@ -32,27 +33,30 @@ pub enum Class {
 /// The shares of the bandwidth that refill the `Members`, `Entries` and `Repair` buckets.
 const SHARES: [f64; 3] = [0.25, 0.5, 0.25];
 
-/// Cap on the burst size, which is otherwise 1/4 s of bandwidth. It fits the smallest common socket receive
-/// buffer. At high rates the cap rises to 1/64 s of bandwidth, because a busy host sends only every 10 ms.
+/// Cap on the burst size, which is otherwise 1/4 s of bandwidth. A burst of this size fits the smallest
+/// common socket receive buffer. At high rates the cap rises to 1/64 s of bandwidth, because a busy process
+/// sends only every 10 ms.
 pub(crate) const BURST_BYTES: f64 = 64_000.0;
 
-/// Burst size of bulk transfers, in seconds of the bulk rate.
+/// Burst size of bulk transfers, as the number of seconds of traffic at their rate limit.
 const BULK_BURST_SECS: f64 = 1.0 / 64.0;
 
-/// How far indirect probes may overdraw their bucket, in seconds of bandwidth.
+/// How far pings through relays may overdraw their token bucket, in seconds of bandwidth.
 const OVERDRAFT: f64 = 1.0 / 32.0;
 
-/// Token buckets that count bytes. A full bucket overflows into the others.
+/// Limits outgoing bandwidth with three token buckets that count bytes. A full bucket overflows into the
+/// others.
 ///
-/// A class spends its own tokens first, then borrows from other buckets down to half of their depth.
-/// `Members` may borrow all their tokens. A class whose bucket is full may send one datagram of any size,
-/// because under a very low limit a datagram can exceed the bucket's depth.
+/// A traffic [`Class`] spends the tokens of its own bucket first. It may then borrow from the other buckets
+/// until they are half empty; `Members` may borrow all their tokens. A class whose bucket is full may send
+/// one datagram of any size, because under a very low limit a datagram can exceed the bucket's capacity.
 #[derive(Clone, Debug)]
 pub struct Budget {
     bytes_per_second: f64,
     tokens: [f64; 3],
     filled_at: Mono,
-    /// The bucket for all traffic combined, and its rate in bytes per second. `None` disables bulk transfers.
+    /// The limit for bulk transfers: a token bucket that all traffic is charged to, and its rate in bytes per
+    /// second. `None` disables bulk transfers.
     bulk: Option<(Bucket, f64)>,
 }
 
@@ -78,7 +82,7 @@ impl Budget {
         Some(Duration::from_secs_f64((-bucket.fill(now)).max(0.0) / *rate))
     }
 
-    /// Charges a frame of a bulk transfer.
+    /// Charges `bytes` to the limit for bulk transfers.
     pub fn spend_bulk(&mut self, now: Mono, bytes: usize) {
         if let Some((bucket, _)) = &mut self.bulk {
             bucket.left = bucket.fill(now) - bytes as f64;

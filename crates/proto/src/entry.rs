@@ -19,10 +19,11 @@ pub const NAMESPACED: &[u8] = "\u{10ffff}\u{10ffff}hearsay/".as_bytes();
 /// Upper bound of the namespaced keys. It sorts after all of them, and before any user key that follows them.
 pub const NAMESPACED_END: &[u8] = b"\xf4\x8f\xbf\xbf\xf4\x8f\xbf\xbfhearsay/\xff";
 
-/// A TTL with this remainder modulo [`EPHEMERAL_STEP_MS`] marks an ephemeral value, which lives only as long
-/// as its writer (docs/protocol/ephemeral.md). The remainder is odd, so a TTL of whole seconds never matches.
+/// Ephemeral values, which live only as long as their writer, are marked by their TTL: it has this remainder
+/// modulo [`EPHEMERAL_STEP_MS`] (docs/protocol/ephemeral.md). The remainder is odd, so a TTL of whole seconds
+/// never matches.
 const EPHEMERAL_MARK_MS: u64 = 0x7_3a5d;
-/// The divisor for [`EPHEMERAL_MARK_MS`].
+/// Distance between consecutive TTLs that mark an ephemeral value. See [`EPHEMERAL_MARK_MS`].
 const EPHEMERAL_STEP_MS: u64 = 1 << 20;
 
 /// Rounds `least_ms` up to the next TTL that marks an ephemeral value. This adds at most 18 minutes.
@@ -39,8 +40,8 @@ pub fn is_ephemeral_ttl(ttl_ms: Option<u64>) -> bool {
 /// A state key of 1..=512 bytes. Keys are ordered bytewise.
 pub type Key = Arc<[u8]>;
 
-/// The version of an entry, ordered by stamp and then by writer. When writes conflict, every member keeps the
-/// greater version.
+/// The version of an entry, ordered by timestamp and then by writer. When writes conflict, every member keeps
+/// the greater version.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Version {
     /// Hybrid logical time of the write.
@@ -97,11 +98,11 @@ pub struct Entry {
     pub key: Key,
     /// The value; empty in a tombstone.
     pub value: Arc<[u8]>,
-    /// When it was written, and by which member.
+    /// When the entry was written, and by which member.
     pub version: Version,
     /// Whether the key was deleted or has expired.
     pub tombstone: bool,
-    /// TTL in milliseconds, counted from the version's stamp. `None` if the entry never expires.
+    /// TTL in milliseconds, counted from the time of the write. `None` if the entry never expires.
     pub ttl_ms: Option<u64>,
 }
 

@@ -1,8 +1,8 @@
 //! The interface between the engine (`crate::gossip`) and the `Messenger` of `crates/messages`.
 //!
-//! Each state machine has its own mutex, so messages are encoded, written and read while the engine is busy.
-//! A request or direct message takes the engine's mutex once, to look up its recipient, and may wait for the
-//! engine to finish one step.
+//! The engine and the messenger each have their own mutex, so messages can be encoded, written and read while
+//! the engine is busy. Sending a request or direct message takes the engine's mutex once, to look up the
+//! recipient, and may wait for the engine to finish one step.
 //!
 //! The messenger depends on the engine for membership and datagrams. The engine supplies the live members
 //! ([`View`]), reports departures and received datagrams ([`FromEngine`]), and sends messages that the
@@ -17,10 +17,11 @@ use crate::output::Event;
 use crate::time::{Now, Wall};
 use crate::wire::Message;
 
-/// Maximum time between refreshes of the [`View`] while messages are in flight.
+/// Maximum time between refreshes of the messenger's membership snapshot ([`View`]) while messages are in
+/// flight.
 pub const VIEW_TTL: Duration = Duration::from_secs(1);
-/// Minimum time between refreshes of the [`View`], unless a message is waiting for one. This lets one refresh
-/// cover a burst of joins.
+/// Minimum time between refreshes of the membership snapshot ([`View`]), unless a message is waiting for a
+/// refresh. This lets one refresh cover a burst of joins.
 pub const VIEW_INTERVAL_MIN: Duration = Duration::from_millis(20);
 
 /// What the messenger knows about another live member.
@@ -35,7 +36,8 @@ pub struct Peer {
     pub started: Wall,
 }
 
-/// A snapshot of the engine's membership. It is taken only if this member sends or receives messages.
+/// A snapshot of the cluster's membership for the messenger. It is taken only if this member sends or
+/// receives messages.
 #[derive(Clone, PartialEq, Debug)]
 pub struct View {
     /// When the snapshot was taken.
@@ -49,7 +51,7 @@ pub struct View {
     pub wait: Duration,
 }
 
-/// Whether this event may make the current [`View`] stale.
+/// Whether this event may make the messenger's membership snapshot ([`View`]) stale.
 pub fn changes_view(event: &Event) -> bool {
     matches!(
         event,
@@ -68,12 +70,12 @@ pub fn changes_view(event: &Event) -> bool {
 /// A notification from the engine, passed to `Messenger::handle_engine`.
 #[derive(Clone, PartialEq, Debug)]
 pub enum FromEngine {
-    /// A DIRECT, ANSWER, DONE or LEAVING from the member `name` arrived by datagram.
+    /// A message for the messenger (DIRECT, ANSWER, DONE or LEAVING) arrived by datagram from the member
+    /// `name`.
     Received { from: MemberId, name: Arc<str>, message: Message },
     /// The engine could not send this message.
     Failed { to: MemberId, message: Message },
-    /// This process instance died or was replaced. If `left` is set, it left gracefully and may still
-    /// respond.
+    /// The member `id` died, restarted or left. If `left` is set, it left gracefully and may still respond.
     Gone { id: MemberId, left: bool },
 }
 
@@ -82,8 +84,8 @@ pub enum FromEngine {
 pub enum ToEngine {
     /// Send this message in a datagram, or over one of the engine's streams if it is too large.
     Send { to: MemberId, message: Message },
-    /// True while this member is leaving and peers may still lack its broadcasts: the leave must not be
-    /// announced yet.
+    /// Tells the engine to delay announcing this member's leave. True while peers may still lack this
+    /// member's broadcasts.
     Draining(bool),
     /// True while this leaving member is still responding to peers or waiting for acknowledgements.
     Busy(bool),

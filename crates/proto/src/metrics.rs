@@ -2,8 +2,8 @@
 //! `cluster.metrics()` and the Prometheus output, and `scripts/build/generate.mjs` adds it to the TypeScript
 //! type in `ts/addon/counters.ts`.
 
-/// Declares a struct of counters, which only increase, and of `gauges`, which can also decrease. `in` names
-/// their section of `cluster.metrics()`.
+/// Declares a struct of metrics. Its fields are counters, which only increase, except those in the `gauges`
+/// block, which can also decrease. The name after `in` is the struct's section in `cluster.metrics()`.
 macro_rules! counters {
     (
         $(#[$doc:meta])* $name:ident $(in $part:ident)? { $($(#[$fdoc:meta])* $field:ident),* $(,)? }
@@ -47,8 +47,8 @@ macro_rules! gauges {
 /// `dropped.label`.
 const PREFIXES: [&str; 6] = ["clock", "dropped", "members", "rumors", "storage", "store"];
 
-/// Returns a metric's section and name in `cluster.metrics()`. `part` is the section of its struct, which
-/// applies unless the name has one of the prefixes.
+/// Returns the section and name under which a metric appears in `cluster.metrics()`. The section is `part`,
+/// unless the metric's name starts with one of the [`PREFIXES`].
 pub fn place(part: &'static str, name: &'static str) -> (&'static str, &'static str) {
     name.split_once('_').filter(|(prefix, _)| PREFIXES.contains(prefix)).unwrap_or((part, name))
 }

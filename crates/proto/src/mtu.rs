@@ -16,24 +16,26 @@ use crate::time::Mono;
 
 /// The datagram size that fits every path: 1,280 bytes minus the IPv6 and UDP headers.
 pub const BASE_BYTES: usize = 1_232;
-/// Maximum number of tracked paths. When the table is full, the path with the earliest deadline is evicted.
+/// Maximum number of addresses whose MTU is tracked. Beyond this, the address with the earliest deadline is
+/// evicted.
 const PATHS_MAX: usize = 4_096;
-/// Number of unanswered probes after which a path is limited to [`BASE_BYTES`].
+/// After this many unanswered full-size probes, datagrams to an address are limited to [`BASE_BYTES`].
 const PROBES: u8 = 3;
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a probe's result is valid. After that, the next large datagram triggers a new probe.
+/// How long the discovered MTU of a path is valid. After that, the next large datagram triggers a new probe.
 const PATH_TTL: Duration = Duration::from_secs(600);
 /// Maximum number of recent responses that are remembered to detect a repeated request.
 const RECENT_RESPONSES_MAX: usize = 64;
 
-/// The discovery state of the path to an address.
+/// What is known about the MTU of the network path to an address.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum PathState {
-    /// Being probed with PINGs numbered `seq`. `left` more will be sent.
+    /// The path is being probed with full-size PINGs that have the sequence number `seq`. `left` more will be
+    /// sent.
     Probing { seq: u32, left: u8 },
-    /// Delivers full-size datagrams.
+    /// The path delivers full-size datagrams.
     Long,
-    /// Drops full-size datagrams.
+    /// The path drops full-size datagrams.
     Short,
 }
 
@@ -45,9 +47,10 @@ pub struct MtuDiscovery {
     /// Minimum time between probes, which limits them to 1/16 of the bandwidth.
     probe_interval: Duration,
     next_probe: Mono,
-    /// A path's deadline is its next probe, or the expiry of its result.
+    /// The state of each path, with a timer for its next probe or for the expiry of its result.
     paths: Timed<SocketAddr, PathState>,
-    /// The most recent records sent on request, with their requesters.
+    /// The records that were most recently sent on request, with their requesters. A repeated request
+    /// suggests that a datagram was too large.
     answered: VecDeque<(MemberId, RumorId)>,
 }
 

@@ -17,7 +17,8 @@ use crate::wire::AnswerStatus;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct StreamId(pub u64);
 
-/// A request to check a seed's ports. The host passes it back with the result.
+/// A request to check whether any process listens at a seed's address. The runtime passes it back with the
+/// result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SeedCheck {
     pub at: SocketAddr,
@@ -25,10 +26,11 @@ pub struct SeedCheck {
     pub(crate) requested_at: Time,
 }
 
-/// The host's next action. After [`Output::Wait`], the engine has no output until it gets new input.
+/// The next action for the runtime that drives the engine. After [`Output::Wait`], the engine has no output
+/// until it gets new input.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Output {
-    /// Encrypt the buffer and send it as one datagram.
+    /// Encrypt the contents of the output buffer, and send them as one datagram.
     Transmit {
         to: SocketAddr,
     },
@@ -37,8 +39,8 @@ pub enum Output {
         stream: StreamId,
         to: SocketAddr,
     },
-    /// Encrypt the buffer and send it as one frame. The engine sends no further frame on this stream until
-    /// the host calls `handle_stream_writable`.
+    /// Encrypt the contents of the output buffer, and send them as one frame. The engine sends no further
+    /// frame on this stream until the runtime calls `handle_stream_writable`.
     Send {
         stream: StreamId,
     },
@@ -51,8 +53,8 @@ pub enum Output {
     Persist(Batch),
     /// A member has joined: call `connection_partners` soon, and open the missing liveness connections.
     RefreshLivenessConnections,
-    /// A peer found this member's ports closed. Check them too, and call `handle_process_exited` if they are
-    /// closed.
+    /// A peer found the ports of the given member closed. Check those ports too, and call
+    /// `handle_process_exited` if they are closed.
     CheckPorts(MemberId),
     /// Check whether any process listens at a seed's address, and call `handle_seed_refused` if none does.
     CheckSeed(SeedCheck),
@@ -164,7 +166,7 @@ pub enum Event {
     },
     /// This member has joined and has the complete state. Emitted once. See `Gossip::is_ready`.
     Ready(Member),
-    /// A join finished: a peer's state arrived, every seed was tried, or the join timed out.
+    /// A join finished: the cluster's state arrived, every seed was tried, or the join timed out.
     JoinEnded {
         /// Whether a seed admitted this member.
         joined: bool,
@@ -173,7 +175,8 @@ pub enum Event {
     NameConflict {
         other: Member,
     },
-    /// This member was absent for too long and has dropped its old entries (`S7`).
+    /// This member was absent for so long that it may have missed deletes. It has dropped its old entries and
+    /// rejoined (`S7`).
     Rejoined {
         dropped: u64,
     },
@@ -254,7 +257,8 @@ pub enum Event {
         /// Names of the members that left or died before they answered.
         gone: Vec<Arc<str>>,
     },
-    /// A wait for acknowledgements finished, because enough members acknowledged or it timed out.
+    /// A wait for a write or message to reach other members has finished, because enough of them acknowledged
+    /// it or the wait timed out.
     Confirmed {
         /// The number that `spread` or `Messenger::wait_for_delivery` returned.
         waiter: u64,
@@ -262,13 +266,14 @@ pub enum Event {
         count: u64,
         /// Number of acknowledgements that were needed.
         of: u64,
-        /// If a `spread` has timed out: names of some live members that have not acknowledged.
+        /// If the wait for a write to replicate (`spread`) timed out: the names of some live members that
+        /// have not acknowledged it.
         missing: Vec<Arc<str>>,
     },
-    /// An atomic update has advanced. Emitted twice in a round: when the value can be read, and when the
-    /// write is confirmed.
+    /// An atomic update has reached its next step. Emitted twice per update attempt: when the current value
+    /// can be read, and when the write is confirmed.
     UpdateAdvanced {
-        /// Number of the request for the key's lock.
+        /// The number of the lock request that the update made for its key.
         request: u64,
     },
     /// This member acquired a lock.
@@ -287,7 +292,7 @@ pub enum Event {
         request: u64,
         why: LockRefusal,
     },
-    /// The voters elected a new lock coordinator. Emitted only on the member that proposed the term.
+    /// The voters elected a new lock coordinator. Emitted only on the member that proposed the election.
     LockTerm(Box<Term>),
 }
 
@@ -298,7 +303,7 @@ pub enum LockRefusal {
     Held(Option<Arc<str>>),
     /// No quorum of voters is available. The text names the missing ones.
     NoQuorum(String),
-    /// The coordinator has too many requests.
+    /// The lock coordinator has too many open lock requests.
     Full,
 }
 

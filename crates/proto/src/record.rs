@@ -41,8 +41,8 @@ pub struct RumorId {
     /// The first 16 bits of the hash of the key or name, which are also the record's bucket in the Merkle
     /// tree.
     pub bucket: u16,
-    /// A hash of the version. It covers an entry's key, stamp and writer, or a member's name, generation and
-    /// revision.
+    /// A hash that identifies the version. It covers an entry's key, timestamp and writer, or a member's
+    /// name, generation and revision.
     pub tag: u32,
 }
 
@@ -50,16 +50,16 @@ pub struct RumorId {
 /// compute these once and pass them along.
 #[derive(Clone, Copy, Debug)]
 pub struct EntryHash {
-    /// See [`RecordHasher::key_hash`].
+    /// The 64-bit hash of the key, from [`RecordHasher::key_hash`].
     pub key_hash: u64,
     /// The 256-bit hash of the key, which is an input to the version's hashes.
     pub name: [u8; 32],
-    /// See [`RumorId::tag`].
+    /// The 32-bit hash that identifies this version of the key, as in [`RumorId::tag`].
     pub tag: u32,
 }
 
 impl EntryHash {
-    /// The rumor ID of this version.
+    /// The six-byte ID with which gossip announces this version.
     pub fn rumor(&self) -> RumorId {
         RumorId { bucket: RecordHasher::bucket(self.key_hash), tag: self.tag }
     }
@@ -68,7 +68,7 @@ impl EntryHash {
 /// The width of record hashes in messages. Simulations use short ones to provoke collisions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Hashes {
-    /// Full width: 32 bits for the key in a LIST, and 32 for the version.
+    /// Full width: an anti-entropy list identifies a record with 32 bits for the key and 32 for the version.
     Whole,
     /// 8 bits for the key, and 32 for the version.
     ShortKeys,
@@ -76,17 +76,19 @@ pub enum Hashes {
     Short,
 }
 
-/// Computes the hashes of records. They are keyed only with the cluster's label, so rotating encryption keys
-/// does not change them.
+/// Computes the hashes of records. The hash function is keyed only with the cluster's label (the `cluster`
+/// option), so rotating encryption keys does not change the hashes.
 #[derive(Clone, Debug)]
 pub struct RecordHasher {
     key: HashKey,
-    /// Masks for key hashes and version tags. All bits are set, except in simulations.
+    /// Bit masks that shorten key hashes and version hashes to provoke collisions in simulations. Otherwise
+    /// all bits are set.
     key_hash_bits: u64,
     tag_bits: u32,
 }
 
-/// Keeps 4 of the 16 bucket bits, and 4 of the 16 bits that distinguish a bucket's keys in a LIST.
+/// Mask that shortens key hashes in simulations. It keeps 4 of the 16 bits that select the Merkle bucket, and
+/// 4 of the 16 bits that distinguish the keys within a bucket.
 const SHORT_KEY_HASH_BITS: u64 = 0xf000_f000_ffff_ffff;
 const SHORT_TAG_BITS: u32 = 0xff;
 
@@ -135,7 +137,7 @@ impl RecordHasher {
         HashKey::bucket_of(key_hash)
     }
 
-    /// The 16 bits of a key hash that distinguish the records of one bucket in a LIST.
+    /// The 16 bits of a key hash that distinguish the records of one Merkle bucket in an anti-entropy list.
     pub fn tag(key_hash: u64) -> u16 {
         (key_hash >> 32) as u16
     }
@@ -152,8 +154,8 @@ impl RecordHasher {
         EntryHash { key_hash, name, tag }
     }
 
-    /// An entry's element in the Merkle tree: a hash of its key, version, tombstone flag and TTL. `name` is
-    /// [`EntryHash::name`].
+    /// The hash that an entry contributes to the Merkle tree. It covers the key, version, tombstone flag and
+    /// TTL. `name` is the key's 256-bit hash, [`EntryHash::name`].
     pub fn entry_element(&self, name: &[u8; 32], v: Version, tombstone: bool, ttl_ms: Option<u64>) -> u128 {
         let flags = u64::from(tombstone) | if ttl_ms.is_some() { 2 } else { 0 };
         self.key.element(&hash_input(2, name, &[v.stamp.0, v.writer.0, flags, ttl_ms.unwrap_or(0)]))
@@ -170,7 +172,8 @@ impl RecordHasher {
         first_u64(&self.key.long(&bytes))
     }
 
-    /// A member's element in the Merkle tree. `profile_hash` comes from [`RecordHasher::profile_hash`].
+    /// The hash that a member contributes to the Merkle tree. `profile_hash` comes from
+    /// [`RecordHasher::profile_hash`].
     pub fn member_element(&self, id: MemberId, profile_hash: u64, incarnation: u64) -> u128 {
         self.key.element(&hash_input(1, &[0; 32], &[id.0, profile_hash, incarnation]))
     }
@@ -186,7 +189,8 @@ impl RecordHasher {
         }
     }
 
-    /// The rumor ID of a member record, derived from its name, generation and revision.
+    /// The ID with which gossip announces a member record. It is derived from the member's name, generation
+    /// and revision.
     pub fn member_rumor(&self, p: &Profile) -> RumorId {
         let name = self.key.long(p.name.as_bytes());
         let tag =
@@ -194,7 +198,7 @@ impl RecordHasher {
         RumorId { bucket: RecordHasher::bucket(self.key_hash(p.name.as_bytes())), tag }
     }
 
-    /// The version hash that represents a member in a LIST, derived from its
+    /// The version hash that represents a member in an anti-entropy list. `element` comes from
     /// [`RecordHasher::member_element`].
     pub fn member_version(&self, element: u128) -> u32 {
         element as u32 & self.tag_bits

@@ -6,19 +6,20 @@ use crate::record::{RumorId, Tree};
 use crate::time::{Now, Second};
 use crate::wire::ListTag;
 
-/// Replaces the version in a list of entries if the key was written after the compared second. The list's
-/// sender then needs no version from that second (`S5`). The previous release reads it as a version, and gets
-/// BUSY if it requests that version.
+/// Special version hash in an anti-entropy list of entries: the key was written after the snapshot that is
+/// being compared. The list's sender therefore does not need the key's version from that snapshot (`S5`). The
+/// previous release reads this value as an ordinary version, and gets a BUSY response if it requests that
+/// version.
 pub const WRITTEN_SINCE: u32 = u32::MAX;
 
 /// Whether this member has a version that a peer announced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Known {
-    /// It does not have the version.
+    /// This member does not have the version.
     No,
-    /// It has the version.
+    /// This member has the version.
     Yes,
-    /// It had the version, but recently replaced it with a newer one.
+    /// This member had the version, but recently replaced it with a newer one.
     Replaced {
         /// The newer version.
         newer: RumorId,
@@ -28,31 +29,34 @@ pub enum Known {
 /// The announcement of a record that a peer lacks (`S5`, `S6`).
 #[derive(Clone, PartialEq, Debug)]
 pub struct Offer {
-    /// The ID to send in an IHAVE.
+    /// The ID with which the record is announced in an IHAVE message.
     pub id: RumorId,
     /// Whether the record is too large for a datagram, so the peer must request it over a stream (`R6`).
     pub large: bool,
-    /// For members: the liveness claim to send with the ID.
+    /// For a member record: the member's liveness, to send along with the ID.
     pub claim: Option<Claim>,
     /// For entries: the second in which this version was written.
     pub written: Option<Second>,
 }
 
-/// A snapshot of one Merkle tree: either the entries at the end of a settled second, or the live members.
+/// A snapshot of one Merkle tree for anti-entropy: either the entries as of a recent second, or the live
+/// members.
 pub trait Replica {
     /// The current number of records.
     fn count(&self) -> usize;
     /// Digests of a node's 16 children, hashed with `salt`. `None` if the tree has no such node.
     fn digests(&self, salt: u32, level: u8, index: u16) -> Option<[u32; FANOUT]>;
-    /// The records in a range of buckets, ordered by bucket, tag and version. An entry may be listed with a
-    /// later version. An entry written after the snapshot is also listed with [`WRITTEN_SINCE`].
+    /// Lists the records in the Merkle buckets `first` to `last`, ordered by bucket, key hash and version. An
+    /// entry may be listed with a later version than it had in the snapshot. An entry written after the
+    /// snapshot is also listed with [`WRITTEN_SINCE`].
     fn list(&self, first: u16, last: u16) -> Vec<ListTag>;
-    /// Whether several records share this bucket and tag, which would make [`WRITTEN_SINCE`] ambiguous.
+    /// Whether several records share this shortened key hash, so that [`WRITTEN_SINCE`] would not tell which
+    /// key was written.
     fn is_ambiguous(&self, _tag: &ListTag) -> bool {
         false
     }
-    /// Calls `take` with an offer for each record that [`Replica::list`] lists under `tag`. If an entry has
-    /// been overwritten since the snapshot, its newer version is offered.
+    /// Calls `take` with the announcement of each record that [`Replica::list`] lists as `tag`. If an entry
+    /// has been overwritten since the snapshot, its newer version is announced.
     fn offers(&self, tag: &ListTag, take: &mut dyn FnMut(Offer));
 }
 
@@ -61,7 +65,7 @@ pub trait Replicas {
     /// The current root of the member tree, or the root of the entry tree as of the second `settled`. `None`
     /// if that second is too old or in the future.
     fn root(&mut self, now: Now, tree: Tree, settled: Second) -> Option<u32>;
-    /// The current members, or the entries as of the second `settled`. `None` if they are unavailable, in
-    /// which case the peer gets BUSY.
+    /// A snapshot of the current members, or of the entries as of the second `settled`. `None` if the
+    /// snapshot is unavailable, in which case the requesting peer gets a BUSY response.
     fn view(&mut self, now: Now, tree: Tree, settled: Second) -> Option<Box<dyn Replica + '_>>;
 }

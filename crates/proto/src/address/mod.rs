@@ -18,21 +18,23 @@ use crate::wire::Message;
 
 pub use observed::{OBSERVED_MAX, ObservedAddresses};
 
-/// Number of peers that vote on this member's address in each round.
+/// Number of peers that are asked, in each vote, at which address they can reach this member.
 pub const VOTERS: usize = 5;
-/// Maximum queries awaiting responses. When full, the oldest is evicted.
+/// Maximum number of address queries (REACH) that await responses. Beyond this, the oldest is evicted.
 const QUERIES_MAX: usize = 64;
-/// How long responses to a query are accepted.
+/// How long responses to an address query are accepted.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// How long a confirmed address cannot be overridden by a single peer.
+/// After a peer has reached this member at its advertised address, a single peer cannot change that address
+/// for this long.
 const CONFIRMED_TTL: Duration = Duration::from_secs(60);
-/// Delay before a round, after startup, an interface change or a response that names another address.
+/// Delay before peers are asked to vote on this member's address. A vote follows startup, a change of network
+/// interfaces, or a response that names another address.
 const FIRST_ROUND_DELAY: Duration = Duration::from_secs(2);
-/// Minimum time between rounds.
+/// Minimum time between votes on this member's address.
 const ROUND_INTERVAL_MIN: Duration = Duration::from_secs(10);
-/// Time between rounds when nothing changes.
+/// Time between votes on this member's address when nothing changes.
 const ROUND_INTERVAL: Duration = Duration::from_secs(300);
-/// Maximum responses per second to queries from unknown senders (`J6`).
+/// Maximum responses per second to address queries from unknown senders (`J6`).
 const UNKNOWN_SENDER_RATE: u32 = 1_000;
 
 /// The address of a local network interface.
@@ -55,19 +57,20 @@ impl Interface {
     }
 }
 
-/// The host's report of this machine's addresses.
+/// This machine's network addresses, as reported by the runtime.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Local {
     /// The interfaces that other machines may reach, which excludes loopback.
     pub interfaces: Vec<Interface>,
-    /// The host's preferred address, used until peers report reaching this member elsewhere.
+    /// The address that the runtime proposes to advertise. It is used until peers report reaching this member
+    /// elsewhere.
     pub proposed: SocketAddr,
-    /// A user-facing reason for the proposal.
+    /// Why `proposed` was chosen, in words for the user.
     pub why: String,
-    /// Whether the proposal is the source address of the route to a seed, instead of a guess.
+    /// Whether `proposed` is the local address of the route to a seed, instead of a guess.
     pub by_seed: bool,
-    /// Whether the user restricted the interfaces. If so, no other address is advertised, whatever peers
-    /// report.
+    /// Whether the user restricted the network interfaces. If so, only their addresses are advertised,
+    /// whatever peers report.
     pub only: bool,
 }
 
@@ -95,11 +98,11 @@ pub struct AddressChoice {
     pub why: String,
 }
 
-/// A REACH query awaiting its responses.
+/// A query (REACH) that asks a peer at which address it can reach this member, and is awaiting the responses.
 struct Query {
     nonce: u64,
     queried_at: Mono,
-    /// Whether the responses count as a vote in the current round.
+    /// Whether the responses count in the current vote on this member's address.
     votes: bool,
     /// The addresses at which the peer's responses arrived.
     reached: Vec<SocketAddr>,
@@ -140,9 +143,12 @@ impl OwnAddress {
         self.local.as_ref().is_some_and(|local| local.has(ip))
     }
 
-    /// Handles the host's report of its interfaces. The first report keeps the current address. Later ones
-    /// change it only if its interface has disappeared, or if this member is alone, unconfirmed, and routes
-    /// to a seed from another address.
+    /// Handles the runtime's report of this machine's network interfaces, and returns the address to
+    /// advertise if one was chosen.
+    ///
+    /// The first report keeps the current address. A later report changes the address if its interface has
+    /// disappeared. It also does if this member is alone, no peer has confirmed the address, and the route to
+    /// a seed uses another one.
     pub fn handle_local(
         &mut self,
         now: Mono,
@@ -177,8 +183,8 @@ impl OwnAddress {
         self.local.as_ref().is_none_or(|local| local.has(address.ip()) || address.ip().is_loopback())
     }
 
-    /// Builds a REACH query for the peer at `to`, or `None` if the user configured the address. `votes` marks
-    /// it as part of a round.
+    /// Builds a query that asks the peer at `to` at which address it can reach this member. Returns `None` if
+    /// the user configured the address. `votes` is whether the query is part of a vote among several peers.
     pub fn next_query(&mut self, now: Mono, to: SocketAddr, votes: bool, rng: &mut Rng) -> Option<Message> {
         self.local.as_ref()?;
         if self.queries.len() >= QUERIES_MAX {
@@ -189,9 +195,9 @@ impl OwnAddress {
         Some(Message::Reach { asks: true, nonce, to })
     }
 
-    /// Handles a response that arrived at `to`. If there is only one peer (`alone`), switches to `to`
-    /// immediately unless the current address is confirmed. With more peers, only a round of votes can change
-    /// the address.
+    /// Handles the response to an address query, which proves that this member is reachable at `to`. If there
+    /// is only one peer (`alone`), advertises `to` immediately, unless the current address was recently
+    /// confirmed. With more peers, only a vote can change the address.
     pub fn handle_answer(
         &mut self,
         now: Mono,
@@ -225,7 +231,7 @@ impl OwnAddress {
         Some(AddressChoice { address: to, why: "a member reaches this one there".to_owned() })
     }
 
-    /// Counts a query from an unknown sender, and returns whether the rate limit allows a response.
+    /// Counts an address query from an unknown sender, and returns whether the rate limit allows a response.
     pub fn may_answer_unknown_sender(&mut self, now: Mono) -> bool {
         let second = now.0 / 1_000_000_000;
         if self.unknown_sender_queries.0 != second {
@@ -239,7 +245,8 @@ impl OwnAddress {
         self.confirmed_at.is_some_and(|at| now.since(at) < CONFIRMED_TTL)
     }
 
-    /// Schedules a round within `delay`, but no sooner than [`ROUND_INTERVAL_MIN`] after the last one.
+    /// Schedules a vote on this member's address within `delay`, but no sooner than [`ROUND_INTERVAL_MIN`]
+    /// after the last vote.
     fn schedule_round(&mut self, now: Mono, delay: Duration) {
         let earliest = self.last_round_at.map_or(now, |last| last + ROUND_INTERVAL_MIN);
         self.next_round = self.next_round.min((now + delay).max(earliest));
@@ -250,8 +257,8 @@ impl OwnAddress {
         self.round_ends_at.min(self.next_round)
     }
 
-    /// Starts a round if one is due and this member has peers. If it returns true, the caller sends voting
-    /// queries to [`VOTERS`] peers.
+    /// Starts a vote on this member's address if one is due and this member has peers. If this returns true,
+    /// the caller must send address queries to [`VOTERS`] peers.
     pub fn is_round_due(&mut self, now: Mono, alone: bool) -> bool {
         if self.next_round > now {
             return false;
@@ -266,8 +273,9 @@ impl OwnAddress {
         true
     }
 
-    /// Counts the votes once a round has timed out. A new address needs a majority of the responding peers,
-    /// and more votes than the current address.
+    /// Finishes the vote on this member's address once it has timed out, and returns the new address if there
+    /// is one. A new address needs a majority of the responding peers, and more votes than the current
+    /// address.
     pub fn end_round(&mut self, now: Mono, me: SocketAddr) -> Option<AddressChoice> {
         if self.round_ends_at > now {
             return None;
@@ -289,7 +297,7 @@ impl OwnAddress {
         if mine > 0 || choice.is_some() {
             self.confirmed_at = Some(now);
         } else {
-            // The round was inconclusive, so retry soon.
+            // No address was confirmed, so vote again soon.
             self.schedule_round(now, ROUND_INTERVAL_MIN);
         }
         choice

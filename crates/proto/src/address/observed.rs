@@ -13,24 +13,26 @@ use crate::rng::Rng;
 use crate::time::Mono;
 use crate::wire::Message;
 
-/// Maximum peers with an observed address. Further peers are reached only at their advertised address.
+/// Maximum number of peers that are tracked because their datagrams come from an address that they do not
+/// advertise. Further peers are reached only at their advertised address.
 pub const OBSERVED_MAX: usize = 1_024;
-/// Number of PINGs sent to each address in one check.
+/// Number of PINGs sent to each of a peer's two addresses, to check which address works.
 const PINGS_MAX: u8 = 3;
 /// Interval between PINGs to the same address.
 const PING_INTERVAL: Duration = Duration::from_millis(400);
-/// Time until the next check if the advertised address responded.
+/// Time until a peer's addresses are checked again, if it responded at its advertised address.
 const ADVERTISED_TTL: Duration = Duration::from_secs(300);
-/// Time until the next check if only the observed address responded.
+/// Time until a peer's addresses are checked again, if it responded only at the address that its datagrams
+/// come from.
 const OBSERVED_TTL: Duration = Duration::from_secs(60);
-/// Time until the next check if neither address responded.
+/// Time until a peer's addresses may be checked again, if it responded at neither of them.
 const SILENT_TTL: Duration = Duration::from_secs(10);
 
 /// A peer's two addresses, and which one is in use.
 struct ObservedAddress {
     /// The advertised address.
     advertised: SocketAddr,
-    /// The source address of its datagrams.
+    /// The address that the peer's datagrams come from.
     source: SocketAddr,
     /// Whether datagrams are sent to `source`.
     uses_source: bool,
@@ -38,7 +40,8 @@ struct ObservedAddress {
     seqs: [u32; 2],
     /// Whether a PING to `source` was answered.
     source_responds: bool,
-    /// Steps remaining in the current check. If 0, the next check starts at `next_at`.
+    /// Timer steps left in the current check of the two addresses. Each step but the last sends PINGs. If 0,
+    /// no check is running.
     steps_left: u8,
     next_at: Mono,
 }
@@ -48,18 +51,19 @@ struct ObservedAddress {
 pub struct ObservedAddresses(BTreeMap<MemberId, ObservedAddress>);
 
 impl ObservedAddresses {
-    /// Number of peers with an observed address.
+    /// Number of peers whose datagrams come from an address that they do not advertise.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether no peer has an observed address.
+    /// Whether no peer is known to send from an address that it does not advertise.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Records that a datagram from a known member came from `from`. If the member has already responded
-    /// there (`proved`), that address is used until the advertised one responds.
+    /// Records that a datagram from the known member `id` came from the address `from`. `proved` is whether
+    /// the member has already responded at `from`. If so, datagrams go there until the member responds at its
+    /// advertised address.
     pub fn handle_source(
         &mut self,
         now: Mono,
@@ -112,7 +116,7 @@ impl ObservedAddresses {
         SocketAddr::new(self.address_for(advertised).ip(), advertised.port())
     }
 
-    /// Whether the check of both addresses of `id` has finished.
+    /// Whether this member has finished checking which of the two addresses of `id` works.
     pub fn is_known(&self, id: MemberId) -> bool {
         self.0.get(&id).is_some_and(|w| w.steps_left == 0)
     }
@@ -138,7 +142,7 @@ impl ObservedAddresses {
         self.0.values().map(|w| w.next_at).min().unwrap_or(Mono::FAR)
     }
 
-    /// Advances the checks that are due, and returns the PINGs to send with their destinations.
+    /// Advances the address checks that are due, and returns the PINGs to send with their destinations.
     pub fn handle_timeout(&mut self, now: Mono, rng: &mut Rng) -> Vec<(SocketAddr, Message)> {
         let mut queries = Vec::new();
         self.0.retain(|_, observed| {

@@ -1,10 +1,10 @@
-//! Blocks atomic updates after the whole cluster restarts from disk, until the voters of the newest saved
-//! term are back (`U12`). A voter that is still down may have continued alone, so its storage directory may
-//! hold the only copy of the latest confirmed updates.
+//! Blocks atomic updates after the whole cluster restarts from disk, until the most recent lock voters are
+//! back (`U12`). A voter that is still down may have kept running after the others stopped, so its storage
+//! directory may hold the only copy of the latest confirmed updates.
 //!
-//! Once a cluster has run an update, each member saves the list of voters that have storage. A process that
-//! starts with such a list *waits* until each listed voter's directory is in use again, or until a member
-//! that kept running (a *voucher*) can supply the state.
+//! Once a cluster has run an atomic update, each member saves the list of voters that have storage. A process
+//! that starts with a saved list *waits* until each listed voter's directory is in use again. It also stops
+//! waiting if a member that kept running (a *voucher*) can supply the state.
 
 mod rows;
 
@@ -20,41 +20,45 @@ use crate::time::{Mono, Now, Second};
 use crate::wire::{FORMER_IDS_MAX, SavedVoter, SavedVoters};
 pub use rows::is_row;
 
-/// Interval between the reports of a waiting member.
+/// While atomic updates are blocked after a restart, a member reports its saved voter list to its peers at
+/// this interval.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
-/// Once all voters have been back for this long, the wait finishes even without matching Merkle roots, which
-/// a member with a full store never reaches.
+/// Once all saved voters have been back for this long, a member stops waiting even if its entries do not
+/// match theirs. The entries of a member whose store is full never match.
 const MATCH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The voters of one term that have storage.
+/// The lock voters that have a storage directory, as of one election term.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 struct Voters {
     group: u64,
-    /// The term's first fencing token. Tokens increase across terms and groups, so the newest list has the
-    /// highest.
+    /// The first fencing token of the election term. Tokens only increase, even across voter groups, so the
+    /// newest voter list has the highest value.
     base: u64,
     list: Vec<SavedVoter>,
 }
 
-/// A live member that may have newer entries: either it uses a listed voter's directory, or it is a voucher.
+/// A live member that may have newer entries than this member. It either uses the storage directory of a
+/// saved voter, or kept running while this member was down.
 struct Successor {
     id: MemberId,
-    /// Local wall time of its first report. Its directory has no later entries.
+    /// When the member first reported its saved voter list, by the local wall clock. The entries that it
+    /// restored from disk are no newer than this.
     reported: Second,
-    /// Whether this member's entries have matched the successor's, as of `reported` or later.
+    /// Whether this member's entries have matched that member's, in a snapshot taken at `reported` or later.
     is_merged: bool,
 }
 
 struct Wait {
-    /// The member that now uses each listed voter's directory, by the voter's ID.
+    /// For each saved voter, the member that now uses that voter's storage directory.
     successors: BTreeMap<MemberId, Successor>,
-    /// Listed voters that are no longer awaited, because an operator or timeout gave up on them.
+    /// Saved voters that this member has stopped waiting for, because of an operator's command or a timeout.
     given_up: BTreeSet<MemberId>,
-    /// A member that is not waiting, and therefore has all confirmed updates.
+    /// A peer that is not waiting for any voter, and therefore has all confirmed atomic updates.
     voucher: Option<Successor>,
-    /// Whether this member became synced without a voucher, and so may have copied only outdated state.
+    /// Whether this member finished copying its peers' state while there was no `voucher`. If so, it may have
+    /// copied only outdated state.
     is_synced_alone: bool,
-    /// Whether updates were blocked at the last check, and when that last changed.
+    /// Whether atomic updates were blocked at the last check, and when that last changed.
     blocked: (bool, Mono),
     report_at: Mono,
 }
@@ -77,26 +81,28 @@ impl Wait {
     }
 }
 
-/// Tracks which storage directories may hold confirmed updates that this member lacks.
+/// Tracks which storage directories may hold confirmed atomic updates that this member lacks.
 #[derive(Default)]
 pub struct ColdStart {
-    /// `None` until this member learns that the cluster uses updates.
+    /// The lock voters to wait for after a restart. `None` until this member learns that the cluster uses
+    /// atomic updates.
     voters: Option<Voters>,
     wait: Option<Wait>,
-    /// IDs of the instances that have used this member's directory.
+    /// The member IDs of the processes that have used this member's storage directory.
     former_ids: Vec<MemberId>,
-    /// The group, term number and [`Roster::changes`] from which `voters` was last derived.
+    /// The voter group, election term and member table change counter from which `voters` was last computed.
+    /// If any of them differs, `voters` may be stale.
     derived_from: (u64, u64, u64),
     saved: rows::Saved,
 }
 
 impl ColdStart {
-    /// Whether the cluster uses updates, and this member has all confirmed ones.
+    /// Whether the cluster uses atomic updates, and this member has all the confirmed ones.
     pub fn is_current(&self) -> bool {
         self.voters.is_some() && self.wait.is_none()
     }
 
-    /// Names of the voters that updates wait for. Empty if updates may run.
+    /// Names of the voters that must return before atomic updates may run. Empty if updates are not blocked.
     pub fn missing(&self, roster: &Roster) -> Vec<Arc<str>> {
         self.missing_voters(roster).map(|voter| voter.name.clone()).collect()
     }
@@ -105,7 +111,7 @@ impl ColdStart {
         self.missing_voters(roster).next().is_some()
     }
 
-    /// How long updates have been blocked; `None` if they are not.
+    /// How long atomic updates have been blocked; `None` if they are not.
     pub fn blocked_for(&self, now: Mono, roster: &Roster) -> Option<Duration> {
         let (was_blocked, since) = self.wait.as_ref().filter(|_| self.blocks_updates(roster))?.blocked;
         Some(if was_blocked { now.since(since) } else { Duration::ZERO })
@@ -120,18 +126,21 @@ impl ColdStart {
             .flat_map(move |wait| self.awaited(wait, roster).filter(move |v| is_missing(wait, v.id)))
     }
 
-    /// The listed voters whose entries this member needs from another member.
+    /// The saved voters whose entries this member must get from a peer. Excludes its own former IDs, and
+    /// voters that it has given up on.
     fn awaited<'a>(&'a self, wait: &'a Wait, roster: &'a Roster) -> impl Iterator<Item = &'a SavedVoter> {
         let is_mine = |id: MemberId| id == roster.my_id() || self.former_ids.contains(&id);
         let listed = self.voters.iter().flat_map(|voters| &voters.list);
         listed.filter(move |voter| !is_mine(voter.id) && !wait.given_up.contains(&voter.id))
     }
 
-    /// Builds this member's report. If `is_request` is set, the receiver responds with its own.
+    /// Builds the report of this member's saved voter list and former IDs. If `is_request` is set, the
+    /// receiver responds with its own report.
     pub fn report(&self, is_request: bool, roster: &Roster) -> SavedVoters {
         let Voters { group, base, list } = self.voters.clone().unwrap_or_default();
         let given_up = self.wait.iter().flat_map(|wait| &wait.given_up).copied().collect();
-        // Include the current ID, so that a listed voter that is still running counts as its own successor.
+        // Include the current ID, so that peers see that a saved voter that never restarted still uses its
+        // directory.
         let mut former_ids = self.former_ids.clone();
         self.add_id(&mut former_ids, roster.my_id());
         SavedVoters {
@@ -145,7 +154,8 @@ impl ColdStart {
         }
     }
 
-    /// Appends an ID. On overflow, drops the oldest ID that is not a listed voter's.
+    /// Appends `id` to the list of former IDs. If the list is too long, drops the oldest ID that does not
+    /// belong to a saved voter.
     fn add_id(&self, ids: &mut Vec<MemberId>, id: MemberId) {
         if !ids.contains(&id) {
             ids.push(id);
@@ -156,7 +166,7 @@ impl ColdStart {
         }
     }
 
-    /// Handles another member's report.
+    /// Handles a peer's report of its saved voter list, and of the IDs that have used its storage directory.
     pub fn handle_report(&mut self, now: Now, from: MemberId, report: &SavedVoters, roster: &Roster) {
         if self.is_current() || report.base == 0 && self.voters.is_none() {
             return;
@@ -172,7 +182,8 @@ impl ColdStart {
         wait.given_up.retain(|id| listed.contains(id));
         wait.successors.retain(|id, _| listed.contains(id));
         for id in report.former_ids.iter().filter(|id| listed.contains(id)) {
-            // Entries merged from an earlier successor still count.
+            // If this member has already merged this directory's entries through an earlier process, it need
+            // not do so again.
             let is_merged = wait.successors.get(id).is_some_and(|known| known.is_merged);
             if wait.successors.get(id).is_none_or(|known| known.id != from) {
                 wait.successors.insert(*id, Successor { id: from, reported: now.wall.second(), is_merged });
@@ -191,8 +202,8 @@ impl ColdStart {
         }
     }
 
-    /// Records that all live members have responded to an update round, which shows that none is waiting.
-    /// Returns whether this is the first update that this member has seen.
+    /// Records that all live members have taken part in an atomic update, which shows that none of them is
+    /// waiting for voters. Returns whether this is the first atomic update that this member has seen.
     pub fn record_update(&mut self, term: &Term, roster: &Roster) -> bool {
         let is_first = self.voters.is_none();
         if is_first {
@@ -201,7 +212,7 @@ impl ColdStart {
         is_first
     }
 
-    /// Stops waiting for the voter called `name`. Returns false if updates are not waiting for it.
+    /// Stops waiting for the voter called `name`. Returns false if that voter is not blocking atomic updates.
     pub fn give_up(&mut self, now: Mono, name: &str, roster: &Roster) -> bool {
         let named = self.missing_voters(roster).filter(|voter| &*voter.name == name);
         let ids: Vec<MemberId> = named.map(|voter| voter.id).collect();
@@ -216,7 +227,8 @@ impl ColdStart {
     pub fn deadline(&self, term: Option<&Term>, is_synced: bool, roster: &Roster) -> Mono {
         let is_outdated = |term: &Term| self.derived_from != (term.group, term.number, roster.changes());
         match &self.wait {
-            // Run immediately, to finish the wait or set `is_synced_alone` before the voucher can leave.
+            // Run immediately, so that the wait finishes before the peer that supplied the current state can
+            // leave. Without such a peer, this sets `is_synced_alone`.
             Some(wait) if is_synced && !wait.is_synced_alone => Mono(0),
             Some(wait) => wait.report_at,
             None if self.voters.is_some() && term.is_some_and(is_outdated) => Mono(0),
@@ -224,10 +236,10 @@ impl ColdStart {
         }
     }
 
-    /// Finishes the wait if possible, and keeps the voter list up to date. `is_synced` is whether this member
-    /// has copied its peers' state.
+    /// Stops waiting for the saved voters if possible, and keeps the voter list up to date. `is_synced` is
+    /// whether this member has copied its peers' state.
     ///
-    /// Returns the successors that it must still compare entries with, or `None` if it is not waiting.
+    /// Returns the peers that this member must still compare entries with, or `None` if it is not waiting.
     pub fn handle_timeout(
         &mut self,
         now: Mono,
@@ -255,8 +267,8 @@ impl ColdStart {
             };
             let unmerged: Vec<MemberId> = sources.iter().filter(|s| !s.is_merged).map(|s| s.id).collect();
             let is_merged = unmerged.is_empty() || wait.blocked.1 + MATCH_TIMEOUT <= now;
-            // Members of older releases send no reports. A live voter of the same group shows that the
-            // cluster has not restarted.
+            // Members of older releases do not report their saved voters. If a voter of the saved group is
+            // live and does not report, the cluster has not restarted.
             let continues = |term: &Term| {
                 self.voters.as_ref().is_some_and(|voters| voters.group == term.group)
                     && term.voters.iter().any(|id| roster.is_live(*id) && !has_storage(*id, roster))
@@ -273,8 +285,8 @@ impl ColdStart {
         None
     }
 
-    /// Updates the voter list from `term`. A voter that was removed from the roster stays listed, because its
-    /// directory may be the newest.
+    /// Updates the voter list from the election term `term`. A voter that was removed from the member table
+    /// stays listed, because its storage directory may have the newest entries.
     fn follow(&mut self, term: &Term, roster: &Roster) {
         self.derived_from = (term.group, term.number, roster.changes());
         let known = self.voters.take().unwrap_or_default();
@@ -286,7 +298,7 @@ impl ColdStart {
         };
         let list: Vec<SavedVoter> = term.voters.iter().take(VOTERS_MAX).filter_map(voter).collect();
         let is_same = known.group == term.group && known.list == list;
-        // A peer's report can be newer than the locally known term.
+        // A voter list that a peer reported can be newer than the election term that is known here.
         let is_older = known.group == term.group && term.base < known.base;
         let base = term.base.max(known.base);
         self.voters =

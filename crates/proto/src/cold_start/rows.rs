@@ -1,5 +1,5 @@
-//! Saves the voter list and the directory's former IDs. They are stored as member rows with reserved names,
-//! which keeps the file format unchanged.
+//! Saves the list of lock voters, and the member IDs that have used this storage directory. Both are stored
+//! as member rows with reserved names, which keeps the file format unchanged.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -14,7 +14,7 @@ use crate::roster::Roster;
 use crate::time::Mono;
 use crate::wire::{SavedVoter, name_is_valid};
 
-/// The state that is on disk or being written.
+/// The voter list and row names that are on disk or being written, for detecting unsaved changes.
 #[derive(Default)]
 pub(super) struct Saved {
     voters: Option<Voters>,
@@ -22,20 +22,21 @@ pub(super) struct Saved {
     own_id: Option<MemberId>,
 }
 
-/// Whether this row belongs to [`ColdStart`].
+/// Whether this stored row holds a saved voter or a former ID for [`ColdStart`], instead of a real peer.
 pub fn is_row(row: &SavedPeer) -> bool {
     row.name.starts_with([VOTER, FORMER_ID])
 }
 
 impl ColdStart {
-    /// Restores one row.
+    /// Restores a saved voter or a former member ID from a stored row.
     pub fn restore(&mut self, now: Mono, row: &SavedPeer) {
         self.saved.names.insert(row.name.clone());
         let Some(name) = row.name.strip_prefix(VOTER) else {
             return self.former_ids.push(row.id);
         };
         let voters = self.voters.get_or_insert_default();
-        // A directory that was merged from two others can contain two lists. Keep the newer one.
+        // A storage directory that was merged from two others can contain two voter lists. Keep the newer
+        // list.
         if voters.base < row.generation.0 {
             *voters = Voters { group: row.incarnation.0, base: row.generation.0, list: Vec::new() };
         }
@@ -53,7 +54,7 @@ impl ColdStart {
             && (self.saved.voters != self.voters || self.saved.own_id != Some(roster.my_id()))
     }
 
-    /// Adds the changed rows to a batch.
+    /// Appends the rows for the voter list and the former IDs to `writes`, if they have changed.
     pub fn save(&mut self, roster: &Roster, writes: &mut Vec<Write>) {
         let Some(voters) = self.voters.clone().filter(|_| self.has_unsaved(roster)) else { return };
         let mut ids = std::mem::take(&mut self.former_ids);

@@ -9,15 +9,17 @@ use crate::rng::Rng;
 use crate::roster::{Roster, mix_u64};
 use crate::time::Now;
 
-/// Expected number of members that check a suspect's ports while there is only one witness.
+/// When only one member has seen a suspect's process exit, about this many others check the suspect's ports
+/// to confirm the exit.
 const PORT_CHECKERS: f64 = 8.0;
 
-/// Each member connects to ln N + `SPARE_CONNECTIONS` peers. If half of the cluster exits together, the
-/// chance that some exited member had no connection to a survivor is one in several hundred. Without the
-/// spares it is one in eight.
+/// Each member opens liveness connections to ln N peers, plus this many. If half of the cluster exits
+/// together, an exit goes unnoticed when that member had no connection to a survivor. The extra connections
+/// reduce the chance of this from one in eight to one in several hundred.
 const SPARE_CONNECTIONS: usize = 3;
 
-/// Maximum port checks queued for the host, which normally takes them immediately.
+/// Maximum number of suspects queued for a check of their ports. The runtime normally takes each one
+/// immediately.
 const PORT_CHECKS_MAX: usize = 1_024;
 
 /// Maximum peers whose open connections are tracked. Further peers count as not connected.
@@ -28,16 +30,18 @@ const OPEN_MAX: usize = 1_024;
 pub(super) struct LivenessConnections {
     /// The peers that this member connects to.
     chosen: Vec<MemberId>,
-    /// [`Roster::changes`] when `chosen` was last set.
+    /// The member table's change counter when `chosen` was computed. If the counter has moved on, `chosen` is
+    /// stale.
     chosen_at: Option<u64>,
     /// Whether members have joined that this member may need to connect to.
     pub(super) has_new_partners: bool,
     /// Number of open connections per peer. Two members that chose each other have two.
     open: BTreeMap<MemberId, u32>,
-    /// Dead members whose process exit was witnessed.
+    /// Dead members whose process is known to have exited, because a peer found their ports closed.
     pub(super) exited: BTreeSet<MemberId>,
-    /// Dead members that may still be running, for example because their connection was open when they were
-    /// declared dead. This member then closes the connection itself, so the close proves nothing.
+    /// Dead members that may still be running, for example because their liveness connection was still open
+    /// when they were declared dead. This member closes the connection itself in that case, so the close does
+    /// not prove an exit.
     doubtful: BTreeSet<MemberId>,
     port_checks: Vec<MemberId>,
 }
@@ -47,8 +51,8 @@ impl LivenessConnections {
         self.open.contains_key(&id)
     }
 
-    /// Handles a liveness change; `None` means that the member was removed. This keeps `exited` and
-    /// `doubtful` limited to the roster's dead members.
+    /// Updates `exited` and `doubtful` after a member's status has changed, so that both contain only dead
+    /// members. `liveness` is `None` if the member was removed from the member table.
     pub(super) fn handle_liveness(&mut self, id: MemberId, liveness: Option<Liveness>) {
         if liveness != Some(Liveness::Dead) {
             self.exited.remove(&id);
@@ -61,7 +65,7 @@ impl LivenessConnections {
 
 /// Picks `count` members by rendezvous hashing with `me`.
 ///
-/// The choice changes little when members join or leave, and is uniform regardless of join order. That
+/// The choice changes little when members join or leave. It is also independent of the join order, which
 /// matters because members that started together often exit together.
 pub(super) fn preferred(
     me: MemberId,
@@ -74,7 +78,7 @@ pub(super) fn preferred(
         ranked.select_nth_unstable(count);
         ranked.truncate(count);
     }
-    // `into_iter` would reuse the allocation of the whole ranking.
+    // Avoid `into_iter`, with which the short result would keep the allocation of the whole ranking.
     ranked.iter().map(|&(_, id)| id).collect()
 }
 
@@ -83,8 +87,8 @@ impl Detector {
     /// second.
     ///
     /// A small cluster is fully connected. In a larger one, each member connects to ln N +
-    /// [`SPARE_CONNECTIONS`] random peers. The members in `voters`, a group that includes this member, are
-    /// always fully connected.
+    /// [`SPARE_CONNECTIONS`] random peers. `voters` lists the lock voters if this member is one of them.
+    /// Voters are always fully connected to each other.
     pub fn connection_partners(&mut self, roster: &Roster, voters: &[MemberId]) -> Vec<MemberId> {
         let me = roster.my_id();
         let connections = &mut self.connections;
@@ -134,8 +138,9 @@ impl Detector {
         self.connections.is_open(id)
     }
 
-    /// Randomly decides whether to check the ports of a suspect that has too few witnesses. The suspect's
-    /// other connections may have led to members that exited with it.
+    /// Helps to confirm that a suspect's process has exited, by queueing a check of its ports. In a large
+    /// cluster, only a few random members do so. This is needed if the suspect's other liveness connections
+    /// led to members that exited with it.
     pub fn queue_port_check(&mut self, id: MemberId, roster: &Roster, rng: &mut Rng) {
         let me = roster.my_id();
         if !self.needs_witnesses(id, me)
@@ -153,24 +158,25 @@ impl Detector {
         }
     }
 
-    /// Returns true once after members have joined, so that the host calls [`Detector::connection_partners`]
-    /// early. Only heartbeats can detect a member that is killed before it has liveness connections.
+    /// Returns and clears the flag that members have joined. If it was set, the runtime should call
+    /// [`Detector::connection_partners`] early: until a member has liveness connections, its crash is
+    /// detected only by missed heartbeats.
     pub fn take_new_partners(&mut self) -> bool {
         std::mem::take(&mut self.connections.has_new_partners)
     }
 
-    /// Takes the members whose ports the host must check now.
+    /// Takes the suspects whose ports the runtime must check now, to see whether their process has exited.
     pub fn take_port_checks(&mut self) -> Vec<MemberId> {
         std::mem::take(&mut self.connections.port_checks)
     }
 
-    /// Accepts another member's report that the exit of a dead member was witnessed. Returns false if that
-    /// was already known, or if this member has reason to doubt it.
+    /// Accepts a peer's report that the process of the dead member `id` has exited. Returns false if the exit
+    /// was already known, or if `id` may still be running.
     pub fn confirm_exit(&mut self, id: MemberId) -> bool {
         !self.connections.doubtful.contains(&id) && self.connections.exited.insert(id)
     }
 
-    /// Withdraws the exit verdict for a member that has responded after all. Later reports of its exit are
+    /// Stops treating `id` as exited, because it has responded after all. Later reports of its exit are
     /// ignored.
     pub fn doubt_exit(&mut self, id: MemberId) {
         if self.connections.exited.remove(&id) {
@@ -178,7 +184,7 @@ impl Detector {
         }
     }
 
-    /// Whether the process exit of a dead member was witnessed.
+    /// Whether the process of the dead member `id` is known to have exited.
     pub fn is_exit_witnessed(&self, id: MemberId) -> bool {
         self.connections.exited.contains(&id)
     }

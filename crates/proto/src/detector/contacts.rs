@@ -11,32 +11,36 @@ use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::time::{Mono, Now};
 
-/// Set in the sequence numbers of requests but not of periodic heartbeats, so that their ACKs can be
-/// distinguished.
+/// This bit is set in the sequence numbers of pings and one-off heartbeats, but not of periodic heartbeats.
+/// It tells which kind of message an ACK answers.
 pub(super) const REQUEST_BIT: u32 = 1 << 31;
 
-/// Interval between periodic contacts, with 10% jitter (`J4`).
+/// Interval at which a member contacts a seed or another member outside its heartbeat schedule (`J4`). A
+/// jitter of 10% is added.
 const CONTACT_PERIOD: Duration = Duration::from_secs(5);
 
-/// How long a request is tracked, so that late responses still count.
+/// How long a ping or one-off heartbeat is tracked, so that a late response still counts.
 const REQUEST_TTL: Duration = Duration::from_secs(10);
 
-/// Maximum requests tracked: enough for 1,024 probes of five rounds with three relays. When full, the oldest
-/// is evicted.
+/// Maximum number of tracked pings and one-off heartbeats; the oldest is evicted beyond this. It is enough
+/// for 1,024 probes of five rounds with three relays each.
 const REQUESTS_MAX: usize = 32_768;
 
-/// Maximum scheduled contacts, and maximum contacts awaiting an ACK. When full, the oldest is dropped.
+/// Maximum number of one-off heartbeats that are scheduled, and also of those awaiting an ACK. Beyond this,
+/// the oldest is dropped.
 pub(super) const CONTACTS_MAX: usize = 64;
 
-/// Maximum random contacts scheduled after a death (`D11`).
+/// Number of random members that get a one-off heartbeat after a death, to find out whether more members have
+/// failed (`D11`).
 pub(super) const SWEEP_CONTACTS: usize = 4;
-/// Replaces [`SWEEP_CONTACTS`] when fewer than half of a probe's relays responded (`D6`).
+/// Number of random members that get a one-off heartbeat when a partition is likely, because fewer than half
+/// of a probe's relays responded (`D6`).
 pub(super) const PARTITION_SWEEP_CONTACTS: usize = 16;
 
 const REVIVAL_CONTACT_JITTER: Duration = Duration::from_millis(500);
 
-/// Minimum delay between a dead member's return and a contact to another dead member. After a partition
-/// heals, the refutations of the whole other side usually arrive within this time.
+/// When a dead member returns, minimum delay before another dead member is contacted. After a partition
+/// heals, gossip usually revives the whole other side within this time.
 const REVIVAL_CONTACT_DELAY: Duration = Duration::from_millis(500);
 
 const SWEEP_DELAY_MAX: Duration = Duration::from_millis(500);
@@ -47,7 +51,7 @@ pub(super) enum RequestKind {
     Once,
     /// A direct PING.
     Ping,
-    /// A PING_VIA for this target.
+    /// A request (PING_VIA) that asks a relay to ping this member.
     Via(MemberId),
 }
 
@@ -59,7 +63,7 @@ struct Request {
     answered: bool,
 }
 
-/// Recent requests, indexed by their consecutive sequence numbers.
+/// Recently sent pings and one-off heartbeats, indexed by their consecutive sequence numbers.
 #[derive(Debug)]
 pub(super) struct Requests {
     first: u32,
@@ -87,15 +91,16 @@ impl Requests {
         self.list.get_mut(place as usize).filter(|r| seq & REQUEST_BIT != 0 && r.to == from && !r.answered)
     }
 
-    /// Marks request `seq` to `from` as answered, and returns its kind and send time. `None` if it is unknown
-    /// or already answered.
+    /// Marks the request `seq` as answered by `from`, and returns its kind and send time. Returns `None` if
+    /// the request is unknown or already answered.
     pub(super) fn answer(&mut self, seq: u32, from: MemberId, to_beat: bool) -> Option<(RequestKind, Mono)> {
         let request = self.find(seq, from).filter(|r| (r.request_kind == RequestKind::Once) == to_beat)?;
         request.answered = true;
         Some((request.request_kind, request.at))
     }
 
-    /// Returns the target and send time of PING_VIA `seq` to `from`, without marking it as answered.
+    /// Looks up the request `seq`, which asked the relay `from` to ping another member. Returns that member
+    /// and the send time, without marking the request as answered.
     pub(super) fn relay(&mut self, seq: u32, from: MemberId) -> Option<(MemberId, Mono)> {
         match self.find(seq, from) {
             Some(Request { request_kind: RequestKind::Via(target), at, .. }) => Some((*target, *at)),
@@ -107,7 +112,7 @@ impl Requests {
 #[derive(Clone, Copy, Debug)]
 struct ScheduledContact {
     at: Mono,
-    /// `None` selects a random live member when the contact is due.
+    /// The member to contact. If `None`, a random live member is picked when the time comes.
     id: Option<MemberId>,
 }
 
@@ -118,19 +123,21 @@ struct PendingContact {
     confirm: bool,
 }
 
-/// Contacts that are scheduled or awaiting an ACK.
+/// One-off heartbeats (*contacts*) that are scheduled or awaiting an ACK.
 #[derive(Debug)]
 pub(super) struct Contacts {
     scheduled: Vec<ScheduledContact>,
     awaited: Vec<PendingContact>,
-    /// When the next periodic contact is due; `FAR` before `start`.
+    /// When the next periodic contact to a seed or random member is due; [`Mono::FAR`] until the detector
+    /// starts.
     period_ends_at: Mono,
-    /// Earliest time for the next contact triggered by receiving nothing (`D15`).
+    /// While this member receives nothing, the earliest time at which it contacts another random member
+    /// (`D15`).
     silence_next: Mono,
-    /// When to contact a dead member because another one has returned; `FAR` if none has.
+    /// When to contact a dead member, because another dead member has returned; [`Mono::FAR`] if none has.
     dead_contact_at: Mono,
-    /// Accumulates the share of contacts owed to dead members. Each time it reaches 1, a dead member is
-    /// contacted.
+    /// Makes a fixed fraction of the periodic contacts go to dead members. Each contact adds that fraction,
+    /// and a dead member is contacted whenever the sum reaches 1.
     dead_share: f64,
 }
 
@@ -146,12 +153,12 @@ impl Contacts {
         }
     }
 
-    /// Starts the contact timer at a random phase.
+    /// Starts the timer for periodic contacts, with a random first delay.
     pub(super) fn start(&mut self, now: Mono, silence_max: Duration, rng: &mut Rng) {
         self.period_ends_at = now + rng.up_to(CONTACT_PERIOD);
         self.silence_next = now + silence_max;
-        // Stagger members that declared the same peers dead together, so that they do not all contact them in
-        // one period.
+        // Start at a random value, so that members that saw the same deaths do not all contact the dead
+        // members at the same time.
         self.dead_share = rng.unit();
     }
 
@@ -192,7 +199,7 @@ impl Contacts {
 }
 
 impl Detector {
-    /// Queues a one-off BEAT, whose ACK is due within the probe time (`D2`).
+    /// Sends a one-off heartbeat to `id`, which is probed unless it acknowledges in time (`D2`).
     pub(super) fn send_once(&mut self, now: Mono, id: MemberId, confirm: bool) {
         let seq = self.requests.push(now, id, RequestKind::Once);
         let deaf = self.is_deaf(now);
@@ -202,7 +209,8 @@ impl Detector {
         self.metrics.contacts += u64::from(!confirm);
     }
 
-    /// Schedules contacts to random members within the next 500 ms, until `count` are pending (`D11`).
+    /// Looks for further failed members, by scheduling one-off heartbeats to random members within the next
+    /// 500 ms. Those that are already scheduled count towards `count` (`D11`).
     pub(super) fn sweep(&mut self, now: Mono, count: usize, rng: &mut Rng) {
         let sweep = if self.config.lacks(DetectorRule::Sweep) { 0 } else { count };
         for _ in self.contacts.sweeps()..sweep {
@@ -210,8 +218,8 @@ impl Detector {
         }
     }
 
-    /// Schedules a contact to a dead member after another one has returned. A partition may have healed, and
-    /// hidden more live members (`J4`).
+    /// Called when a dead member has returned. Schedules a heartbeat to another dead member, because a
+    /// partition may have healed and more members may be reachable again (`J4`).
     pub fn handle_revival(&mut self, now: Now, rng: &mut Rng) {
         if self.running && self.contacts.dead_contact_at == Mono::FAR {
             self.contacts.dead_contact_at =
@@ -224,8 +232,9 @@ impl Detector {
         self.config.beat_period * 2
     }
 
-    /// How long this member has been isolated, or `None` below the threshold (about 6 s with LAN defaults).
-    /// Unanswered probes count too, because a member that cannot send may still receive.
+    /// How long this member has been isolated, or `None` if that is less than the threshold (about 6 s with
+    /// LAN defaults). A member is isolated if it receives nothing, or if no member answers its probes because
+    /// it cannot send.
     pub fn long_silence(&self, now: Now) -> Option<Duration> {
         let unheard = self.is_deaf(now.mono).then(|| now.mono - self.last_received_at);
         let unanswered = self.unanswered_since(now.mono).map(|since| now.mono - since);
@@ -236,8 +245,8 @@ impl Detector {
         (self.config.beat_period + self.round_of(None) * self.config.probe_rounds) * 2
     }
 
-    /// Whether this member has received nothing for twice the sum of heartbeat interval and probe time
-    /// (`D15`).
+    /// Whether this member has received nothing for so long that its incoming traffic may be blocked. The
+    /// threshold is 2 x (heartbeat interval + probe duration) (`D15`).
     pub(super) fn is_deaf(&self, now: Mono) -> bool {
         now - self.last_received_at > self.deaf_after() && !self.config.lacks(DetectorRule::DeafFlag)
     }
@@ -254,8 +263,8 @@ impl Detector {
         (self.last_received_at + self.silence_max()).max(self.contacts.silence_next)
     }
 
-    /// How far a periodic contact may shift to share a wakeup with a heartbeat, since a wakeup costs more
-    /// than a datagram. By default, half the time between two heartbeats.
+    /// How far a periodic contact may be moved in time to coincide with a heartbeat. This saves a timer
+    /// wakeup, which costs more than a datagram. By default, half the time between two heartbeats.
     fn contact_slack(&self) -> Duration {
         (self.config.beat_period / 4).min(CONTACT_PERIOD / 10)
     }
@@ -265,7 +274,8 @@ impl Detector {
         self.contacts.deadline().min(self.silence_due()).min(period)
     }
 
-    /// Sends due contacts, probes members that failed to acknowledge one, and restarts the contact timer.
+    /// Sends the one-off heartbeats that are due, probes members that did not acknowledge theirs, and
+    /// restarts the timer for periodic contacts.
     pub(super) fn run_contacts(&mut self, now: Now, roster: &Roster, rng: &mut Rng) {
         let now = now.mono;
         let scheduled = self.contacts.scheduled.extract_if(.., |s| s.at <= now);
@@ -303,14 +313,14 @@ impl Detector {
         alive.or_else(|| roster.pick_live(rng, 1).pop())
     }
 
-    /// Picks the member for a periodic contact (`J4`).
+    /// Picks the member that gets the next periodic one-off heartbeat (`J4`).
     ///
-    /// Dead members get min(1/2, dead / (dead + live)) of the contacts, or all if no other member is live.
-    /// The share is accumulated instead of drawn at random, so that a small cluster heals within a bounded
-    /// time.
+    /// Dead members are picked in min(1/2, dead / (dead + live)) of the calls, or always if no other member
+    /// is live. They are picked at regular intervals instead of at random, so that a partition of a small
+    /// cluster heals within a bounded time.
     ///
-    /// The other contacts go to random live members. A fully connected cluster prefers members that have
-    /// never sent a heartbeat, and needs no contact (`None`) if there are none and no member is dead.
+    /// The other calls pick a random live member. A fully connected cluster prefers members that have never
+    /// sent a heartbeat. It returns `None` if there is no such member and no dead member.
     pub fn contact_target(&mut self, roster: &Roster, rng: &mut Rng) -> Option<MemberId> {
         let (dead, live_count) = (roster.dead(), roster.live_count());
         let is_full_mesh = live_count <= self.config.observe_all_up_to;

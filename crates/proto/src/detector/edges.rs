@@ -14,27 +14,29 @@ use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::time::{Mono, Now};
 
-/// Largest sequence number step for which an interval is sampled. A larger step means that the edge was
-/// recreated or its schedule changed.
+/// A heartbeat interval is sampled only if the sequence number grew by at most this much. A larger jump means
+/// that the sender has restarted or rescheduled its heartbeats.
 const STEP_MAX: u32 = 256;
 
-/// Sequence number step that makes the receiver skip one interval sample.
+/// A sender advances its heartbeat sequence number by this much to keep the receiver from sampling an
+/// irregular interval.
 const SKIP_SAMPLE_STEP: u32 = 512;
 
 /// Heartbeat sequence numbers never have [`REQUEST_BIT`] set.
 const SEQ_MASK: u32 = !REQUEST_BIT;
 
-/// Half of the sequence number range. A step of at least this size counts as going backwards.
+/// Half of the sequence number range. Sequence numbers wrap around, so a jump of at least this size counts as
+/// going backwards.
 const SEQ_HALF: u32 = 1 << 30;
 
-/// Number of recent BEATs per edge whose ACKs are still accepted.
+/// Number of recent heartbeats per partner whose ACKs are still accepted.
 const RECENT_BEATS: usize = 4;
 
 fn step(from: u32, to: u32) -> u32 {
     to.wrapping_sub(from) & SEQ_MASK
 }
 
-/// Arrival statistics of one peer's heartbeats or ACKs on one edge (`D3`).
+/// Arrival statistics of one peer's heartbeats or heartbeat ACKs, from which phi is computed (`D3`).
 #[derive(Debug)]
 pub(super) struct Arrivals {
     last: Mono,
@@ -43,7 +45,7 @@ pub(super) struct Arrivals {
     window: ArrivalWindow,
     threshold: Threshold,
     pub(super) limit: Duration,
-    /// Whether the peer has been probed since the last arrival.
+    /// Whether the peer has been probed since its last heartbeat or ACK arrived.
     probed: bool,
     pub(super) rtt: Option<Rtt>,
 }
@@ -72,12 +74,16 @@ impl Arrivals {
         self.limit = limit.unwrap_or(config.beat_period);
     }
 
-    /// Records a BEAT or its ACK. The interval is divided by the step in `seq`, so that lost packets do not
-    /// inflate it.
+    /// Records the arrival of a heartbeat or its ACK, and samples the interval since the previous arrival.
+    /// The interval is divided by the increase of `seq`, so that lost packets do not inflate it. Old and
+    /// duplicate sequence numbers are ignored.
     ///
-    /// Old and duplicate sequence numbers are ignored. An interval is not sampled if it triggered a probe,
-    /// exceeded the limit (this process may have been paused), is part of the burst after a pause, or steps
-    /// `seq` by more than [`STEP_MAX`].
+    /// The interval is not sampled if:
+    ///
+    /// - it triggered a probe;
+    /// - it exceeded the silence limit, because this process may have been paused;
+    /// - it is very short, as in the burst after a pause;
+    /// - `seq` grew by more than [`STEP_MAX`].
     fn arrive(&mut self, now: Mono, seq: u32, config: &config::Detector) {
         if let Some(known) = self.seq {
             let step = step(known, seq);
@@ -111,21 +117,23 @@ impl Arrivals {
     }
 }
 
-/// An edge on which this member sends a BEAT every heartbeat interval, and expects an ACK.
+/// A heartbeat partner. This member sends it a BEAT every heartbeat interval, and expects an ACK.
 #[derive(Debug)]
 pub(super) struct Edge {
     pub(super) id: MemberId,
-    /// Whether `D1` selected this partner. False for an edge that exists only for `observe`.
+    /// Whether the detector selected this partner (`D1`). False if the member is a partner only because the
+    /// user called `observe`.
     chosen: bool,
     permanent: bool,
     pub(super) arrivals: Arrivals,
     seq: u32,
-    /// Whether the next interval will be irregular, so that the next BEAT must step by [`SKIP_SAMPLE_STEP`].
+    /// Whether the next heartbeat interval will be irregular. If so, the next sequence number jumps by
+    /// [`SKIP_SAMPLE_STEP`], so that the interval is not sampled.
     restart: bool,
     sent: [(u32, Mono); RECENT_BEATS],
-    /// Deadline for the ACK of the first BEAT; `None` once it has arrived.
+    /// When the partner must have acknowledged the first heartbeat; `None` once it has.
     ack_by: Option<Mono>,
-    /// Number of consecutive probes answered only through relays.
+    /// Number of consecutive probes that this partner answered only indirectly, through other members.
     relayed: u8,
 }
 
@@ -142,8 +150,8 @@ impl Edge {
         self.sent[0].1
     }
 
-    /// Marks BEAT `seq` as acknowledged and returns when it was sent. `None` if it is unknown or already
-    /// acknowledged.
+    /// Marks heartbeat `seq` as acknowledged, and returns when it was sent. Returns `None` if the heartbeat
+    /// is unknown or already acknowledged.
     fn take_sent(&mut self, seq: u32) -> Option<Mono> {
         let sent = self.sent.iter_mut().find(|(s, _)| *s == seq && seq != 0)?;
         sent.0 = 0;
@@ -151,22 +159,24 @@ impl Edge {
     }
 }
 
-/// All edges of a member.
+/// The peers that this member exchanges heartbeats with, in both directions.
 #[derive(Debug)]
 pub(super) struct Edges {
-    /// Outgoing edges, served round-robin in up to `partners` groups. `turn` indexes the next edge.
+    /// The partners that this member sends heartbeats to, in round-robin order. `turn` is the index of the
+    /// next partner.
     list: Vec<Edge>,
     turn: usize,
     next_beat: Mono,
-    /// Incoming edges: members that chose this member as a partner.
+    /// Arrival statistics of the members that send heartbeats to this member.
     pub(super) watched: BTreeMap<MemberId, Box<Arrivals>>,
     observed: BTreeSet<MemberId>,
-    /// A sequence number at least as high as that of any removed edge.
+    /// Base for the heartbeat sequence numbers of a new partner. It is at least as high as the last number
+    /// sent to any former partner.
     seq_base: u32,
-    /// Number of live members when all partners were last chosen; 0 before the first choice.
+    /// Number of live members when all heartbeat partners were last chosen anew; 0 before the first choice.
     size_at_last_choice: usize,
     is_full_mesh: bool,
-    /// A partner to replace, because it answered two consecutive probes only through relays.
+    /// A heartbeat partner to replace, because it answered two consecutive probes only through other members.
     replace: Option<MemberId>,
 }
 
@@ -226,7 +236,8 @@ impl Edges {
         self.arrivals_of(id).for_each(|r| r.probe_ended_at = now);
     }
 
-    /// The phi of `id`. If there is both an outgoing and an incoming edge, returns the lower value.
+    /// The phi of `id`, if it is monitored. If heartbeats flow in both directions, returns the lower of the
+    /// two values.
     pub(super) fn phi(&self, now: Mono, id: MemberId, config: &config::Detector) -> Option<f64> {
         let chosen = self.get(id).map(|e| e.arrivals.phi(now, config));
         let watched = self.watched.get(&id).map(|r| r.phi(now, config));
@@ -241,7 +252,7 @@ impl Edges {
         chosen.or_else(|| self.watched.get(&id).and_then(|r| r.rtt))
     }
 
-    /// The estimate of the edge with the largest smoothed round-trip time.
+    /// The round-trip time estimate of the slowest monitored peer.
     pub(super) fn rtt_largest(&self) -> Option<Rtt> {
         self.all_arrivals().filter_map(|(_, r)| r.rtt).max_by_key(|r| r.srtt)
     }
@@ -258,7 +269,8 @@ impl Edges {
         }
     }
 
-    /// Records that a partner answered a probe only through a relay. Two in a row get it replaced (`D1`).
+    /// Records that a heartbeat partner answered a probe only through a relay. After two such probes in a
+    /// row, the partner is replaced (`D1`).
     pub(super) fn record_relayed_ack(&mut self, id: MemberId) {
         let is_full_mesh = self.is_full_mesh;
         let Some(edge) = self.get_mut(id) else { return };
@@ -268,7 +280,8 @@ impl Edges {
         }
     }
 
-    /// Excludes every edge's next interval from sampling, because the heartbeat schedule is changing.
+    /// Keeps the next heartbeat interval of every partner from being sampled, because the heartbeat schedule
+    /// is changing.
     fn restart_all(&mut self) {
         self.list.iter_mut().for_each(|e| e.restart = true);
     }
@@ -292,8 +305,9 @@ impl Edges {
     }
 }
 
-/// Whether `me` initiates the edge to `other` in a fully connected cluster. The smaller ID initiates if the
-/// lowest bits of both are equal, and the larger one otherwise.
+/// In a fully connected cluster, decides whether `me` sends heartbeats to `other`, or the other way around.
+/// The member with the smaller ID sends if the lowest bits of both IDs are equal, and otherwise the member
+/// with the larger ID sends.
 pub(super) fn initiates_edge(me: MemberId, other: MemberId) -> bool {
     if (me.0 ^ other.0) & 1 == 0 { me < other } else { me > other }
 }
@@ -311,7 +325,8 @@ impl Detector {
         self.edges.replace = None;
     }
 
-    /// Adds an edge at the back of the rotation, and sends its first BEAT immediately (`D2`).
+    /// Adds a heartbeat partner at the end of the round-robin order, and sends it a first heartbeat
+    /// immediately (`D2`).
     fn add_edge(&mut self, now: Mono, id: MemberId, chosen: bool, permanent: bool) {
         let edges = &mut self.edges;
         edges.restart_all();
@@ -334,8 +349,8 @@ impl Detector {
         self.first_beat(now, id);
     }
 
-    /// Sends the first BEAT to a partner, which must acknowledge it within the probe time. Called again if
-    /// the partner did not know this member (`J3`).
+    /// Sends the first heartbeat to a new partner, which is probed unless it acknowledges in time. Called
+    /// again if the partner dropped the heartbeat because it did not know this member (`J3`).
     pub fn first_beat(&mut self, now: Mono, id: MemberId) {
         let ack_by = now + self.probe_time(id);
         let deaf = self.is_deaf(now);
@@ -347,7 +362,8 @@ impl Detector {
         self.actions.push_back(DetectorAction::Beat { to: id, seq, once: false, deaf });
     }
 
-    /// Adds and removes edges to satisfy `D1`. Cheap if nothing has to change.
+    /// Adds and removes heartbeat partners to fit the current membership (`D1`). Cheap if nothing has to
+    /// change.
     pub(super) fn choose_edges(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         if !self.running {
             return;
@@ -421,7 +437,8 @@ impl Detector {
         unwanted.into_iter().for_each(|id| self.edges.remove(id));
     }
 
-    /// Replaces the partner in `Edges::replace`, if another alive member is available.
+    /// Replaces a heartbeat partner that is reachable only through relays, if another alive member is
+    /// available.
     fn replace_relayed(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         let Some(old) = self.edges.replace.take() else { return };
         let except: Vec<MemberId> = self.edges.ids().collect();
@@ -435,7 +452,8 @@ impl Detector {
         }
     }
 
-    /// Adds a permanent edge to a member (`D1`). If the member restarts, the edge moves to the new instance.
+    /// Makes `id` a permanent heartbeat partner, so that its phi is always measured (`D1`). If the member
+    /// restarts, its new instance is observed instead.
     ///
     /// # Errors
     /// [`TooManyObserved`] if [`OBSERVED_MAX`] other members are already observed.
@@ -473,8 +491,8 @@ impl Detector {
         }
     }
 
-    /// Records a heartbeat on an incoming edge. Returns false if the sender cannot be monitored, because it
-    /// is not live or the table is full.
+    /// Records a periodic heartbeat from a peer, and starts monitoring the peer if necessary. Returns false
+    /// if the peer cannot be monitored, because it is not live or too many peers are monitored already.
     pub(super) fn record_beat(&mut self, now: Mono, from: MemberId, seq: u32, roster: &Roster) -> bool {
         let watched = &mut self.edges.watched;
         if !watched.contains_key(&from) {
@@ -545,7 +563,7 @@ impl Detector {
             edges.next_beat = Mono::FAR;
             return;
         }
-        // A pause of this process distorts the next interval on every edge.
+        // If this process was paused, the next heartbeat interval of every partner will be irregular.
         let late = now - edges.next_beat > h / 8;
         if late {
             edges.restart_all();
@@ -553,8 +571,8 @@ impl Detector {
         let groups = count.min(self.config.partners);
         let end = ((edges.turn * groups / count + 1) * count).div_ceil(groups);
         for edge in edges.list.iter_mut().take(end).skip(edges.turn) {
-            // Groups shift when edges are added or removed. An interval shortened by that must not be
-            // sampled.
+            // Adding or removing partners shifts the schedule. An interval that was shortened by the shift
+            // must not be sampled.
             edge.restart |= now - edge.last_sent() < h.mul_f64(0.9);
             let (to, seq) = (edge.id, edge.next_seq(now));
             self.actions.push_back(DetectorAction::Beat { to, seq, once: false, deaf });
@@ -562,8 +580,8 @@ impl Detector {
         edges.turn = end % count;
         edges.next_beat = now + rng.jitter(h / groups as u32, 0.02);
         if let Some(next) = edges.list.get(edges.turn).filter(|_| !late) {
-            // After edges were removed, keep the next edge from waiting much longer than one heartbeat
-            // interval.
+            // After partners were removed, the next partner could wait much longer than one heartbeat
+            // interval. Send its heartbeat earlier.
             if edges.next_beat > next.last_sent() + h.mul_f64(1.04) {
                 edges.next_beat = (next.last_sent() + h).max(now);
             }

@@ -17,27 +17,29 @@ use crate::wire::Message;
 /// Maximum running probes, and maximum queued probes. When the queue is full, its oldest probe is dropped.
 pub(super) const PROBES_MAX: usize = 1_024;
 
-/// Maximum retries of a probe during which some members responded, but no relay did (`D6`).
+/// Maximum retries of a probe when none of its relays responded, although other members did (`D6`).
 const NO_RELAY_RETRIES_MAX: u32 = 3;
 
 const ISOLATED_TRIES_MAX: u32 = 7;
 
-/// Delay before retrying a probe that no member responded to. It grows linearly, up to eight times this value
-/// (`D6`).
+/// Delay before retrying a probe during which no member responded at all. The delay grows linearly, up to
+/// eight times this value (`D6`).
 const ISOLATED_DELAY: Duration = Duration::from_secs(1);
 
-/// How long a probe without any response counts as evidence of isolation. Exceeds the longest retry delay.
+/// How long a probe without any response counts as evidence that this member is isolated. Must exceed the
+/// longest delay between probe retries.
 const UNANSWERED_TTL: Duration = Duration::from_secs(15);
 
-/// Minimum time between searches for reachable members while no relay responds.
+/// While no relay responds to a probe, this member pings random peers to find reachable ones. This is the
+/// minimum time between those searches.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
-/// Each search pings 1 / `SEARCH_DIVISOR` of the live members, and at most [`SEARCH_MAX`].
+/// A search for reachable peers pings the live members divided by this number, and at most [`SEARCH_MAX`].
 const SEARCH_DIVISOR: usize = 8;
 const SEARCH_MAX: usize = 256;
 
-/// Shortest probe round.
+/// Minimum time that a probe waits for a response before it pings again.
 const ROUND_MIN: Duration = Duration::from_millis(100);
-/// Longest probe round.
+/// Maximum time that a probe's first attempt waits for a response before it pings again.
 const ROUND_MAX: Duration = Duration::from_millis(250);
 
 /// After this long without a response from any member, silent peers are marked as dead locally (`D14`).
@@ -47,20 +49,21 @@ pub(super) const ISOLATION_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 struct Probe {
     incarnation: Incarnation,
-    /// A dead claim to send with each PING, so that the target can refute it (`D12`).
+    /// A peer's report that the probed member is dead. It is sent with each PING, so that the member can
+    /// refute it (`D12`).
     report: Option<Box<Claim>>,
     first_began_at: Mono,
     /// When the current attempt started.
     began: Mono,
-    /// `Detector::answers` when this attempt started. If it is unchanged at the end, this member may be
-    /// isolated.
+    /// The detector's count of received responses when this attempt started. If the count is unchanged at the
+    /// end, this member may be isolated.
     answers: u64,
-    /// Number of rounds sent in this attempt.
+    /// Number of rounds of pings sent in this attempt.
     round: u32,
     length: Duration,
-    /// Number of RECEIPTs in this attempt.
+    /// Number of times in this attempt that a relay confirmed a request to ping the probed member.
     receipts: usize,
-    /// Relays used in this attempt.
+    /// The members that were asked in this attempt to ping the probed member indirectly.
     relays: Vec<MemberId>,
     isolated_tries: u32,
     no_relay_retries: u32,
@@ -73,7 +76,7 @@ struct QueuedProbe {
     report: Option<Box<Claim>>,
 }
 
-/// Running and queued probes, by target.
+/// Running and queued probes, by probed member.
 #[derive(Debug, Default)]
 pub(super) struct Probes {
     running: Timed<MemberId, Probe>,
@@ -92,13 +95,14 @@ impl Probes {
         (self.running.len(), self.waiting.len())
     }
 
-    /// The incarnation at which `id` is being probed, if it is.
+    /// The incarnation of `id` that is being probed, or `None` if `id` is not being probed.
     pub(super) fn incarnation(&self, id: MemberId) -> Option<Incarnation> {
         let running = self.running.get(&id).map(|p| p.incarnation);
         running.or_else(|| self.waiting.iter().find(|w| w.id == id).map(|w| w.incarnation))
     }
 
-    /// Counts the RECEIPT for a PING_VIA sent at `at`, unless it belongs to an earlier attempt.
+    /// Counts a relay's confirmation of the request, sent at `at`, to ping `target`. Confirmations for an
+    /// earlier attempt of the probe are ignored.
     pub(super) fn receipt(&mut self, target: MemberId, at: Mono) {
         if let Some(probe) = self.running.get_mut(&target).filter(|p| p.began <= at) {
             probe.receipts += 1;
@@ -111,8 +115,8 @@ impl Probes {
 }
 
 impl Detector {
-    /// Duration of one probe round. Based on the target's round-trip time, falling back to the slowest edge
-    /// and then to `rtt_initial`.
+    /// How long a probe of `id` waits for a response to each round of pings. Derived from the round-trip time
+    /// to `id`, or else to the slowest monitored peer, or else from `rtt_initial`.
     pub(super) fn round_of(&self, id: Option<MemberId>) -> Duration {
         let own = id.and_then(|id| self.edges.rtt_of(id));
         let rtt = own.or_else(|| self.edges.rtt_largest());
@@ -140,7 +144,8 @@ impl Detector {
         }
     }
 
-    /// Starts or queues a probe. If `id` already has one, only attaches `report` to it.
+    /// Starts a probe of `id`, or queues it if too many are running. If `id` already has a probe, only
+    /// attaches the death report `report` to that probe.
     pub(super) fn start_probe(
         &mut self,
         now: Mono,
@@ -189,7 +194,7 @@ impl Detector {
         true
     }
 
-    /// Starts an attempt. Its first round is a direct PING without relays.
+    /// Starts or retries the probe of `id`. The first round is a direct PING, without relays.
     fn begin_attempt(&mut self, now: Mono, id: MemberId) {
         let length = self.round_of(Some(id));
         let answers = self.answers;
@@ -205,7 +210,8 @@ impl Detector {
         self.ping(now, id);
     }
 
-    /// Sends a PING, preceded by the dead or suspect claim that the target needs to refute.
+    /// Sends a PING to `id`. If `id` is suspected or reported dead, that accusation is sent first, so that
+    /// `id` can refute it.
     fn ping(&mut self, now: Mono, id: MemberId) {
         let report = self.probes.running.get(&id).and_then(|p| p.report.as_deref().cloned());
         if let Some(claim) = report.or_else(|| self.claim_of(id)) {
@@ -215,7 +221,7 @@ impl Detector {
         self.send(id, Message::Ping { seq, origin: None });
     }
 
-    /// Starts the rounds that are due, and concludes probes whose last round has timed out.
+    /// Sends the next pings of the probes that are due, and concludes probes whose last pings have timed out.
     pub(super) fn run_probes(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         while let Some(id) = self.probes.running.next_due(now) {
             let Some(probe) = self.probes.running.get(&id) else { return };
@@ -229,7 +235,7 @@ impl Detector {
         }
     }
 
-    /// Starts a later round: a direct PING, and a PING_VIA to each of a few new relays.
+    /// Continues a probe: pings `id` directly again, and asks a few new relays to ping it too.
     fn next_round(&mut self, now: Mono, id: MemberId, roster: &Roster, rng: &mut Rng) {
         let Some(probe) = self.probes.running.get_mut(&id) else { return };
         probe.round += 1;
@@ -237,7 +243,8 @@ impl Detector {
         let mut relays = roster.pick(rng, self.config.relays, |relay| {
             relay != id && roster.is_alive(relay) && !probe.relays.contains(&relay)
         });
-        // No relay has confirmed, so few members may be reachable. Include the one that was heard from last.
+        // No relay has responded yet, so few members may be reachable. Use the member that was heard from
+        // last as a relay.
         let heard = self.last_sender;
         if probe.round > 2
             && probe.receipts == 0
@@ -260,11 +267,13 @@ impl Detector {
         }
     }
 
-    /// Concludes an attempt whose last round has timed out (`D6`).
+    /// Handles a probe whose last pings have timed out. Suspects `id`, or retries if the fault may lie with
+    /// this member's own network (`D6`).
     fn verdict(&mut self, now: Mono, id: MemberId, roster: &Roster, rng: &mut Rng) {
         let (answers, unanswered_since) = (self.answers, self.unanswered_since(now));
         let Some(probe) = self.probes.running.get_mut(&id) else { return };
-        // Drop the probe if the target has left, died or refuted in the meantime.
+        // Drop the probe if the probed member has left, died or announced a newer incarnation in the
+        // meantime.
         let live = roster.status(id).filter(|(_, liveness)| liveness.is_live());
         let Some((incarnation, _)) = live.filter(|(known, _)| *known <= probe.incarnation) else {
             self.end_probe(now, id);
@@ -292,7 +301,8 @@ impl Detector {
             self.begin_attempt(now, id);
             self.search(now, roster, rng);
         } else {
-            // A relay confirmed, none was available, or the retries are used up: suspect the target.
+            // Suspect the probed member: a relay responded, no relay was available, or the retries are used
+            // up.
             let (pings, relays, receipts) = (probe.round, probe.relays.len(), probe.receipts);
             let relayed = receipts > 0;
             self.end_probe(now, id);
@@ -310,7 +320,7 @@ impl Detector {
         }
     }
 
-    /// Since when probes have had no response from any member, if that is still the case.
+    /// When this member's probes stopped getting responses from any member; `None` if they get responses.
     pub(super) fn unanswered_since(&self, now: Mono) -> Option<Mono> {
         self.unanswered.filter(|(_, at)| now - *at <= UNANSWERED_TTL).map(|(since, _)| since)
     }

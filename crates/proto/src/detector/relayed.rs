@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::member::MemberId;
 use crate::time::Mono;
 
-/// How long a relayed PING is tracked. Later ACKs are dropped.
+/// How long a PING that was relayed for another member is tracked. An ACK that arrives later is dropped.
 const RELAYED_PING_TTL: Duration = Duration::from_secs(10);
 /// Maximum relayed PINGs tracked. When full, the oldest is evicted and its ACK is not forwarded.
 pub(super) const RELAYED_MAX: usize = 4_096;

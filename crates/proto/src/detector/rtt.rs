@@ -1,4 +1,4 @@
-//! Round-trip time estimates: a smoothed value per edge, and a recent maximum.
+//! Round-trip time estimates: a smoothed value per heartbeat partner, and a recent maximum over all peers.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use crate::time::Mono;
 
 /// Samples are capped at this value, because an ACK delayed by a paused process does not measure the network.
 const SAMPLE_MAX: Duration = Duration::from_secs(1);
-/// Length of each of the two buckets of [`RecentMax`].
+/// [`RecentMax`] keeps one maximum for the current period of this length, and one for the previous period.
 const BUCKET_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Smoothed round-trip time and its variation (RFC 6298, section 2, alpha 1/8, beta 1/4).
@@ -29,13 +29,13 @@ impl Rtt {
         });
     }
 
-    /// Duration of a probe round, before clamping.
+    /// How long to wait for the response to a probe's PING. The caller clamps the result.
     pub(super) fn round(self) -> Duration {
         self.srtt * 2 + self.rttvar * 4
     }
 }
 
-/// Longest sample of the last 15 to 30 s.
+/// The longest round-trip time of the last 15 to 30 s.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RecentMax {
     current: Option<Duration>,
@@ -54,7 +54,7 @@ impl RecentMax {
         self.current = self.current.max(Some(sample.min(SAMPLE_MAX)));
     }
 
-    /// The longest recent sample, as of when the last one was added.
+    /// The longest recent round-trip time. The value ages only when a sample is added.
     pub(super) fn get(&self) -> Option<Duration> {
         self.current.max(self.previous)
     }

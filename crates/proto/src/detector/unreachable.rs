@@ -11,10 +11,10 @@ use crate::tables::Timed;
 use crate::time::{Mono, Now};
 use crate::wire::Message;
 
-/// Maximum links checked concurrently. Further failed links are ignored.
+/// Maximum number of peers whose direct reachability is checked concurrently. Further peers are not checked.
 const LINKS_MAX: usize = 64;
-/// A member is unreachable after this many unanswered pings. At 30% packet loss, fewer than 1 in 500 checks
-/// get that far.
+/// A member counts as unreachable after this many unanswered direct pings. At 30% packet loss, fewer than 1
+/// in 500 working links lose that many.
 const PINGS_MAX: u32 = 10;
 /// Ping interval until the member counts as unreachable. `RECHECK_INTERVAL` applies afterwards.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -26,7 +26,7 @@ pub(super) struct Link {
     pings: u32,
 }
 
-/// The links being checked, by peer.
+/// The peers that are being pinged because the direct link to them may have failed.
 pub(super) type Links = Timed<MemberId, Link>;
 
 impl Detector {
@@ -39,7 +39,8 @@ impl Detector {
 
     pub(super) fn run_links(&mut self, now: Mono, roster: &Roster) {
         while let Some(id) = self.links.next_due(now) {
-            // A suspect may be down, so its silence does not show a failed link.
+            // Stop checking a suspect: it may have crashed, so its silence does not prove that the link has
+            // failed.
             let Some(link) = self.links.get_mut(&id).filter(|_| self.running && roster.is_alive(id)) else {
                 self.links.remove(&id);
                 continue;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Detector;
 use crate::member::{Accuser, MemberId};
 
-/// Maximum verdicts queued for the logger, which normally takes each one immediately.
+/// Maximum number of entries queued for the logger, which normally takes each entry immediately.
 const VERDICTS_MAX: usize = 1_024;
 
 /// The observations behind a suspicion or death.
@@ -17,18 +17,18 @@ pub enum VerdictInfo {
         phi: f64,
         /// Number of unanswered direct pings.
         pings: u32,
-        /// Number of PING_VIA requests sent to relays.
+        /// Number of requests to other members to ping the peer indirectly.
         relays: usize,
-        /// Whether any relay confirmed a request.
+        /// Whether any of the members that were asked to ping the peer confirmed the request.
         relayed: bool,
     },
     /// The peer was declared dead, and the death is gossiped.
     Death {
-        /// The accusers, with the phi that each measured.
+        /// The members that suspected the peer, with the phi that each measured.
         accusers: Vec<Accuser>,
         /// Time since the first accusation.
         suspected_for: Duration,
-        /// Number of unanswered final pings (`D10`).
+        /// Number of last-chance pings that the peer ignored before it was declared dead (`D10`).
         final_pings: u32,
         /// Whether another member had already reported the death.
         reported: bool,
@@ -37,17 +37,17 @@ pub enum VerdictInfo {
     Isolated,
 }
 
-/// Details of the latest verdicts, or `None` if recording is disabled.
+/// The reasons for recent suspicions and deaths, queued for the logger. `None` if recording is disabled.
 #[derive(Debug, Default)]
 pub(super) struct VerdictLog(Option<Vec<(MemberId, VerdictInfo)>>);
 
 impl Detector {
-    /// Enables or disables the recording of verdict details.
+    /// Enables or disables recording why members are suspected or declared dead.
     pub fn record_verdicts(&mut self, on: bool) {
         self.verdicts = VerdictLog(on.then(Vec::new));
     }
 
-    /// Removes and returns the details of the latest verdict about `id`.
+    /// Removes and returns the reason why `id` was last suspected or declared dead.
     pub fn take_verdict(&mut self, id: MemberId) -> Option<VerdictInfo> {
         let queue = self.verdicts.0.as_mut()?;
         let at = queue.iter().rposition(|(of, _)| *of == id)?;

@@ -9,23 +9,25 @@ use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::time::Mono;
 
-/// Shortest interval between the calls of one member.
+/// Minimum interval at which a member sends HELLO to the seed addresses that have no live member.
 pub const CALL_INTERVAL: Duration = Duration::from_millis(250);
-/// The interval grows by this much per live member, so that an address gets eight calls a second from a
-/// cluster of any size.
+/// The interval between HELLOs to a vacant seed address grows by this much per live member. The address
+/// therefore gets eight HELLOs a second from a cluster of any size.
 const INTERVAL_PER_MEMBER: Duration = Duration::from_millis(125);
-/// Maximum addresses called at a time. If more have no live member, they are chosen at random.
+/// Maximum number of vacant seed addresses that get a HELLO at a time. If there are more, a random subset is
+/// chosen.
 const ADDRESSES_MAX: usize = 8;
 
 fn interval(roster: &Roster, is_coordinator: bool) -> Duration {
-    // The phases of the other members are random, so only the coordinator's calls leave no gap in a large
-    // cluster.
+    // The lock coordinator always uses the minimum interval. The other members send at random times, which
+    // can leave long gaps in a large cluster.
     let members = if is_coordinator { 0 } else { u32::try_from(roster.live_count()).unwrap_or(u32::MAX) };
     CALL_INTERVAL.max(INTERVAL_PER_MEMBER * members)
 }
 
 impl Join {
-    /// Schedules a call, unless one is scheduled. Call it when a seed may have lost its member.
+    /// Resumes the periodic HELLOs to vacant seed addresses. Call this when the member at a seed address may
+    /// have gone.
     pub fn resume_calls(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         if self.called_at.is_none() {
             let phase = rng.up_to(interval(roster, false));
@@ -33,15 +35,15 @@ impl Join {
         }
     }
 
-    /// When [`Join::call_seeds`] is due. It follows the current size of the cluster, so that the survivors of
-    /// a mass exit call soon.
+    /// When [`Join::call_seeds`] is due. The interval depends on the current cluster size, so that the
+    /// survivors of a mass exit contact the vacant seed addresses soon.
     pub fn call_at(&self, roster: &Roster, is_coordinator: bool) -> Mono {
         let called_at = self.called_at.filter(|_| self.is_settled());
         called_at.map_or(Mono::FAR, |at| at + interval(roster, is_coordinator))
     }
 
-    /// Sends HELLO to the seed addresses without a live member. If there is none, calls stop until
-    /// [`Join::resume_calls`].
+    /// Sends HELLO to the seed addresses without a live member, so that a process that restarts there finds
+    /// the cluster. If there are no such addresses, these HELLOs stop until [`Join::resume_calls`].
     pub fn call_seeds(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         let mut vacant = self.seeds.unclaimed_of(roster, usize::MAX);
         vacant.retain(|at| !self.is_other_cluster_at(now, *at));

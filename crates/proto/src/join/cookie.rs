@@ -10,7 +10,7 @@ use crate::rng::Rng;
 use crate::time::Mono;
 
 const CHALLENGES_PER_SECOND: f64 = 1_000.0;
-/// Minimum burst size, which fits the largest WELCOME plus a CHALLENGE.
+/// Minimum burst size of the rate limit on handshake responses. It fits the largest WELCOME plus a CHALLENGE.
 const BURST_BYTES_MIN: f64 = 3_000.0;
 const MINUTE_NS: u64 = 60_000_000_000;
 
@@ -76,8 +76,8 @@ impl ResponseLimit {
         }
     }
 
-    /// Takes the tokens for a response of `bytes` bytes, or returns false. `challenge` is true for a
-    /// CHALLENGE and false for a WELCOME.
+    /// Returns whether the rate limits allow a response of `bytes` bytes, and if so charges it. `challenge`
+    /// is true for a CHALLENGE and false for a WELCOME.
     pub(super) fn allow(&mut self, now: Mono, bytes: usize, challenge: bool) -> bool {
         let (bytes_left, challenges_left) = (self.bytes.fill(now), self.challenges.fill(now));
         if bytes_left < bytes as f64 || challenge && challenges_left < 1.0 {

@@ -1,6 +1,6 @@
-//! Cluster identities, which keep unrelated clusters from merging by accident (`J9`).
+//! Cluster IDs, which keep unrelated clusters from merging by accident (`J9`).
 //!
-//! The bootstrapping member generates a random identity, and joining members adopt it. Two clusters merge
+//! The bootstrapping member generates a random cluster ID, and joining members adopt it. Two clusters merge
 //! only through a seed that the user configured, or through a member that belonged to both. Other handshakes
 //! are rejected, because another service may have reused a former member's address.
 
@@ -21,33 +21,34 @@ const OTHER_CLUSTERS_MAX: usize = 256;
 /// How long an address of another cluster is remembered, and therefore not contacted.
 const OTHER_CLUSTERS_TTL: Duration = Duration::from_secs(3_600);
 
-/// Interval between announcements of a new identity.
+/// Interval between the announcements of a new cluster ID to other members.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Number of times a member announces a new identity.
+/// Number of times that a member announces a new cluster ID.
 const ANNOUNCEMENTS: u32 = 3;
 
-/// Merges within this time of a member's start are not logged, because the cluster may simply still be
-/// forming.
+/// A merge with another cluster is not logged within this time of a member's start, because the cluster may
+/// simply still be forming.
 const STARTUP_PERIOD: Duration = Duration::from_secs(60);
 
-/// If the member with the smallest ID announces no identity, the others generate one after one to two times
-/// this delay.
+/// The member with the smallest ID should generate a missing cluster ID. If it does not, each other member
+/// generates one after one to two times this delay.
 const GENERATE_ID_FALLBACK_DELAY: Duration = Duration::from_secs(60);
 
-/// If a cluster has no identity, the member with the smallest ID generates one this long after joining.
+/// If a cluster has no cluster ID yet, the member with the smallest ID generates one this long after joining.
 const GENERATE_ID_DELAY: Duration = Duration::from_secs(5);
 
-/// This member's view of its cluster's identity.
+/// The IDs that distinguish this member's cluster from other clusters.
 pub(super) struct Identity {
-    /// Known identities in ascending order. The smallest is the current one; the others come from merged
+    /// The known cluster IDs in ascending order. The smallest is the current one; the others come from merged
     /// clusters.
     ids: Vec<u64>,
-    /// When to generate an identity if none is known by then.
+    /// When to generate a cluster ID, if none is known by then.
     generate_at: Mono,
-    /// Whether to generate it even if another member has a smaller ID.
+    /// Whether this member generates a missing cluster ID itself, instead of leaving that to the member with
+    /// the smallest ID.
     generates_anyway: bool,
-    /// When to send the next announcement of a new identity.
+    /// When to send the next announcement of a new cluster ID.
     announce_at: Mono,
     announcements_left: u32,
     /// Addresses at which a member of another cluster answered.
@@ -70,8 +71,8 @@ impl Identity {
         self.generate_at.min(self.announce_at)
     }
 
-    /// Adds identities, and returns whether the set changed. On overflow the smallest are kept, so that all
-    /// members keep the same ones.
+    /// Adds cluster IDs, and returns whether the set changed. If there are too many, the smallest are kept,
+    /// so that all members keep the same ones.
     fn add(&mut self, ids: &[u64]) -> bool {
         let before = self.ids.clone();
         self.ids.extend(ids);
@@ -87,25 +88,25 @@ impl Identity {
 }
 
 impl Join {
-    /// The cluster's current identity, followed by those of clusters that merged into it.
+    /// The cluster's current ID, followed by the IDs of clusters that merged into it.
     pub fn cluster_ids(&self) -> &[u64] {
         &self.identity.ids
     }
 
-    /// Adds an identity saved by an earlier instance.
+    /// Adds a cluster ID that was saved to disk before this member restarted.
     pub fn restore_cluster(&mut self, id: u64) {
         self.identity.add(&[id]);
     }
 
-    /// Generates an identity for a newly bootstrapped cluster, unless one was restored.
+    /// Generates the ID of a newly bootstrapped cluster, unless one was restored from disk.
     pub fn generate_cluster_id(&mut self, rng: &mut Rng) {
         if self.identity.ids.is_empty() {
             self.identity.add(&[rng.u64().max(1)]);
         }
     }
 
-    /// Builds the CLUSTER message for a HELLO to `to`: this cluster's identities, and the grounds for
-    /// admitting this member.
+    /// Builds the CLUSTER message that accompanies a join request to `to`. It lists this cluster's IDs, and
+    /// says why the receiver should admit this member even if their cluster IDs differ.
     pub fn cluster_for_hello(&self, to: SocketAddr, roster: &Roster) -> Message {
         let pending = self.pending.get(&to);
         let target = pending.map_or(to, |p| p.target);
@@ -115,13 +116,14 @@ impl Join {
         Message::Cluster(Cluster { named, known, name, ids: self.identity.ids.clone(), ..Cluster::default() })
     }
 
-    /// Builds the CLUSTER message for a WELCOME, which lists this cluster's identities.
+    /// Builds the CLUSTER message that tells other members this cluster's IDs.
     pub fn my_cluster(&self) -> Message {
         let ids = self.identity.ids.clone();
         Message::Cluster(Cluster { ids, ..Cluster::default() })
     }
 
-    /// Decides whether the joining member at `at` may enter this cluster, and if so adopts its identities.
+    /// Decides whether the joining member at `at` may enter this cluster, and if so adopts that member's
+    /// cluster IDs.
     pub(super) fn admits_joiner(
         &mut self,
         now: Mono,
@@ -130,7 +132,7 @@ impl Join {
         roster: &Roster,
     ) -> bool {
         let mine = roster.hasher().key_hash(roster.me().name().as_bytes());
-        // Neither side has an identity yet, but each has met a member at the other's address.
+        // Neither side has a cluster ID yet, but each has met a member at the other's address.
         let both_new = theirs.ids.is_empty() && self.identity.ids.is_empty() && theirs.name != 0;
         let is_allowed = theirs.named
             || theirs.known
@@ -151,8 +153,8 @@ impl Join {
         name.or_else(|| self.seeds.name_at(at))
     }
 
-    /// Decides whether this member may join the cluster of `by`, the sender of a WELCOME, and if so adopts
-    /// its identities.
+    /// Decides whether this member may join the cluster of `by`, which has just admitted it. If so, adopts
+    /// that cluster's IDs.
     pub(super) fn accepts_welcome(
         &mut self,
         now: Mono,
@@ -177,15 +179,15 @@ impl Join {
         is_allowed
     }
 
-    /// Adopts the identities in a CLUSTER message from a member of this cluster.
+    /// Adopts the cluster IDs that a member of this cluster has announced.
     pub fn handle_cluster(&mut self, now: Now, from: Option<SocketAddr>, theirs: &Cluster) {
         if !theirs.refused {
             self.adopt_ids(now.mono, &theirs.ids, from);
         }
     }
 
-    /// Adopts identities reported by the member at `from`. Outside the initial join, new identities are
-    /// announced to other members, since they usually mean that two clusters have merged.
+    /// Adopts the cluster IDs reported by the member at `from`. After the initial join, a new ID usually
+    /// means that two clusters have merged, so it is announced to other members.
     fn adopt_ids(&mut self, now: Mono, ids: &[u64], from: Option<SocketAddr>) {
         let had_none = self.identity.ids.is_empty();
         let joins = had_none && self.phase != Phase::Joined;
@@ -198,7 +200,7 @@ impl Join {
         }
     }
 
-    /// Handles a CLUSTER rejection of a HELLO, which shows that `from` belongs to another cluster.
+    /// Handles the rejection of a join request because the member at `from` belongs to another cluster.
     pub fn handle_refused(&mut self, now: Now, from: SocketAddr) {
         if self.has_pending_hello(now, from) {
             remove_and_shrink(&mut self.pending, &from);
@@ -218,8 +220,8 @@ impl Join {
         self.identity.other_clusters.contains(now, &at)
     }
 
-    /// Whether the sender of the latest CHALLENGE for `hello` is known to belong to this cluster. Gossip may
-    /// have introduced it since then.
+    /// Whether the member that responded to the join request `hello` is known to belong to this cluster.
+    /// Gossip may have introduced that member since it responded.
     fn knows_responder(&self, at: SocketAddr, hello: &PendingHello, roster: &Roster) -> bool {
         hello.by.is_some_and(|by| self.knows(at, by, roster))
     }
@@ -233,7 +235,7 @@ impl Join {
             || self.seeds.has_met(at, id)
     }
 
-    /// Called after joining. Schedules the generation of an identity if none is known yet.
+    /// Called after joining. Schedules the generation of a cluster ID if none is known yet.
     pub fn await_cluster_id(&mut self, now: Mono) {
         if self.identity.ids.is_empty() {
             self.identity.generate_at = now + GENERATE_ID_DELAY;
@@ -247,7 +249,7 @@ impl Join {
             let me = roster.my_id();
             let smallest = || roster.live_ids().all(|id: MemberId| me <= id);
             if !self.identity.ids.is_empty() {
-                // An identity has arrived in the meantime.
+                // A peer has supplied a cluster ID in the meantime.
             } else if self.identity.generates_anyway || smallest() {
                 self.adopt_ids(now, &[rng.u64().max(1)], None);
             } else {

@@ -1,4 +1,5 @@
-//! Pulls the member list and the state entries, and chooses the *source* to pull them from (`J1`).
+//! Downloads (*pulls*) the member list and the state entries during a join, and chooses the peer to download
+//! them from, the *source* (`J1`).
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,14 +14,18 @@ use crate::roster::Roster;
 use crate::time::{Mono, Now};
 use crate::wire::{Message, Page};
 
-/// Maximum PULLs without progress, across all sources, before the member list is left to anti-entropy.
+/// After this many requests without progress, the download of the member list is abandoned, and anti-entropy
+/// fetches the rest.
 const MEMBER_TRIES_MAX: u32 = 16;
-/// Maximum PULLs without progress, across all sources, before the entries are left to anti-entropy.
+/// After this many requests without progress, the download of the entries is abandoned, and anti-entropy
+/// fetches the rest.
 const ENTRY_TRIES_MAX: u32 = 8;
-/// Number of sources that may decline, because they are still joining, before falling back to the seed.
+/// After this many peers have declined a download because they are still joining, this member downloads from
+/// the seed instead.
 const REFUSALS_MAX: u32 = 3;
-/// Number of unresponsive sources before falling back to the seed. The seed is known to be live, but comes
-/// last: each list costs it tens of kilobytes, and a thousand members may join through it.
+/// After this many peers have not responded, this member downloads from the seed instead. The seed is known
+/// to be live, but is the last resort: each download costs it tens of kilobytes, and a thousand members may
+/// join through it.
 const SILENT_MAX: u32 = 3;
 /// Delays from receiving the member list to each contact with the heartbeat partners. The contacts reveal
 /// members that joined concurrently, and repeat because the partners may still be joining too.
@@ -33,8 +38,8 @@ const PARTNER_CONTACT_DELAYS: [Duration; PARTNER_CONTACTS] = [
 ];
 
 impl Join {
-    /// Starts pulling the member list from the first of `peers`, or else from `seed`. `admitted` is whether
-    /// `seed` has already admitted this member.
+    /// Starts downloading the member list from the first of `peers`, or else from `seed`. `admitted` is
+    /// whether `seed` has already admitted this member.
     pub(super) fn begin_pull(
         &mut self,
         now: Mono,
@@ -56,15 +61,16 @@ impl Join {
         self.send_pull(now, roster);
     }
 
-    /// Asks the source to announce this member to the cluster, unless another member already does.
+    /// Asks the peer that serves the download to announce this member to the cluster, unless another peer
+    /// already does.
     fn request_spread(&mut self, now: Mono, source: PullSource, roster: &Roster) {
         if source.admitted && self.pull.as_ref().is_some_and(|p| !p.is_spread) {
             self.send_hello(now, source.address, HelloReason::Source, true, roster);
         }
     }
 
-    /// Starts pulling from a random known member, for when this member was admitted but missed the WELCOME.
-    /// Returns false if no other member is known.
+    /// Starts downloading the member list from a random known member. This is for a member that was admitted,
+    /// but whose WELCOME was lost. Returns false if no other member is known.
     pub(super) fn pull_from_any(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) -> bool {
         let other = roster.pick_live(rng, 1).first().and_then(|&id| roster.get(id));
         if let Some(other) = &other {
@@ -73,8 +79,8 @@ impl Join {
         other.is_some()
     }
 
-    /// Rejoins under a new ID after a synchronization history conflict (`S7`), pulling both lists from
-    /// `from`.
+    /// Rejoins under a new ID, and downloads the member list and the entries from `from`. Called after this
+    /// member has dropped its old entries because it was absent for too long (`S7`).
     pub fn pull_again(&mut self, now: Now, from: &Member, roster: &Roster) {
         self.pending.clear();
         self.partner_contacts = [Mono::FAR; PARTNER_CONTACTS];
@@ -86,7 +92,8 @@ impl Join {
         self.begin_pull(now.mono, from, false, &[], roster);
     }
 
-    /// Sends the next PULL, or a HELLO if the source has not admitted this member yet.
+    /// Requests the next pages of the download. If the serving peer has not admitted this member yet, sends
+    /// it a join request (HELLO) instead.
     fn send_pull(&mut self, now: Mono, roster: &Roster) {
         let Some(pull) = self.pull.as_mut() else { return };
         let (tree, source, cursor) = (pull.tree, pull.source, pull.cursor);
@@ -104,7 +111,8 @@ impl Join {
         });
     }
 
-    /// Handles admission by a candidate source. The first candidate to respond becomes the source.
+    /// Handles admission by a peer that was asked to serve the download. The download uses the first peer
+    /// that responds.
     pub(super) fn handle_admitted(&mut self, now: Mono, from: SocketAddr, by: &Member, roster: &Roster) {
         let Some(pull) = self.pull.as_mut() else { return };
         pull.is_spread = true;
@@ -112,8 +120,8 @@ impl Join {
             return;
         }
         if [from, by.address()].contains(&pull.source.address) {
-            // The process at this address may have restarted. Update the fallback too, so that the old ID is
-            // not used again.
+            // The process at this address may have restarted under a new ID. If it is also the seed that the
+            // download falls back to, update that ID too.
             if let Some(known) = self.welcomed_by.as_mut().filter(|w| w.id == pull.source.id) {
                 known.id = by.id();
             }
@@ -125,7 +133,7 @@ impl Join {
         self.send_pull(now, roster);
     }
 
-    /// Records a PAGE from a datagram or stream, and sends the next PULL when needed.
+    /// Records a downloaded page that arrived by datagram or stream, and requests more pages when needed.
     pub fn handle_page(&mut self, now: Now, from: MemberId, page: &Page, roster: &Roster) -> PullProgress {
         if self.pull.as_ref().is_some_and(|p| p.is_refused(from, page)) {
             self.handle_no_list(now.mono, roster);
@@ -150,8 +158,9 @@ impl Join {
         PullProgress::More
     }
 
-    /// Switches source because the current one is still joining and has no list. Tries two other peers, then
-    /// the seed. If all of them are new, the list is left to anti-entropy.
+    /// Continues the download from another peer, because the current one is still joining and has nothing to
+    /// serve. Tries two other peers, then the seed. If all of them are new, the download is abandoned and
+    /// left to anti-entropy.
     fn handle_no_list(&mut self, now: Mono, roster: &Roster) {
         let Some(pull) = self.pull.as_mut() else { return };
         pull.refusals += 1;
@@ -178,8 +187,8 @@ impl Join {
         self.finish_pull(now, tree, source, roster);
     }
 
-    /// Advances after a pull has completed or been abandoned: from the member list to the entries, or from
-    /// the entries to the end of the join.
+    /// Takes the next step of the join after a download has completed or been abandoned. The member list is
+    /// followed by the entries, and the entries finish the join.
     fn finish_pull(&mut self, now: Mono, tree: Tree, source: PullSource, roster: &Roster) {
         let pull = self.pull.take();
         let (is_complete, is_spread) = pull.as_ref().map_or((false, false), |p| (p.complete, p.is_spread));
@@ -205,7 +214,7 @@ impl Join {
         }
     }
 
-    /// Pulls the entries from `from`, for a member that has joined without them.
+    /// Downloads all entries from `from`, for a member that has joined without them.
     pub(super) fn pull_entries(&mut self, now: Mono, from: MemberId, roster: &Roster) {
         if let Some(profile) = roster.profile(from).filter(|_| self.pull.is_none()) {
             let source = PullSource::new((profile.id, profile.address), true);
@@ -226,8 +235,8 @@ impl Join {
         self.end_join_call(true);
     }
 
-    /// Handles a stream PULL that was declined (`busy`) or whose stream broke. The rest is requested again
-    /// after a delay; if the stream broke, the member list falls back to datagrams.
+    /// Handles a download over a stream that was declined (`busy`) or whose stream broke. The remaining pages
+    /// are requested again after a delay. If the stream broke, the member list falls back to datagrams.
     pub fn handle_pull_failed(&mut self, now: Now, tree: Tree, busy: bool) {
         if let Some(pull) = self.pull.as_mut().filter(|p| p.tree == tree && p.streaming) {
             pull.streaming = false;
@@ -236,8 +245,9 @@ impl Join {
         }
     }
 
-    /// Handles a member that died, left or restarted. If it was the source, switches source immediately. A
-    /// new process at its address has a different list, and needs a new handshake.
+    /// Handles a member that died, left or restarted. If that member was serving the download, switches to
+    /// another peer immediately. A new process at the same address has different data, and needs a new
+    /// handshake.
     pub fn handle_gone(&mut self, now: Now, id: MemberId) {
         self.record_source_gone(id);
         if let Some(pull) = self.pull.as_mut().filter(|p| p.source.id == id) {
@@ -247,7 +257,7 @@ impl Join {
         }
     }
 
-    /// Retries a PULL that has timed out, switching source if necessary.
+    /// Retries a download request that has timed out, switching to another peer if necessary.
     pub(super) fn retry_pull(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         let Some(pull) = self.pull.as_mut().filter(|p| p.retry_at <= now) else { return };
         self.metrics.pulls_repeated += 1;
@@ -258,8 +268,8 @@ impl Join {
             self.give_up(now, roster);
             return;
         }
-        // A candidate that ignores HELLO may be dead. Try another one as well; the first to respond becomes
-        // the source.
+        // A peer that ignores the join request may be dead. Ask another peer as well; the download uses the
+        // first that responds.
         let silent = !pull.source.admitted;
         if pull.tries >= TRIES_MAX || silent {
             let fit = |id: MemberId| id != pull.source.id && !pull.tried.contains(&id);
@@ -280,8 +290,8 @@ impl Join {
         self.resend_pull(now, roster);
     }
 
-    /// Resends the PULL. If the source is no longer live, sends HELLO instead, because a new process at its
-    /// address must admit this member first.
+    /// Resends the download request. If the serving peer is no longer live, sends a join request (HELLO)
+    /// instead, because a new process at its address must admit this member first.
     fn resend_pull(&mut self, now: Mono, roster: &Roster) {
         if let Some(pull) = self.pull.as_mut() {
             pull.source.admitted &= roster.is_live(pull.source.id);

@@ -11,27 +11,31 @@ use crate::roster::Roster;
 use crate::time::{Mono, Now};
 use crate::wire::Message;
 
-/// Special hop count that marks a RECORD as a rejection: the joining member's name is taken (`J2`).
+/// Special hop count that turns a RECORD message into a rejection: the member in the record already has the
+/// joining member's name (`J2`).
 pub const HOP_REFUSED: u8 = 254;
-/// Number of attempts to reach the owner of a name.
+/// Number of attempts to reach the current owner of a name before a joining member may take the name.
 const ATTEMPTS: u32 = 4;
-/// Maximum time between these attempts.
+/// Maximum time between attempts to reach the current owner of a name.
 const ATTEMPT_INTERVAL_MAX: Duration = Duration::from_millis(250);
 
-/// Minimum time between probes triggered by unsolicited rejections.
+/// Rate limit for unsolicited reports that this member's name is taken: the minimum time between probes of
+/// the alleged owner.
 const OWNER_QUERY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Maximum joining members waiting for a probe of their name's owner. Further ones must resend HELLO.
+/// Maximum number of joining members that wait while the current owner of their name is probed. Further
+/// members must resend their join request.
 const ADMISSIONS_MAX: usize = 64;
 
-/// A series of attempts to reach one member.
+/// A series of attempts to reach the owner of a name, to see whether it is still running.
 struct Probe {
     id: MemberId,
     attempts_left: u32,
     next_at: Mono,
 }
 
-/// A newer instance with this member's name. If it responds, this member stops.
+/// A newer process that has the same name as this member. If that process responds to a probe, this member
+/// stops.
 pub(super) struct Rival {
     record: Member,
     probe: Probe,
@@ -45,19 +49,20 @@ pub(super) struct Admission {
     probe: Probe,
 }
 
-/// The running probes of name owners.
+/// The running probes that check whether the owner of a contested name is still running.
 pub(super) struct NameProbes {
     /// Time between the attempts of a probe.
     attempt_interval: Duration,
     rival: Option<Rival>,
     admissions: Vec<Admission>,
-    /// When an unsolicited rejection last triggered a probe.
+    /// When an unsolicited report that this member's name is taken last triggered a probe.
     owner_queried_at: Option<Mono>,
 }
 
 impl NameProbes {
     pub(super) fn new(join_timeout: Duration) -> NameProbes {
-        // Leave most of the join timeout for the handshake and the pulls.
+        // Keep the probe short, to leave most of the join timeout for the handshake and the download of the
+        // state.
         let attempt_interval = ATTEMPT_INTERVAL_MAX.min(join_timeout / (ATTEMPTS + 6));
         NameProbes { attempt_interval, rival: None, admissions: Vec::new(), owner_queried_at: None }
     }
@@ -68,7 +73,7 @@ impl NameProbes {
     }
 }
 
-/// Builds the RECORD that rejects a joining member because `owner` has its name. A dead owner is reported as
+/// Builds the message that rejects a joining member because `owner` has its name. A dead owner is reported as
 /// suspect.
 pub(super) fn refusal(owner: &Member) -> Message {
     let mut owner = owner.clone();
@@ -79,8 +84,8 @@ pub(super) fn refusal(owner: &Member) -> Message {
 }
 
 impl Join {
-    /// Probes the owner of a joining member's name. A response causes a rejection, and silence causes
-    /// [`JoinAction::Admit`].
+    /// Probes the current owner of a joining member's name. If the owner responds, the joining member is
+    /// rejected. Otherwise it is admitted with [`JoinAction::Admit`].
     pub(super) fn probe_owner(&mut self, now: Mono, joiner: &Member, owner: Member, rng: &mut Rng) {
         let known = self.names.admissions.iter().any(|a| a.joiner.id() == joiner.id());
         if known || self.names.admissions.len() >= ADMISSIONS_MAX {
@@ -100,8 +105,8 @@ impl Join {
                 return true;
             }
             if a.probe.attempts_left == 0 {
-                // Announce the takeover immediately, so that other members need not probe the previous owner
-                // too.
+                // Gossip the name's new owner immediately, so that other members need not probe the previous
+                // owner too.
                 silent.push(JoinAction::Admit { member: a.joiner.clone(), spread: true });
                 return false;
             }
@@ -160,7 +165,8 @@ impl Join {
         self.end_join_call(false);
     }
 
-    /// Records an authenticated datagram from `from`. If `from` is being probed, it keeps its name (`J2`).
+    /// Records an authenticated datagram from `from`. If `from` is being probed because of a name conflict,
+    /// it has proved that it is running, and keeps its name (`J2`).
     pub fn handle_sender_alive(&mut self, now: Now, from: MemberId) {
         let _ = now;
         if self.names.rival.as_ref().is_some_and(|o| o.probe.id == from)
@@ -181,16 +187,17 @@ impl Join {
         }
     }
 
-    /// Handles a rejection (a RECORD with [`HOP_REFUSED`]) naming another instance with this member's name.
+    /// Handles a peer's report that another process, `record`, already has this member's name.
     ///
-    /// The newer instance normally wins. If the other one is older, this member stops only if it has not been
-    /// admitted yet, and otherwise rejects that instance in turn. If the other one is newer, it is probed.
+    /// The newer process normally wins. If the other process is newer, it is probed to see whether it is
+    /// still running. If it is older, this member stops only if it has not been admitted yet, and otherwise
+    /// tells the other process that the name is taken.
     pub fn handle_refusal(&mut self, now: Now, from: SocketAddr, record: &Member, roster: &Roster) {
         let me = roster.me();
         let asked = self.has_pending_hello(now, from);
         let mine = record.name() == me.name() && record.id() != me.id();
         let older = (record.profile.generation, record.id()) < (me.profile.generation, me.id());
-        // An older instance at this member's own address must have exited. The rejection was meant for this
+        // An older process at this member's own address must have exited. The rejection was meant for this
         // member's previous generation.
         let ended = older && record.address() == me.address();
         if self.phase == Phase::Stopped || !mine || ended {
@@ -205,14 +212,15 @@ impl Join {
         }
     }
 
-    /// Whether this member has neither been admitted nor become synced by bootstrapping.
+    /// Whether this member belongs to no cluster yet: no seed has admitted it, and it has not finished
+    /// bootstrapping its own.
     fn is_unadmitted(&self) -> bool {
         matches!(self.phase, Phase::Idle | Phase::Hello)
             || self.phase == Phase::Bootstrapped && !self.readiness.ready
     }
 
-    /// Rate limits probes triggered by unsolicited rejections, which an attacker could use to direct traffic
-    /// at other addresses (`J6`).
+    /// Whether an unsolicited report of a name conflict may trigger a probe. These probes are rate limited,
+    /// because an attacker could use them to direct traffic at other addresses (`J6`).
     fn may_probe_unsolicited(&mut self, now: Mono) -> bool {
         let is_due = self.names.owner_queried_at.is_none_or(|at| now.since(at) >= OWNER_QUERY_INTERVAL);
         if is_due {
@@ -221,8 +229,8 @@ impl Join {
         is_due
     }
 
-    /// Handles a newer instance with this member's name (`Merged::MyName`). Rejoins if that instance is known
-    /// to be gone, and otherwise probes it (`J2`).
+    /// Handles the record of a newer process that has this member's name. If that process is known to be
+    /// gone, this member rejoins with a higher generation. Otherwise it probes that process (`J2`).
     pub fn handle_my_name(&mut self, now: Now, record: &Member, roster: &Roster) {
         if self.phase == Phase::Stopped || record.id() == roster.my_id() {
             return;

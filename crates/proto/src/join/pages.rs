@@ -8,8 +8,8 @@ use crate::roster::Roster;
 use crate::time::Mono;
 use crate::wire::{Page, claim_bytes, record_bytes};
 
-/// Above this many members, the sorted list is rebuilt at most every [`REBUILD_INTERVAL`]. Joining members
-/// learn of later changes through gossip.
+/// Up to this many members, the sorted member list is rebuilt after every change. A longer list is rebuilt at
+/// most every [`REBUILD_INTERVAL`], and joining members learn of later changes through gossip.
 const REBUILD_ALWAYS_UP_TO: usize = 512;
 const REBUILD_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -44,8 +44,8 @@ impl MemberOrder {
         self.order.sort_unstable();
     }
 
-    /// Builds the page that starts at key hash `from`, and returns it with its encoded size. That size
-    /// exceeds `bytes_max` only if a single record does.
+    /// Builds the page of the member list that starts at the name hash `from`, and returns it with its
+    /// encoded size. The size exceeds `bytes_max` only if a single record does.
     pub(super) fn page(
         &mut self,
         now: Mono,

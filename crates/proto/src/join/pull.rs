@@ -1,5 +1,5 @@
-//! Tracks the download of one list. Pages may be reordered, duplicated or lost; each PULL resumes at the
-//! first missing page.
+//! Tracks the download (*pull*) of the member list or the entries. Pages may be reordered, duplicated or
+//! lost, so each request resumes at the first missing page.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,29 +12,29 @@ use crate::record::Tree;
 use crate::time::Mono;
 use crate::wire::Page;
 
-/// Maximum PAGEs in response to one datagram PULL.
+/// Maximum number of pages that are sent by datagram in response to one download request (PULL).
 pub(super) const PAGES_PER_PULL: usize = 8;
-/// A member list longer than this is pulled over a stream.
+/// A member list with more members than this is downloaded over a stream instead of datagrams.
 const DATAGRAM_LIVING_MAX: f64 = 200.0;
-/// Step of the linear backoff between PULL retries.
+/// The timeout of a download request (PULL) grows by this much with each retry.
 const RETRY_STEP: Duration = Duration::from_millis(200);
-/// Timeout for a source's response to HELLO, by attempt.
+/// How long to wait, by attempt, until the peer chosen for a download admits this member.
 const ADMISSION_BACKOFF: Backoff = Backoff::with_doublings(Duration::from_millis(100), 3);
-/// Maximum attempts per source.
+/// Maximum number of download attempts before switching to another peer.
 pub(super) const TRIES_MAX: u32 = 4;
 /// Maximum out-of-order pages tracked.
 const LATER_PAGES_MAX: usize = 64;
 /// A stream that delivers no page for this long counts as broken.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The member from which a list is pulled.
+/// The peer from which the member list or the entries are downloaded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct PullSource {
     pub(super) id: MemberId,
     pub(super) address: SocketAddr,
-    /// Whether the source has admitted this member, which it must before serving a PULL.
+    /// Whether the peer has admitted this member. It serves downloads only to members that it has admitted.
     pub(super) admitted: bool,
-    /// Whether a stream to it failed, so that datagrams are used.
+    /// Whether a stream to the peer has failed, so that the member list is downloaded by datagram instead.
     pub(super) stream_failed: bool,
 }
 
@@ -44,36 +44,36 @@ impl PullSource {
     }
 }
 
-/// Summary of a received page.
+/// The extent of a received page, kept until all earlier pages have arrived.
 struct ArrivedPage {
     next: u64,
     last: bool,
     records: usize,
 }
 
-/// The progress of pulling one list.
+/// The progress of downloading the member list or the entries.
 pub(super) struct Pull {
     pub(super) tree: Tree,
     pub(super) source: PullSource,
-    /// Previous sources. Late pages from them are still accepted.
+    /// The peers that this download used before the current one. Their late pages are still accepted.
     pub(super) tried: Vec<MemberId>,
     pub(super) tries: u32,
-    /// Attempts since the last progress, across all sources.
+    /// Number of attempts since the download last made progress, across all peers.
     pub(super) tries_total: u32,
     pub(super) streaming: bool,
-    /// Number of sources that declined because they are still joining.
+    /// Number of peers that declined to serve the download, because they are still joining themselves.
     pub(super) refusals: u32,
     pub(super) retry_at: Mono,
-    /// Whether a member has accepted a HELLO with `spread`, and so announces this member to the cluster.
+    /// Whether a peer has agreed to announce this member to the rest of the cluster.
     pub(super) is_spread: bool,
     /// All records below this key hash have arrived.
     pub(super) cursor: u64,
     pub(super) complete: bool,
-    /// Whether any page came from an unsynced source.
+    /// Whether any page came from a peer that did not have the cluster's full state itself.
     pub(super) has_unsynced_source: bool,
-    /// Number of records below `cursor`.
+    /// Number of records received without a gap, which are those below `cursor`.
     records: usize,
-    /// Number of pages received since the last PULL.
+    /// Number of pages received since the last download request (PULL) was sent.
     pages: usize,
     /// Out-of-order pages, by their starting key hash.
     later_pages: BTreeMap<u64, ArrivedPage>,
@@ -105,15 +105,16 @@ impl Pull {
         self.cursor == 0 && self.later_pages.is_empty()
     }
 
-    /// Whether to pull over a stream. Entries always use one. The member list does if it seems to exceed 200
-    /// members, or if a datagram PULL timed out, since a busy source may have no datagram bandwidth left.
+    /// Whether to download over a stream instead of datagrams. The entries always use a stream. The member
+    /// list does if it seems to exceed 200 members, or if a request by datagram has timed out, since a busy
+    /// peer may have no datagram bandwidth left.
     pub(super) fn wants_stream(&self) -> bool {
         let share = self.cursor as f64 / u64::MAX as f64;
         let many = self.cursor > 0 && self.records as f64 > DATAGRAM_LIVING_MAX * share;
         self.tree == Tree::Entries || !self.source.stream_failed && (many || self.tries > 0)
     }
 
-    /// Records that a PULL has just been sent.
+    /// Records that a download request (PULL) has just been sent, and starts its timeout.
     pub(super) fn record_pull_sent(&mut self, now: Mono, streaming: bool) {
         self.streaming = streaming;
         self.pages = 0;
@@ -132,14 +133,15 @@ impl Pull {
             };
     }
 
-    /// Whether `page` is a valid part of this pull.
+    /// Whether `page` is a valid part of this download, from a peer that was asked for it.
     pub(super) fn accepts(&self, from: MemberId, page: &Page) -> bool {
         page.tree == self.tree
             && (from == self.source.id || self.tried.contains(&from))
             && (page.last || page.next > page.from)
     }
 
-    /// Whether `page` is the source's refusal to serve the list: a non-final page that covers no range.
+    /// Whether the peer declines to serve this download. It signals that with a non-final page that covers no
+    /// range of keys.
     pub(super) fn is_refused(&self, from: MemberId, page: &Page) -> bool {
         page.tree == self.tree
             && self.streaming
@@ -148,8 +150,8 @@ impl Pull {
             && page.next <= page.from
     }
 
-    /// Records a page. Returns whether the last PULL has been answered in full, so that the next can be sent
-    /// immediately.
+    /// Records a received page. Returns whether all pages for the last request have arrived, so that the next
+    /// request can be sent immediately.
     pub(super) fn add_page(&mut self, now: Mono, page: &Page) -> bool {
         let before = self.cursor;
         if self.later_pages.len() < LATER_PAGES_MAX || page.from <= self.cursor {
@@ -173,7 +175,7 @@ impl Pull {
         !self.streaming && self.pages >= PAGES_PER_PULL && self.later_pages.is_empty()
     }
 
-    /// Switches to another source, keeping the progress.
+    /// Continues the download from another peer, keeping the progress.
     pub(super) fn change_source(&mut self, source: PullSource) {
         if !self.tried.contains(&self.source.id) && self.tried.len() < 64 {
             self.tried.push(self.source.id);

@@ -21,9 +21,9 @@ pub struct PhiOptions {
     /// Extra silence tolerated beyond the mean (Pekko's `acceptable-heartbeat-pause`). Must not be negative.
     /// Default: 0.
     pub acceptable_pause_ms: f64,
-    /// Expected interval, which seeds the window at the first heartbeat so that phi rises from then on. It
-    /// becomes two samples at 75% and 125% (as in Pekko), or one sample for the exponential model (as in
-    /// Cassandra).
+    /// Estimated heartbeat interval, which lets phi rise before any interval has been measured. The first
+    /// heartbeat adds two samples, at 75% and 125% of the estimate (as in Pekko). The exponential model adds
+    /// the estimate itself (as in Cassandra).
     ///
     /// Default: `None`, which keeps phi at 0 until the second heartbeat. For [`Model::Pekko`], `None`
     /// means 1000.
@@ -91,8 +91,8 @@ impl core::error::Error for PhiError {}
 /// A phi accrual failure detector for one resource. The caller supplies times in milliseconds from any
 /// monotonic clock, and every interval between heartbeats is sampled.
 ///
-/// With [`Model::Pekko`] it matches Pekko's `PhiAccrualFailureDetector`: it seeds two samples, uses the
-/// logistic formula, and does not sample an interval in which phi reached the threshold.
+/// With [`Model::Pekko`] it matches Pekko's `PhiAccrualFailureDetector`: it starts with two estimated
+/// samples, uses the logistic formula, and does not sample an interval in which phi reached the threshold.
 #[derive(Clone, Debug)]
 pub struct PhiAccrualDetector {
     pub(super) options: PhiOptions,
@@ -172,7 +172,8 @@ impl PhiAccrualDetector {
         self.window.std_dev_ms()
     }
 
-    /// The number of intervals in the window, prior samples included.
+    /// The number of intervals in the window, including the initial samples from
+    /// `first_heartbeat_estimate_ms`.
     #[must_use]
     pub fn samples(&self) -> usize {
         self.window.len()
@@ -207,7 +208,7 @@ impl PhiAccrualDetector {
     }
 }
 
-/// Rounds to whole microseconds. The float cast saturates.
+/// Converts milliseconds to a `Duration`, rounded to whole microseconds. Out-of-range values saturate.
 fn duration(interval_ms: f64) -> Duration {
     Duration::from_micros((interval_ms * 1e3).round() as u64)
 }

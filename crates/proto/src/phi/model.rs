@@ -18,7 +18,7 @@ pub enum Model {
 }
 
 /// Lower bound for the mean and standard deviation, which avoids division by zero when all intervals are
-/// equal. In milliseconds, it matches the resolution of [`ArrivalWindow`](super::ArrivalWindow).
+/// equal. It is one microsecond, the resolution of [`ArrivalWindow`](super::ArrivalWindow).
 const RESOLUTION: f64 = 1e-3;
 
 /// Computes phi after a silence of `elapsed`. All arguments share one unit (milliseconds in this crate).
@@ -36,12 +36,13 @@ pub fn phi(model: Model, elapsed: f64, mean: f64, std_dev: f64) -> f64 {
     }
 }
 
-/// A phi threshold, inverted in advance. Construction runs Newton's method, so that [`Threshold::timeout`]
-/// needs only a multiplication.
+/// A phi threshold in a form that converts cheaply to a timeout. The expensive inversion of phi runs once, at
+/// construction, so that [`Threshold::timeout`] needs only a multiplication.
 #[derive(Clone, Copy, Debug)]
 pub struct Threshold {
     model: Model,
-    /// Phi itself for the exponential model; otherwise the number of standard deviations above the mean.
+    /// The threshold as a number of standard deviations above the mean. For the exponential model, the phi
+    /// value itself.
     level: f64,
 }
 

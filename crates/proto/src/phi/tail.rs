@@ -1,4 +1,5 @@
-//! Tails of the arrival models in log space, and their inverses.
+//! Converts between phi and standard deviations above the mean, for the normal and logistic distributions.
+//! All probabilities are computed in log space.
 //!
 //! `erf` and the scaled complement `erfcx(x) = exp(x^2) erfc(x)` use the rational minimax approximations of
 //! W. J. Cody, "Rational Chebyshev approximations for the error function", Math. Comp. 23 (1969), pp.
@@ -10,7 +11,7 @@ use core::f64::consts::{FRAC_1_SQRT_2, LN_2, LN_10, LOG10_E};
 const FRAC_1_SQRT_PI: f64 = 0.564_189_583_547_756_3;
 const SQRT_FRAC_PI_2: f64 = 1.253_314_137_315_500_3;
 const TWO_LN_10: f64 = 2.0 * LN_10;
-/// Up to this |x| Cody approximates `erf`, beyond it `erfcx`.
+/// Where the approximation switches: `erf` is approximated up to this |x|, and `erfcx` beyond it.
 const ERF_RANGE_END: f64 = 0.46875;
 
 // Cody's coefficients, the highest power first: A/B for erf up to 0.46875, C/D for erfcx up to 4, P/Q for
@@ -73,13 +74,13 @@ fn polynomial(coefficients: &[f64], x: f64) -> f64 {
     coefficients.iter().fold(0.0, |sum, c| sum * x + c)
 }
 
-/// erf for |x| <= 0.46875.
+/// The error function erf(x), for |x| <= 0.46875.
 fn erf_small(x: f64) -> f64 {
     let square = x * x;
     x * polynomial(&A, square) / polynomial(&B, square)
 }
 
-/// exp(x^2) erfc(x) for x > 0.46875.
+/// The scaled complementary error function exp(x^2) erfc(x), for x > 0.46875.
 fn erfcx(x: f64) -> f64 {
     if x <= 4.0 {
         return polynomial(&C, x) / polynomial(&D, x);
@@ -88,8 +89,8 @@ fn erfcx(x: f64) -> f64 {
     (FRAC_1_SQRT_PI - inverse * polynomial(&P, inverse) / polynomial(&Q, inverse)) / x
 }
 
-/// phi of the standard normal tail at `y` standard deviations above the mean: `-log10(erfc(y / sqrt 2) / 2)`
-/// (Hayashibara et al. 2004, eq. 2-4), computed without leaving log space.
+/// Phi under the normal distribution, for a silence that is `y` standard deviations above the mean:
+/// `-log10(erfc(y / sqrt 2) / 2)` (Hayashibara et al. 2004, eq. 2-4), computed in log space.
 ///
 /// The relative error is below 1e-12 for -5 <= y <= 1000. The result saturates at `f64::MAX` where `y^2`
 /// overflows (y > 1e154), and is 0 for NaN.
@@ -110,10 +111,11 @@ pub fn normal_tail(y: f64) -> f64 {
     if square < f64::MAX { square - (0.5 * erfcx(x)).log10() } else { f64::MAX }
 }
 
-/// phi of the logistic approximation of Akka and Pekko (`PhiAccrualFailureDetector.phi`), `y` as in
-/// [`normal_tail`]: `log10(1 + exp(y (1.5976 + 0.070566 y^2)))`. Equivalent to Pekko's formula on both sides
-/// of the mean, but without its overflow at y = 21.6. It grows with y^3, so it diverges from the normal tail
-/// above phi = 4.
+/// Phi under the logistic approximation of Akka and Pekko, for a silence that is `y` standard deviations
+/// above the mean: `log10(1 + exp(y (1.5976 + 0.070566 y^2)))`.
+///
+/// This equals Pekko's `PhiAccrualFailureDetector.phi` on both sides of the mean, but does not overflow at y
+/// = 21.6. The result grows with y^3, so it diverges from [`normal_tail`] above phi = 4.
 #[must_use]
 pub fn logistic_tail(y: f64) -> f64 {
     if y.is_nan() {
@@ -144,9 +146,9 @@ pub fn normal_z(phi: f64) -> f64 {
     upper_z(phi)
 }
 
-/// [`normal_z`] for a silence above the mean, by Newton's method. The function is convex and increasing, and
-/// the initial guess is too high. Each step therefore decreases `y` without overshooting, and iteration stops
-/// when it no longer does.
+/// Computes [`normal_z`] for results above the mean, by Newton's method. [`normal_tail`] is convex and
+/// increasing, and the initial guess is too high, so each step decreases `y` without overshooting. Iteration
+/// stops when `y` no longer decreases.
 fn upper_z(phi: f64) -> f64 {
     let mut y =
         if phi < 1e300 { (phi * TWO_LN_10).sqrt() } else { phi.min(f64::MAX).sqrt() * TWO_LN_10.sqrt() };
@@ -175,7 +177,8 @@ pub fn logistic_z(phi: f64) -> f64 {
         return f64::NEG_INFINITY;
     }
     let scaled = phi.min(f64::MAX / LN_10) * LN_10;
-    // ln(exp(scaled) - 1), without overflow above and without cancellation below.
+    // Compute ln(exp(scaled) - 1) in a way that neither overflows for large values nor loses precision for
+    // small ones.
     let exponent = if scaled > LN_2 { scaled + (-(-scaled).exp()).ln_1p() } else { scaled.exp_m1().ln() };
     // y solves y^3 + p y = q with p > 0, whose only real root has a closed form with hyperbolic functions.
     let p = LOGISTIC_LINEAR / LOGISTIC_CUBIC;

@@ -11,7 +11,8 @@ pub const WINDOW_MAX: usize = 65_536;
 /// calculation within 128 bits.
 pub const INTERVAL_MAX: Duration = Duration::from_micros(1 << 46);
 
-/// The last `capacity` intervals between arrivals (Hayashibara et al. 2004, section V-A; rule `D3`).
+/// A sliding window of the last `capacity` intervals between heartbeats (Hayashibara et al. 2004, section
+/// V-A; rule `D3`).
 ///
 /// Samples and their sums are integers (microseconds), so a push is O(1) and accumulates no rounding error.
 /// The variance is the population variance, as in the paper and in Pekko.
@@ -36,8 +37,8 @@ impl ArrivalWindow {
         }
     }
 
-    /// Creates a window seeded with `mean - spread` and `mean + spread`, so that its initial mean is `mean`
-    /// and its standard deviation is `spread` (`D3`). The two seeds are evicted like any other sample.
+    /// Creates a window whose initial mean is `mean` and whose standard deviation is `spread` (`D3`). It
+    /// starts with the two samples `mean - spread` and `mean + spread`, which are evicted like any others.
     #[must_use]
     pub fn with_prior(capacity: usize, mean: Duration, spread: Duration) -> Self {
         let mut window = Self::new(capacity);
@@ -118,7 +119,7 @@ impl ArrivalWindow {
             return None;
         }
         let limit_ms = threshold.timeout(self.mean_ms(), self.std_dev_ms().max(millis(min_std)));
-        // The cast from a float saturates, so any threshold works.
+        // The cast from a float saturates, so a huge threshold cannot overflow.
         Some(Duration::from_micros((limit_ms * 1e3).ceil() as u64))
     }
 }

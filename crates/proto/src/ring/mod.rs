@@ -33,10 +33,10 @@ impl Default for RingOptions {
     }
 }
 
-/// One name on the ring.
+/// A named node on the hash ring.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RingMember {
-    /// Must not be empty.
+    /// The name that determines the member's points on the ring. Must not be empty.
     pub name: String,
     /// Relative share of the keys; must be positive. The name gets `virtual_nodes x weight` points, rounded,
     /// and at least one.
@@ -83,8 +83,9 @@ impl fmt::Display for RingError {
 
 impl core::error::Error for RingError {}
 
-/// A consistent-hash ring. A lookup takes one hash and about two steps at any size, and a change takes one
-/// pass over the points. Owners and versions depend only on the contents, not on the order of changes.
+/// A consistent-hash ring. A lookup takes one hash and about two comparisons at any ring size. A change takes
+/// one pass over the points. The owner of a key depends only on the ring's members, not on the order in which
+/// they were added.
 #[derive(Clone, Debug, Default)]
 pub struct HashRing {
     options: RingOptions,
@@ -93,15 +94,16 @@ pub struct HashRing {
     by_name: BTreeMap<String, u32>,
     /// Number of members in each zone.
     zones: BTreeMap<Option<String>, usize>,
-    /// All points in ascending order, with ties ordered by owner name.
+    /// All positions of members on the ring, in ascending order. Equal positions are ordered by member name.
     points: Vec<u64>,
-    /// The slot of each point's owner.
+    /// For each entry of `points`, the index in `slots` of the member that owns it.
     owners: Vec<u32>,
     /// Lookup table from the top `bits` bits of a hash to the first point at or above that prefix. Has about
     /// one entry per point.
     starts: Vec<u32>,
     bits: u32,
-    /// Order-independent sum of the members' hashes.
+    /// Sum of the members' hashes, from which [`HashRing::version`] is derived. It does not depend on their
+    /// order.
     contents: u128,
 }
 
@@ -136,7 +138,8 @@ impl HashRing {
         if changed.is_empty() && removed.is_empty() {
             return Ok(false);
         }
-        // Ignore the points that this change frees, because the limit is far above normal use.
+        // For simplicity, do not subtract the points that this change removes. The limit is far above normal
+        // use.
         let added = changed.values().fold(0usize, |sum, (count, _)| sum.saturating_add(*count));
         if self.points.len().saturating_add(added) > POINTS_MAX {
             return Err(RingError::TooManyPoints);
@@ -190,7 +193,8 @@ impl HashRing {
         self.slots[*self.by_name.get(name)? as usize].as_ref()
     }
 
-    /// The sorted points, for callers that do their own lookups. Ties are ordered by name.
+    /// The positions of all members on the ring in ascending order, for callers that do their own lookups.
+    /// Equal positions are ordered by member name.
     #[must_use]
     pub fn points(&self) -> &[u64] {
         &self.points
@@ -328,13 +332,14 @@ impl HashRing {
     /// The first `n` owners from `hash` on, balanced across zones.
     fn spread_over_zones(&self, hash: u64, n: usize) -> Vec<u32> {
         let n = n.min(self.by_name.len());
-        // `cap` is the smallest per-zone limit that yields `n` members. `below` is the number that a limit of
-        // `cap - 1` yields.
+        // `cap` is the smallest limit on members per zone that still yields `n` members in total. `below` is
+        // the total that a limit of `cap - 1` yields.
         let capped = |cap: usize| self.zones.values().map(|members| *members.min(&cap)).sum::<usize>();
         let Some(cap) = (1..=n).find(|cap| capped(*cap) >= n) else { return Vec::new() };
         let below = capped(cap - 1);
         let mut used = BTreeMap::new();
-        // (round, slot): the first member of each zone is in round 1, the second in round 2, and so on.
+        // Each pick is (round, slot). The first member found in each zone is in round 1, the second in round
+        // 2, and so on.
         let mut picked: Vec<(usize, u32)> = Vec::with_capacity(n);
         let (mut in_full_rounds, mut in_last_round) = (0, 0);
         for slot in self.distinct(hash) {
@@ -358,8 +363,9 @@ impl HashRing {
     }
 }
 
-/// A key's position on the ring: the first 64 bits of `MurmurHash3_x86_128` with seed 0 (Appleby 2011), first
-/// word high. This variant uses only 32-bit words, so it is fast in JavaScript too.
+/// A key's position on the ring: the first two 32-bit words of `MurmurHash3_x86_128` with seed 0 (Appleby
+/// 2011), with the first word as the high half. This variant uses only 32-bit arithmetic, so it is fast in
+/// JavaScript too.
 #[must_use]
 pub fn key_hash(key: &[u8]) -> u64 {
     let mut hash = [0u32; 4];
@@ -404,8 +410,8 @@ fn murmur_last(mut hash: u32) -> u32 {
     hash ^ hash >> 16
 }
 
-/// The first `count` points of a name. They are a prefix of one hash's output stream, so a weight change
-/// keeps the common points.
+/// The first `count` ring positions of the member `name`. They are read from one extendable hash output, so
+/// changing the member's weight only adds or removes positions at the end.
 fn points_of(name: &str, count: usize) -> Vec<u64> {
     let mut stream =
         blake3::Hasher::new_derive_key("hearsay 2026 ring point v1").update(name.as_bytes()).finalize_xof();

@@ -10,12 +10,13 @@ use crate::member::{
 };
 use crate::time::{Mono, Now, Wall};
 
-/// Maximum replaced IDs remembered. When full, the smallest is evicted, which is effectively random.
+/// Maximum number of former IDs of restarted members that are remembered. Beyond this, the smallest ID is
+/// evicted, which is effectively a random one.
 const RETIRED_MAX: usize = 4_096;
 
 impl Roster {
-    /// Merges a member record from a peer. A dead status is never adopted: it counts as alive for a new
-    /// member, and leaves a known member's liveness unchanged.
+    /// Merges a member record from a peer into the table. A peer's dead status is never adopted: a new member
+    /// is added as alive, and a known member keeps its liveness.
     pub fn merge(&mut self, now: Now, record: &Member) -> Merged {
         let p = &record.profile;
         if p.id == MemberId::NONE {
@@ -137,7 +138,8 @@ impl Roster {
         });
     }
 
-    /// Gives this member a new generation and ID, and retires the old ID (`J2`, `S7`).
+    /// Gives this member a new generation and ID, as if it had restarted. The old ID is remembered as
+    /// replaced (`J2`, `S7`).
     pub fn renew_me(&mut self, now: Mono, generation: Generation, id: MemberId) {
         let Some(slot) = self.find_slot(self.me) else { return };
         let old = self.me;
@@ -157,7 +159,7 @@ impl Roster {
         self.retire(old, slot);
     }
 
-    /// Records that the instance in `slot` has replaced the ID `old`.
+    /// Records that the member in `slot` is a new instance of the member that had the ID `old`.
     fn retire(&mut self, old: MemberId, slot: u32) {
         if self.retired.len() >= RETIRED_MAX {
             self.retired.pop_first();

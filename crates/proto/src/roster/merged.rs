@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use crate::member::{Liveness, MemberId};
 
-/// Maximum distance by which a generation may be ahead of the local wall clock.
+/// A member's generation is normally its start time. A record is rejected if its generation is more than this
+/// far ahead of the local wall clock.
 pub const GENERATION_AHEAD_MAX: Duration = Duration::from_secs(86_400);
 
 /// The result of merging a member record.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Merged {
-    /// The name was not known before.
+    /// The member was added, because no member had its name.
     New,
-    /// A newer instance has replaced the member with this name.
+    /// The member has restarted: a newer instance has replaced the one with the same name.
     Replaced {
         /// The ID of the replaced instance.
         old: MemberId,
@@ -28,7 +29,7 @@ pub enum Merged {
     },
     /// The record has nothing new.
     Unchanged,
-    /// The record belongs to an instance that has already been replaced.
+    /// The record belongs to an earlier instance of a member that has since restarted.
     Stale,
     /// The record belongs to a newer instance with this member's own name (`J2`).
     MyName,
@@ -39,12 +40,12 @@ pub enum Merged {
 /// Why a record was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Refusal {
-    /// Its generation is too far in the future.
+    /// The record's generation is too far ahead of the local wall clock.
     GenerationAhead,
-    /// Its incarnation is too far above the known one.
+    /// The record's incarnation is too far above the known one.
     IncarnationJump,
-    /// The table is full of live members.
+    /// The member table is full of live members.
     Full,
-    /// Its ID is zero or belongs to another name.
+    /// The record's member ID is zero, or belongs to a member with another name.
     Id,
 }

@@ -23,7 +23,7 @@ use crate::record::{RecordHasher, RumorId};
 use crate::rng::Rng;
 use crate::time::Mono;
 
-/// A member's position on the relay tree's ring: the low 32 bits of its random ID.
+/// A member's position on the ring that orders members for relaying: the low 32 bits of its random ID.
 pub fn ring_position(id: MemberId) -> u32 {
     id.0 as u32
 }
@@ -36,28 +36,29 @@ pub struct Roster {
     hasher: RecordHasher,
     hash_seed: u64,
     me: MemberId,
-    /// Free slots have the ID 0.
+    /// The member records, which the indexes refer to by position. Free slots have the ID 0.
     slots: Vec<Member>,
     free_slots: Vec<u32>,
     by_id: HashTable<u32>,
     by_name: HashTable<u32>,
     by_rumor: Option<BTreeMap<RumorId, u32>>,
-    /// The ring: position and slot of each live member, in ascending order.
+    /// The live members in ring order, each as (ring position, index in `slots`).
     ring: Vec<(u32, u32)>,
-    /// Members that are dead or have left, with the time of that change.
+    /// Members that are dead or have left, each with the time at which this member learned of it.
     gone: BTreeMap<MemberId, Mono>,
     /// The entries of `gone` in expiry order.
     gone_by_time: BTreeSet<(Mono, MemberId)>,
     /// Number of dead members in `gone`.
     dead: usize,
-    /// Members evicted from a full table, until [`Roster::handle_timeout`] returns them.
+    /// Members that were evicted because the table was full. Kept until [`Roster::handle_timeout`] returns
+    /// them.
     evicted: Vec<Member>,
-    /// IDs of replaced instances, each with the slot of the newer instance that took its name.
+    /// The former IDs of restarted members, each with the slot of the new instance that has the same name.
     retired: BTreeMap<MemberId, u32>,
     /// Sum of the hashes of all live members. The Merkle root is derived from it.
     sum: u128,
     alive: usize,
-    /// Incremented on every change.
+    /// Incremented on every change to the table, so that callers can detect stale caches.
     changes: u64,
     members_max: usize,
     forget_after: Duration,
@@ -179,7 +180,7 @@ impl Roster {
         self.find_name(name).map(|s| self.member(s))
     }
 
-    /// The newer instance that replaced `id`, if any.
+    /// The new instance of the member that had the ID `id`, if that member has restarted.
     pub fn successor(&self, id: MemberId) -> Option<Member> {
         self.retired.get(&id).map(|&s| self.member(s))
     }
@@ -232,13 +233,13 @@ impl Roster {
         self.ring.iter().map(|&(_, s)| &*self.slots[s as usize].profile)
     }
 
-    /// The live member at a ring index, wrapping around. `None` if no member is live.
+    /// The live member at `index` in ring order, wrapping around. `None` if no member is live.
     pub fn live_at(&self, index: usize) -> Option<MemberId> {
         let (_, slot) = self.ring.get(index.checked_rem(self.ring.len())?)?;
         Some(self.slots[*slot as usize].profile.id)
     }
 
-    /// The ring index of `id`.
+    /// The index of `id` among the live members in ring order.
     ///
     /// # Errors
     /// If the member is not live, returns the index where it would be inserted.
@@ -246,8 +247,8 @@ impl Roster {
         self.ring.binary_search(&(ring_position(id), self.find_slot(id).unwrap_or(0)))
     }
 
-    /// Number of live members before ring position `place`, which is also the index of the first one at or
-    /// after it.
+    /// Number of live members whose ring position is below `place`. This is also the index of the first live
+    /// member at or after `place`.
     pub fn live_below(&self, place: u32) -> usize {
         self.ring.partition_point(|&(other, _)| other < place)
     }
@@ -347,7 +348,7 @@ impl Roster {
         dead.get(rng.below(dead.len())).copied()
     }
 
-    /// The hash that a member contributes to the Merkle tree.
+    /// The hash that the member in `slot` contributes to the Merkle tree.
     fn element(&self, slot: u32) -> u128 {
         let s = &self.slots[slot as usize];
         let hash = self.hasher.profile_hash(&s.profile);
@@ -392,8 +393,8 @@ impl Roster {
         }
     }
 
-    /// Builds the rumor ID index on first use, which saves memory in simulated members that never need it.
-    /// Building it in bulk also packs the B-tree nodes fully.
+    /// Builds the index for looking up members by rumor ID, unless it exists. Building it on demand saves
+    /// memory in simulated members that never need it, and packs the B-tree nodes fully.
     pub fn index_rumors(&mut self) {
         if self.by_rumor.is_none() {
             let used = (0..).zip(&self.slots).filter(|(_, s)| s.profile.id != MemberId::NONE);
@@ -426,8 +427,8 @@ impl Roster {
         (ring_position(self.slots[slot as usize].profile.id), slot)
     }
 
-    /// Sets a slot's liveness and adds it to the matching lists and counters. The slot must not be in any of
-    /// them yet.
+    /// Sets the liveness of the member in `slot`, and adds the member to the matching lists and counters. It
+    /// must not be in any of them yet.
     fn add_to_counts(&mut self, slot: u32, liveness: Liveness, since: Mono) {
         self.slots[slot as usize].liveness = liveness;
         if liveness.is_live() {
@@ -444,7 +445,7 @@ impl Roster {
         }
     }
 
-    /// Removes a slot from all lists and counters.
+    /// Removes the member in `slot` from the lists and counters of live and departed members.
     fn remove_from_counts(&mut self, slot: u32) {
         let (liveness, id) = (self.slots[slot as usize].liveness, self.slots[slot as usize].profile.id);
         if let Ok(at) = self.ring.binary_search(&self.ring_key(slot)) {

@@ -11,28 +11,29 @@ use crate::wire::Message;
 /// synchronized with it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct HistorySummary {
-    /// Timestamp of the oldest entry that the member has or may have had. Encoded as the first row with the
-    /// sender's ID.
+    /// Timestamp of the oldest entry that the member has or may have had. On the wire, it is the first table
+    /// row that has the sender's ID.
     pub began: Second,
-    /// Start time of the member, or of the member whose state it copied. Unaffected by a rejoin. Encoded as
-    /// the second row with the sender's ID.
+    /// Start time of the member, or of the member whose state it copied. Unaffected by a rejoin. On the wire,
+    /// it is the second table row that has the sender's ID.
     pub up: Second,
-    /// Number of live members synchronized with the sender within G/2, including the sender.
+    /// Number of live members, including the sender, that were synchronized with the sender within half of
+    /// the tombstone lifetime.
     pub live_count: u16,
     /// When each member was last synchronized with the sender.
     pub table: BTreeMap<MemberId, Second>,
 }
 
-/// The result of comparing two summaries, from the local member's point of view.
+/// The result of comparing two members' histories, from the local member's point of view.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reconciliation {
     /// Undecided, because this member is still copying another member's state.
     Later,
     /// No conflict: entries of any age may replicate.
     Agree,
-    /// Conflict, and the other member drops its old entries.
+    /// One side may have missed deletes, and the peer must drop its old entries.
     Win,
-    /// Conflict, and this member drops its old entries.
+    /// One side may have missed deletes, and this member must drop its old entries.
     Lose,
 }
 
@@ -49,8 +50,8 @@ impl HistorySummary {
         HistorySummary { live_count, began, up, table }
     }
 
-    /// Whether the sender is in a takeover, which it signals with an empty history: it lists only itself, and
-    /// `began` is the current time.
+    /// Whether the sender is still copying another member's state. The sender signals this with an empty
+    /// history, which lists only the sender and begins at the current time.
     pub(super) fn takes_over(&self) -> bool {
         self.table.len() <= 1 && self.table.values().all(|now| *now == self.began)
     }
@@ -64,8 +65,9 @@ impl HistorySummary {
     }
 }
 
-/// Compares two summaries by the decision table in `docs/protocol/deletes.md`. `old_secs` is G/2. The peer
-/// computes the mirrored result.
+/// Decides whether one of two members may have missed deletes, and if so which member must drop its old
+/// entries. The peer computes the mirrored result. `old_secs` is half of the tombstone lifetime. See the
+/// decision table in `docs/protocol/deletes.md`.
 pub fn compare(
     me: MemberId,
     mine: &HistorySummary,
@@ -79,7 +81,7 @@ pub fn compare(
         mine.table.iter().filter_map(|(id, &t)| Some((t, *theirs.table.get(id)?))).collect();
     let were_apart = common.iter().any(|(a, b)| a.0.abs_diff(b.0) > old_secs);
     let share_recent_peer = common.iter().any(|(a, b)| *a.min(b) >= before);
-    // If both were down at the same time, neither can have deleted a key that the other missed.
+    // If both members were down at the same time, neither can have missed a delete that the other made.
     let were_down_together =
         mine.up.min(theirs.up) >= before && common.iter().all(|(a, b)| a.0.abs_diff(b.0) <= old_secs / 4);
     let are_unrelated = common.is_empty() || (!share_recent_peer && !were_down_together);

@@ -4,7 +4,7 @@
 use crate::member::MemberId;
 use crate::time::Second;
 
-/// The stages from an empty store to a member with its own history.
+/// The stages that a joining member goes through, from an empty store to having a history of its own.
 ///
 /// ```text
 /// Empty --pull--> Pulling --complete--> AwaitingTable --table--> Own
@@ -13,27 +13,29 @@ use crate::time::Second;
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
-    /// Nothing has been pulled yet, and this member has no old entries.
+    /// Nothing has been downloaded yet, and this member has no old entries.
     Empty,
-    /// Entries are being pulled from `source`.
+    /// All entries are being downloaded from the peer `source`.
     Pulling {
         source: MemberId,
-        /// Whether to accept old entries from the pull. True if this member had none when it started.
+        /// Whether to accept old entries from the download. True if this member had no old entries when the
+        /// download started.
         trusts_pages: bool,
-        /// Whether the source's HISTORY is still missing.
+        /// Whether the history of `source` has yet to arrive.
         awaits_table: bool,
     },
-    /// All entries have arrived, but the source's HISTORY has not. This happens after a short pull.
+    /// All entries have arrived, but the history of `source` has not. This happens when the download is
+    /// short.
     AwaitingTable { source: MemberId },
     /// This member has a history that describes its entries.
     Own,
 }
 
-/// The stage of a takeover, and its deadline.
+/// The progress of copying a peer's entries and history, and the deadline for doing so.
 pub(super) struct Takeover {
     state: State,
-    /// The takeover is not trusted after this time, because entries held at its start may have outlived their
-    /// tombstones.
+    /// After this time, the downloaded entries and history are not trusted. Entries that were current when
+    /// the download started may have been deleted since, and their tombstones may have expired.
     until: Second,
 }
 
@@ -43,19 +45,20 @@ impl Takeover {
         Takeover { state: State::Empty, until }
     }
 
-    /// Starts a pull from `source`. A member with old entries (`is_old`) keeps its own history.
+    /// Starts downloading all entries from `source`. A member with old entries (`is_old`) keeps its own
+    /// history.
     pub fn begin(&mut self, source: MemberId, is_old: bool, until: Second) {
         self.state = State::Pulling { source, trusts_pages: !is_old, awaits_table: !is_old };
         self.until = until;
     }
 
-    /// Continues the pull from another member.
+    /// Continues the download from another member.
     pub fn change_source(&mut self, source: MemberId) {
         let (trusts_pages, awaits_table) = (self.state.trusts_pages(), self.state.awaits_table());
         self.state = State::Pulling { source, trusts_pages, awaits_table };
     }
 
-    /// Records that the pull is complete, or that no source was available.
+    /// Records that the download is complete, or that no peer could serve it.
     pub fn handle_complete(&mut self) {
         self.state = match self.state {
             State::Pulling { source, awaits_table: true, .. } | State::AwaitingTable { source } => {
@@ -65,7 +68,7 @@ impl Takeover {
         };
     }
 
-    /// Records that the source's HISTORY has arrived.
+    /// Records that the history of the peer that serves the download has arrived.
     pub fn handle_table(&mut self) {
         self.state = match self.state {
             State::Pulling { source, trusts_pages, .. } => {
@@ -76,15 +79,15 @@ impl Takeover {
         };
     }
 
-    /// Records that no HISTORY will arrive from `id`. If that was the only thing missing, finishes the
-    /// takeover without it.
+    /// Records that no history will arrive from `id`. If this member was waiting only for that history, it
+    /// stops waiting and keeps its own.
     pub fn handle_lost(&mut self, id: MemberId) {
         if self.state == (State::AwaitingTable { source: id }) {
             self.state = State::Own;
         }
     }
 
-    /// The member whose entries and history are being taken over.
+    /// The peer whose entries and history this member is copying.
     pub fn source(&self) -> Option<MemberId> {
         match self.state {
             State::Pulling { source, .. } | State::AwaitingTable { source } => Some(source),
@@ -92,12 +95,12 @@ impl Takeover {
         }
     }
 
-    /// Whether old entries in the pull's pages are accepted.
+    /// Whether to accept old entries that arrive as part of the download.
     pub fn trusts_pages(&self, now: Second) -> bool {
         self.state.trusts_pages() && now <= self.until
     }
 
-    /// Whether this member is still waiting to adopt its source's history.
+    /// Whether this member is still waiting for the history of the peer whose entries it is copying.
     pub fn awaits_table(&self, now: Second) -> bool {
         self.state.awaits_table() && now <= self.until
     }

@@ -26,32 +26,34 @@ use crate::time::{CLOCK_AHEAD_MAX, Mono, Now, Second, Stamp, Wall};
 use crate::wire::Compared;
 use peers::Peers;
 
-/// Interval at which a joined but unsynced member pulls the entries again, while comparisons do not make it
-/// synced.
+/// A member that has joined but still lacks the full state downloads all entries again at this interval.
 pub(super) const PULL_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Maximum share of a member's bandwidth for responses to comparisons, even if all members query it. These
-/// responses bypass the budget, so the requesters limit their rate.
+/// Maximum share of a member's bandwidth for answering requests to compare entries, even if all members send
+/// them. The answers bypass the bandwidth budget, so the requesters must limit their rate.
 const ANSWER_SHARE: f64 = 1.0 / 8.0;
 
-/// How long a bootstrapped member stays unsynced after the last sign of a cluster that it cannot join.
+/// A member that has bootstrapped alone delays reporting its state as complete for this long, after each sign
+/// of an existing cluster that it cannot join.
 const UNJOINABLE_DELAY: Duration = Duration::from_secs(30);
 
-/// How long to wait for seed names without any address before becoming synced alone. This breaks a deadlock:
-/// DNS may list only processes that pass their readiness probe, and the probe may wait for `ready()`.
+/// If DNS has no address for any seed, a member waits this long and then considers its own state complete.
+/// This breaks a deadlock: DNS may list only processes that pass their readiness probe, and the probe may
+/// wait for `ready()`.
 const UNLISTED_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// How long a member that is itself a seed waits for the other seeds to resolve and respond before becoming
-/// synced alone.
+/// A member that is itself a seed waits this long for the other seeds to resolve and respond, and then
+/// considers its own state complete.
 const SEEDS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// For this long after joining, an unsynced member without entries declines PULLs, so that joining members
-/// try another source. Afterwards it serves them, because members with too much clock skew for comparisons
-/// can become synced only by pulling.
+/// For this long after joining, a member that has no entries yet declines to serve downloads, so that joining
+/// members try another peer. Afterwards it serves them, because a member with too much clock skew to compare
+/// entries can become synced only through a download.
 const WITHHOLD_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// For this many seconds after starting, a member compares its current entries instead of a settled snapshot.
-/// By then gossip delivers all new writes to it, so anti-entropy on older snapshots covers everything else.
+/// For this many seconds after starting, a member compares its current entries with its peers, instead of a
+/// snapshot from a few seconds ago. After that, gossip delivers all new writes to the member, so anti-entropy
+/// needs to cover only older snapshots.
 const FRESH_SECS: u32 = 2;
 
 /// How this member found that its entries match a peer's.
@@ -59,13 +61,14 @@ const FRESH_SECS: u32 = 2;
 pub enum Matched {
     /// The Merkle root in the peer's heartbeat equals the local one.
     Beat,
-    /// The peer's ACK reported equal roots.
+    /// The peer's response to a heartbeat reported that the Merkle roots are equal.
     Ack,
     /// An anti-entropy session transferred all differences.
     Session,
 }
 
-/// Whether this member is synced, and what it is still waiting for.
+/// Whether this member is *synced*, meaning that it has the cluster's full state, and what it is still
+/// waiting for.
 pub(super) struct Readiness {
     /// Whether this member has the full state, or bootstrapped the cluster and needed none.
     pub(super) ready: bool,
@@ -73,35 +76,39 @@ pub(super) struct Readiness {
     is_reported: bool,
     /// When this member started looking for peers.
     pub(super) since: Mono,
-    /// Since when no seed name has had an address; [`Mono::FAR`] if one has, or if the lookup failed.
+    /// Since when DNS has had no address for any seed. [`Mono::FAR`] if a seed has an address, or if the
+    /// lookup failed.
     unlisted_since: Mono,
-    /// Since when no process has been running at any seed; [`Mono::FAR`] if one may be.
+    /// Since when no process has been running at any seed address. [`Mono::FAR`] if a process may be running.
     vacant_since: Mono,
     /// Whether this member may accept traffic while it is still waiting for its seeds.
     serves: bool,
     /// Whether any peer has been able to compare entries with this member, which requires similar clocks.
     comparable: bool,
-    /// When to pull the entries again if no peer could compare them by then; [`Mono::FAR`] if not needed.
+    /// When to download all entries again if no peer has been able to compare entries by then; [`Mono::FAR`]
+    /// if not needed.
     pub(super) pull_at: Mono,
-    /// A bootstrapped member stays unsynced until this time. See [`Join::record_unjoinable`].
+    /// Until this time, a member that has bootstrapped alone does not become synced, because it has seen
+    /// signs of a cluster that it cannot join.
     unjoinable_until: Mono,
-    /// Newest timestamp among the still missing entries that were rejected because the local clock is behind;
-    /// 0 if there are none.
+    /// The newest timestamp among the entries that were rejected for being ahead of the local clock, and are
+    /// still missing. 0 if there are none.
     refused_until: Second,
-    /// When this member last started, dropped its entries or ran out of store capacity. A match of older
-    /// snapshots does not prove that its state is complete.
+    /// When this member last started, dropped its entries or ran out of store capacity. Matching a peer in a
+    /// snapshot from before this time does not prove that the state is complete.
     incomplete_at: Now,
-    /// Newest timestamp among the entries received before becoming synced. Their earlier versions may have
-    /// been skipped, so snapshots older than this are unreliable.
+    /// The newest timestamp among the entries received before becoming synced. This member may never have
+    /// seen earlier versions of those entries, so its snapshots from before this time are unreliable.
     complete_from: Second,
     /// When the join finished, with or without the entries.
     pub(super) joined_at: Mono,
-    /// Earliest time to pull the entries from a synced peer found after joining.
+    /// Earliest time to download all entries from a peer with the full state, if one is found after joining.
     pub(super) pull_ready_at: Mono,
     peers: Peers,
-    /// Bytes per second that one member may spend on responses to comparisons.
+    /// Bytes per second that one member may spend on answering requests to compare entries.
     answer_rate: f64,
-    /// Whether a pulled entry was dropped because the store was full. Cleared by the next match.
+    /// Whether a downloaded entry was dropped because the store was full. Cleared when this member's entries
+    /// next match a peer's.
     is_store_full: bool,
 }
 
@@ -128,8 +135,8 @@ impl Readiness {
         }
     }
 
-    /// The earliest snapshot second at which a match proves that the state is complete. Follows the wall
-    /// clock if that is set back.
+    /// The time of the oldest snapshot in which matching a peer proves that this member's state is complete.
+    /// Moves back if the wall clock is set back.
     fn fresh_from(&self, now: Now) -> Second {
         let passed_ms = now.mono.since(self.incomplete_at.mono).as_millis() as u64;
         self.incomplete_at.wall.min(Wall(now.wall.0.saturating_sub(passed_ms))).second()
@@ -145,7 +152,7 @@ impl Readiness {
         self.refused_until > Second(0)
     }
 
-    /// Marks this member as unsynced, because its entries are incomplete and will be pulled again.
+    /// Marks this member as not synced, because its entries are incomplete and will be downloaded again.
     pub(super) fn reset(&mut self, now: Now) {
         (self.ready, self.is_store_full) = (false, false);
         self.incomplete_at = now;
@@ -163,26 +170,29 @@ impl Join {
         self.readiness.ready && !self.is_joining() && self.phase != Phase::Stopped
     }
 
-    /// Whether this member is synced, or has matched a peer in a cluster that has no synced member yet.
+    /// Whether this member has the full state. In a cluster where no member has it yet, matching the entries
+    /// of one peer is enough.
     pub fn has_compared(&self) -> bool {
         let peers = &self.readiness.peers;
         self.is_ready() || self.awaits_match() && peers.has_matched && !peers.knows_source()
     }
 
-    /// Whether this member is synced, or has all the entries that its clock and store capacity allow.
+    /// Whether this member has the full state, or lacks only entries that it must reject because its clock is
+    /// behind or its store is full.
     pub fn has_all_it_can_store(&self) -> bool {
         let lacks = self.readiness.lacks_entries() || self.is_store_full();
         self.is_ready() || self.phase == Phase::Joined && lacks
     }
 
-    /// Whether this member is ready for traffic: it is synced, or no process has been running at its seeds
-    /// for [`SEEDS_TIMEOUT`]. Locks, claims and other users of the state still wait for [`Join::is_ready`].
+    /// Whether this member is ready for traffic: it has the full state, or no process has been running at its
+    /// seeds for [`SEEDS_TIMEOUT`]. Locks, job claims and other users of the state still wait for
+    /// [`Join::is_ready`].
     pub fn may_serve(&self) -> bool {
         self.is_ready() || self.readiness.serves && self.phase == Phase::Bootstrapped
     }
 
-    /// Checks whether a process may be running at any seed. `is_vacant` returns whether both ports of an
-    /// address refuse traffic.
+    /// Tracks for how long no process has been running at any seed, and lets this member accept traffic after
+    /// [`SEEDS_TIMEOUT`]. `is_vacant` returns whether both the UDP and TCP ports of an address are closed.
     pub fn record_vacant(&mut self, now: Mono, roster: &Roster, is_vacant: &dyn Fn(SocketAddr) -> bool) {
         let readiness = &mut self.readiness;
         if self.phase != Phase::Bootstrapped || self.awaits_seeds || readiness.ready || readiness.serves {
@@ -196,7 +206,7 @@ impl Join {
         readiness.serves = readiness.vacant_since + SEEDS_TIMEOUT <= now && readiness.unjoinable_until <= now;
     }
 
-    /// Records that this member is one of its own seeds. Restarts the search period, because the other seeds
+    /// Records that this member is one of its own seeds. Restarts the wait for the other seeds, because they
     /// may only just have resolved.
     pub(super) fn become_seed(&mut self, now: Mono) {
         if !std::mem::replace(&mut self.is_seed, true) {
@@ -204,7 +214,7 @@ impl Join {
         }
     }
 
-    /// Updates the timers after a seed lookup.
+    /// Updates the timers that limit the wait for the seeds, after a DNS lookup of the seeds.
     pub(super) fn record_seeds(&mut self, now: Mono, roster: &Roster) {
         if self.seeds.includes_me(roster.me().address()) {
             self.become_seed(now);
@@ -219,8 +229,9 @@ impl Join {
         self.readiness.comparable = true;
     }
 
-    /// Pulls the entries again if clock skew prevents all comparisons. The first pull may have been empty,
-    /// because members that join each other concurrently have no state to offer yet.
+    /// Downloads all entries again if clock skew keeps this member from comparing entries with any peer. The
+    /// first download may have been empty, because members that join each other concurrently have no state to
+    /// offer yet.
     pub(super) fn pull_incomparable(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         if self.readiness.pull_at > now {
             return;
@@ -232,9 +243,9 @@ impl Join {
         }
     }
 
-    /// Handles the comparison result in a heartbeat's ACK. If the peer is synced and this member still is
-    /// not, pulls the peer's entries: immediately if none were restored from disk, and otherwise once
-    /// anti-entropy has taken too long.
+    /// Handles a peer's report, in a heartbeat's ACK, of whether the entries of both members are equal. If
+    /// the peer has the full state and this member does not, downloads the peer's entries. A member that
+    /// restored entries from disk first gives anti-entropy time to catch up.
     pub fn handle_compared(&mut self, now: Mono, with: MemberId, entries: Compared, roster: &Roster) {
         if !self.awaits_match() {
             return;
@@ -260,29 +271,32 @@ impl Join {
             || is_new && !self.readiness.ready)
     }
 
-    /// Whether this member needs only a matching comparison to become synced.
+    /// Whether this member will be synced as soon as its entries match those of a synced peer.
     fn awaits_match(&self) -> bool {
         self.is_settled() && !self.readiness.ready && !self.readiness.lacks_entries() && !self.is_store_full()
     }
 
-    /// Age, in seconds, of the snapshots that this member offers for comparison.
+    /// Age, in seconds, of the snapshots of entries that this member compares with its peers.
     ///
-    /// An unsynced member must not use snapshots from before its start. It begins with its current state and
-    /// ramps up to the configured age, because anti-entropy cannot start on entries that are still changing.
+    /// A member that is not synced yet must not use snapshots from before its start, so it begins with age 0.
+    /// The age then ramps up to the configured value, because anti-entropy cannot start on entries that are
+    /// still changing.
     pub fn settle_secs(&self, now: Now) -> u8 {
         let passed = now.wall.second().0.saturating_sub(self.readiness.fresh_from(now).0 + FRESH_SECS);
         let is_young = self.awaits_match() && self.needs_fresh_match && passed < u32::from(self.settle_secs);
         if is_young { passed as u8 } else { self.settle_secs }
     }
 
-    /// Records whether a peer is synced, as reported in a comparison or with a list.
+    /// Records whether a peer has the full state, as it reported when comparing entries or serving a
+    /// download.
     pub fn record_peer_synced(&mut self, id: MemberId, is_ready: bool) {
         if !self.readiness.ready {
             self.readiness.peers.record(id, is_ready);
         }
     }
 
-    /// Records whether a peer is synced, as reported in each of its datagrams.
+    /// Records whether a peer has the full state, as it reports in each datagram. This tells which peers may
+    /// hold entries that this member lacks.
     pub fn record_source(&mut self, id: MemberId, is_ready: bool, roster: &Roster) {
         if !self.readiness.ready {
             self.readiness.peers.sources.record(id, is_ready, roster);
@@ -296,20 +310,22 @@ impl Join {
         }
     }
 
-    /// Handles AWAITS, in which an unsynced peer lists the dead members whose state it is waiting for.
+    /// Handles an AWAITS message, in which a peer lists the dead members whose state it needs before it can
+    /// become synced.
     pub fn handle_awaits(&mut self, now: Mono, members: &[MemberId], roster: &Roster) {
         for &id in members.iter().filter(|_| !self.readiness.ready) {
             self.readiness.peers.sources.record_awaited(now, id, roster);
         }
     }
 
-    /// The dead members that may have more state than this one. Some of them may be known to have exited.
+    /// The dead members that may hold entries that this member lacks. Includes members whose process is known
+    /// to have exited.
     pub fn dead_sources<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = MemberId> + 'a {
         self.readiness.peers.sources.dead(roster)
     }
 
-    /// Sets whether one of [`Join::dead_sources`] may still be running. If so, only a synced peer can make
-    /// this member synced.
+    /// Sets whether a dead member that may hold missing entries could still be running. If so, this member
+    /// can become synced only through a peer that has the full state.
     pub fn set_awaits(&mut self, awaits: bool) {
         self.readiness.peers.awaits = awaits;
     }
@@ -321,23 +337,24 @@ impl Join {
         }
     }
 
-    /// Whether this member is synced, but may have skipped versions that belong in its snapshot of second
-    /// `settled`.
+    /// Whether this member's snapshot of second `settled` is unreliable. The member became synced by copying
+    /// newer entries, so it may never have seen the versions that belong in that snapshot.
     pub fn is_too_new(&self, now: Now, settled: Second) -> bool {
-        // Ignore a `complete_from` beyond this, which was recorded before the wall clock was set back.
+        // A `complete_from` later than this was recorded before the wall clock was set back, and is ignored.
         let latest = now.wall.second().plus(CLOCK_AHEAD_MAX.as_secs() as u32);
         self.readiness.ready
             && settled < self.readiness.complete_from
             && self.readiness.complete_from <= latest
     }
 
-    /// Whether `id` counts as synced: it last reported so, or has not reported either way.
+    /// Whether the peer `id` is assumed to have the full state: it last reported so, or has not reported
+    /// either way.
     pub(super) fn is_peer_synced(&self, id: MemberId) -> bool {
         self.readiness.peers.is_ready(id)
     }
 
-    /// Handles a completed pull of the entries, whose last source was `from`. `is_from_synced` is whether all
-    /// its sources were synced.
+    /// Handles a completed download of the entries, whose last pages came from `from`. `is_from_synced` is
+    /// whether all peers that supplied pages had the full state.
     pub(super) fn handle_pulled(&mut self, from: MemberId, is_from_synced: bool) {
         if is_from_synced {
             self.become_ready();
@@ -346,13 +363,15 @@ impl Join {
         }
     }
 
-    /// Handles a match between this member's entries and a peer's, in the snapshot of second `settled`.
+    /// Called when this member's entries equal those of the peer `with` in the snapshot of second `settled`.
+    /// This may make this member synced.
     pub fn handle_match(&mut self, now: Now, with: MemberId, settled: Second, how: Matched) {
         if !self.is_settled() || self.readiness.ready || settled < self.readiness.refused_until {
             return;
         }
         let counts = match how {
-            // A synced peer's snapshot may be unreliable (`is_too_new`), which only its ACK reveals.
+            // Ignore the heartbeat of a synced peer, because its snapshot may be unreliable (see
+            // `is_too_new`). Only the peer's ACK reveals that.
             Matched::Beat => !(self.awaits_match() && self.is_peer_synced(with)),
             Matched::Ack => true,
             Matched::Session => self.readiness.peers.record_session(with),
@@ -371,8 +390,8 @@ impl Join {
         }
     }
 
-    /// When [`Join::take_comparisons`] is due. Never for a member that is alone, unless it has met peers
-    /// before.
+    /// When [`Join::take_comparisons`] is due. It is never due for a member that is alone, unless that member
+    /// has met peers before.
     pub fn compare_at(&self, roster: &Roster) -> Mono {
         let peers = &self.readiness.peers;
         if self.awaits_match() && (roster.live_count() > 1 || peers.has_matched || self.is_found_seed()) {
@@ -382,8 +401,9 @@ impl Join {
         }
     }
 
-    /// Returns the peers to compare entries with, or makes this member synced if a cold start has matched
-    /// enough of them. `has_met` is whether all members at the seeds have been found.
+    /// Returns the peers to compare entries with now. If no peer has the full state and enough peers have
+    /// equal entries, makes this member synced instead. `has_met` is whether all members at the seeds have
+    /// been found.
     pub fn take_comparisons(
         &mut self,
         now: Mono,
@@ -406,23 +426,23 @@ impl Join {
         }
     }
 
-    /// Records that a pulled entry did not fit in the store. Finishing the pull then does not make this
-    /// member synced, but a later match does.
+    /// Records that a downloaded entry did not fit in the store. Finishing the download then does not make
+    /// this member synced; its entries must first match a peer's.
     pub fn handle_store_full(&mut self, now: Now) {
         self.readiness.incomplete_at = now;
         (self.readiness.ready, self.readiness.is_reported) = (false, false);
         self.readiness.is_store_full = true;
     }
 
-    /// Whether entries are missing because the store is full. Peers must not mistake the rest for the full
-    /// state.
+    /// Whether entries are missing because the store is full. Peers must not mistake this member's entries
+    /// for the complete state.
     pub fn is_store_full(&self) -> bool {
         self.readiness.is_store_full
     }
 
     /// Records a sign of a cluster that this member cannot join, because of a wrong encryption key or clock
-    /// skew. This delays a bootstrapped member's becoming synced. A synced member is unaffected, so that
-    /// unauthenticated senders cannot disable it.
+    /// skew. A member that has bootstrapped alone then waits longer before it becomes synced. A member that
+    /// is already synced is unaffected, so that unauthenticated senders cannot disable it.
     pub fn record_unjoinable(&mut self, now: Mono) {
         self.readiness.unjoinable_until = now + UNJOINABLE_DELAY;
     }
@@ -454,7 +474,8 @@ impl Join {
         at.max(unjoinable_until)
     }
 
-    /// Makes a bootstrapped member synced if it is its only seed, or has waited long enough for the others.
+    /// Marks a member that has bootstrapped alone as synced, if it has no other seeds or has waited long
+    /// enough for them.
     pub(super) fn check_bootstrap_ready(&mut self, now: Mono, roster: &Roster) {
         if self.phase != Phase::Bootstrapped || self.readiness.ready {
             return;

@@ -1,5 +1,6 @@
-//! An unsynced member's view of its peers. One match with a synced peer proves that the state is complete. In
-//! a *cold start* no member is synced, so each must match all the others (`J1`).
+//! What a member that is not synced yet knows about its peers. If its entries match those of one synced peer,
+//! its state is complete. In a *cold start* no member is synced, so each member must match all the others
+//! (`J1`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,43 +11,48 @@ use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::time::Mono;
 
-/// In the cold start of a large cluster, matching this many peers is enough.
+/// When a large cluster starts and no member has the full state, a member is synced once its entries match
+/// those of this many peers.
 const EQUAL_MAX: usize = 64;
-/// Number of anti-entropy sessions with one peer that count as a match, since roots may never be equal under
-/// constant writes. One is not enough, because a newer version may arrive just after it (`S5`).
+/// After this many anti-entropy sessions with one peer, the entries of both count as equal. Under constant
+/// writes, their Merkle roots may never match. One session is not enough, because a newer version may arrive
+/// just after it (`S5`).
 const SESSIONS: u8 = 5;
-/// Maximum peers compared with in one round.
+/// Maximum number of peers with which a member compares its entries at a time.
 const COMPARED_MAX: usize = 16;
-/// Minimum and maximum interval between comparison rounds. The minimum applies during [`FAST_COMPARE_TTL`],
-/// if the bandwidth allows.
+/// Minimum and maximum interval at which a member that is not synced compares entries with its peers. The
+/// minimum applies for the first [`FAST_COMPARE_TTL`], if the bandwidth allows.
 const COMPARE_INTERVAL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
 const FAST_COMPARE_TTL: Duration = Duration::from_secs(2);
-/// Size of the response to a comparison, including all headers.
+/// Size of the response to a request to compare entries, including all headers.
 const ANSWER_BYTES: usize = 64;
-/// In a cold start, one match is enough after this long without a mismatch, because the remaining peers may
-/// be permanently unreachable.
+/// When no member has the full state, matching one peer is enough once no comparison has found a difference
+/// for this long. The remaining peers may be permanently unreachable.
 const NO_DIFFERENCE_DELAY: Duration = Duration::from_secs(8);
-/// After this long, one match is enough despite mismatches, which may also be permanent.
+/// When no member has the full state, matching one peer is enough after this long, even if other peers still
+/// differ. Their differences may be permanent.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(super) struct Peers {
     pub(super) sources: Sources,
-    /// Whether one of the dead `sources` may still be running.
+    /// Whether a dead member that may hold missing entries could still be running.
     pub(super) awaits: bool,
-    /// Whether each peer last reported being synced.
+    /// For each peer, whether it last reported having the full state.
     ready: BTreeMap<MemberId, bool>,
-    /// Number of sessions completed with each peer since its synced status last changed.
+    /// Number of anti-entropy sessions completed with each peer, since the peer's value in `ready` last
+    /// changed.
     sessions: BTreeMap<MemberId, u8>,
-    /// Unsynced peers whose entries have matched this member's, or were pulled completely.
+    /// Peers without the full state whose entries this member has matched or downloaded completely.
     equal: BTreeSet<MemberId>,
-    /// Whether any unsynced peer has matched, even in a snapshot from before this member's start.
+    /// Whether this member's entries have matched those of any peer without the full state, even in a
+    /// snapshot from before this member's start.
     pub(super) has_matched: bool,
-    /// When this member started comparing with peers.
+    /// When this member started comparing entries with its peers.
     since: Option<Mono>,
-    /// When a comparison last found a difference.
+    /// When a comparison of entries with a peer last found a difference.
     pub(super) differed_at: Mono,
-    /// The last time at which a member with more state may have been running.
+    /// The last time at which a member with more entries than this one may have been running.
     blocked_at: Mono,
     compare_at: Mono,
     /// When to evaluate [`Peers::is_cold_start_complete`] again.
@@ -64,7 +70,8 @@ impl Peers {
         self.ready.get(&id) != Some(&false)
     }
 
-    /// Records a completed session with `id`. Returns whether enough have completed to count as a match.
+    /// Records a completed anti-entropy session with `id`. Returns whether enough sessions have completed to
+    /// count the entries of both as equal.
     pub(super) fn record_session(&mut self, id: MemberId) -> bool {
         (self.check_at, self.compare_at) = (Mono(0), Mono(0));
         let sessions = self.sessions.entry(id).or_default();
@@ -72,8 +79,8 @@ impl Peers {
         *sessions >= SESSIONS
     }
 
-    /// Records a match with an unsynced peer. `is_fresh` is whether the compared snapshot is no older than
-    /// this member's start.
+    /// Records that this member's entries equal those of `id`, a peer without the full state. `is_fresh` is
+    /// whether the compared snapshot is no older than this member's start.
     pub(super) fn record_equal(&mut self, id: MemberId, is_fresh: bool) {
         self.has_matched = true;
         if is_fresh && self.equal.insert(id) {
@@ -81,8 +88,8 @@ impl Peers {
         }
     }
 
-    /// Whether the cluster has or had a synced member, which makes a match with an unsynced peer
-    /// inconclusive.
+    /// Whether the cluster has, or has had, a member with the full state. If so, matching a peer without the
+    /// full state proves nothing.
     pub(super) fn knows_source(&self) -> bool {
         self.awaits || self.sources.had_synced
     }
@@ -91,15 +98,16 @@ impl Peers {
         self.ready.iter().filter(|(id, is_ready)| **is_ready && roster.is_live(**id)).map(|(id, _)| *id)
     }
 
-    /// Whether a cold start is complete: no peer is synced, and enough of them have matched. `has_met` is
-    /// whether all members at the seeds have been found.
+    /// Whether this member may become synced although no peer is, because enough peers have the same entries.
+    /// `has_met` is whether all members at the seeds have been found.
     pub(super) fn is_cold_start_complete(&mut self, now: Mono, has_met: bool, roster: &Roster) -> bool {
         let since = self.blocked_at.max(*self.since.get_or_insert(now));
         self.ready.retain(|id, _| roster.is_live(*id));
         self.sessions.retain(|id, _| roster.is_live(*id));
         self.equal.retain(|id| roster.is_live(*id));
         if self.awaits || now < self.sources.awaited_until || self.synced_peers(roster).next().is_some() {
-            // The others may copy more, so their entries are compared again once no synced member is left.
+            // Peers may still copy more entries from a synced member. Forget which peers matched, and compare
+            // again once no synced member is left.
             self.equal.clear();
             self.blocked_at = now;
             return false;
@@ -110,8 +118,9 @@ impl Peers {
         has_all || self.has_matched && has_waited && self.sources.are_all_unsynced(roster)
     }
 
-    /// Returns the peers to compare with now: one synced peer, or else those that have not matched yet.
-    /// `answer_rate` is each peer's total budget for responses, in bytes per second.
+    /// Returns the peers to compare entries with now: one peer that has the full state, or else the peers
+    /// that have not matched yet. `answer_rate` is each peer's total budget for responses, in bytes per
+    /// second.
     pub(super) fn take_due(
         &mut self,
         now: Mono,

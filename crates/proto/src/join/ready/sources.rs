@@ -1,6 +1,6 @@
-//! Tracks the members that may have more state than this unsynced member. While one of them may be running,
-//! matching other unsynced peers proves nothing: they may all hold the same part of an interrupted copy
-//! (`J1`).
+//! Tracks the members that may hold entries that this member still lacks. While one of them may be running,
+//! matching the entries of other peers that are not synced proves nothing: they may all hold the same part of
+//! an interrupted download (`J1`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,11 +9,11 @@ use crate::member::MemberId;
 use crate::roster::Roster;
 use crate::time::Mono;
 
-/// How long an AWAITS that names an unknown member keeps this member unsynced. Each comparison with the
-/// sender renews it.
+/// When a peer reports (with AWAITS) that it needs the state of a member that is unknown here, this member
+/// waits this long before it may become synced. Each comparison with the peer restarts the wait.
 const AWAITS_TTL: Duration = Duration::from_secs(10);
 
-/// The synced status that a member last reported.
+/// What a member last reported about having the cluster's full state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Reported {
     Nothing,
@@ -24,15 +24,15 @@ enum Reported {
 #[derive(Default)]
 pub(super) struct Sources {
     members: BTreeMap<MemberId, Reported>,
-    /// Whether the cluster has had a synced member, from which any peer may have copied more than this
-    /// member.
+    /// Whether the cluster has had a member with the full state. If so, any peer may have copied more entries
+    /// from it than this member has.
     pub(super) had_synced: bool,
-    /// Until this time, a peer is waiting for a member that died before this member joined.
+    /// Until this time, a peer is assumed to need the state of a member that died before this member joined.
     pub(super) awaited_until: Mono,
 }
 
 impl Sources {
-    /// Records the synced status that a known member has reported.
+    /// Records a known member's report of whether it has the full state.
     pub(super) fn record(&mut self, id: MemberId, is_synced: bool, roster: &Roster) {
         self.members.insert(id, if is_synced { Reported::Synced } else { Reported::Unsynced });
         self.had_synced |= is_synced;
@@ -41,13 +41,14 @@ impl Sources {
         }
     }
 
-    /// Adds a member that has died, or that a peer is waiting for. Keeps any status that it reported earlier.
+    /// Starts tracking a member that has died, or whose state a peer is waiting for. Keeps what the member
+    /// reported earlier.
     pub(super) fn record_missing(&mut self, id: MemberId) {
         self.members.entry(id).or_insert(Reported::Nothing);
     }
 
-    /// Records that a peer is waiting for the state of `id`. That member may be unknown here, because pulled
-    /// member lists omit dead members.
+    /// Records that a peer is waiting for the state of `id`. This member may not know `id`, because the
+    /// member list that it downloaded omits dead members.
     pub(super) fn record_awaited(&mut self, now: Mono, id: MemberId, roster: &Roster) {
         if roster.liveness(id).is_some() {
             self.record_missing(id);
@@ -56,14 +57,15 @@ impl Sources {
         }
     }
 
-    /// The dead members that may have more state. Some of them may be known to have exited.
+    /// The dead members that may hold entries that this member lacks. Includes members whose process is known
+    /// to have exited.
     pub(super) fn dead<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = MemberId> + 'a {
         let may_have_more =
             self.members.iter().filter(|(_, reported)| self.had_synced || **reported != Reported::Unsynced);
         may_have_more.map(|(id, _)| *id).filter(|id| roster.liveness(*id).is_some_and(|is| !is.is_live()))
     }
 
-    /// Whether every live peer has reported that it is unsynced.
+    /// Whether every live peer has reported that it does not have the full state.
     pub(super) fn are_all_unsynced(&self, roster: &Roster) -> bool {
         roster.live_ids().all(|id| id == roster.my_id() || self.members.get(&id) == Some(&Reported::Unsynced))
     }
