@@ -20,7 +20,7 @@ use crate::wire::{Message, POLLED_KEYS_MAX, PolledKey};
 /// Maximum number of calls that wait concurrently for a write to replicate. Further calls are rejected.
 pub const WAITERS_MAX: usize = 1_024;
 /// Maximum number of acknowledgements that all waiting calls together may need. Further calls are rejected.
-const AWAITED_MAX: usize = 1 << 18;
+const AWAITED_ACKS_MAX: usize = 1 << 18;
 /// Maximum number of acknowledgement requests (POLL) in a burst. With [`POLL_INTERVAL`], this allows at most
 /// 500 in any second.
 const POLL_BURST: u32 = 50;
@@ -30,12 +30,12 @@ const POLL_INTERVAL: Duration = Duration::from_micros(2_223);
 /// delay.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// Each round of polling asks this many more members than the number of acknowledgements still needed.
-const EXTRA_TARGETS: usize = 3;
+const EXTRA_POLLED_MEMBERS: usize = 3;
 /// Estimated replication delay for each doubling of the cluster size, which sets the time between the first
 /// two rounds of polling. The first round starts immediately, because a member that lacks the version
 /// responds once the version arrives. The second round only recovers lost responses, so it waits until the
 /// version has probably reached every member.
-const SPREAD_ROUND_INTERVAL: Duration = Duration::from_millis(25);
+const REPLICATION_DELAY_PER_DOUBLING: Duration = Duration::from_millis(25);
 /// Maximum number of acknowledgement requests from peers that are kept until the requested version arrives
 /// here.
 const PENDING_POLLS_MAX: usize = 1_024;
@@ -47,7 +47,7 @@ const MISSING_NAMES_MAX: usize = 10;
 const POLL_IDS_MAX: usize = 200;
 /// Maximum number of newer versions of the awaited key that one waiting call remembers. Beyond this, the
 /// oldest is evicted.
-const POLLED_NEWER_MAX: usize = 16;
+const NEWER_VERSIONS_POLLED_MAX: usize = 16;
 
 /// An action that the engine executes for [`ReplicationAcks`].
 #[derive(Clone, PartialEq, Debug)]
@@ -96,9 +96,9 @@ impl Waiter {
 
     /// Returns the version IDs to ask a peer about: the awaited version, and the key's latest version if that
     /// is newer. Remembers the newer version, so that its acknowledgement counts.
-    fn poll(&mut self) -> impl Iterator<Item = RumorId> {
+    fn ids_to_poll(&mut self) -> impl Iterator<Item = RumorId> {
         if let Some(newer) = self.target.newer.filter(|newer| self.polled_newer.back() != Some(newer)) {
-            if self.polled_newer.len() == POLLED_NEWER_MAX {
+            if self.polled_newer.len() == NEWER_VERSIONS_POLLED_MAX {
                 self.polled_newer.pop_front();
             }
             self.polled_newer.push_back(newer);
@@ -107,7 +107,7 @@ impl Waiter {
     }
 
     /// Names of up to [`MISSING_NAMES_MAX`] live members that have not acknowledged.
-    fn missing(&self, roster: &Roster) -> Vec<Arc<str>> {
+    fn missing_member_names(&self, roster: &Roster) -> Vec<Arc<str>> {
         let is_missing = |id: MemberId| id != roster.my_id() && !self.confirmed.contains(&id);
         let missing = roster.live_profiles().filter(|profile| is_missing(profile.id));
         missing.take(MISSING_NAMES_MAX).map(|profile| profile.name.clone()).collect()
@@ -163,14 +163,14 @@ impl ReplicationAcks {
         timeout: Duration,
         roster: &Roster,
     ) -> Result<u64, CallError> {
-        if self.waiters.len() >= WAITERS_MAX || self.awaited + wanted > AWAITED_MAX {
+        if self.waiters.len() >= WAITERS_MAX || self.awaited + wanted > AWAITED_ACKS_MAX {
             return Err(CallError::TooMany { what: "calls waiting for acknowledgements", max: WAITERS_MAX });
         }
         let number = self.next_number;
         self.next_number += 1;
         self.awaited += wanted;
         let doublings = usize::BITS - roster.live_count().leading_zeros();
-        let arrives = (SPREAD_ROUND_INTERVAL * doublings).saturating_sub(age);
+        let arrives = (REPLICATION_DELAY_PER_DOUBLING * doublings).saturating_sub(age);
         let round_interval = if arrives.is_zero() { ROUND_INTERVAL } else { arrives };
         let waiter = Waiter {
             target,
@@ -300,13 +300,13 @@ impl ReplicationAcks {
         }
     }
 
-    fn send_at(&self) -> Mono {
+    fn next_poll_at(&self) -> Mono {
         if self.tokens > 0 { self.tokens_at } else { self.tokens_at + POLL_INTERVAL }
     }
 
     /// When [`ReplicationAcks::handle_timeout`] is due.
     pub fn deadline(&self) -> Mono {
-        let send_at = self.send_at();
+        let send_at = self.next_poll_at();
         self.waiters.values().map(|w| w.deadline(send_at)).min().unwrap_or(Mono::FAR)
     }
 
@@ -321,7 +321,8 @@ impl ReplicationAcks {
         let over: Vec<u64> =
             self.waiters.iter().filter(|(_, w)| w.until <= now.mono).map(|(number, _)| *number).collect();
         for number in over {
-            let missing = self.waiters.get(&number).map_or(Vec::new(), |waiter| waiter.missing(roster));
+            let missing =
+                self.waiters.get(&number).map_or(Vec::new(), |waiter| waiter.missing_member_names(roster));
             self.finish(number, missing);
         }
         for waiter in self.waiters.values_mut() {
@@ -335,7 +336,7 @@ impl ReplicationAcks {
             waiter.next_round = now.mono + waiter.round_interval;
             let confirmed = &waiter.confirmed;
             let missing = waiter.wanted.saturating_sub(confirmed.len());
-            let others = roster.pick(rng, missing + EXTRA_TARGETS, |id| !confirmed.contains(&id));
+            let others = roster.pick(rng, missing + EXTRA_POLLED_MEMBERS, |id| !confirmed.contains(&id));
             waiter.unpolled = others.into_iter().filter(|id| roster.is_live(*id)).collect();
         }
         while self.tokens > 0 {
@@ -369,7 +370,7 @@ impl ReplicationAcks {
             }
             waiter.unpolled.remove(&to);
             waiter.next_round = now + waiter.round_interval;
-            ids.extend(waiter.poll().filter(|id| !ids.contains(id)).collect::<Vec<_>>());
+            ids.extend(waiter.ids_to_poll().filter(|id| !ids.contains(id)).collect::<Vec<_>>());
             if waiter.target.newer.is_some() && !keys.contains(&waiter.target.asked) {
                 keys.push(waiter.target.asked);
             }

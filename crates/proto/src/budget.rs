@@ -20,7 +20,7 @@ pub enum Class {
     Detector,
     /// Pings through relays (`D5`), also charged to the `Members` bucket. They can be numerous, because each
     /// probe uses several relays and is retried. They are therefore delayed once the bucket is overdrawn by
-    /// [`OVERDRAFT`].
+    /// [`RELAYED_OVERDRAFT_SECS`].
     Relayed,
     /// Member records, and claims about the liveness of members.
     Members,
@@ -31,7 +31,7 @@ pub enum Class {
 }
 
 /// The shares of the bandwidth that refill the `Members`, `Entries` and `Repair` buckets.
-const SHARES: [f64; 3] = [0.25, 0.5, 0.25];
+const BANDWIDTH_SHARES: [f64; 3] = [0.25, 0.5, 0.25];
 
 /// Cap on the burst size, which is otherwise 1/4 s of bandwidth. A burst of this size fits the smallest
 /// common socket receive buffer. At high rates the cap rises to 1/64 s of bandwidth, because a busy process
@@ -42,7 +42,7 @@ pub(crate) const BURST_BYTES: f64 = 64_000.0;
 const BULK_BURST_SECS: f64 = 1.0 / 64.0;
 
 /// How far pings through relays may overdraw their token bucket, in seconds of bandwidth.
-const OVERDRAFT: f64 = 1.0 / 32.0;
+const RELAYED_OVERDRAFT_SECS: f64 = 1.0 / 32.0;
 
 /// Limits outgoing bandwidth with three token buckets that count bytes. A full bucket overflows into the
 /// others.
@@ -65,7 +65,7 @@ impl Budget {
     pub fn new(bytes_per_second_max: u64, now: Mono) -> Budget {
         let bytes_per_second = bytes_per_second_max as f64;
         let mut budget = Budget { bytes_per_second, tokens: [0.0; 3], filled_at: now, bulk: None };
-        budget.tokens = [0, 1, 2].map(|bucket| budget.depth(bucket));
+        budget.tokens = [0, 1, 2].map(|bucket| budget.bucket_capacity(bucket));
         budget
     }
 
@@ -94,8 +94,8 @@ impl Budget {
         (self.bytes_per_second / 4.0).min(BURST_BYTES.max(self.bytes_per_second / 64.0))
     }
 
-    fn depth(&self, bucket: usize) -> f64 {
-        self.burst_bytes() * SHARES[bucket]
+    fn bucket_capacity(&self, bucket: usize) -> f64 {
+        self.burst_bytes() * BANDWIDTH_SHARES[bucket]
     }
 
     fn fill(&mut self, now: Mono) {
@@ -103,14 +103,14 @@ impl Budget {
             let mut over = 0.0;
             let elapsed = now.since(self.filled_at).as_secs_f64();
             self.filled_at = now;
-            for (b, share) in SHARES.iter().enumerate() {
-                let depth = self.depth(b);
+            for (b, share) in BANDWIDTH_SHARES.iter().enumerate() {
+                let depth = self.bucket_capacity(b);
                 let full = self.tokens[b] + elapsed * self.bytes_per_second * share;
                 over += (full - depth).max(0.0);
                 self.tokens[b] = full.min(depth);
             }
             for b in 0..3 {
-                let take = over.min(self.depth(b) - self.tokens[b]).max(0.0);
+                let take = over.min(self.bucket_capacity(b) - self.tokens[b]).max(0.0);
                 self.tokens[b] += take;
                 over -= take;
             }
@@ -140,7 +140,7 @@ impl Budget {
         let own = Budget::bucket_of(class);
         let mut sum = self.tokens[own];
         for b in (0..3).filter(|&b| b != own) {
-            let keep = if own == 0 { 0.0 } else { self.depth(b) / 2.0 };
+            let keep = if own == 0 { 0.0 } else { self.bucket_capacity(b) / 2.0 };
             sum += (self.tokens[b] - keep).max(0.0);
         }
         sum.max(0.0) as usize
@@ -156,7 +156,7 @@ impl Budget {
         self.tokens[own] -= take;
         rest -= take;
         for b in (0..3).filter(|&b| b != own) {
-            let keep = if own == 0 { 0.0 } else { self.depth(b) / 2.0 };
+            let keep = if own == 0 { 0.0 } else { self.bucket_capacity(b) / 2.0 };
             let take = rest.min((self.tokens[b] - keep).max(0.0));
             self.tokens[b] -= take;
             rest -= take;
@@ -175,8 +175,8 @@ impl Budget {
         let own = Budget::bucket_of(class);
         match class {
             Class::Detector => true,
-            Class::Relayed => self.tokens[own] > -self.bytes_per_second * OVERDRAFT,
-            _ => self.tokens[own] >= self.depth(own) || available >= bytes + keep,
+            Class::Relayed => self.tokens[own] > -self.bytes_per_second * RELAYED_OVERDRAFT_SECS,
+            _ => self.tokens[own] >= self.bucket_capacity(own) || available >= bytes + keep,
         }
     }
 
@@ -194,11 +194,11 @@ impl Budget {
     pub fn available_at(&mut self, now: Mono, class: Class, bytes: usize) -> Mono {
         let lack = bytes as f64 - self.available(now, class) as f64;
         let own = Budget::bucket_of(class);
-        let lack = lack.min(self.depth(own) - self.tokens[own]);
+        let lack = lack.min(self.bucket_capacity(own) - self.tokens[own]);
         if lack <= 0.0 {
             return now;
         }
-        let rate = self.bytes_per_second * SHARES[own];
+        let rate = self.bytes_per_second * BANDWIDTH_SHARES[own];
         now + Duration::from_secs_f64((lack / rate).clamp(0.001, 3600.0))
     }
 }

@@ -20,7 +20,7 @@ pub const BASE_BYTES: usize = 1_232;
 /// evicted.
 const PATHS_MAX: usize = 4_096;
 /// After this many unanswered full-size probes, datagrams to an address are limited to [`BASE_BYTES`].
-const PROBES: u8 = 3;
+const MTU_PROBE_COUNT: u8 = 3;
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the discovered MTU of a path is valid. After that, the next large datagram triggers a new probe.
 const PATH_TTL: Duration = Duration::from_secs(600);
@@ -34,9 +34,9 @@ enum PathState {
     /// sent.
     Probing { seq: u32, left: u8 },
     /// The path delivers full-size datagrams.
-    Long,
+    FullSize,
     /// The path drops full-size datagrams.
-    Short,
+    BaseSizeOnly,
 }
 
 /// Tracks the datagram size that each path supports. Inactive unless the configured size exceeds
@@ -70,7 +70,7 @@ impl MtuDiscovery {
             return self.datagram_bytes_max;
         }
         match self.paths.get(&to) {
-            Some(PathState::Long) => self.datagram_bytes_max,
+            Some(PathState::FullSize) => self.datagram_bytes_max,
             Some(_) => BASE_BYTES,
             None => {
                 self.probe(to, rng);
@@ -84,14 +84,14 @@ impl MtuDiscovery {
         if self.paths.len() >= PATHS_MAX {
             self.paths.take_due(Mono::FAR);
         }
-        self.paths.insert(to, Mono(0), PathState::Probing { seq: rng.u32(), left: PROBES });
+        self.paths.insert(to, Mono(0), PathState::Probing { seq: rng.u32(), left: MTU_PROBE_COUNT });
     }
 
     /// Handles the ACK of a probe. Returns `false` if no probe has this sequence number.
     pub fn handle_ack(&mut self, now: Mono, seq: u32) -> bool {
         let is_probed = |state: &PathState| matches!(state, PathState::Probing { seq: s, .. } if *s == seq);
         let asked = self.paths.iter().find(|(_, state)| is_probed(state)).map(|(to, _)| *to);
-        asked.into_iter().for_each(|to| self.paths.insert(to, now + PATH_TTL, PathState::Long));
+        asked.into_iter().for_each(|to| self.paths.insert(to, now + PATH_TTL, PathState::FullSize));
         asked.is_some()
     }
 
@@ -103,7 +103,7 @@ impl MtuDiscovery {
         }
         if let Some(at) = self.answered.iter().position(|&(m, i)| (m, i) == (by, id)) {
             self.answered.remove(at);
-            if self.paths.get(&to) == Some(&PathState::Long) {
+            if self.paths.get(&to) == Some(&PathState::FullSize) {
                 self.probe(to, rng);
             }
             return;
@@ -127,7 +127,7 @@ impl MtuDiscovery {
         while let Some((to, _, state)) = self.paths.take_due(now) {
             let PathState::Probing { seq, left } = state else { continue };
             if left == 0 {
-                self.paths.insert(to, now + PATH_TTL, PathState::Short);
+                self.paths.insert(to, now + PATH_TTL, PathState::BaseSizeOnly);
                 return None;
             }
             self.paths.insert(to, now + PROBE_INTERVAL, PathState::Probing { seq, left: left - 1 });
@@ -193,7 +193,7 @@ mod tests {
         let (mut discovery, mut rng) = discovery(FULL);
         discovery.bytes_max_to(to(), &mut rng);
         let (probes, over) = probe(&mut discovery, false);
-        assert_eq!(probes, usize::from(PROBES));
+        assert_eq!(probes, usize::from(MTU_PROBE_COUNT));
         assert!(over < Mono(0) + PROBE_INTERVAL * 4);
         assert_eq!(discovery.bytes_max_to(to(), &mut rng), BASE_BYTES);
     }

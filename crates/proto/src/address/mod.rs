@@ -26,16 +26,16 @@ const QUERIES_MAX: usize = 64;
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// After a peer has reached this member at its advertised address, a single peer cannot change that address
 /// for this long.
-const CONFIRMED_TTL: Duration = Duration::from_secs(60);
+const CONFIRMED_ADDRESS_TTL: Duration = Duration::from_secs(60);
 /// Delay before peers are asked to vote on this member's address. A vote follows startup, a change of network
 /// interfaces, or a response that names another address.
-const FIRST_ROUND_DELAY: Duration = Duration::from_secs(2);
+const ADDRESS_VOTE_DELAY: Duration = Duration::from_secs(2);
 /// Minimum time between votes on this member's address.
 const ROUND_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// Time between votes on this member's address when nothing changes.
 const ROUND_INTERVAL: Duration = Duration::from_secs(300);
 /// Maximum responses per second to address queries from unknown senders (`J6`).
-const UNKNOWN_SENDER_RATE: u32 = 1_000;
+const UNKNOWN_SENDER_QUERIES_PER_SECOND: u32 = 1_000;
 
 /// The address of a local network interface.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -158,11 +158,11 @@ impl OwnAddress {
     ) -> Option<AddressChoice> {
         let (proposed, why) = (local.proposed, local.why.clone());
         let Some(before) = self.local.replace(local) else {
-            self.next_round = now + FIRST_ROUND_DELAY;
+            self.next_round = now + ADDRESS_VOTE_DELAY;
             return Some(AddressChoice { address: me, why });
         };
         if self.local.as_ref()?.interfaces != before.interfaces {
-            self.schedule_round(now, FIRST_ROUND_DELAY);
+            self.schedule_vote(now, ADDRESS_VOTE_DELAY);
         }
         let local = self.local.as_ref()?;
         // With no interfaces at all, keep the current address, which will probably work again when the
@@ -221,7 +221,7 @@ impl OwnAddress {
             return None;
         }
         if !alone {
-            self.schedule_round(now, FIRST_ROUND_DELAY);
+            self.schedule_vote(now, ADDRESS_VOTE_DELAY);
             return None;
         }
         if confirmed {
@@ -238,16 +238,16 @@ impl OwnAddress {
             self.unknown_sender_queries = (second, 0);
         }
         self.unknown_sender_queries.1 += 1;
-        self.unknown_sender_queries.1 <= UNKNOWN_SENDER_RATE
+        self.unknown_sender_queries.1 <= UNKNOWN_SENDER_QUERIES_PER_SECOND
     }
 
     fn is_confirmed(&self, now: Mono) -> bool {
-        self.confirmed_at.is_some_and(|at| now.since(at) < CONFIRMED_TTL)
+        self.confirmed_at.is_some_and(|at| now.since(at) < CONFIRMED_ADDRESS_TTL)
     }
 
     /// Schedules a vote on this member's address within `delay`, but no sooner than [`ROUND_INTERVAL_MIN`]
     /// after the last vote.
-    fn schedule_round(&mut self, now: Mono, delay: Duration) {
+    fn schedule_vote(&mut self, now: Mono, delay: Duration) {
         let earliest = self.last_round_at.map_or(now, |last| last + ROUND_INTERVAL_MIN);
         self.next_round = self.next_round.min((now + delay).max(earliest));
     }
@@ -298,7 +298,7 @@ impl OwnAddress {
             self.confirmed_at = Some(now);
         } else {
             // No address was confirmed, so vote again soon.
-            self.schedule_round(now, ROUND_INTERVAL_MIN);
+            self.schedule_vote(now, ROUND_INTERVAL_MIN);
         }
         choice
     }

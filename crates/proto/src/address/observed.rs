@@ -17,16 +17,16 @@ use crate::wire::Message;
 /// advertise. Further peers are reached only at their advertised address.
 pub const OBSERVED_MAX: usize = 1_024;
 /// Number of PINGs sent to each of a peer's two addresses, to check which address works.
-const PINGS_MAX: u8 = 3;
+const PINGS_PER_CHECK: u8 = 3;
 /// Interval between PINGs to the same address.
 const PING_INTERVAL: Duration = Duration::from_millis(400);
 /// Time until a peer's addresses are checked again, if it responded at its advertised address.
-const ADVERTISED_TTL: Duration = Duration::from_secs(300);
+const RECHECK_DELAY_IF_ADVERTISED_WORKS: Duration = Duration::from_secs(300);
 /// Time until a peer's addresses are checked again, if it responded only at the address that its datagrams
 /// come from.
-const OBSERVED_TTL: Duration = Duration::from_secs(60);
+const RECHECK_DELAY_IF_OBSERVED_WORKS: Duration = Duration::from_secs(60);
 /// Time until a peer's addresses may be checked again, if it responded at neither of them.
-const SILENT_TTL: Duration = Duration::from_secs(10);
+const RECHECK_DELAY_IF_SILENT: Duration = Duration::from_secs(10);
 
 /// A peer's two addresses, and which one is in use.
 struct ObservedAddress {
@@ -92,7 +92,7 @@ impl ObservedAddresses {
             uses_source: proved,
             seqs,
             source_responds: proved,
-            steps_left: PINGS_MAX + 1,
+            steps_left: PINGS_PER_CHECK + 1,
             next_at: now,
         };
         self.0.insert(id, observed);
@@ -125,7 +125,8 @@ impl ObservedAddresses {
     pub fn handle_ack(&mut self, now: Mono, id: MemberId, seq: u32) -> bool {
         let Some(observed) = self.0.get_mut(&id).filter(|w| w.seqs.contains(&seq)) else { return false };
         if observed.seqs[0] == seq {
-            (observed.uses_source, observed.steps_left, observed.next_at) = (false, 0, now + ADVERTISED_TTL);
+            (observed.uses_source, observed.steps_left, observed.next_at) =
+                (false, 0, now + RECHECK_DELAY_IF_ADVERTISED_WORKS);
         } else {
             observed.source_responds = true;
         }
@@ -153,12 +154,18 @@ impl ObservedAddresses {
                 0 if !observed.uses_source => return false,
                 0 => {
                     observed.seqs = [rng.u32(), rng.u32()];
-                    (observed.steps_left, observed.source_responds) = (PINGS_MAX + 1, false);
+                    (observed.steps_left, observed.source_responds) = (PINGS_PER_CHECK + 1, false);
                 }
                 1 => {
                     observed.uses_source = observed.source_responds;
-                    (observed.steps_left, observed.next_at) =
-                        (0, now + if observed.source_responds { OBSERVED_TTL } else { SILENT_TTL });
+                    (observed.steps_left, observed.next_at) = (
+                        0,
+                        now + if observed.source_responds {
+                            RECHECK_DELAY_IF_OBSERVED_WORKS
+                        } else {
+                            RECHECK_DELAY_IF_SILENT
+                        },
+                    );
                     return true;
                 }
                 _ => {}

@@ -25,7 +25,7 @@ pub use rows::is_row;
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// Once all saved voters have been back for this long, a member stops waiting even if its entries do not
 /// match theirs. The entries of a member whose store is full never match.
-const MATCH_TIMEOUT: Duration = Duration::from_secs(60);
+const ENTRY_MATCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The lock voters that have a storage directory, as of one election term.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -48,7 +48,7 @@ struct Successor {
     is_merged: bool,
 }
 
-struct Wait {
+struct VoterWait {
     /// For each saved voter, the member that now uses that voter's storage directory.
     successors: BTreeMap<MemberId, Successor>,
     /// Saved voters that this member has stopped waiting for, because of an operator's command or a timeout.
@@ -63,10 +63,10 @@ struct Wait {
     report_at: Mono,
 }
 
-impl Wait {
-    fn new(now: Mono) -> Wait {
+impl VoterWait {
+    fn new(now: Mono) -> VoterWait {
         let (successors, given_up) = Default::default();
-        Wait {
+        VoterWait {
             successors,
             given_up,
             voucher: None,
@@ -87,13 +87,13 @@ pub struct ColdStart {
     /// The lock voters to wait for after a restart. `None` until this member learns that the cluster uses
     /// atomic updates.
     voters: Option<Voters>,
-    wait: Option<Wait>,
+    wait: Option<VoterWait>,
     /// The member IDs of the processes that have used this member's storage directory.
     former_ids: Vec<MemberId>,
     /// The voter group, election term and member table change counter from which `voters` was last computed.
     /// If any of them differs, `voters` may be stale.
     derived_from: (u64, u64, u64),
-    saved: rows::Saved,
+    saved: rows::SavedRows,
 }
 
 impl ColdStart {
@@ -118,17 +118,21 @@ impl ColdStart {
     }
 
     fn missing_voters<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = &'a SavedVoter> {
-        let is_missing = move |wait: &Wait, id: MemberId| {
+        let is_missing = move |wait: &VoterWait, id: MemberId| {
             !wait.successors.get(&id).is_some_and(|successor| roster.is_live(successor.id))
         };
         let wait = self.wait.as_ref().filter(|wait| wait.live_voucher(roster).is_none());
         wait.into_iter()
-            .flat_map(move |wait| self.awaited(wait, roster).filter(move |v| is_missing(wait, v.id)))
+            .flat_map(move |wait| self.awaited_voters(wait, roster).filter(move |v| is_missing(wait, v.id)))
     }
 
     /// The saved voters whose entries this member must get from a peer. Excludes its own former IDs, and
     /// voters that it has given up on.
-    fn awaited<'a>(&'a self, wait: &'a Wait, roster: &'a Roster) -> impl Iterator<Item = &'a SavedVoter> {
+    fn awaited_voters<'a>(
+        &'a self,
+        wait: &'a VoterWait,
+        roster: &'a Roster,
+    ) -> impl Iterator<Item = &'a SavedVoter> {
         let is_mine = |id: MemberId| id == roster.my_id() || self.former_ids.contains(&id);
         let listed = self.voters.iter().flat_map(|voters| &voters.list);
         listed.filter(move |voter| !is_mine(voter.id) && !wait.given_up.contains(&voter.id))
@@ -142,7 +146,7 @@ impl ColdStart {
         // Include the current ID, so that peers see that a saved voter that never restarted still uses its
         // directory.
         let mut former_ids = self.former_ids.clone();
-        self.add_id(&mut former_ids, roster.my_id());
+        self.push_former_id(&mut former_ids, roster.my_id());
         SavedVoters {
             is_request,
             is_current: self.is_current(),
@@ -156,7 +160,7 @@ impl ColdStart {
 
     /// Appends `id` to the list of former IDs. If the list is too long, drops the oldest ID that does not
     /// belong to a saved voter.
-    fn add_id(&self, ids: &mut Vec<MemberId>, id: MemberId) {
+    fn push_former_id(&self, ids: &mut Vec<MemberId>, id: MemberId) {
         if !ids.contains(&id) {
             ids.push(id);
         }
@@ -177,7 +181,7 @@ impl ColdStart {
         }
         let listed = self.voters.iter().flat_map(|voters| &voters.list);
         let listed: BTreeSet<MemberId> = listed.map(|voter| voter.id).collect();
-        let wait = self.wait.get_or_insert_with(|| Wait::new(now.mono));
+        let wait = self.wait.get_or_insert_with(|| VoterWait::new(now.mono));
         wait.given_up.extend(&report.given_up);
         wait.given_up.retain(|id| listed.contains(id));
         wait.successors.retain(|id, _| listed.contains(id));
@@ -207,7 +211,7 @@ impl ColdStart {
     pub fn record_update(&mut self, term: &Term, roster: &Roster) -> bool {
         let is_first = self.voters.is_none();
         if is_first {
-            self.follow(term, roster);
+            self.update_voters(term, roster);
         }
         is_first
     }
@@ -260,13 +264,14 @@ impl ColdStart {
             }
         }
         if let Some(wait) = &self.wait {
-            let successors = self.awaited(wait, roster).filter_map(|voter| wait.successors.get(&voter.id));
+            let successors =
+                self.awaited_voters(wait, roster).filter_map(|voter| wait.successors.get(&voter.id));
             let sources: Vec<&Successor> = match wait.live_voucher(roster) {
                 Some(voucher) => Some(voucher).filter(|_| wait.is_synced_alone).into_iter().collect(),
                 None => successors.collect(),
             };
             let unmerged: Vec<MemberId> = sources.iter().filter(|s| !s.is_merged).map(|s| s.id).collect();
-            let is_merged = unmerged.is_empty() || wait.blocked.1 + MATCH_TIMEOUT <= now;
+            let is_merged = unmerged.is_empty() || wait.blocked.1 + ENTRY_MATCH_TIMEOUT <= now;
             // Members of older releases do not report their saved voters. If a voter of the saved group is
             // live and does not report, the cluster has not restarted.
             let continues = |term: &Term| {
@@ -281,13 +286,13 @@ impl ColdStart {
         if let (Some(wait), Some(voters)) = (self.wait.take(), &mut self.voters) {
             voters.list.retain(|voter| !wait.given_up.contains(&voter.id));
         }
-        term.into_iter().for_each(|term| self.follow(term, roster));
+        term.into_iter().for_each(|term| self.update_voters(term, roster));
         None
     }
 
     /// Updates the voter list from the election term `term`. A voter that was removed from the member table
     /// stays listed, because its storage directory may have the newest entries.
-    fn follow(&mut self, term: &Term, roster: &Roster) {
+    fn update_voters(&mut self, term: &Term, roster: &Roster) {
         self.derived_from = (term.group, term.number, roster.changes());
         let known = self.voters.take().unwrap_or_default();
         let voter = |id: &MemberId| match roster.profile(*id) {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use hearsay_locks::types::VOTERS_MAX;
 
-use super::{ColdStart, Voters, Wait};
+use super::{ColdStart, VoterWait, Voters};
 use crate::member::{Generation, Incarnation, Liveness, MemberId, NAME_BYTES_MAX};
 use crate::persistence::rows::{FORMER_ID, SavedPeer, VOTER, Write};
 use crate::roster::Roster;
@@ -16,7 +16,7 @@ use crate::wire::{SavedVoter, name_is_valid};
 
 /// The voter list and row names that are on disk or being written, for detecting unsaved changes.
 #[derive(Default)]
-pub(super) struct Saved {
+pub(super) struct SavedRows {
     voters: Option<Voters>,
     names: BTreeSet<Arc<str>>,
     own_id: Option<MemberId>,
@@ -45,7 +45,7 @@ impl ColdStart {
             voters.list.push(SavedVoter { id: row.id, name: name.into() });
             voters.list.sort_unstable_by_key(|voter| voter.id);
         }
-        self.wait.get_or_insert_with(|| Wait::new(now));
+        self.wait.get_or_insert_with(|| VoterWait::new(now));
     }
 
     /// Whether [`ColdStart::save`] has rows to write.
@@ -58,7 +58,7 @@ impl ColdStart {
     pub fn save(&mut self, roster: &Roster, writes: &mut Vec<Write>) {
         let Some(voters) = self.voters.clone().filter(|_| self.has_unsaved(roster)) else { return };
         let mut ids = std::mem::take(&mut self.former_ids);
-        self.add_id(&mut ids, roster.my_id());
+        self.push_former_id(&mut ids, roster.my_id());
         self.former_ids = ids;
         // Use this member's own address, so that older releases, which treat these rows as peers, contact no
         // other process.
@@ -68,19 +68,21 @@ impl ColdStart {
             while name.len() > NAME_BYTES_MAX {
                 name.pop();
             }
-            row(name, voter.id, (voters.base, voters.group), own)
+            saved_peer_row(name, voter.id, (voters.base, voters.group), own)
         });
-        let former =
-            self.former_ids.iter().map(|id| row(format!("{FORMER_ID}{:016x}", id.0), *id, (0, 0), own));
+        let former = self
+            .former_ids
+            .iter()
+            .map(|id| saved_peer_row(format!("{FORMER_ID}{:016x}", id.0), *id, (0, 0), own));
         let rows: Vec<SavedPeer> = listed.chain(former).collect();
         let names: BTreeSet<Arc<str>> = rows.iter().map(|row| row.name.clone()).collect();
         writes.extend(self.saved.names.difference(&names).cloned().map(Write::NoMember));
         writes.extend(rows.into_iter().map(Write::Member));
-        self.saved = Saved { voters: Some(voters), names, own_id: Some(roster.my_id()) };
+        self.saved = SavedRows { voters: Some(voters), names, own_id: Some(roster.my_id()) };
     }
 }
 
-fn row(name: String, id: MemberId, (first, second): (u64, u64), address: SocketAddr) -> SavedPeer {
+fn saved_peer_row(name: String, id: MemberId, (first, second): (u64, u64), address: SocketAddr) -> SavedPeer {
     let (generation, incarnation) = (Generation(first), Incarnation(second));
     SavedPeer { name: name.into(), generation, id, incarnation, liveness: Liveness::Left, address }
 }

@@ -11,7 +11,7 @@ use crate::time::Now;
 
 /// When only one member has seen a suspect's process exit, about this many others check the suspect's ports
 /// to confirm the exit.
-const PORT_CHECKERS: f64 = 8.0;
+const PORT_CHECKS_PER_SUSPECT: f64 = 8.0;
 
 /// Each member opens liveness connections to ln N peers, plus this many. If half of the cluster exits
 /// together, an exit goes unnoticed when that member had no connection to a survivor. The extra connections
@@ -23,7 +23,7 @@ const SPARE_CONNECTIONS: usize = 3;
 const PORT_CHECKS_MAX: usize = 1_024;
 
 /// Maximum peers whose open connections are tracked. Further peers count as not connected.
-const OPEN_MAX: usize = 1_024;
+const CONNECTED_PEERS_MAX: usize = 1_024;
 
 /// This member's liveness connections, and the exits detected through them.
 #[derive(Default)]
@@ -32,7 +32,7 @@ pub(super) struct LivenessConnections {
     chosen: Vec<MemberId>,
     /// The member table's change counter when `chosen` was computed. If the counter has moved on, `chosen` is
     /// stale.
-    chosen_at: Option<u64>,
+    chosen_at_change_count: Option<u64>,
     /// Whether members have joined that this member may need to connect to.
     pub(super) has_new_partners: bool,
     /// Number of open connections per peer. Two members that chose each other have two.
@@ -67,7 +67,7 @@ impl LivenessConnections {
 ///
 /// The choice changes little when members join or leave. It is also independent of the join order, which
 /// matters because members that started together often exit together.
-pub(super) fn preferred(
+pub(super) fn pick_by_rendezvous_hash(
     me: MemberId,
     candidates: impl Iterator<Item = MemberId>,
     count: usize,
@@ -94,20 +94,24 @@ impl Detector {
         let connections = &mut self.connections;
         if !self.running || !has_liveness_connections(roster, me) {
             connections.chosen.clear();
-            connections.chosen_at = None;
-        } else if connections.chosen_at != Some(roster.changes()) {
-            connections.chosen_at = Some(roster.changes());
+            connections.chosen_at_change_count = None;
+        } else if connections.chosen_at_change_count != Some(roster.changes()) {
+            connections.chosen_at_change_count = Some(roster.changes());
             let all = roster.live_count() <= self.config.observe_all_up_to;
             let eligible =
                 roster.live_profiles().filter(|p| p.id != me && p.has_liveness_connections()).map(|p| p.id);
             connections.chosen = if all {
                 eligible.filter(|id| edges::initiates_edge(me, *id)).collect()
             } else {
-                preferred(me, eligible, (roster.live_count() as f64).ln().ceil() as usize + SPARE_CONNECTIONS)
+                pick_by_rendezvous_hash(
+                    me,
+                    eligible,
+                    (roster.live_count() as f64).ln().ceil() as usize + SPARE_CONNECTIONS,
+                )
             };
         }
         let mut partners = connections.chosen.clone();
-        if connections.chosen_at.is_some() {
+        if connections.chosen_at_change_count.is_some() {
             let is_mine =
                 |id: &&MemberId| edges::initiates_edge(me, **id) && has_liveness_connections(roster, **id);
             let more = voters.iter().filter(is_mine).filter(|id| !connections.chosen.contains(id));
@@ -121,7 +125,7 @@ impl Detector {
         let open = &mut self.connections.open;
         if is_open {
             self.metrics.lines_opened += 1;
-            if open.len() < OPEN_MAX || open.contains_key(&id) {
+            if open.len() < CONNECTED_PEERS_MAX || open.contains_key(&id) {
                 *open.entry(id).or_default() += 1;
             }
         } else if let Some(count) = open.get_mut(&id) {
@@ -152,7 +156,7 @@ impl Detector {
         let all = roster.live_count() <= self.config.observe_all_up_to;
         let port_checks = &mut self.connections.port_checks;
         if port_checks.len() < PORT_CHECKS_MAX
-            && (all || rng.chance(PORT_CHECKERS / roster.alive().max(1) as f64))
+            && (all || rng.chance(PORT_CHECKS_PER_SUSPECT / roster.alive().max(1) as f64))
         {
             port_checks.push(id);
         }

@@ -32,10 +32,10 @@ pub(super) const CONTACTS_MAX: usize = 64;
 
 /// Number of random members that get a one-off heartbeat after a death, to find out whether more members have
 /// failed (`D11`).
-pub(super) const SWEEP_CONTACTS: usize = 4;
+pub(super) const CONTACTS_AFTER_DEATH: usize = 4;
 /// Number of random members that get a one-off heartbeat when a partition is likely, because fewer than half
 /// of a probe's relays responded (`D6`).
-pub(super) const PARTITION_SWEEP_CONTACTS: usize = 16;
+pub(super) const CONTACTS_AFTER_PARTITION: usize = 16;
 
 const REVIVAL_CONTACT_JITTER: Duration = Duration::from_millis(500);
 
@@ -43,7 +43,7 @@ const REVIVAL_CONTACT_JITTER: Duration = Duration::from_millis(500);
 /// heals, gossip usually revives the whole other side within this time.
 const REVIVAL_CONTACT_DELAY: Duration = Duration::from_millis(500);
 
-const SWEEP_DELAY_MAX: Duration = Duration::from_millis(500);
+const RANDOM_CONTACT_DELAY_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum RequestKind {
@@ -101,7 +101,7 @@ impl Requests {
 
     /// Looks up the request `seq`, which asked the relay `from` to ping another member. Returns that member
     /// and the send time, without marking the request as answered.
-    pub(super) fn relay(&mut self, seq: u32, from: MemberId) -> Option<(MemberId, Mono)> {
+    pub(super) fn find_relay_request(&mut self, seq: u32, from: MemberId) -> Option<(MemberId, Mono)> {
         match self.find(seq, from) {
             Some(Request { request_kind: RequestKind::Via(target), at, .. }) => Some((*target, *at)),
             _ => None,
@@ -133,12 +133,12 @@ pub(super) struct Contacts {
     period_ends_at: Mono,
     /// While this member receives nothing, the earliest time at which it contacts another random member
     /// (`D15`).
-    silence_next: Mono,
+    next_silence_contact_at: Mono,
     /// When to contact a dead member, because another dead member has returned; [`Mono::FAR`] if none has.
     dead_contact_at: Mono,
     /// Makes a fixed fraction of the periodic contacts go to dead members. Each contact adds that fraction,
     /// and a dead member is contacted whenever the sum reaches 1.
-    dead_share: f64,
+    dead_contact_credit: f64,
 }
 
 impl Contacts {
@@ -147,19 +147,19 @@ impl Contacts {
             scheduled: Vec::new(),
             awaited: Vec::new(),
             period_ends_at: Mono::FAR,
-            silence_next: Mono::FAR,
+            next_silence_contact_at: Mono::FAR,
             dead_contact_at: Mono::FAR,
-            dead_share: 0.0,
+            dead_contact_credit: 0.0,
         }
     }
 
     /// Starts the timer for periodic contacts, with a random first delay.
     pub(super) fn start(&mut self, now: Mono, silence_max: Duration, rng: &mut Rng) {
         self.period_ends_at = now + rng.up_to(CONTACT_PERIOD);
-        self.silence_next = now + silence_max;
+        self.next_silence_contact_at = now + silence_max;
         // Start at a random value, so that members that saw the same deaths do not all contact the dead
         // members at the same time.
-        self.dead_share = rng.unit();
+        self.dead_contact_credit = rng.unit();
     }
 
     pub(super) fn stop(&mut self) {
@@ -173,11 +173,11 @@ impl Contacts {
         self.scheduled.push(ScheduledContact { at, id });
     }
 
-    fn sweeps(&self) -> usize {
+    fn random_contact_count(&self) -> usize {
         self.scheduled.iter().filter(|s| s.id.is_none()).count()
     }
 
-    fn wait_for(&mut self, due: Mono, id: MemberId, confirm: bool) {
+    fn await_ack(&mut self, due: Mono, id: MemberId, confirm: bool) {
         if self.awaited.iter().filter(|a| a.confirm == confirm).count() >= CONTACTS_MAX
             && let Some(oldest) = self.awaited.iter().position(|a| a.confirm == confirm)
         {
@@ -200,21 +200,21 @@ impl Contacts {
 
 impl Detector {
     /// Sends a one-off heartbeat to `id`, which is probed unless it acknowledges in time (`D2`).
-    pub(super) fn send_once(&mut self, now: Mono, id: MemberId, confirm: bool) {
+    pub(super) fn send_one_off_beat(&mut self, now: Mono, id: MemberId, confirm: bool) {
         let seq = self.requests.push(now, id, RequestKind::Once);
         let deaf = self.is_deaf(now);
         self.actions.push_back(DetectorAction::Beat { to: id, seq, once: true, deaf });
         let due = now + self.probe_time(id);
-        self.contacts.wait_for(due, id, confirm);
+        self.contacts.await_ack(due, id, confirm);
         self.metrics.contacts += u64::from(!confirm);
     }
 
     /// Looks for further failed members, by scheduling one-off heartbeats to random members within the next
     /// 500 ms. Those that are already scheduled count towards `count` (`D11`).
-    pub(super) fn sweep(&mut self, now: Mono, count: usize, rng: &mut Rng) {
+    pub(super) fn schedule_random_contacts(&mut self, now: Mono, count: usize, rng: &mut Rng) {
         let sweep = if self.config.lacks(DetectorRule::Sweep) { 0 } else { count };
-        for _ in self.contacts.sweeps()..sweep {
-            self.contacts.schedule(now + rng.up_to(SWEEP_DELAY_MAX), None);
+        for _ in self.contacts.random_contact_count()..sweep {
+            self.contacts.schedule(now + rng.up_to(RANDOM_CONTACT_DELAY_MAX), None);
         }
     }
 
@@ -238,17 +238,17 @@ impl Detector {
     pub fn long_silence(&self, now: Now) -> Option<Duration> {
         let unheard = self.is_deaf(now.mono).then(|| now.mono - self.last_received_at);
         let unanswered = self.unanswered_since(now.mono).map(|since| now.mono - since);
-        unheard.or(unanswered.filter(|time| *time > self.deaf_after())).filter(|_| self.running)
+        unheard.or(unanswered.filter(|time| *time > self.isolation_threshold())).filter(|_| self.running)
     }
 
-    fn deaf_after(&self) -> Duration {
-        (self.config.beat_period + self.round_of(None) * self.config.probe_rounds) * 2
+    fn isolation_threshold(&self) -> Duration {
+        (self.config.beat_period + self.probe_round_duration(None) * self.config.probe_rounds) * 2
     }
 
     /// Whether this member has received nothing for so long that its incoming traffic may be blocked. The
     /// threshold is 2 x (heartbeat interval + probe duration) (`D15`).
     pub(super) fn is_deaf(&self, now: Mono) -> bool {
-        now - self.last_received_at > self.deaf_after() && !self.config.lacks(DetectorRule::DeafFlag)
+        now - self.last_received_at > self.isolation_threshold() && !self.config.lacks(DetectorRule::DeafFlag)
     }
 
     pub(super) fn start_contacts(&mut self, now: Mono, rng: &mut Rng) {
@@ -256,11 +256,11 @@ impl Detector {
     }
 
     /// When to contact a random member if nothing arrives until then.
-    fn silence_due(&self) -> Mono {
+    fn silence_contact_due_at(&self) -> Mono {
         if !self.running {
             return Mono::FAR;
         }
-        (self.last_received_at + self.silence_max()).max(self.contacts.silence_next)
+        (self.last_received_at + self.silence_max()).max(self.contacts.next_silence_contact_at)
     }
 
     /// How far a periodic contact may be moved in time to coincide with a heartbeat. This saves a timer
@@ -271,7 +271,7 @@ impl Detector {
 
     pub(super) fn contacts_deadline(&self) -> Mono {
         let period = self.contacts.period_ends_at + self.contact_slack();
-        self.contacts.deadline().min(self.silence_due()).min(period)
+        self.contacts.deadline().min(self.silence_contact_due_at()).min(period)
     }
 
     /// Sends the one-off heartbeats that are due, probes members that did not acknowledge theirs, and
@@ -282,7 +282,7 @@ impl Detector {
         let due: Vec<_> = scheduled.map(|s| s.id).collect();
         for id in due {
             if let Some(id) = id.or_else(|| self.random_member(roster, rng)) {
-                self.send_once(now, id, false);
+                self.send_one_off_beat(now, id, false);
             }
         }
         let late: Vec<_> = self.contacts.awaited.extract_if(.., |a| a.due <= now).map(|a| a.id).collect();
@@ -296,13 +296,13 @@ impl Detector {
         if now >= self.contacts.dead_contact_at {
             self.contacts.dead_contact_at = Mono::FAR;
             if let Some(id) = roster.pick_dead(rng) {
-                self.send_once(now, id, false);
+                self.send_one_off_beat(now, id, false);
             }
         }
-        if now >= self.silence_due() {
-            self.contacts.silence_next = now + self.silence_max();
+        if now >= self.silence_contact_due_at() {
+            self.contacts.next_silence_contact_at = now + self.silence_max();
             if let Some(id) = self.random_member(roster, rng) {
-                self.send_once(now, id, false);
+                self.send_one_off_beat(now, id, false);
             }
         }
     }
@@ -328,9 +328,9 @@ impl Detector {
         if dead == 0 && is_full_mesh {
             return unheard;
         }
-        self.contacts.dead_share += (dead as f64 / (dead + live_count) as f64).min(0.5);
-        if live_count < 2 || self.contacts.dead_share >= 1.0 {
-            self.contacts.dead_share %= 1.0;
+        self.contacts.dead_contact_credit += (dead as f64 / (dead + live_count) as f64).min(0.5);
+        if live_count < 2 || self.contacts.dead_contact_credit >= 1.0 {
+            self.contacts.dead_contact_credit %= 1.0;
             return roster.pick_dead(rng);
         }
         unheard.or_else(|| roster.pick_live(rng, 1).pop())

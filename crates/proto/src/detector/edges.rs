@@ -16,29 +16,29 @@ use crate::time::{Mono, Now};
 
 /// A heartbeat interval is sampled only if the sequence number grew by at most this much. A larger jump means
 /// that the sender has restarted or rescheduled its heartbeats.
-const STEP_MAX: u32 = 256;
+const SAMPLED_SEQ_STEP_MAX: u32 = 256;
 
 /// A sender advances its heartbeat sequence number by this much to keep the receiver from sampling an
 /// irregular interval.
-const SKIP_SAMPLE_STEP: u32 = 512;
+const SKIP_SAMPLE_SEQ_STEP: u32 = 512;
 
 /// Heartbeat sequence numbers never have [`REQUEST_BIT`] set.
 const SEQ_MASK: u32 = !REQUEST_BIT;
 
 /// Half of the sequence number range. Sequence numbers wrap around, so a jump of at least this size counts as
 /// going backwards.
-const SEQ_HALF: u32 = 1 << 30;
+const SEQ_HALF_RANGE: u32 = 1 << 30;
 
 /// Number of recent heartbeats per partner whose ACKs are still accepted.
-const RECENT_BEATS: usize = 4;
+const UNACKED_BEATS_MAX: usize = 4;
 
-fn step(from: u32, to: u32) -> u32 {
+fn seq_step(from: u32, to: u32) -> u32 {
     to.wrapping_sub(from) & SEQ_MASK
 }
 
 /// Arrival statistics of one peer's heartbeats or heartbeat ACKs, from which phi is computed (`D3`).
 #[derive(Debug)]
-pub(super) struct Arrivals {
+pub(super) struct HeartbeatArrivals {
     last: Mono,
     probe_ended_at: Mono,
     seq: Option<u32>,
@@ -50,12 +50,12 @@ pub(super) struct Arrivals {
     pub(super) rtt: Option<Rtt>,
 }
 
-impl Arrivals {
-    fn new(now: Mono, config: &config::Detector) -> Arrivals {
+impl HeartbeatArrivals {
+    fn new(now: Mono, config: &config::Detector) -> HeartbeatArrivals {
         let h = config.beat_period;
         let window = ArrivalWindow::with_prior(config.window_size, h, h / 10);
         let threshold = Threshold::new(config.model, config.threshold);
-        let mut arrivals = Arrivals {
+        let mut arrivals = HeartbeatArrivals {
             last: now,
             probe_ended_at: now,
             seq: None,
@@ -65,11 +65,11 @@ impl Arrivals {
             probed: false,
             rtt: None,
         };
-        arrivals.set_limit(config);
+        arrivals.update_silence_limit(config);
         arrivals
     }
 
-    fn set_limit(&mut self, config: &config::Detector) {
+    fn update_silence_limit(&mut self, config: &config::Detector) {
         let limit = self.window.timeout(self.threshold, config.min_std_dev);
         self.limit = limit.unwrap_or(config.beat_period);
     }
@@ -83,18 +83,18 @@ impl Arrivals {
     /// - it triggered a probe;
     /// - it exceeded the silence limit, because this process may have been paused;
     /// - it is very short, as in the burst after a pause;
-    /// - `seq` grew by more than [`STEP_MAX`].
-    fn arrive(&mut self, now: Mono, seq: u32, config: &config::Detector) {
+    /// - `seq` grew by more than [`SAMPLED_SEQ_STEP_MAX`].
+    fn record_arrival(&mut self, now: Mono, seq: u32, config: &config::Detector) {
         if let Some(known) = self.seq {
-            let step = step(known, seq);
-            if step == 0 || step >= SEQ_HALF {
+            let step = seq_step(known, seq);
+            if step == 0 || step >= SEQ_HALF_RANGE {
                 return;
             }
             let interval = now - self.last;
             let burst = interval < config.beat_period / 8;
-            if step <= STEP_MAX && !self.probed && !burst && now <= self.silent_at() {
+            if step <= SAMPLED_SEQ_STEP_MAX && !self.probed && !burst && now <= self.overdue_at() {
                 self.window.push(interval / step);
-                self.set_limit(config);
+                self.update_silence_limit(config);
             }
         }
         self.seq = Some(seq);
@@ -103,7 +103,7 @@ impl Arrivals {
     }
 
     /// When the peer will be probed unless a heartbeat arrives (`D4`).
-    fn silent_at(&self) -> Mono {
+    fn overdue_at(&self) -> Mono {
         self.last.max(self.probe_ended_at) + self.limit
     }
 
@@ -125,21 +125,21 @@ pub(super) struct Edge {
     /// user called `observe`.
     chosen: bool,
     permanent: bool,
-    pub(super) arrivals: Arrivals,
+    pub(super) arrivals: HeartbeatArrivals,
     seq: u32,
     /// Whether the next heartbeat interval will be irregular. If so, the next sequence number jumps by
-    /// [`SKIP_SAMPLE_STEP`], so that the interval is not sampled.
+    /// [`SKIP_SAMPLE_SEQ_STEP`], so that the interval is not sampled.
     restart: bool,
-    sent: [(u32, Mono); RECENT_BEATS],
+    sent: [(u32, Mono); UNACKED_BEATS_MAX],
     /// When the partner must have acknowledged the first heartbeat; `None` once it has.
-    ack_by: Option<Mono>,
+    first_ack_deadline: Option<Mono>,
     /// Number of consecutive probes that this partner answered only indirectly, through other members.
     relayed: u8,
 }
 
 impl Edge {
     fn next_seq(&mut self, now: Mono) -> u32 {
-        self.seq = self.seq.wrapping_add(if self.restart { SKIP_SAMPLE_STEP } else { 1 }) & SEQ_MASK;
+        self.seq = self.seq.wrapping_add(if self.restart { SKIP_SAMPLE_SEQ_STEP } else { 1 }) & SEQ_MASK;
         self.restart = false;
         self.sent.rotate_right(1);
         self.sent[0] = (self.seq, now);
@@ -152,7 +152,7 @@ impl Edge {
 
     /// Marks heartbeat `seq` as acknowledged, and returns when it was sent. Returns `None` if the heartbeat
     /// is unknown or already acknowledged.
-    fn take_sent(&mut self, seq: u32) -> Option<Mono> {
+    fn acknowledge_beat(&mut self, seq: u32) -> Option<Mono> {
         let sent = self.sent.iter_mut().find(|(s, _)| *s == seq && seq != 0)?;
         sent.0 = 0;
         Some(sent.1)
@@ -168,7 +168,7 @@ pub(super) struct Edges {
     turn: usize,
     next_beat: Mono,
     /// Arrival statistics of the members that send heartbeats to this member.
-    pub(super) watched: BTreeMap<MemberId, Box<Arrivals>>,
+    pub(super) watched: BTreeMap<MemberId, Box<HeartbeatArrivals>>,
     observed: BTreeSet<MemberId>,
     /// Base for the heartbeat sequence numbers of a new partner. It is at least as high as the last number
     /// sent to any former partner.
@@ -212,16 +212,16 @@ impl Edges {
     }
 
     #[cfg(test)]
-    pub(super) fn incoming_arrivals(&self, id: MemberId) -> Option<&Arrivals> {
+    pub(super) fn incoming_arrivals(&self, id: MemberId) -> Option<&HeartbeatArrivals> {
         self.watched.get(&id).map(|r| &**r)
     }
 
-    fn all_arrivals(&self) -> impl Iterator<Item = (MemberId, &Arrivals)> {
+    fn all_arrivals(&self) -> impl Iterator<Item = (MemberId, &HeartbeatArrivals)> {
         let chosen = self.list.iter().map(|e| (e.id, &e.arrivals));
         chosen.chain(self.watched.iter().map(|(id, r)| (*id, &**r)))
     }
 
-    fn arrivals_of(&mut self, id: MemberId) -> impl Iterator<Item = &mut Arrivals> {
+    fn arrivals_of(&mut self, id: MemberId) -> impl Iterator<Item = &mut HeartbeatArrivals> {
         let chosen = self.list.iter_mut().filter(move |e| e.id == id).map(|e| &mut e.arrivals);
         chosen.chain(self.watched.get_mut(&id).map(|r| &mut **r))
     }
@@ -253,18 +253,18 @@ impl Edges {
     }
 
     /// The round-trip time estimate of the slowest monitored peer.
-    pub(super) fn rtt_largest(&self) -> Option<Rtt> {
+    pub(super) fn slowest_rtt(&self) -> Option<Rtt> {
         self.all_arrivals().filter_map(|(_, r)| r.rtt).max_by_key(|r| r.srtt)
     }
 
-    pub(super) fn rtt_sample(&mut self, id: MemberId, sample: Duration) {
+    pub(super) fn add_rtt_sample(&mut self, id: MemberId, sample: Duration) {
         self.arrivals_of(id).for_each(|r| Rtt::add(&mut r.rtt, sample));
     }
 
     /// Records a direct response, which shows that the link to the partner works.
     pub(super) fn record_direct_ack(&mut self, id: MemberId) {
         if let Some(edge) = self.get_mut(id) {
-            edge.ack_by = None;
+            edge.first_ack_deadline = None;
             edge.relayed = 0;
         }
     }
@@ -282,14 +282,14 @@ impl Edges {
 
     /// Keeps the next heartbeat interval of every partner from being sampled, because the heartbeat schedule
     /// is changing.
-    fn restart_all(&mut self) {
+    fn skip_next_samples(&mut self) {
         self.list.iter_mut().for_each(|e| e.restart = true);
     }
 
     fn remove(&mut self, id: MemberId) {
         let Some(at) = self.list.iter().position(|e| e.id == id) else { return };
         let edge = self.list.remove(at);
-        if step(self.seq_base, edge.seq) < SEQ_HALF {
+        if seq_step(self.seq_base, edge.seq) < SEQ_HALF_RANGE {
             self.seq_base = edge.seq;
         }
         if at < self.turn {
@@ -301,7 +301,7 @@ impl Edges {
         if self.list.is_empty() {
             self.next_beat = Mono::FAR;
         }
-        self.restart_all();
+        self.skip_next_samples();
     }
 }
 
@@ -329,17 +329,17 @@ impl Detector {
     /// immediately (`D2`).
     fn add_edge(&mut self, now: Mono, id: MemberId, chosen: bool, permanent: bool) {
         let edges = &mut self.edges;
-        edges.restart_all();
-        edges.seq_base = edges.seq_base.wrapping_add(SKIP_SAMPLE_STEP) & SEQ_MASK;
+        edges.skip_next_samples();
+        edges.seq_base = edges.seq_base.wrapping_add(SKIP_SAMPLE_SEQ_STEP) & SEQ_MASK;
         let edge = Edge {
             id,
             chosen,
             permanent,
-            arrivals: Arrivals::new(now, &self.config),
+            arrivals: HeartbeatArrivals::new(now, &self.config),
             seq: edges.seq_base,
             restart: false,
-            sent: [(0, Mono::default()); RECENT_BEATS],
-            ack_by: None,
+            sent: [(0, Mono::default()); UNACKED_BEATS_MAX],
+            first_ack_deadline: None,
             relayed: 0,
         };
         edges.list.reserve_exact(1);
@@ -352,11 +352,11 @@ impl Detector {
     /// Sends the first heartbeat to a new partner, which is probed unless it acknowledges in time. Called
     /// again if the partner dropped the heartbeat because it did not know this member (`J3`).
     pub fn first_beat(&mut self, now: Mono, id: MemberId) {
-        let ack_by = now + self.probe_time(id);
+        let first_ack_deadline = now + self.probe_time(id);
         let deaf = self.is_deaf(now);
         let skip_deadline = self.config.lacks(DetectorRule::FirstBeat);
         let Some(edge) = self.edges.get_mut(id) else { return };
-        edge.ack_by = (!skip_deadline).then_some(ack_by);
+        edge.first_ack_deadline = (!skip_deadline).then_some(first_ack_deadline);
         let seq = edge.next_seq(now);
         edge.restart = true;
         self.actions.push_back(DetectorAction::Beat { to: id, seq, once: false, deaf });
@@ -428,10 +428,10 @@ impl Detector {
                 None => {}
             }
         }
-        self.drop_unwanted();
+        self.drop_unwanted_edges();
     }
 
-    fn drop_unwanted(&mut self) {
+    fn drop_unwanted_edges(&mut self) {
         let unwanted: Vec<MemberId> =
             self.edges.list.iter().filter(|e| !e.chosen && !e.permanent).map(|e| e.id).collect();
         unwanted.into_iter().for_each(|id| self.edges.remove(id));
@@ -439,7 +439,7 @@ impl Detector {
 
     /// Replaces a heartbeat partner that is reachable only through relays, if another alive member is
     /// available.
-    fn replace_relayed(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+    fn replace_relayed_partner(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         let Some(old) = self.edges.replace.take() else { return };
         let except: Vec<MemberId> = self.edges.ids().collect();
         let pick = roster.pick_alive(rng, 1, &except).pop();
@@ -447,7 +447,7 @@ impl Detector {
         edge.relayed = 0;
         if let Some(new) = pick {
             edge.chosen = false;
-            self.drop_unwanted();
+            self.drop_unwanted_edges();
             self.add_edge(now, new, true, false);
         }
     }
@@ -478,7 +478,7 @@ impl Detector {
         if let Some(edge) = self.edges.get_mut(id) {
             edge.permanent = false;
         }
-        self.drop_unwanted();
+        self.drop_unwanted_edges();
     }
 
     /// When an observed ID leaves the roster, observes the instance that replaced it, if there is one.
@@ -496,13 +496,13 @@ impl Detector {
     pub(super) fn record_beat(&mut self, now: Mono, from: MemberId, seq: u32, roster: &Roster) -> bool {
         let watched = &mut self.edges.watched;
         if !watched.contains_key(&from) {
-            if watched.len() >= crate::detector::WATCHED_MAX || !roster.is_live(from) {
+            if watched.len() >= crate::detector::MONITORED_PEERS_MAX || !roster.is_live(from) {
                 return false;
             }
-            watched.insert(from, Box::new(Arrivals::new(now, &self.config)));
+            watched.insert(from, Box::new(HeartbeatArrivals::new(now, &self.config)));
         }
         if let Some(arrivals) = watched.get_mut(&from) {
-            arrivals.arrive(now, seq & SEQ_MASK, &self.config);
+            arrivals.record_arrival(now, seq & SEQ_MASK, &self.config);
         }
         true
     }
@@ -514,8 +514,8 @@ impl Detector {
     /// Records the ACK of a periodic BEAT, and returns when that BEAT was sent.
     pub(super) fn record_beat_ack(&mut self, now: Mono, from: MemberId, seq: u32) -> Option<Mono> {
         let edge = self.edges.get_mut(from)?;
-        let at = edge.take_sent(seq)?;
-        edge.arrivals.arrive(now, seq, &self.config);
+        let at = edge.acknowledge_beat(seq)?;
+        edge.arrivals.record_arrival(now, seq, &self.config);
         Some(at)
     }
 
@@ -523,27 +523,27 @@ impl Detector {
         if self.edges.replace.is_some() {
             return Mono::default();
         }
-        let acks = self.edges.list.iter().filter_map(|e| e.ack_by);
+        let acks = self.edges.list.iter().filter_map(|e| e.first_ack_deadline);
         let next = acks.fold(self.edges.next_beat, Mono::min);
         // `is_probed_or_suspect` is the expensive check, so it runs only for a timer that would be the
         // earliest.
-        let silences = self.edges.all_arrivals().map(|(id, arrivals)| (id, arrivals.silent_at()));
+        let silences = self.edges.all_arrivals().map(|(id, arrivals)| (id, arrivals.overdue_at()));
         silences
             .fold(next, |next, (id, at)| if at < next && !self.is_probed_or_suspect(id) { at } else { next })
     }
 
     /// Sends due BEATs (`D2`), and probes members whose heartbeats are overdue (`D4`).
     pub(super) fn run_edges(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
-        self.replace_relayed(now, roster, rng);
-        self.run_beat(now, rng);
+        self.replace_relayed_partner(now, roster, rng);
+        self.send_due_beats(now, rng);
         let mut silent: Vec<MemberId> = Vec::new();
         for edge in &mut self.edges.list {
-            if edge.ack_by.is_some_and(|at| at <= now) {
-                edge.ack_by = None;
+            if edge.first_ack_deadline.is_some_and(|at| at <= now) {
+                edge.first_ack_deadline = None;
                 silent.push(edge.id);
             }
         }
-        silent.extend(self.edges.all_arrivals().filter(|(_, r)| r.silent_at() <= now).map(|(id, _)| id));
+        silent.extend(self.edges.all_arrivals().filter(|(_, r)| r.overdue_at() <= now).map(|(id, _)| id));
         for id in silent {
             if !self.is_probed_or_suspect(id) {
                 self.probe_if_live(now, id, roster);
@@ -551,7 +551,7 @@ impl Detector {
         }
     }
 
-    fn run_beat(&mut self, now: Mono, rng: &mut Rng) {
+    fn send_due_beats(&mut self, now: Mono, rng: &mut Rng) {
         if now < self.edges.next_beat {
             return;
         }
@@ -566,7 +566,7 @@ impl Detector {
         // If this process was paused, the next heartbeat interval of every partner will be irregular.
         let late = now - edges.next_beat > h / 8;
         if late {
-            edges.restart_all();
+            edges.skip_next_samples();
         }
         let groups = count.min(self.config.partners);
         let end = ((edges.turn * groups / count + 1) * count).div_ceil(groups);

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::contacts::{PARTITION_SWEEP_CONTACTS, RequestKind};
+use super::contacts::{CONTACTS_AFTER_PARTITION, RequestKind};
 use super::{Detector, DetectorAction, VerdictInfo};
 use crate::config::DetectorRule;
 use crate::member::{Claim, Incarnation, MemberId};
@@ -20,27 +20,28 @@ pub(super) const PROBES_MAX: usize = 1_024;
 /// Maximum retries of a probe when none of its relays responded, although other members did (`D6`).
 const NO_RELAY_RETRIES_MAX: u32 = 3;
 
-const ISOLATED_TRIES_MAX: u32 = 7;
+const ISOLATED_BACKOFF_STEPS_MAX: u32 = 7;
 
 /// Delay before retrying a probe during which no member responded at all. The delay grows linearly, up to
 /// eight times this value (`D6`).
-const ISOLATED_DELAY: Duration = Duration::from_secs(1);
+const ISOLATED_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// How long a probe without any response counts as evidence that this member is isolated. Must exceed the
 /// longest delay between probe retries.
-const UNANSWERED_TTL: Duration = Duration::from_secs(15);
+const ISOLATION_EVIDENCE_TTL: Duration = Duration::from_secs(15);
 
 /// While no relay responds to a probe, this member pings random peers to find reachable ones. This is the
 /// minimum time between those searches.
-const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
-/// A search for reachable peers pings the live members divided by this number, and at most [`SEARCH_MAX`].
-const SEARCH_DIVISOR: usize = 8;
-const SEARCH_MAX: usize = 256;
+const PEER_SEARCH_INTERVAL: Duration = Duration::from_millis(500);
+/// A search for reachable peers pings the live members divided by this number, and at most
+/// [`PEER_SEARCH_PINGS_MAX`].
+const PEER_SEARCH_DIVISOR: usize = 8;
+const PEER_SEARCH_PINGS_MAX: usize = 256;
 
 /// Minimum time that a probe waits for a response before it pings again.
-const ROUND_MIN: Duration = Duration::from_millis(100);
+const PROBE_ROUND_DURATION_MIN: Duration = Duration::from_millis(100);
 /// Maximum time that a probe's first attempt waits for a response before it pings again.
-const ROUND_MAX: Duration = Duration::from_millis(250);
+const PROBE_ROUND_DURATION_MAX: Duration = Duration::from_millis(250);
 
 /// After this long without a response from any member, silent peers are marked as dead locally (`D14`).
 pub(super) const ISOLATION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -82,7 +83,7 @@ pub(super) struct Probes {
     running: Timed<MemberId, Probe>,
     waiting: VecDeque<QueuedProbe>,
     /// Earliest time for the next search for reachable members.
-    search_from: Mono,
+    next_peer_search_at: Mono,
 }
 
 impl Probes {
@@ -103,7 +104,7 @@ impl Probes {
 
     /// Counts a relay's confirmation of the request, sent at `at`, to ping `target`. Confirmations for an
     /// earlier attempt of the probe are ignored.
-    pub(super) fn receipt(&mut self, target: MemberId, at: Mono) {
+    pub(super) fn record_receipt(&mut self, target: MemberId, at: Mono) {
         if let Some(probe) = self.running.get_mut(&target).filter(|p| p.began <= at) {
             probe.receipts += 1;
         }
@@ -117,15 +118,16 @@ impl Probes {
 impl Detector {
     /// How long a probe of `id` waits for a response to each round of pings. Derived from the round-trip time
     /// to `id`, or else to the slowest monitored peer, or else from `rtt_initial`.
-    pub(super) fn round_of(&self, id: Option<MemberId>) -> Duration {
+    pub(super) fn probe_round_duration(&self, id: Option<MemberId>) -> Duration {
         let own = id.and_then(|id| self.edges.rtt_of(id));
-        let rtt = own.or_else(|| self.edges.rtt_largest());
-        rtt.map_or(self.rtt_initial, |r| r.round()).clamp(ROUND_MIN, ROUND_MAX)
+        let rtt = own.or_else(|| self.edges.slowest_rtt());
+        rtt.map_or(self.rtt_initial, |r| r.probe_round())
+            .clamp(PROBE_ROUND_DURATION_MIN, PROBE_ROUND_DURATION_MAX)
     }
 
     /// Duration of all rounds of a probe of `id`.
     pub(super) fn probe_time(&self, id: MemberId) -> Duration {
-        self.round_of(Some(id)) * self.config.probe_rounds
+        self.probe_round_duration(Some(id)) * self.config.probe_rounds
     }
 
     /// Whether `id` is a suspect, or has a running or queued probe. Missed heartbeats then start no further
@@ -196,7 +198,7 @@ impl Detector {
 
     /// Starts or retries the probe of `id`. The first round is a direct PING, without relays.
     fn begin_attempt(&mut self, now: Mono, id: MemberId) {
-        let length = self.round_of(Some(id));
+        let length = self.probe_round_duration(Some(id));
         let answers = self.answers;
         let Some(probe) = self.probes.running.get_mut(&id) else { return };
         probe.began = now;
@@ -207,12 +209,12 @@ impl Detector {
         probe.relays.clear();
         let due = now + probe.length;
         self.probes.running.set_due(id, due);
-        self.ping(now, id);
+        self.send_probe_ping(now, id);
     }
 
     /// Sends a PING to `id`. If `id` is suspected or reported dead, that accusation is sent first, so that
     /// `id` can refute it.
-    fn ping(&mut self, now: Mono, id: MemberId) {
+    fn send_probe_ping(&mut self, now: Mono, id: MemberId) {
         let report = self.probes.running.get(&id).and_then(|p| p.report.as_deref().cloned());
         if let Some(claim) = report.or_else(|| self.claim_of(id)) {
             self.send(id, Message::Claims(vec![claim]));
@@ -230,7 +232,7 @@ impl Detector {
             } else if probe.round < self.config.probe_rounds {
                 self.next_round(now, id, roster, rng);
             } else {
-                self.verdict(now, id, roster, rng);
+                self.conclude_attempt(now, id, roster, rng);
             }
         }
     }
@@ -260,7 +262,7 @@ impl Detector {
         relays.extend(roster.pick_alive(rng, self.config.relays - relays.len(), &except));
         probe.relays.extend(&relays);
         self.probes.running.set_due(id, due);
-        self.ping(now, id);
+        self.send_probe_ping(now, id);
         for relay in relays {
             let seq = self.requests.push(now, relay, RequestKind::Via(id));
             self.send(relay, Message::PingVia { seq, target: id });
@@ -269,7 +271,7 @@ impl Detector {
 
     /// Handles a probe whose last pings have timed out. Suspects `id`, or retries if the fault may lie with
     /// this member's own network (`D6`).
-    fn verdict(&mut self, now: Mono, id: MemberId, roster: &Roster, rng: &mut Rng) {
+    fn conclude_attempt(&mut self, now: Mono, id: MemberId, roster: &Roster, rng: &mut Rng) {
         let (answers, unanswered_since) = (self.answers, self.unanswered_since(now));
         let Some(probe) = self.probes.running.get_mut(&id) else { return };
         // Drop the probe if the probed member has left, died or announced a newer incarnation in the
@@ -290,16 +292,16 @@ impl Detector {
                 self.declare_isolated(now, id);
                 return;
             }
-            let due = now + ISOLATED_DELAY * (1 + probe.isolated_tries);
-            probe.isolated_tries = (probe.isolated_tries + 1).min(ISOLATED_TRIES_MAX);
+            let due = now + ISOLATED_RETRY_DELAY * (1 + probe.isolated_tries);
+            probe.isolated_tries = (probe.isolated_tries + 1).min(ISOLATED_BACKOFF_STEPS_MAX);
             probe.round = 0;
             self.probes.running.set_due(id, due);
-            self.search(now, roster, rng);
+            self.search_reachable_peers(now, roster, rng);
         } else if no_receipts && probe.no_relay_retries < NO_RELAY_RETRIES_MAX {
             // Some members responded, but no relay did. Retry with longer rounds and other relays.
             probe.no_relay_retries += 1;
             self.begin_attempt(now, id);
-            self.search(now, roster, rng);
+            self.search_reachable_peers(now, roster, rng);
         } else {
             // Suspect the probed member: a relay responded, no relay was available, or the retries are used
             // up.
@@ -308,7 +310,7 @@ impl Detector {
             self.end_probe(now, id);
             if relayed && receipts * 2 < relays {
                 // Most relays are silent too, so the failure probably affects more members.
-                self.sweep(now, PARTITION_SWEEP_CONTACTS, rng);
+                self.schedule_random_contacts(now, CONTACTS_AFTER_PARTITION, rng);
             }
             if self.suspicions.accused_by(id, incarnation, roster.my_id()) {
                 return;
@@ -322,17 +324,17 @@ impl Detector {
 
     /// When this member's probes stopped getting responses from any member; `None` if they get responses.
     pub(super) fn unanswered_since(&self, now: Mono) -> Option<Mono> {
-        self.unanswered.filter(|(_, at)| now - *at <= UNANSWERED_TTL).map(|(since, _)| since)
+        self.unanswered.filter(|(_, at)| now - *at <= ISOLATION_EVIDENCE_TTL).map(|(since, _)| since)
     }
 
     /// Pings a sample of members to find reachable ones (`D6`). On the small side of a partition, random
     /// relays would rarely find them.
-    fn search(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
-        if now < self.probes.search_from {
+    fn search_reachable_peers(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+        if now < self.probes.next_peer_search_at {
             return;
         }
-        self.probes.search_from = now + SEARCH_INTERVAL;
-        let asked = (roster.live_count() / SEARCH_DIVISOR).clamp(1, SEARCH_MAX);
+        self.probes.next_peer_search_at = now + PEER_SEARCH_INTERVAL;
+        let asked = (roster.live_count() / PEER_SEARCH_DIVISOR).clamp(1, PEER_SEARCH_PINGS_MAX);
         let others = roster.pick(rng, asked, |id| roster.is_alive(id) && !self.probes.running.contains(&id));
         for id in others {
             let seq = self.requests.push(now, id, RequestKind::Ping);

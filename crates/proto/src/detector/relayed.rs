@@ -10,7 +10,7 @@ use crate::time::Mono;
 /// How long a PING that was relayed for another member is tracked. An ACK that arrives later is dropped.
 const RELAYED_PING_TTL: Duration = Duration::from_secs(10);
 /// Maximum relayed PINGs tracked. When full, the oldest is evicted and its ACK is not forwarded.
-pub(super) const RELAYED_MAX: usize = 4_096;
+pub(super) const RELAYED_PINGS_MAX: usize = 4_096;
 
 #[derive(Debug)]
 struct Ping {
@@ -22,12 +22,12 @@ struct Ping {
 
 /// Recently relayed PINGs, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Relayed(VecDeque<Ping>);
+pub(super) struct RelayedPings(VecDeque<Ping>);
 
-impl Relayed {
+impl RelayedPings {
     /// Records that a PING from `origin` was relayed to `target`.
     pub(super) fn push(&mut self, now: Mono, origin: MemberId, seq: u32, target: MemberId) {
-        while self.0.len() >= RELAYED_MAX
+        while self.0.len() >= RELAYED_PINGS_MAX
             || self.0.front().is_some_and(|ping| ping.at + RELAYED_PING_TTL < now)
         {
             self.0.pop_front();
@@ -36,7 +36,7 @@ impl Relayed {
     }
 
     /// Whether PING number `seq` from `origin` was relayed to `target`.
-    pub(super) fn is_for(&self, target: MemberId, origin: MemberId, seq: u32) -> bool {
+    pub(super) fn was_relayed(&self, target: MemberId, origin: MemberId, seq: u32) -> bool {
         self.0.iter().rev().any(|p| (p.target, p.origin, p.seq) == (target, origin, seq))
     }
 

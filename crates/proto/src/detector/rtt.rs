@@ -5,9 +5,9 @@ use std::time::Duration;
 use crate::time::Mono;
 
 /// Samples are capped at this value, because an ACK delayed by a paused process does not measure the network.
-const SAMPLE_MAX: Duration = Duration::from_secs(1);
-/// [`RecentMax`] keeps one maximum for the current period of this length, and one for the previous period.
-const BUCKET_INTERVAL: Duration = Duration::from_secs(15);
+const RTT_SAMPLE_MAX: Duration = Duration::from_secs(1);
+/// [`RecentMaxRtt`] keeps one maximum for the current period of this length, and one for the previous period.
+const RECENT_MAX_PERIOD: Duration = Duration::from_secs(15);
 
 /// Smoothed round-trip time and its variation (RFC 6298, section 2, alpha 1/8, beta 1/4).
 #[derive(Clone, Copy, Debug)]
@@ -20,7 +20,7 @@ pub(super) struct Rtt {
 impl Rtt {
     /// Adds a sample. The first one sets `srtt` to the sample and `rttvar` to half of it.
     pub(super) fn add(rtt: &mut Option<Rtt>, sample: Duration) {
-        let sample = sample.min(SAMPLE_MAX);
+        let sample = sample.min(RTT_SAMPLE_MAX);
         *rtt = Some(match *rtt {
             None => Rtt { srtt: sample, rttvar: sample / 2 },
             Some(Rtt { srtt, rttvar }) => {
@@ -30,28 +30,28 @@ impl Rtt {
     }
 
     /// How long to wait for the response to a probe's PING. The caller clamps the result.
-    pub(super) fn round(self) -> Duration {
+    pub(super) fn probe_round(self) -> Duration {
         self.srtt * 2 + self.rttvar * 4
     }
 }
 
 /// The longest round-trip time of the last 15 to 30 s.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct RecentMax {
+pub(super) struct RecentMaxRtt {
     current: Option<Duration>,
     previous: Option<Duration>,
     since: Mono,
 }
 
-impl RecentMax {
+impl RecentMaxRtt {
     pub(super) fn add(&mut self, now: Mono, sample: Duration) {
         let age = now - self.since;
-        if age >= BUCKET_INTERVAL {
-            self.previous = self.current.filter(|_| age < BUCKET_INTERVAL * 2);
+        if age >= RECENT_MAX_PERIOD {
+            self.previous = self.current.filter(|_| age < RECENT_MAX_PERIOD * 2);
             self.current = None;
             self.since = now;
         }
-        self.current = self.current.max(Some(sample.min(SAMPLE_MAX)));
+        self.current = self.current.max(Some(sample.min(RTT_SAMPLE_MAX)));
     }
 
     /// The longest recent round-trip time. The value ages only when a sample is added.

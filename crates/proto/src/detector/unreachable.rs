@@ -12,28 +12,28 @@ use crate::time::{Mono, Now};
 use crate::wire::Message;
 
 /// Maximum number of peers whose direct reachability is checked concurrently. Further peers are not checked.
-const LINKS_MAX: usize = 64;
+const LINK_CHECKS_MAX: usize = 64;
 /// A member counts as unreachable after this many unanswered direct pings. At 30% packet loss, fewer than 1
 /// in 500 working links lose that many.
-const PINGS_MAX: u32 = 10;
+const UNREACHABLE_AFTER_PINGS: u32 = 10;
 /// Ping interval until the member counts as unreachable. `RECHECK_INTERVAL` applies afterwards.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
-pub(super) struct Link {
+pub(super) struct LinkCheck {
     failing_since: Mono,
     pings: u32,
 }
 
 /// The peers that are being pinged because the direct link to them may have failed.
-pub(super) type Links = Timed<MemberId, Link>;
+pub(super) type LinkChecks = Timed<MemberId, LinkCheck>;
 
 impl Detector {
     /// Starts pinging a member that seems alive but has not responded directly.
     pub fn check_link(&mut self, now: Mono, id: MemberId) {
-        if !self.links.contains(&id) && self.links.len() < LINKS_MAX {
-            self.links.insert(id, now + CHECK_INTERVAL, Link { failing_since: now, pings: 0 });
+        if !self.links.contains(&id) && self.links.len() < LINK_CHECKS_MAX {
+            self.links.insert(id, now + CHECK_INTERVAL, LinkCheck { failing_since: now, pings: 0 });
         }
     }
 
@@ -46,7 +46,8 @@ impl Detector {
                 continue;
             };
             link.pings = link.pings.saturating_add(1);
-            let interval = if link.pings > PINGS_MAX { RECHECK_INTERVAL } else { CHECK_INTERVAL };
+            let interval =
+                if link.pings > UNREACHABLE_AFTER_PINGS { RECHECK_INTERVAL } else { CHECK_INTERVAL };
             self.links.set_due(id, now + interval);
             let seq = self.requests.push(now, id, RequestKind::Ping);
             self.send(id, Message::Ping { seq, origin: None });
@@ -55,12 +56,12 @@ impl Detector {
 
     /// Whether `id` responds to other members, but has ignored direct pings for about 5 s.
     pub fn is_unreachable(&self, id: MemberId) -> bool {
-        self.links.get(&id).is_some_and(|link| link.pings > PINGS_MAX)
+        self.links.get(&id).is_some_and(|link| link.pings > UNREACHABLE_AFTER_PINGS)
     }
 
     /// The [unreachable](Detector::is_unreachable) members, with how long each link has been failing.
     pub fn unreachable(&self, now: Now) -> impl Iterator<Item = (MemberId, Duration)> {
-        let failed = self.links.iter().filter(|(_, link)| link.pings > PINGS_MAX);
+        let failed = self.links.iter().filter(|(_, link)| link.pings > UNREACHABLE_AFTER_PINGS);
         failed.map(move |(id, link)| (*id, now.mono.since(link.failing_since)))
     }
 }

@@ -16,9 +16,9 @@ pub const CALL_INTERVAL: Duration = Duration::from_millis(250);
 const INTERVAL_PER_MEMBER: Duration = Duration::from_millis(125);
 /// Maximum number of vacant seed addresses that get a HELLO at a time. If there are more, a random subset is
 /// chosen.
-const ADDRESSES_MAX: usize = 8;
+const VACANT_SEEDS_PER_CALL_MAX: usize = 8;
 
-fn interval(roster: &Roster, is_coordinator: bool) -> Duration {
+fn seed_call_interval(roster: &Roster, is_coordinator: bool) -> Duration {
     // The lock coordinator always uses the minimum interval. The other members send at random times, which
     // can leave long gaps in a large cluster.
     let members = if is_coordinator { 0 } else { u32::try_from(roster.live_count()).unwrap_or(u32::MAX) };
@@ -29,26 +29,26 @@ impl Join {
     /// Resumes the periodic HELLOs to vacant seed addresses. Call this when the member at a seed address may
     /// have gone.
     pub fn resume_calls(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
-        if self.called_at.is_none() {
-            let phase = rng.up_to(interval(roster, false));
-            self.called_at = Some(Mono(now.0.saturating_sub(phase.as_nanos() as u64)));
+        if self.seeds_called_at.is_none() {
+            let phase = rng.up_to(seed_call_interval(roster, false));
+            self.seeds_called_at = Some(Mono(now.0.saturating_sub(phase.as_nanos() as u64)));
         }
     }
 
     /// When [`Join::call_seeds`] is due. The interval depends on the current cluster size, so that the
     /// survivors of a mass exit contact the vacant seed addresses soon.
     pub fn call_at(&self, roster: &Roster, is_coordinator: bool) -> Mono {
-        let called_at = self.called_at.filter(|_| self.is_settled());
-        called_at.map_or(Mono::FAR, |at| at + interval(roster, is_coordinator))
+        let seeds_called_at = self.seeds_called_at.filter(|_| self.has_joined_or_bootstrapped());
+        seeds_called_at.map_or(Mono::FAR, |at| at + seed_call_interval(roster, is_coordinator))
     }
 
     /// Sends HELLO to the seed addresses without a live member, so that a process that restarts there finds
     /// the cluster. If there are no such addresses, these HELLOs stop until [`Join::resume_calls`].
     pub fn call_seeds(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
-        let mut vacant = self.seeds.unclaimed_of(roster, usize::MAX);
+        let mut vacant = self.seeds.unclaimed_seed_addresses(roster, usize::MAX);
         vacant.retain(|at| !self.is_other_cluster_at(now, *at));
-        self.called_at = (!vacant.is_empty()).then_some(now);
-        for _ in 0..vacant.len().min(ADDRESSES_MAX) {
+        self.seeds_called_at = (!vacant.is_empty()).then_some(now);
+        for _ in 0..vacant.len().min(VACANT_SEEDS_PER_CALL_MAX) {
             let to = vacant.swap_remove(rng.below(vacant.len()));
             self.send_hello(now, to, HelloReason::Seed, false, roster);
         }

@@ -25,7 +25,7 @@ const OTHER_CLUSTERS_TTL: Duration = Duration::from_secs(3_600);
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Number of times that a member announces a new cluster ID.
-const ANNOUNCEMENTS: u32 = 3;
+const CLUSTER_ID_ANNOUNCEMENTS: u32 = 3;
 
 /// A merge with another cluster is not logged within this time of a member's start, because the cluster may
 /// simply still be forming.
@@ -39,7 +39,7 @@ const GENERATE_ID_FALLBACK_DELAY: Duration = Duration::from_secs(60);
 const GENERATE_ID_DELAY: Duration = Duration::from_secs(5);
 
 /// The IDs that distinguish this member's cluster from other clusters.
-pub(super) struct Identity {
+pub(super) struct ClusterIdentity {
     /// The known cluster IDs in ascending order. The smallest is the current one; the others come from merged
     /// clusters.
     ids: Vec<u64>,
@@ -47,7 +47,7 @@ pub(super) struct Identity {
     generate_at: Mono,
     /// Whether this member generates a missing cluster ID itself, instead of leaving that to the member with
     /// the smallest ID.
-    generates_anyway: bool,
+    generates_as_fallback: bool,
     /// When to send the next announcement of a new cluster ID.
     announce_at: Mono,
     announcements_left: u32,
@@ -55,12 +55,12 @@ pub(super) struct Identity {
     other_clusters: Recent<SocketAddr>,
 }
 
-impl Identity {
-    pub(super) fn new() -> Identity {
-        Identity {
+impl ClusterIdentity {
+    pub(super) fn new() -> ClusterIdentity {
+        ClusterIdentity {
             ids: Vec::new(),
             generate_at: Mono::FAR,
-            generates_anyway: false,
+            generates_as_fallback: false,
             announce_at: Mono::FAR,
             announcements_left: 0,
             other_clusters: Recent::new(OTHER_CLUSTERS_MAX, OTHER_CLUSTERS_TTL),
@@ -112,7 +112,7 @@ impl Join {
         let target = pending.map_or(to, |p| p.target);
         let named = pending.is_some() && self.seeds.is_configured(target);
         let known = pending.is_some_and(|p| self.knows_responder(to, p, roster));
-        let name = self.name_at(to, roster).unwrap_or(0);
+        let name = self.name_hash_at(to, roster).unwrap_or(0);
         Message::Cluster(Cluster { named, known, name, ids: self.identity.ids.clone(), ..Cluster::default() })
     }
 
@@ -138,7 +138,7 @@ impl Join {
             || theirs.known
             || theirs.name == mine
             || self.identity.shares_id_with(&theirs.ids)
-            || both_new && self.name_at(at, roster).is_some();
+            || both_new && self.name_hash_at(at, roster).is_some();
         if is_allowed {
             self.adopt_ids(now, &theirs.ids, Some(at));
         } else {
@@ -148,9 +148,9 @@ impl Join {
     }
 
     /// Name hash of the member known at `at`, from the roster or the saved peers.
-    fn name_at(&self, at: SocketAddr, roster: &Roster) -> Option<u64> {
+    fn name_hash_at(&self, at: SocketAddr, roster: &Roster) -> Option<u64> {
         let name = roster.name_at(at).map(|name| roster.hasher().key_hash(name.as_bytes()));
-        name.or_else(|| self.seeds.name_at(at))
+        name.or_else(|| self.seeds.saved_name_hash_at(at))
     }
 
     /// Decides whether this member may join the cluster of `by`, which has just admitted it. If so, adopts
@@ -167,7 +167,7 @@ impl Join {
         let named = self.seeds.is_configured(p.target);
         let known = self.knows_responder(at, p, roster);
         let by = roster.hasher().key_hash(by.name().as_bytes());
-        let there = self.name_at(at, roster);
+        let there = self.name_hash_at(at, roster);
         let both_new = theirs.ids.is_empty() && self.identity.ids.is_empty() && there.is_some();
         let is_allowed =
             named || known || self.identity.shares_id_with(&theirs.ids) || there == Some(by) || both_new;
@@ -193,7 +193,7 @@ impl Join {
         let joins = had_none && self.phase != Phase::Joined;
         if self.identity.add(ids) && !joins {
             self.identity.announce_at = now;
-            self.identity.announcements_left = ANNOUNCEMENTS;
+            self.identity.announcements_left = CLUSTER_ID_ANNOUNCEMENTS;
             if !had_none && self.readiness.since + STARTUP_PERIOD <= now {
                 self.actions.push_back(JoinAction::Merged { from });
             }
@@ -223,23 +223,23 @@ impl Join {
     /// Whether the member that responded to the join request `hello` is known to belong to this cluster.
     /// Gossip may have introduced that member since it responded.
     fn knows_responder(&self, at: SocketAddr, hello: &PendingHello, roster: &Roster) -> bool {
-        hello.by.is_some_and(|by| self.knows(at, by, roster))
+        hello.by.is_some_and(|by| self.is_cluster_member(at, by, roster))
     }
 
     /// Whether the member `id` at `at` is known to belong, or to have belonged, to this cluster.
-    pub(super) fn knows(&self, at: SocketAddr, id: MemberId, roster: &Roster) -> bool {
+    pub(super) fn is_cluster_member(&self, at: SocketAddr, id: MemberId, roster: &Roster) -> bool {
         roster.liveness(id).is_some()
             || roster.is_retired(id)
             || self.peers.iter().any(|(peer, _)| *peer == id)
             || self.welcomed_by.is_some_and(|by| by.id == id)
-            || self.seeds.has_met(at, id)
+            || self.seeds.is_saved_peer(at, id)
     }
 
     /// Called after joining. Schedules the generation of a cluster ID if none is known yet.
     pub fn await_cluster_id(&mut self, now: Mono) {
         if self.identity.ids.is_empty() {
             self.identity.generate_at = now + GENERATE_ID_DELAY;
-            self.identity.generates_anyway = false;
+            self.identity.generates_as_fallback = false;
         }
     }
 
@@ -250,10 +250,10 @@ impl Join {
             let smallest = || roster.live_ids().all(|id: MemberId| me <= id);
             if !self.identity.ids.is_empty() {
                 // A peer has supplied a cluster ID in the meantime.
-            } else if self.identity.generates_anyway || smallest() {
+            } else if self.identity.generates_as_fallback || smallest() {
                 self.adopt_ids(now, &[rng.u64().max(1)], None);
             } else {
-                self.identity.generates_anyway = true;
+                self.identity.generates_as_fallback = true;
                 self.identity.generate_at =
                     now + GENERATE_ID_FALLBACK_DELAY + rng.up_to(GENERATE_ID_FALLBACK_DELAY);
             }

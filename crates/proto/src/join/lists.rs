@@ -4,9 +4,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::pull::{Pull, PullSource, TRIES_MAX};
+use super::pull::{Pull, PullSource, TRIES_PER_SOURCE_MAX};
 use super::ready::PULL_RETRY_INTERVAL;
-use super::{HelloReason, Join, JoinAction, PARTNER_CONTACTS, PEERS_MAX, Phase, PullProgress};
+use super::{HelloReason, Join, JoinAction, PARTNER_CONTACT_COUNT, Phase, PullProgress, SUGGESTED_PEERS_MAX};
 use crate::member::{Member, MemberId};
 use crate::record::Tree;
 use crate::rng::Rng;
@@ -16,20 +16,20 @@ use crate::wire::{Message, Page};
 
 /// After this many requests without progress, the download of the member list is abandoned, and anti-entropy
 /// fetches the rest.
-const MEMBER_TRIES_MAX: u32 = 16;
+const MEMBER_PULL_TRIES_MAX: u32 = 16;
 /// After this many requests without progress, the download of the entries is abandoned, and anti-entropy
 /// fetches the rest.
-const ENTRY_TRIES_MAX: u32 = 8;
+const ENTRY_PULL_TRIES_MAX: u32 = 8;
 /// After this many peers have declined a download because they are still joining, this member downloads from
 /// the seed instead.
-const REFUSALS_MAX: u32 = 3;
+const DECLINED_PULLS_MAX: u32 = 3;
 /// After this many peers have not responded, this member downloads from the seed instead. The seed is known
 /// to be live, but is the last resort: each download costs it tens of kilobytes, and a thousand members may
 /// join through it.
-const SILENT_MAX: u32 = 3;
+const SILENT_SOURCES_MAX: u32 = 3;
 /// Delays from receiving the member list to each contact with the heartbeat partners. The contacts reveal
 /// members that joined concurrently, and repeat because the partners may still be joining too.
-const PARTNER_CONTACT_DELAYS: [Duration; PARTNER_CONTACTS] = [
+const PARTNER_CONTACT_DELAYS: [Duration; PARTNER_CONTACT_COUNT] = [
     Duration::from_millis(100),
     Duration::from_millis(200),
     Duration::from_millis(400),
@@ -52,19 +52,24 @@ impl Join {
         let mine = |&(id, address): &(MemberId, SocketAddr)| {
             id == roster.my_id() || address == roster.me().address()
         };
-        self.peers = peers.iter().take(PEERS_MAX).filter(|p| !mine(p) && p.0 != seed.id()).copied().collect();
+        self.peers = peers
+            .iter()
+            .take(SUGGESTED_PEERS_MAX)
+            .filter(|p| !mine(p) && p.0 != seed.id())
+            .copied()
+            .collect();
         let welcomed = PullSource::new((seed.id(), seed.address()), admitted);
         self.welcomed_by = Some(welcomed);
         let source = self.peers.first().map_or(welcomed, |peer| PullSource::new(*peer, false));
         self.pull = Some(Pull::new(Tree::Members, source));
-        self.request_spread(now, source, roster);
+        self.request_announcement(now, source, roster);
         self.send_pull(now, roster);
     }
 
     /// Asks the peer that serves the download to announce this member to the cluster, unless another peer
     /// already does.
-    fn request_spread(&mut self, now: Mono, source: PullSource, roster: &Roster) {
-        if source.admitted && self.pull.as_ref().is_some_and(|p| !p.is_spread) {
+    fn request_announcement(&mut self, now: Mono, source: PullSource, roster: &Roster) {
+        if source.admitted && self.pull.as_ref().is_some_and(|p| !p.is_announced) {
             self.send_hello(now, source.address, HelloReason::Source, true, roster);
         }
     }
@@ -83,7 +88,7 @@ impl Join {
     /// member has dropped its old entries because it was absent for too long (`S7`).
     pub fn pull_again(&mut self, now: Now, from: &Member, roster: &Roster) {
         self.pending.clear();
-        self.partner_contacts = [Mono::FAR; PARTNER_CONTACTS];
+        self.partner_contacts = [Mono::FAR; PARTNER_CONTACT_COUNT];
         self.next_hello_at = Mono::FAR;
         self.metrics.renewals += 1;
         // Stale entries were dropped, so the state restored from disk is incomplete.
@@ -115,7 +120,7 @@ impl Join {
     /// that responds.
     pub(super) fn handle_admitted(&mut self, now: Mono, from: SocketAddr, by: &Member, roster: &Roster) {
         let Some(pull) = self.pull.as_mut() else { return };
-        pull.is_spread = true;
+        pull.is_announced = true;
         if pull.source.admitted {
             return;
         }
@@ -136,7 +141,7 @@ impl Join {
     /// Records a downloaded page that arrived by datagram or stream, and requests more pages when needed.
     pub fn handle_page(&mut self, now: Now, from: MemberId, page: &Page, roster: &Roster) -> PullProgress {
         if self.pull.as_ref().is_some_and(|p| p.is_refused(from, page)) {
-            self.handle_no_list(now.mono, roster);
+            self.handle_pull_declined(now.mono, roster);
             return PullProgress::Ignored;
         }
         let is_from_synced = self.is_peer_synced(from);
@@ -161,11 +166,11 @@ impl Join {
     /// Continues the download from another peer, because the current one is still joining and has nothing to
     /// serve. Tries two other peers, then the seed. If all of them are new, the download is abandoned and
     /// left to anti-entropy.
-    fn handle_no_list(&mut self, now: Mono, roster: &Roster) {
+    fn handle_pull_declined(&mut self, now: Mono, roster: &Roster) {
         let Some(pull) = self.pull.as_mut() else { return };
         pull.refusals += 1;
         let fit = |id: MemberId| id != pull.source.id && !pull.tried.contains(&id);
-        let peer = self.peers.iter().find(|p| fit(p.0) && pull.refusals < REFUSALS_MAX);
+        let peer = self.peers.iter().find(|p| fit(p.0) && pull.refusals < DECLINED_PULLS_MAX);
         let peer = peer.map(|peer| PullSource::new(*peer, false));
         match peer.or_else(|| self.welcomed_by.filter(|s| fit(s.id))) {
             Some(next) => {
@@ -174,13 +179,13 @@ impl Join {
             }
             None => {
                 let source = (pull.tree == Tree::Entries && pull.is_empty()).then_some(pull.source.id);
-                self.give_up(now, roster);
+                self.abandon_pull(now, roster);
                 self.actions.extend(source.map(|source| JoinAction::NoEntries { source }));
             }
         }
     }
 
-    fn give_up(&mut self, now: Mono, roster: &Roster) {
+    fn abandon_pull(&mut self, now: Mono, roster: &Roster) {
         let Some(pull) = self.pull.as_ref() else { return };
         self.metrics.pulls_given_up += 1;
         let (tree, source) = (pull.tree, pull.source);
@@ -191,7 +196,8 @@ impl Join {
     /// followed by the entries, and the entries finish the join.
     fn finish_pull(&mut self, now: Mono, tree: Tree, source: PullSource, roster: &Roster) {
         let pull = self.pull.take();
-        let (is_complete, is_spread) = pull.as_ref().map_or((false, false), |p| (p.complete, p.is_spread));
+        let (is_complete, is_announced) =
+            pull.as_ref().map_or((false, false), |p| (p.complete, p.is_announced));
         match tree {
             Tree::Members => {
                 self.actions.push_back(JoinAction::StartDetector);
@@ -202,13 +208,13 @@ impl Join {
                 }
                 self.phase = Phase::PullingEntries;
                 let source = PullSource { stream_failed: false, ..source };
-                self.pull.insert(Pull::new(Tree::Entries, source)).is_spread = is_spread;
+                self.pull.insert(Pull::new(Tree::Entries, source)).is_announced = is_announced;
                 self.send_pull(now, roster);
             }
             Tree::Entries => {
                 self.finish_join(now);
                 if is_complete && !self.readiness.lacks_entries() && !self.is_store_full() {
-                    self.handle_pulled(source.id, pull.is_some_and(|p| !p.has_unsynced_source));
+                    self.handle_entries_pulled(source.id, pull.is_some_and(|p| !p.has_unsynced_source));
                 }
             }
         }
@@ -218,7 +224,7 @@ impl Join {
     pub(super) fn pull_entries(&mut self, now: Mono, from: MemberId, roster: &Roster) {
         if let Some(profile) = roster.profile(from).filter(|_| self.pull.is_none()) {
             let source = PullSource::new((profile.id, profile.address), true);
-            self.pull.insert(Pull::new(Tree::Entries, source)).is_spread = true;
+            self.pull.insert(Pull::new(Tree::Entries, source)).is_announced = true;
             self.send_pull(now, roster);
         }
     }
@@ -241,7 +247,7 @@ impl Join {
         if let Some(pull) = self.pull.as_mut().filter(|p| p.tree == tree && p.streaming) {
             pull.streaming = false;
             pull.source.stream_failed = !busy;
-            pull.restart_wait(now.mono);
+            pull.restart_timeout(now.mono);
         }
     }
 
@@ -252,7 +258,7 @@ impl Join {
         self.record_source_gone(id);
         if let Some(pull) = self.pull.as_mut().filter(|p| p.source.id == id) {
             pull.source.admitted = false;
-            pull.tries = TRIES_MAX;
+            pull.tries = TRIES_PER_SOURCE_MAX;
             pull.retry_at = now.mono;
         }
     }
@@ -263,15 +269,15 @@ impl Join {
         self.metrics.pulls_repeated += 1;
         pull.tries += 1;
         pull.tries_total += 1;
-        let tries_max = if pull.tree == Tree::Members { MEMBER_TRIES_MAX } else { ENTRY_TRIES_MAX };
+        let tries_max = if pull.tree == Tree::Members { MEMBER_PULL_TRIES_MAX } else { ENTRY_PULL_TRIES_MAX };
         if pull.tries_total >= tries_max {
-            self.give_up(now, roster);
+            self.abandon_pull(now, roster);
             return;
         }
         // A peer that ignores the join request may be dead. Ask another peer as well; the download uses the
         // first that responds.
         let silent = !pull.source.admitted;
-        if pull.tries >= TRIES_MAX || silent {
+        if pull.tries >= TRIES_PER_SOURCE_MAX || silent {
             let fit = |id: MemberId| id != pull.source.id && !pull.tried.contains(&id);
             let fallback = self.welcomed_by.filter(|s| fit(s.id));
             let peer = self.peers.iter().find(|p| fit(p.0)).copied();
@@ -280,12 +286,15 @@ impl Join {
                 Some((id, roster.profile(id)?.address))
             });
             let peer = peer.map(|peer| PullSource::new(peer, false));
-            let next =
-                if silent && pull.tries_total >= SILENT_MAX { fallback.or(peer) } else { peer.or(fallback) };
+            let next = if silent && pull.tries_total >= SILENT_SOURCES_MAX {
+                fallback.or(peer)
+            } else {
+                peer.or(fallback)
+            };
             let same = PullSource { stream_failed: false, ..pull.source };
             let next = next.unwrap_or(same);
             pull.change_source(next);
-            self.request_spread(now, next, roster);
+            self.request_announcement(now, next, roster);
         }
         self.resend_pull(now, roster);
     }

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::{Join, JoinAction, PARTNER_CONTACTS, Phase};
+use super::{Join, JoinAction, PARTNER_CONTACT_COUNT, Phase};
 use crate::member::{Generation, Liveness, Member, MemberId};
 use crate::rng::Rng;
 use crate::roster::Roster;
@@ -15,7 +15,7 @@ use crate::wire::Message;
 /// joining member's name (`J2`).
 pub const HOP_REFUSED: u8 = 254;
 /// Number of attempts to reach the current owner of a name before a joining member may take the name.
-const ATTEMPTS: u32 = 4;
+const OWNER_PROBE_ATTEMPTS: u32 = 4;
 /// Maximum time between attempts to reach the current owner of a name.
 const ATTEMPT_INTERVAL_MAX: Duration = Duration::from_millis(250);
 
@@ -25,7 +25,7 @@ const OWNER_QUERY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Maximum number of joining members that wait while the current owner of their name is probed. Further
 /// members must resend their join request.
-const ADMISSIONS_MAX: usize = 64;
+const PENDING_ADMISSIONS_MAX: usize = 64;
 
 /// A series of attempts to reach the owner of a name, to see whether it is still running.
 struct Probe {
@@ -36,13 +36,13 @@ struct Probe {
 
 /// A newer process that has the same name as this member. If that process responds to a probe, this member
 /// stops.
-pub(super) struct Rival {
+pub(super) struct NameRival {
     record: Member,
     probe: Probe,
 }
 
 /// A joining member that is waiting while the current owner of its name is probed.
-pub(super) struct Admission {
+pub(super) struct PendingAdmission {
     joiner: Member,
     owner: Member,
     seq: u32,
@@ -53,8 +53,8 @@ pub(super) struct Admission {
 pub(super) struct NameProbes {
     /// Time between the attempts of a probe.
     attempt_interval: Duration,
-    rival: Option<Rival>,
-    admissions: Vec<Admission>,
+    rival: Option<NameRival>,
+    admissions: Vec<PendingAdmission>,
     /// When an unsolicited report that this member's name is taken last triggered a probe.
     owner_queried_at: Option<Mono>,
 }
@@ -63,7 +63,7 @@ impl NameProbes {
     pub(super) fn new(join_timeout: Duration) -> NameProbes {
         // Keep the probe short, to leave most of the join timeout for the handshake and the download of the
         // state.
-        let attempt_interval = ATTEMPT_INTERVAL_MAX.min(join_timeout / (ATTEMPTS + 6));
+        let attempt_interval = ATTEMPT_INTERVAL_MAX.min(join_timeout / (OWNER_PROBE_ATTEMPTS + 6));
         NameProbes { attempt_interval, rival: None, admissions: Vec::new(), owner_queried_at: None }
     }
 
@@ -75,7 +75,7 @@ impl NameProbes {
 
 /// Builds the message that rejects a joining member because `owner` has its name. A dead owner is reported as
 /// suspect.
-pub(super) fn refusal(owner: &Member) -> Message {
+pub(super) fn name_taken_message(owner: &Member) -> Message {
     let mut owner = owner.clone();
     if owner.liveness == Liveness::Dead {
         owner.liveness = Liveness::Suspect;
@@ -88,12 +88,12 @@ impl Join {
     /// rejected. Otherwise it is admitted with [`JoinAction::Admit`].
     pub(super) fn probe_owner(&mut self, now: Mono, joiner: &Member, owner: Member, rng: &mut Rng) {
         let known = self.names.admissions.iter().any(|a| a.joiner.id() == joiner.id());
-        if known || self.names.admissions.len() >= ADMISSIONS_MAX {
+        if known || self.names.admissions.len() >= PENDING_ADMISSIONS_MAX {
             return;
         }
-        let probe = Probe { id: owner.id(), attempts_left: ATTEMPTS, next_at: now };
+        let probe = Probe { id: owner.id(), attempts_left: OWNER_PROBE_ATTEMPTS, next_at: now };
         let joiner = joiner.clone();
-        self.names.admissions.push(Admission { joiner, owner, seq: rng.u32(), probe });
+        self.names.admissions.push(PendingAdmission { joiner, owner, seq: rng.u32(), probe });
         self.query_owners(now);
     }
 
@@ -124,7 +124,7 @@ impl Join {
         let Some(rival) = self.names.rival.as_mut().filter(|o| o.probe.next_at <= now.mono) else { return };
         if rival.probe.attempts_left == 0 {
             let generation = rival.record.profile.generation;
-            self.renew(now.mono, generation);
+            self.rejoin_with_next_generation(now.mono, generation);
             return;
         }
         rival.probe.attempts_left -= 1;
@@ -141,26 +141,26 @@ impl Join {
     }
 
     /// Rejoins with a generation higher than `previous`.
-    fn renew(&mut self, now: Mono, previous: Generation) {
+    fn rejoin_with_next_generation(&mut self, now: Mono, previous: Generation) {
         let generation = Generation(previous.0.saturating_add(1).min(Generation::MAX.0));
         self.names.rival = None;
         self.metrics.renewals += 1;
         self.actions.push_back(JoinAction::Renew { generation });
         self.pending.clear();
         self.pull = None;
-        self.partner_contacts = [Mono::FAR; PARTNER_CONTACTS];
+        self.partner_contacts = [Mono::FAR; PARTNER_CONTACT_COUNT];
         self.begin_hello(now);
     }
 
     /// Stops this member, because the live member `other` has its name.
-    fn stop(&mut self, other: Member) {
+    fn stop_for_name_conflict(&mut self, other: Member) {
         self.metrics.conflicts += 1;
         self.phase = Phase::Stopped;
         self.names.rival = None;
         self.names.admissions.clear();
         self.pending.clear();
         self.pull = None;
-        self.partner_contacts = [Mono::FAR; PARTNER_CONTACTS];
+        self.partner_contacts = [Mono::FAR; PARTNER_CONTACT_COUNT];
         self.actions.push_back(JoinAction::Conflict { other });
         self.end_join_call(false);
     }
@@ -172,7 +172,7 @@ impl Join {
         if self.names.rival.as_ref().is_some_and(|o| o.probe.id == from)
             && let Some(rival) = self.names.rival.take()
         {
-            self.stop(rival.record);
+            self.stop_for_name_conflict(rival.record);
             return;
         }
         if self.names.admissions.iter().all(|a| a.probe.id != from) {
@@ -182,7 +182,7 @@ impl Join {
             std::mem::take(&mut self.names.admissions).into_iter().partition(|a| a.probe.id == from);
         self.names.admissions = others;
         for a in mine {
-            let message = refusal(&a.owner);
+            let message = name_taken_message(&a.owner);
             self.actions.push_back(JoinAction::SendTo { to: a.joiner.address(), message });
         }
     }
@@ -204,9 +204,10 @@ impl Join {
             return;
         }
         if older && asked && self.is_unadmitted() {
-            self.stop(record.clone());
+            self.stop_for_name_conflict(record.clone());
         } else if older && asked {
-            self.actions.push_back(JoinAction::SendTo { to: record.address(), message: refusal(&me) });
+            self.actions
+                .push_back(JoinAction::SendTo { to: record.address(), message: name_taken_message(&me) });
         } else if !older && (asked || self.may_probe_unsolicited(now.mono)) {
             self.handle_my_name(now, record, roster);
         }
@@ -237,15 +238,15 @@ impl Join {
         }
         let gone = matches!(record.liveness, Liveness::Dead | Liveness::Left);
         if gone || record.address() == roster.me().address() {
-            self.renew(now.mono, record.profile.generation);
+            self.rejoin_with_next_generation(now.mono, record.profile.generation);
             return;
         }
         let instance = |m: &Member| (m.profile.generation, m.id());
         if self.names.rival.as_ref().is_some_and(|o| instance(&o.record) >= instance(record)) {
             return;
         }
-        let probe = Probe { id: record.id(), attempts_left: ATTEMPTS, next_at: now.mono };
-        self.names.rival = Some(Rival { record: record.clone(), probe });
+        let probe = Probe { id: record.id(), attempts_left: OWNER_PROBE_ATTEMPTS, next_at: now.mono };
+        self.names.rival = Some(NameRival { record: record.clone(), probe });
         self.query_rival(now, roster);
     }
 }

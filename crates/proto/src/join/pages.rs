@@ -10,7 +10,7 @@ use crate::wire::{Page, claim_bytes, record_bytes};
 
 /// Up to this many members, the sorted member list is rebuilt after every change. A longer list is rebuilt at
 /// most every [`REBUILD_INTERVAL`], and joining members learn of later changes through gossip.
-const REBUILD_ALWAYS_UP_TO: usize = 512;
+const EAGER_REBUILD_MEMBERS_MAX: usize = 512;
 const REBUILD_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Bytes of a PAGE message without its records: kind, length, tree, from, next, last, two counts.
@@ -18,16 +18,16 @@ const PAGE_OVERHEAD_BYTES: usize = 5 + 1 + 8 + 8 + 1 + 2 * 3;
 
 /// Cache of the live members sorted by name hash, rebuilt after roster changes.
 #[derive(Default)]
-pub(super) struct MemberOrder {
+pub(super) struct SortedMemberCache {
     roster_changes: Option<u64>,
     built_at: Mono,
     order: Vec<(u64, MemberId)>,
 }
 
-impl MemberOrder {
+impl SortedMemberCache {
     fn refresh(&mut self, now: Mono, roster: &Roster) {
         let fresh = self.roster_changes.is_some()
-            && self.order.len() > REBUILD_ALWAYS_UP_TO
+            && self.order.len() > EAGER_REBUILD_MEMBERS_MAX
             && now.since(self.built_at) < REBUILD_INTERVAL;
         if self.roster_changes == Some(roster.changes()) || fresh {
             return;

@@ -15,15 +15,15 @@ use crate::wire::Page;
 /// Maximum number of pages that are sent by datagram in response to one download request (PULL).
 pub(super) const PAGES_PER_PULL: usize = 8;
 /// A member list with more members than this is downloaded over a stream instead of datagrams.
-const DATAGRAM_LIVING_MAX: f64 = 200.0;
+const DATAGRAM_PULL_MEMBERS_MAX: f64 = 200.0;
 /// The timeout of a download request (PULL) grows by this much with each retry.
-const RETRY_STEP: Duration = Duration::from_millis(200);
+const PULL_TIMEOUT_STEP: Duration = Duration::from_millis(200);
 /// How long to wait, by attempt, until the peer chosen for a download admits this member.
 const ADMISSION_BACKOFF: Backoff = Backoff::with_doublings(Duration::from_millis(100), 3);
 /// Maximum number of download attempts before switching to another peer.
-pub(super) const TRIES_MAX: u32 = 4;
+pub(super) const TRIES_PER_SOURCE_MAX: u32 = 4;
 /// Maximum out-of-order pages tracked.
-const LATER_PAGES_MAX: usize = 64;
+const OUT_OF_ORDER_PAGES_MAX: usize = 64;
 /// A stream that delivers no page for this long counts as broken.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -65,7 +65,7 @@ pub(super) struct Pull {
     pub(super) refusals: u32,
     pub(super) retry_at: Mono,
     /// Whether a peer has agreed to announce this member to the rest of the cluster.
-    pub(super) is_spread: bool,
+    pub(super) is_announced: bool,
     /// All records below this key hash have arrived.
     pub(super) cursor: u64,
     pub(super) complete: bool,
@@ -76,7 +76,7 @@ pub(super) struct Pull {
     /// Number of pages received since the last download request (PULL) was sent.
     pages: usize,
     /// Out-of-order pages, by their starting key hash.
-    later_pages: BTreeMap<u64, ArrivedPage>,
+    out_of_order_pages: BTreeMap<u64, ArrivedPage>,
 }
 
 impl Pull {
@@ -90,19 +90,19 @@ impl Pull {
             streaming: false,
             refusals: 0,
             retry_at: Mono::FAR,
-            is_spread: false,
+            is_announced: false,
             cursor: 0,
             complete: false,
             has_unsynced_source: false,
             records: 0,
             pages: 0,
-            later_pages: BTreeMap::new(),
+            out_of_order_pages: BTreeMap::new(),
         }
     }
 
     /// Whether no page has arrived.
     pub(super) fn is_empty(&self) -> bool {
-        self.cursor == 0 && self.later_pages.is_empty()
+        self.cursor == 0 && self.out_of_order_pages.is_empty()
     }
 
     /// Whether to download over a stream instead of datagrams. The entries always use a stream. The member
@@ -110,7 +110,7 @@ impl Pull {
     /// peer may have no datagram bandwidth left.
     pub(super) fn wants_stream(&self) -> bool {
         let share = self.cursor as f64 / u64::MAX as f64;
-        let many = self.cursor > 0 && self.records as f64 > DATAGRAM_LIVING_MAX * share;
+        let many = self.cursor > 0 && self.records as f64 > DATAGRAM_PULL_MEMBERS_MAX * share;
         self.tree == Tree::Entries || !self.source.stream_failed && (many || self.tries > 0)
     }
 
@@ -118,16 +118,16 @@ impl Pull {
     pub(super) fn record_pull_sent(&mut self, now: Mono, streaming: bool) {
         self.streaming = streaming;
         self.pages = 0;
-        self.restart_wait(now);
+        self.restart_timeout(now);
     }
 
     /// Restarts the response timeout.
-    pub(super) fn restart_wait(&mut self, now: Mono) {
+    pub(super) fn restart_timeout(&mut self, now: Mono) {
         self.retry_at = now
             + if self.streaming {
                 STREAM_TIMEOUT
             } else if self.source.admitted {
-                RETRY_STEP * (1 + self.tries)
+                PULL_TIMEOUT_STEP * (1 + self.tries)
             } else {
                 ADMISSION_BACKOFF.delay(self.tries_total)
             };
@@ -154,12 +154,12 @@ impl Pull {
     /// request can be sent immediately.
     pub(super) fn add_page(&mut self, now: Mono, page: &Page) -> bool {
         let before = self.cursor;
-        if self.later_pages.len() < LATER_PAGES_MAX || page.from <= self.cursor {
+        if self.out_of_order_pages.len() < OUT_OF_ORDER_PAGES_MAX || page.from <= self.cursor {
             let range = ArrivedPage { next: page.next, last: page.last, records: page.records.len() };
-            self.later_pages.insert(page.from, range);
+            self.out_of_order_pages.insert(page.from, range);
         }
-        while self.later_pages.first_key_value().is_some_and(|(from, _)| *from <= self.cursor) {
-            let Some((_, range)) = self.later_pages.pop_first() else { break };
+        while self.out_of_order_pages.first_key_value().is_some_and(|(from, _)| *from <= self.cursor) {
+            let Some((_, range)) = self.out_of_order_pages.pop_first() else { break };
             if range.next > self.cursor {
                 self.records += range.records;
             }
@@ -171,8 +171,8 @@ impl Pull {
         if self.cursor > before {
             self.tries_total = 0;
         }
-        self.restart_wait(now);
-        !self.streaming && self.pages >= PAGES_PER_PULL && self.later_pages.is_empty()
+        self.restart_timeout(now);
+        !self.streaming && self.pages >= PAGES_PER_PULL && self.out_of_order_pages.is_empty()
     }
 
     /// Continues the download from another peer, keeping the progress.

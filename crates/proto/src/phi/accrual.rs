@@ -128,12 +128,12 @@ impl PhiAccrualDetector {
     /// Records a heartbeat at `now_ms`. Errors: [`PhiError::TimeNotFinite`], [`PhiError::TimeBackwards`].
     pub fn heartbeat(&mut self, now_ms: f64) -> Result<(), PhiError> {
         match self.silence_ms(now_ms)? {
-            None => self.push_prior(),
+            None => self.push_initial_estimate(),
             Some(silence_ms) => {
                 let outage = self.options.model == Model::Pekko
                     && self.phi_after(silence_ms) >= self.options.threshold;
                 if !outage {
-                    self.window.push(duration(silence_ms));
+                    self.window.push(duration_from_ms(silence_ms));
                 }
             }
         }
@@ -194,21 +194,21 @@ impl PhiAccrualDetector {
         }
     }
 
-    fn push_prior(&mut self) {
+    fn push_initial_estimate(&mut self) {
         let pekko_default_ms = (self.options.model == Model::Pekko).then_some(1000.0);
         let Some(estimate_ms) = self.options.first_heartbeat_estimate_ms.or(pekko_default_ms) else {
             return;
         };
         if self.options.model == Model::Exponential {
-            self.window.push(duration(estimate_ms));
+            self.window.push(duration_from_ms(estimate_ms));
         } else {
-            self.window.push(duration(estimate_ms * 0.75));
-            self.window.push(duration(estimate_ms * 1.25));
+            self.window.push(duration_from_ms(estimate_ms * 0.75));
+            self.window.push(duration_from_ms(estimate_ms * 1.25));
         }
     }
 }
 
 /// Converts milliseconds to a `Duration`, rounded to whole microseconds. Out-of-range values saturate.
-fn duration(interval_ms: f64) -> Duration {
+fn duration_from_ms(interval_ms: f64) -> Duration {
     Duration::from_micros((interval_ms * 1e3).round() as u64)
 }

@@ -141,15 +141,15 @@ pub fn normal_z(phi: f64) -> f64 {
     if phi < half {
         // The tail below the mean mirrors the one above it.
         let head = -(-phi * LN_10).exp_m1();
-        return -upper_z(-head.log10());
+        return -normal_z_above_mean(-head.log10());
     }
-    upper_z(phi)
+    normal_z_above_mean(phi)
 }
 
 /// Computes [`normal_z`] for results above the mean, by Newton's method. [`normal_tail`] is convex and
 /// increasing, and the initial guess is too high, so each step decreases `y` without overshooting. Iteration
 /// stops when `y` no longer decreases.
-fn upper_z(phi: f64) -> f64 {
+fn normal_z_above_mean(phi: f64) -> f64 {
     let mut y =
         if phi < 1e300 { (phi * TWO_LN_10).sqrt() } else { phi.min(f64::MAX).sqrt() * TWO_LN_10.sqrt() };
     for _ in 0..64 {

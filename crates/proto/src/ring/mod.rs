@@ -130,7 +130,7 @@ impl HashRing {
         // If a name is given twice, the last one counts.
         let mut changed = BTreeMap::new();
         for member in members {
-            changed.insert(member.name.clone(), (self.check(&member)?, member));
+            changed.insert(member.name.clone(), (self.validated_point_count(&member)?, member));
         }
         let mut removed: BTreeSet<&str> = removed.into_iter().collect();
         removed.retain(|name| self.get(name).is_some() && !changed.contains_key(*name));
@@ -148,16 +148,16 @@ impl HashRing {
             .keys()
             .map(String::as_str)
             .chain(removed)
-            .filter_map(|name| self.take_slot(name))
+            .filter_map(|name| self.remove_member(name))
             .collect();
         self.drop_points(&gone);
         let mut fresh = Vec::new();
         for (name, (count, member)) in changed {
-            let slot = self.put_slot(member);
+            let slot = self.insert_member(member);
             fresh.extend(points_of(&name, count).into_iter().map(|point| (point, slot)));
         }
         self.merge_points(fresh);
-        self.rebuild_starts();
+        self.rebuild_lookup_table();
         Ok(true)
     }
 
@@ -171,7 +171,7 @@ impl HashRing {
         let slots = if self.options.zone_aware && self.zones.len() > 1 {
             self.spread_over_zones(key_hash(key), n)
         } else {
-            self.distinct(key_hash(key)).take(n.min(self.by_name.len())).collect()
+            self.distinct_owners(key_hash(key)).take(n.min(self.by_name.len())).collect()
         };
         slots.into_iter().map(|slot| self.name(slot)).collect()
     }
@@ -218,7 +218,7 @@ impl HashRing {
         self.slots.iter().map(|slot| slot.as_ref().map(|member| member.name.as_str()))
     }
 
-    fn check(&self, member: &RingMember) -> Result<usize, RingError> {
+    fn validated_point_count(&self, member: &RingMember) -> Result<usize, RingError> {
         if member.name.is_empty() {
             return Err(RingError::EmptyName);
         }
@@ -234,8 +234,8 @@ impl HashRing {
         self.slots[slot as usize].as_ref().map_or("", |member| &member.name)
     }
 
-    fn put_slot(&mut self, member: RingMember) -> u32 {
-        self.contents = self.contents.wrapping_add(contents_of(&member));
+    fn insert_member(&mut self, member: RingMember) -> u32 {
+        self.contents = self.contents.wrapping_add(member_hash(&member));
         *self.zones.entry(member.zone.clone()).or_default() += 1;
         let free = self.slots.iter().position(Option::is_none);
         let slot = free.unwrap_or_else(|| {
@@ -247,10 +247,10 @@ impl HashRing {
         slot as u32
     }
 
-    fn take_slot(&mut self, name: &str) -> Option<u32> {
+    fn remove_member(&mut self, name: &str) -> Option<u32> {
         let slot = self.by_name.remove(name)?;
         let member = self.slots[slot as usize].take()?;
-        self.contents = self.contents.wrapping_sub(contents_of(&member));
+        self.contents = self.contents.wrapping_sub(member_hash(&member));
         if let Some(members) = self.zones.get_mut(&member.zone) {
             *members -= 1;
         }
@@ -293,7 +293,7 @@ impl HashRing {
         self.owners = owners;
     }
 
-    fn rebuild_starts(&mut self) {
+    fn rebuild_lookup_table(&mut self) {
         self.starts.clear();
         if self.points.is_empty() {
             return;
@@ -311,7 +311,7 @@ impl HashRing {
     }
 
     /// Index of the first point at or after `hash`, wrapping around.
-    fn first_at(&self, hash: u64) -> usize {
+    fn first_point_from(&self, hash: u64) -> usize {
         let start =
             self.starts.get((hash >> (64 - self.bits.max(1))) as usize).map_or(0, |start| *start as usize);
         let place = start + self.points[start..].iter().take_while(|point| **point < hash).count();
@@ -319,8 +319,8 @@ impl HashRing {
     }
 
     /// The distinct owners of the points from `hash` on, in ring order.
-    fn distinct(&self, hash: u64) -> impl Iterator<Item = u32> {
-        let (before, after) = self.owners.split_at(self.first_at(hash));
+    fn distinct_owners(&self, hash: u64) -> impl Iterator<Item = u32> {
+        let (before, after) = self.owners.split_at(self.first_point_from(hash));
         let mut seen = vec![false; self.slots.len()];
         after
             .iter()
@@ -342,7 +342,7 @@ impl HashRing {
         // 2, and so on.
         let mut picked: Vec<(usize, u32)> = Vec::with_capacity(n);
         let (mut in_full_rounds, mut in_last_round) = (0, 0);
-        for slot in self.distinct(hash) {
+        for slot in self.distinct_owners(hash) {
             if in_full_rounds == below && in_last_round == n - below {
                 break;
             }
@@ -390,7 +390,7 @@ pub fn key_hash(key: &[u8]) -> u64 {
     let (h2, h3, h4) = (h2 ^ b ^ length, h3 ^ c ^ length, h4 ^ d ^ length);
     let h1 = (h1 ^ a ^ length).wrapping_add(h2).wrapping_add(h3).wrapping_add(h4);
     let [f1, f2, f3, f4] =
-        [h1, h2.wrapping_add(h1), h3.wrapping_add(h1), h4.wrapping_add(h1)].map(murmur_last);
+        [h1, h2.wrapping_add(h1), h3.wrapping_add(h1), h4.wrapping_add(h1)].map(murmur_finalize);
     let high = f1.wrapping_add(f2).wrapping_add(f3).wrapping_add(f4);
     u64::from(high) << 32 | u64::from(f2.wrapping_add(high))
 }
@@ -404,7 +404,7 @@ fn murmur_words(block: &[u8; 16]) -> [u32; 4] {
     [mix(0, c1, 15, c2), mix(32, c2, 16, c3), mix(64, c3, 17, c4), mix(96, c4, 18, c1)]
 }
 
-fn murmur_last(mut hash: u32) -> u32 {
+fn murmur_finalize(mut hash: u32) -> u32 {
     hash = (hash ^ hash >> 16).wrapping_mul(0x85eb_ca6b);
     hash = (hash ^ hash >> 13).wrapping_mul(0xc2b2_ae35);
     hash ^ hash >> 16
@@ -420,7 +420,7 @@ fn points_of(name: &str, count: usize) -> Vec<u64> {
     bytes.as_chunks().0.iter().map(|chunk| u64::from_le_bytes(*chunk)).collect()
 }
 
-fn contents_of(member: &RingMember) -> u128 {
+fn member_hash(member: &RingMember) -> u128 {
     let mut hasher = blake3::Hasher::new_derive_key("hearsay 2026 ring member v1");
     hasher.update(&member.weight.to_bits().to_le_bytes());
     hasher.update(&(member.name.len() as u64).to_le_bytes());

@@ -16,7 +16,7 @@ impl HashRing {
     }
 
     fn owner_of_hash(&self, hash: u64) -> Option<&str> {
-        self.distinct(hash).next().map(|slot| self.name(slot))
+        self.distinct_owners(hash).next().map(|slot| self.name(slot))
     }
 
     fn len(&self) -> usize {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Roster;
 use super::merged::{GENERATION_AHEAD_MAX, Merged, Refusal};
-use super::shared::shared;
+use super::shared::intern_profile;
 use crate::member::{
     Generation, INCARNATION_JUMP_MAX, Incarnation, Liveness, Member, MemberId, liveness_wins,
 };
@@ -12,7 +12,7 @@ use crate::time::{Mono, Now, Wall};
 
 /// Maximum number of former IDs of restarted members that are remembered. Beyond this, the smallest ID is
 /// evicted, which is effectively a random one.
-const RETIRED_MAX: usize = 4_096;
+const RETIRED_IDS_MAX: usize = 4_096;
 
 impl Roster {
     /// Merges a member record from a peer into the table. A peer's dead status is never adopted: a new member
@@ -58,12 +58,12 @@ impl Roster {
             self.remove_from_counts(slot);
             self.unindex(slot);
             let s = &mut self.slots[slot as usize];
-            s.profile = shared(p);
+            s.profile = intern_profile(p);
             s.incarnation = record.incarnation;
             self.index(slot);
             self.add_to_counts(slot, liveness, now.mono);
             self.changes += 1;
-            self.retire(known.id, slot);
+            self.retire_id(known.id, slot);
             return Merged::Replaced { old: known.id, was };
         }
         if p.id == self.me {
@@ -71,7 +71,7 @@ impl Roster {
         }
         let profile = p.revision > known.revision;
         if profile {
-            self.swap_profile(now.mono, slot, p.clone());
+            self.replace_profile(now.mono, slot, p.clone());
         }
         let live = match self.merge_status(now.mono, p.id, record.incarnation, record.liveness) {
             Ok(live) => live,
@@ -107,7 +107,7 @@ impl Roster {
         if !liveness_wins(incarnation, liveness, known, was) {
             return Ok(None);
         }
-        self.change(now, slot, |s| {
+        self.edit_slot(now, slot, |s| {
             s.incarnation = incarnation;
             liveness
         });
@@ -122,7 +122,7 @@ impl Roster {
         if was == liveness {
             return None;
         }
-        self.change(now, slot, |_| liveness);
+        self.edit_slot(now, slot, |_| liveness);
         Some(was)
     }
 
@@ -131,8 +131,8 @@ impl Roster {
         let Some(slot) = self.find_slot(self.me) else { return };
         let mut me = self.member(slot);
         edit(&mut me);
-        self.swap_profile(now, slot, me.profile);
-        self.change(now, slot, |s| {
+        self.replace_profile(now, slot, me.profile);
+        self.edit_slot(now, slot, |s| {
             s.incarnation = me.incarnation;
             me.liveness
         });
@@ -156,12 +156,12 @@ impl Roster {
         self.index(slot);
         self.add_to_counts(slot, Liveness::Alive, now);
         self.changes += 1;
-        self.retire(old, slot);
+        self.retire_id(old, slot);
     }
 
     /// Records that the member in `slot` is a new instance of the member that had the ID `old`.
-    fn retire(&mut self, old: MemberId, slot: u32) {
-        if self.retired.len() >= RETIRED_MAX {
+    fn retire_id(&mut self, old: MemberId, slot: u32) {
+        if self.retired.len() >= RETIRED_IDS_MAX {
             self.retired.pop_first();
         }
         self.retired.insert(old, slot);

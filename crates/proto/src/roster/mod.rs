@@ -349,7 +349,7 @@ impl Roster {
     }
 
     /// The hash that the member in `slot` contributes to the Merkle tree.
-    fn element(&self, slot: u32) -> u128 {
+    fn merkle_element(&self, slot: u32) -> u128 {
         let s = &self.slots[slot as usize];
         let hash = self.hasher.profile_hash(&s.profile);
         self.hasher.member_element(s.profile.id, hash, s.incarnation.0)
@@ -366,7 +366,7 @@ impl Roster {
     }
 
     fn insert(&mut self, now: Mono, member: Member) {
-        let (profile, liveness) = (shared::shared(&member.profile), member.liveness);
+        let (profile, liveness) = (shared::intern_profile(&member.profile), member.liveness);
         let member = Member { profile, ..member };
         let slot = self.free_slots.pop().unwrap_or(self.slots.len() as u32);
         match self.slots.get_mut(slot as usize) {
@@ -435,7 +435,7 @@ impl Roster {
             let key = self.ring_key(slot);
             let at = self.ring.partition_point(|other| *other < key);
             self.ring.insert(at, key);
-            self.sum = self.sum.wrapping_add(self.element(slot));
+            self.sum = self.sum.wrapping_add(self.merkle_element(slot));
             self.alive += usize::from(liveness == Liveness::Alive);
         } else {
             let id = self.slots[slot as usize].profile.id;
@@ -449,7 +449,7 @@ impl Roster {
     fn remove_from_counts(&mut self, slot: u32) {
         let (liveness, id) = (self.slots[slot as usize].liveness, self.slots[slot as usize].profile.id);
         if let Ok(at) = self.ring.binary_search(&self.ring_key(slot)) {
-            self.sum = self.sum.wrapping_sub(self.element(slot));
+            self.sum = self.sum.wrapping_sub(self.merkle_element(slot));
             self.alive -= usize::from(liveness == Liveness::Alive);
             self.ring.remove(at);
         } else if let Some(since) = self.gone.remove(&id) {
@@ -458,19 +458,19 @@ impl Roster {
         }
     }
 
-    fn change(&mut self, now: Mono, slot: u32, edit: impl FnOnce(&mut Member) -> Liveness) {
+    fn edit_slot(&mut self, now: Mono, slot: u32, edit: impl FnOnce(&mut Member) -> Liveness) {
         self.remove_from_counts(slot);
         let liveness = edit(&mut self.slots[slot as usize]);
         self.add_to_counts(slot, liveness, now);
         self.changes += 1;
     }
 
-    fn swap_profile(&mut self, now: Mono, slot: u32, profile: Arc<Profile>) {
+    fn replace_profile(&mut self, now: Mono, slot: u32, profile: Arc<Profile>) {
         if let Some(index) = &mut self.by_rumor {
             index.remove(&self.hasher.member_rumor(&self.slots[slot as usize].profile));
         }
-        self.change(now, slot, |s| {
-            s.profile = shared::shared(&profile);
+        self.edit_slot(now, slot, |s| {
+            s.profile = shared::intern_profile(&profile);
             s.liveness
         });
         self.index_rumor(slot);
@@ -502,7 +502,7 @@ impl Roster {
     /// # Errors
     /// Describes the first inconsistency found.
     pub fn audit(&self) -> Result<(), String> {
-        let sum = self.ring.iter().fold(0u128, |sum, &(_, s)| sum.wrapping_add(self.element(s)));
+        let sum = self.ring.iter().fold(0u128, |sum, &(_, s)| sum.wrapping_add(self.merkle_element(s)));
         if sum != self.sum {
             return Err("member sum differs from a rebuild".into());
         }

@@ -19,7 +19,7 @@ pub fn share_profiles() {
 }
 
 /// Returns the interned copy of `profile`, or `profile` itself if interning is disabled.
-pub(super) fn shared(profile: &Arc<Profile>) -> Arc<Profile> {
+pub(super) fn intern_profile(profile: &Arc<Profile>) -> Arc<Profile> {
     SHARED.with_borrow_mut(|shared| {
         let Some(shared) = shared else { return profile.clone() };
         // IDs are random, so they serve as their own hash.

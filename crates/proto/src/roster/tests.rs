@@ -30,7 +30,7 @@ fn tree(roster: &Roster) -> MerkleTree {
     let mut tree = MerkleTree::new();
     for &(_, slot) in &roster.ring {
         let key_hash = roster.hasher.key_hash(roster.slots[slot as usize].profile.name.as_bytes());
-        tree.add(RecordHasher::bucket(key_hash), roster.element(slot));
+        tree.add(RecordHasher::bucket(key_hash), roster.merkle_element(slot));
     }
     tree
 }

@@ -52,7 +52,7 @@ impl HistorySummary {
 
     /// Whether the sender is still copying another member's state. The sender signals this with an empty
     /// history, which lists only the sender and begins at the current time.
-    pub(super) fn takes_over(&self) -> bool {
+    pub(super) fn is_in_takeover(&self) -> bool {
         self.table.len() <= 1 && self.table.values().all(|now| *now == self.began)
     }
 

@@ -7,12 +7,12 @@ use crate::time::Second;
 /// The stages that a joining member goes through, from an empty store to having a history of its own.
 ///
 /// ```text
-/// Empty --pull--> Pulling --complete--> AwaitingTable --table--> Own
-///                    |  table, then complete                      ^
-///                    +--------------------------------------------+
+/// Empty --pull--> Pulling --complete--> AwaitingHistory --history--> Own
+///                    |  history, then complete                        ^
+///                    +------------------------------------------------+
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum State {
+enum TakeoverStage {
     /// Nothing has been downloaded yet, and this member has no old entries.
     Empty,
     /// All entries are being downloaded from the peer `source`.
@@ -20,20 +20,20 @@ enum State {
         source: MemberId,
         /// Whether to accept old entries from the download. True if this member had no old entries when the
         /// download started.
-        trusts_pages: bool,
+        accepts_old_pages: bool,
         /// Whether the history of `source` has yet to arrive.
-        awaits_table: bool,
+        awaits_history: bool,
     },
     /// All entries have arrived, but the history of `source` has not. This happens when the download is
     /// short.
-    AwaitingTable { source: MemberId },
+    AwaitingHistory { source: MemberId },
     /// This member has a history that describes its entries.
     Own,
 }
 
 /// The progress of copying a peer's entries and history, and the deadline for doing so.
 pub(super) struct Takeover {
-    state: State,
+    state: TakeoverStage,
     /// After this time, the downloaded entries and history are not trusted. Entries that were current when
     /// the download started may have been deleted since, and their tombstones may have expired.
     until: Second,
@@ -42,76 +42,79 @@ pub(super) struct Takeover {
 impl Takeover {
     /// Creates the state for a member with an empty store.
     pub fn new(until: Second) -> Takeover {
-        Takeover { state: State::Empty, until }
+        Takeover { state: TakeoverStage::Empty, until }
     }
 
     /// Starts downloading all entries from `source`. A member with old entries (`is_old`) keeps its own
     /// history.
     pub fn begin(&mut self, source: MemberId, is_old: bool, until: Second) {
-        self.state = State::Pulling { source, trusts_pages: !is_old, awaits_table: !is_old };
+        self.state = TakeoverStage::Pulling { source, accepts_old_pages: !is_old, awaits_history: !is_old };
         self.until = until;
     }
 
     /// Continues the download from another member.
     pub fn change_source(&mut self, source: MemberId) {
-        let (trusts_pages, awaits_table) = (self.state.trusts_pages(), self.state.awaits_table());
-        self.state = State::Pulling { source, trusts_pages, awaits_table };
+        let (accepts_old_pages, awaits_history) =
+            (self.state.accepts_old_pages(), self.state.awaits_history());
+        self.state = TakeoverStage::Pulling { source, accepts_old_pages, awaits_history };
     }
 
     /// Records that the download is complete, or that no peer could serve it.
     pub fn handle_complete(&mut self) {
         self.state = match self.state {
-            State::Pulling { source, awaits_table: true, .. } | State::AwaitingTable { source } => {
-                State::AwaitingTable { source }
-            }
-            State::Empty | State::Pulling { .. } | State::Own => State::Own,
+            TakeoverStage::Pulling { source, awaits_history: true, .. }
+            | TakeoverStage::AwaitingHistory { source } => TakeoverStage::AwaitingHistory { source },
+            TakeoverStage::Empty | TakeoverStage::Pulling { .. } | TakeoverStage::Own => TakeoverStage::Own,
         };
     }
 
     /// Records that the history of the peer that serves the download has arrived.
-    pub fn handle_table(&mut self) {
+    pub fn handle_history_arrived(&mut self) {
         self.state = match self.state {
-            State::Pulling { source, trusts_pages, .. } => {
-                State::Pulling { source, trusts_pages, awaits_table: false }
+            TakeoverStage::Pulling { source, accepts_old_pages, .. } => {
+                TakeoverStage::Pulling { source, accepts_old_pages, awaits_history: false }
             }
-            State::AwaitingTable { .. } => State::Own,
+            TakeoverStage::AwaitingHistory { .. } => TakeoverStage::Own,
             state => state,
         };
     }
 
     /// Records that no history will arrive from `id`. If this member was waiting only for that history, it
     /// stops waiting and keeps its own.
-    pub fn handle_lost(&mut self, id: MemberId) {
-        if self.state == (State::AwaitingTable { source: id }) {
-            self.state = State::Own;
+    pub fn handle_history_lost(&mut self, id: MemberId) {
+        if self.state == (TakeoverStage::AwaitingHistory { source: id }) {
+            self.state = TakeoverStage::Own;
         }
     }
 
     /// The peer whose entries and history this member is copying.
     pub fn source(&self) -> Option<MemberId> {
         match self.state {
-            State::Pulling { source, .. } | State::AwaitingTable { source } => Some(source),
-            State::Empty | State::Own => None,
+            TakeoverStage::Pulling { source, .. } | TakeoverStage::AwaitingHistory { source } => Some(source),
+            TakeoverStage::Empty | TakeoverStage::Own => None,
         }
     }
 
     /// Whether to accept old entries that arrive as part of the download.
-    pub fn trusts_pages(&self, now: Second) -> bool {
-        self.state.trusts_pages() && now <= self.until
+    pub fn accepts_old_pages(&self, now: Second) -> bool {
+        self.state.accepts_old_pages() && now <= self.until
     }
 
     /// Whether this member is still waiting for the history of the peer whose entries it is copying.
-    pub fn awaits_table(&self, now: Second) -> bool {
-        self.state.awaits_table() && now <= self.until
+    pub fn awaits_history(&self, now: Second) -> bool {
+        self.state.awaits_history() && now <= self.until
     }
 }
 
-impl State {
-    fn trusts_pages(self) -> bool {
-        matches!(self, State::Empty | State::Pulling { trusts_pages: true, .. })
+impl TakeoverStage {
+    fn accepts_old_pages(self) -> bool {
+        matches!(self, TakeoverStage::Empty | TakeoverStage::Pulling { accepts_old_pages: true, .. })
     }
 
-    fn awaits_table(self) -> bool {
-        matches!(self, State::Pulling { awaits_table: true, .. } | State::AwaitingTable { .. })
+    fn awaits_history(self) -> bool {
+        matches!(
+            self,
+            TakeoverStage::Pulling { awaits_history: true, .. } | TakeoverStage::AwaitingHistory { .. }
+        )
     }
 }

@@ -511,13 +511,13 @@ fn compare_matches_the_reference_model_for_every_row() {
 struct TakeoverModel {
     source: Option<MemberId>,
     pulls: bool,
-    trusts_pages: bool,
-    awaits_table: bool,
+    accepts_old_pages: bool,
+    awaits_history: bool,
 }
 
 impl TakeoverModel {
     fn settle(&mut self) {
-        if !self.pulls && !self.awaits_table {
+        if !self.pulls && !self.awaits_history {
             self.source = None;
         }
     }
@@ -527,7 +527,7 @@ impl TakeoverModel {
 fn takeover_matches_the_reference_model() {
     let mut rng = Rng::from_number(1);
     let (mut takeover, mut model) =
-        (Takeover::new(second(100)), TakeoverModel { trusts_pages: true, ..TakeoverModel::default() });
+        (Takeover::new(second(100)), TakeoverModel { accepts_old_pages: true, ..TakeoverModel::default() });
     for step in 0..10_000 {
         let id = MemberId(1 + rng.below(3) as u64);
         match rng.below(6) {
@@ -537,8 +537,8 @@ fn takeover_matches_the_reference_model() {
                 model = TakeoverModel {
                     source: Some(id),
                     pulls: true,
-                    trusts_pages: !is_old,
-                    awaits_table: !is_old,
+                    accepts_old_pages: !is_old,
+                    awaits_history: !is_old,
                 };
             }
             1 => {
@@ -547,25 +547,25 @@ fn takeover_matches_the_reference_model() {
             }
             2 => {
                 takeover.handle_complete();
-                (model.pulls, model.trusts_pages) = (false, false);
+                (model.pulls, model.accepts_old_pages) = (false, false);
                 model.settle();
             }
-            3 if model.awaits_table => {
-                takeover.handle_table();
-                model.awaits_table = false;
+            3 if model.awaits_history => {
+                takeover.handle_history_arrived();
+                model.awaits_history = false;
                 model.settle();
             }
             _ => {
-                takeover.handle_lost(id);
+                takeover.handle_history_lost(id);
                 if model.source == Some(id) {
-                    model.awaits_table &= model.pulls;
+                    model.awaits_history &= model.pulls;
                     model.settle();
                 }
             }
         }
         assert_eq!(takeover.source(), model.source, "step {step}");
-        assert_eq!(takeover.trusts_pages(second(100)), model.trusts_pages, "step {step}");
-        assert_eq!(takeover.awaits_table(second(100)), model.awaits_table, "step {step}");
-        assert!(!takeover.trusts_pages(second(101)) && !takeover.awaits_table(second(101)));
+        assert_eq!(takeover.accepts_old_pages(second(100)), model.accepts_old_pages, "step {step}");
+        assert_eq!(takeover.awaits_history(second(100)), model.awaits_history, "step {step}");
+        assert!(!takeover.accepts_old_pages(second(101)) && !takeover.awaits_history(second(101)));
     }
 }

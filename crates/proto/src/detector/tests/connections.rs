@@ -1,7 +1,7 @@
 //! Liveness connections and witnessed exits (`D16`).
 
 use super::*;
-use crate::detector::connections::preferred;
+use crate::detector::connections::pick_by_rendezvous_hash;
 
 fn quiet(n: u64) -> (World, u64) {
     let mut w = World::started(n);
@@ -120,7 +120,8 @@ fn d16_small_cluster_connects_all_pairs_and_large_cluster_a_stable_sample() {
 
 #[test]
 fn d16_connections_are_spread_evenly_regardless_of_join_order() {
-    let chosen_of = |count| (1_001..=1_100).flat_map(move |me| preferred(id(me), (1..=count).map(id), 8));
+    let chosen_of =
+        |count| (1_001..=1_100).flat_map(move |me| pick_by_rendezvous_hash(id(me), (1..=count).map(id), 8));
     let to_later = chosen_of(100).filter(|p| p.0 > 50).count();
     assert!((340..=460).contains(&to_later), "{to_later} of 800");
     let before: Vec<MemberId> = chosen_of(100).collect();

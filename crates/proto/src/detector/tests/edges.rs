@@ -334,7 +334,7 @@ fn d3_monitoring_stops_when_the_peer_dies_or_drops_the_edge() {
 fn d3_at_most_64_incoming_edges_are_monitored() {
     let mut w = World::started(100);
     let kept = (2..=100).filter(|&n| w.beat(n, 1)).count();
-    assert_eq!(kept, WATCHED_MAX);
+    assert_eq!(kept, MONITORED_PEERS_MAX);
     let gone = (2..=100).find(|&n| w.beat(n, 2)).unwrap();
     w.set(id(gone), Liveness::Left);
     assert!(w.beat(100, 2));
@@ -551,7 +551,7 @@ fn probe_time_follows_the_rtt_and_the_recent_maximum_expires() {
     let partner = w.partners().pop_first().unwrap();
     let mut later = w.now;
     later.mono = later.mono + MS(80);
-    w.d.edges.rtt_sample(partner, MS(1_000));
+    w.d.edges.add_rtt_sample(partner, MS(1_000));
     assert_eq!(w.d.probe_time(partner), MS(1_250), "each round takes at most 250 ms");
     assert_eq!(w.d.probe_time(id(1_000)), MS(1_250), "the largest of any edge stands in");
     w.d.rtt_max.add(later.mono, MS(80));

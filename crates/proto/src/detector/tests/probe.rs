@@ -202,11 +202,11 @@ fn relay_forwards_only_the_ack_of_the_intended_target() {
     w.drain();
     assert_eq!(w.log, [], "9 would count as alive for as long as 7 lives");
     assert_eq!(w.d.handle_ack(w.now, id(9), 77, &flags, Some(id(5)), &w.roster), AckMatch::Relay);
-    // A relay tracks at most `RELAYED_MAX` PINGs.
-    for seq in 0..2 * relayed::RELAYED_MAX as u32 {
+    // A relay tracks at most `RELAYED_PINGS_MAX` PINGs.
+    for seq in 0..2 * relayed::RELAYED_PINGS_MAX as u32 {
         w.d.handle_ping_via(w.now, id(5), seq, id(9), &w.roster);
     }
-    assert_eq!(w.d.relayed.len(), relayed::RELAYED_MAX);
+    assert_eq!(w.d.relayed.len(), relayed::RELAYED_PINGS_MAX);
 }
 
 #[test]

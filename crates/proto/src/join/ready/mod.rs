@@ -5,7 +5,8 @@
 //! member's. A member that bootstrapped a cluster is synced:
 //!
 //! - immediately, if it is its only seed;
-//! - after [`SEEDS_TIMEOUT`], if it is one of several seeds, because the others may be gone permanently;
+//! - after [`OTHER_SEEDS_TIMEOUT`], if it is one of several seeds, because the others may be gone
+//!   permanently;
 //! - otherwise only when a seed responds, because a cluster may be running that it cannot reach yet.
 //!
 //! Many platforms add a process to DNS, or start the next one, only after its readiness probe passes. A
@@ -24,37 +25,37 @@ use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::time::{CLOCK_AHEAD_MAX, Mono, Now, Second, Stamp, Wall};
 use crate::wire::Compared;
-use peers::Peers;
+use peers::PeerSyncStatus;
 
 /// A member that has joined but still lacks the full state downloads all entries again at this interval.
 pub(super) const PULL_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Maximum share of a member's bandwidth for answering requests to compare entries, even if all members send
 /// them. The answers bypass the bandwidth budget, so the requesters must limit their rate.
-const ANSWER_SHARE: f64 = 1.0 / 8.0;
+const COMPARISON_BANDWIDTH_SHARE: f64 = 1.0 / 8.0;
 
 /// A member that has bootstrapped alone delays reporting its state as complete for this long, after each sign
 /// of an existing cluster that it cannot join.
-const UNJOINABLE_DELAY: Duration = Duration::from_secs(30);
+const UNJOINABLE_CLUSTER_WAIT: Duration = Duration::from_secs(30);
 
 /// If DNS has no address for any seed, a member waits this long and then considers its own state complete.
 /// This breaks a deadlock: DNS may list only processes that pass their readiness probe, and the probe may
 /// wait for `ready()`.
-const UNLISTED_TIMEOUT: Duration = Duration::from_secs(25);
+const SEEDS_MISSING_FROM_DNS_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// A member that is itself a seed waits this long for the other seeds to resolve and respond, and then
 /// considers its own state complete.
-const SEEDS_TIMEOUT: Duration = Duration::from_secs(10);
+const OTHER_SEEDS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// For this long after joining, a member that has no entries yet declines to serve downloads, so that joining
 /// members try another peer. Afterwards it serves them, because a member with too much clock skew to compare
 /// entries can become synced only through a download.
-const WITHHOLD_TIMEOUT: Duration = Duration::from_secs(5);
+const DECLINE_PULLS_PERIOD: Duration = Duration::from_secs(5);
 
 /// For this many seconds after starting, a member compares its current entries with its peers, instead of a
 /// snapshot from a few seconds ago. After that, gossip delivers all new writes to the member, so anti-entropy
 /// needs to cover only older snapshots.
-const FRESH_SECS: u32 = 2;
+const COMPARE_CURRENT_ENTRIES_SECS: u32 = 2;
 
 /// How this member found that its entries match a peer's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -104,7 +105,7 @@ pub(super) struct Readiness {
     pub(super) joined_at: Mono,
     /// Earliest time to download all entries from a peer with the full state, if one is found after joining.
     pub(super) pull_ready_at: Mono,
-    peers: Peers,
+    peers: PeerSyncStatus,
     /// Bytes per second that one member may spend on answering requests to compare entries.
     answer_rate: f64,
     /// Whether a downloaded entry was dropped because the store was full. Cleared when this member's entries
@@ -129,15 +130,15 @@ impl Readiness {
             complete_from: Second(0),
             joined_at: Mono(0),
             pull_ready_at: Mono(0),
-            peers: Peers::default(),
-            answer_rate: bytes_per_second_max as f64 * ANSWER_SHARE,
+            peers: PeerSyncStatus::default(),
+            answer_rate: bytes_per_second_max as f64 * COMPARISON_BANDWIDTH_SHARE,
             is_store_full: false,
         }
     }
 
     /// The time of the oldest snapshot in which matching a peer proves that this member's state is complete.
     /// Moves back if the wall clock is set back.
-    fn fresh_from(&self, now: Now) -> Second {
+    fn earliest_conclusive_snapshot(&self, now: Now) -> Second {
         let passed_ms = now.mono.since(self.incomplete_at.mono).as_millis() as u64;
         self.incomplete_at.wall.min(Wall(now.wall.0.saturating_sub(passed_ms))).second()
     }
@@ -161,7 +162,7 @@ impl Readiness {
 
 impl Join {
     /// Whether this member has joined or bootstrapped a cluster.
-    pub(super) fn is_settled(&self) -> bool {
+    pub(super) fn has_joined_or_bootstrapped(&self) -> bool {
         matches!(self.phase, Phase::Bootstrapped | Phase::Joined)
     }
 
@@ -174,7 +175,7 @@ impl Join {
     /// of one peer is enough.
     pub fn has_compared(&self) -> bool {
         let peers = &self.readiness.peers;
-        self.is_ready() || self.awaits_match() && peers.has_matched && !peers.knows_source()
+        self.is_ready() || self.awaits_match() && peers.has_matched && !peers.knows_of_synced_member()
     }
 
     /// Whether this member has the full state, or lacks only entries that it must reject because its clock is
@@ -185,14 +186,15 @@ impl Join {
     }
 
     /// Whether this member is ready for traffic: it has the full state, or no process has been running at its
-    /// seeds for [`SEEDS_TIMEOUT`]. Locks, job claims and other users of the state still wait for
+    /// seeds for [`OTHER_SEEDS_TIMEOUT`]. Locks, job claims and other users of the state still wait for
     /// [`Join::is_ready`].
     pub fn may_serve(&self) -> bool {
         self.is_ready() || self.readiness.serves && self.phase == Phase::Bootstrapped
     }
 
     /// Tracks for how long no process has been running at any seed, and lets this member accept traffic after
-    /// [`SEEDS_TIMEOUT`]. `is_vacant` returns whether both the UDP and TCP ports of an address are closed.
+    /// [`OTHER_SEEDS_TIMEOUT`]. `is_vacant` returns whether both the UDP and TCP ports of an address are
+    /// closed.
     pub fn record_vacant(&mut self, now: Mono, roster: &Roster, is_vacant: &dyn Fn(SocketAddr) -> bool) {
         let readiness = &mut self.readiness;
         if self.phase != Phase::Bootstrapped || self.awaits_seeds || readiness.ready || readiness.serves {
@@ -203,7 +205,8 @@ impl Join {
             return;
         }
         readiness.vacant_since = readiness.vacant_since.min(now);
-        readiness.serves = readiness.vacant_since + SEEDS_TIMEOUT <= now && readiness.unjoinable_until <= now;
+        readiness.serves =
+            readiness.vacant_since + OTHER_SEEDS_TIMEOUT <= now && readiness.unjoinable_until <= now;
     }
 
     /// Records that this member is one of its own seeds. Restarts the wait for the other seeds, because they
@@ -220,7 +223,7 @@ impl Join {
             self.become_seed(now);
         }
         let since = self.readiness.unlisted_since.min(now);
-        self.readiness.unlisted_since = if self.seeds.are_unlisted() { since } else { Mono::FAR };
+        self.readiness.unlisted_since = if self.seeds.are_all_missing_from_dns() { since } else { Mono::FAR };
     }
 
     /// Records that a peer was able to compare entries with this member, so that anti-entropy can deliver the
@@ -232,7 +235,7 @@ impl Join {
     /// Downloads all entries again if clock skew keeps this member from comparing entries with any peer. The
     /// first download may have been empty, because members that join each other concurrently have no state to
     /// offer yet.
-    pub(super) fn pull_incomparable(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+    pub(super) fn pull_again_if_incomparable(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         if self.readiness.pull_at > now {
             return;
         }
@@ -264,7 +267,7 @@ impl Join {
     /// Whether this member serves its entries to joining members. `is_empty` is whether its store is empty.
     pub fn serves_entries(&self, now: Mono, is_empty: bool) -> bool {
         let is_new =
-            is_empty && self.phase == Phase::Joined && now < self.readiness.joined_at + WITHHOLD_TIMEOUT;
+            is_empty && self.phase == Phase::Joined && now < self.readiness.joined_at + DECLINE_PULLS_PERIOD;
         !(self.is_joining()
             || self.is_store_full()
             || self.readiness.peers.awaits
@@ -273,7 +276,10 @@ impl Join {
 
     /// Whether this member will be synced as soon as its entries match those of a synced peer.
     fn awaits_match(&self) -> bool {
-        self.is_settled() && !self.readiness.ready && !self.readiness.lacks_entries() && !self.is_store_full()
+        self.has_joined_or_bootstrapped()
+            && !self.readiness.ready
+            && !self.readiness.lacks_entries()
+            && !self.is_store_full()
     }
 
     /// Age, in seconds, of the snapshots of entries that this member compares with its peers.
@@ -282,7 +288,9 @@ impl Join {
     /// The age then ramps up to the configured value, because anti-entropy cannot start on entries that are
     /// still changing.
     pub fn settle_secs(&self, now: Now) -> u8 {
-        let passed = now.wall.second().0.saturating_sub(self.readiness.fresh_from(now).0 + FRESH_SECS);
+        let passed = now.wall.second().0.saturating_sub(
+            self.readiness.earliest_conclusive_snapshot(now).0 + COMPARE_CURRENT_ENTRIES_SECS,
+        );
         let is_young = self.awaits_match() && self.needs_fresh_match && passed < u32::from(self.settle_secs);
         if is_young { passed as u8 } else { self.settle_secs }
     }
@@ -355,18 +363,21 @@ impl Join {
 
     /// Handles a completed download of the entries, whose last pages came from `from`. `is_from_synced` is
     /// whether all peers that supplied pages had the full state.
-    pub(super) fn handle_pulled(&mut self, from: MemberId, is_from_synced: bool) {
+    pub(super) fn handle_entries_pulled(&mut self, from: MemberId, is_from_synced: bool) {
         if is_from_synced {
             self.become_ready();
         } else if !self.is_peer_synced(from) {
-            self.readiness.peers.record_equal(from, true);
+            self.readiness.peers.record_unsynced_match(from, true);
         }
     }
 
     /// Called when this member's entries equal those of the peer `with` in the snapshot of second `settled`.
     /// This may make this member synced.
     pub fn handle_match(&mut self, now: Now, with: MemberId, settled: Second, how: Matched) {
-        if !self.is_settled() || self.readiness.ready || settled < self.readiness.refused_until {
+        if !self.has_joined_or_bootstrapped()
+            || self.readiness.ready
+            || settled < self.readiness.refused_until
+        {
             return;
         }
         let counts = match how {
@@ -379,12 +390,12 @@ impl Join {
         if !counts {
             return;
         }
-        let is_fresh = settled >= self.readiness.fresh_from(now) || !self.needs_fresh_match;
+        let is_fresh = settled >= self.readiness.earliest_conclusive_snapshot(now) || !self.needs_fresh_match;
         if is_fresh {
             (self.readiness.refused_until, self.readiness.is_store_full) = (Second(0), false);
         }
         if !self.readiness.peers.is_ready(with) {
-            self.readiness.peers.record_equal(with, is_fresh);
+            self.readiness.peers.record_unsynced_match(with, is_fresh);
         } else if is_fresh {
             self.become_ready();
         }
@@ -394,7 +405,9 @@ impl Join {
     /// has met peers before.
     pub fn compare_at(&self, roster: &Roster) -> Mono {
         let peers = &self.readiness.peers;
-        if self.awaits_match() && (roster.live_count() > 1 || peers.has_matched || self.is_found_seed()) {
+        if self.awaits_match()
+            && (roster.live_count() > 1 || peers.has_matched || self.is_seed_found_by_cluster())
+        {
             peers.check_at
         } else {
             Mono::FAR
@@ -444,33 +457,37 @@ impl Join {
     /// skew. A member that has bootstrapped alone then waits longer before it becomes synced. A member that
     /// is already synced is unaffected, so that unauthenticated senders cannot disable it.
     pub fn record_unjoinable(&mut self, now: Mono) {
-        self.readiness.unjoinable_until = now + UNJOINABLE_DELAY;
+        self.readiness.unjoinable_until = now + UNJOINABLE_CLUSTER_WAIT;
     }
 
     /// Marks this member as synced, and emits `Ready` unless it already has.
     pub(super) fn become_ready(&mut self) {
         self.readiness.ready = true;
         self.readiness.is_store_full = false;
-        self.readiness.peers = Peers::default();
+        self.readiness.peers = PeerSyncStatus::default();
         if !std::mem::replace(&mut self.readiness.is_reported, true) {
             self.actions.push_back(JoinAction::Ready);
         }
     }
 
     /// Whether this member is a seed that started alone and has since been found by a cluster with state. It
-    /// must wait for that state, even if anti-entropy takes longer than [`SEEDS_TIMEOUT`].
-    fn is_found_seed(&self) -> bool {
-        let is_found = self.readiness.comparable && self.readiness.peers.knows_source();
+    /// must wait for that state, even if anti-entropy takes longer than [`OTHER_SEEDS_TIMEOUT`].
+    fn is_seed_found_by_cluster(&self) -> bool {
+        let is_found = self.readiness.comparable && self.readiness.peers.knows_of_synced_member();
         self.phase == Phase::Bootstrapped && self.is_seed && is_found
     }
 
     /// When a bootstrapped member stops waiting for its seeds and becomes synced.
     pub(super) fn give_up_seeds_at(&self) -> Mono {
         let Readiness { ready, since, unlisted_since, unjoinable_until, .. } = self.readiness;
-        if ready || self.is_found_seed() || self.phase != Phase::Bootstrapped {
+        if ready || self.is_seed_found_by_cluster() || self.phase != Phase::Bootstrapped {
             return Mono::FAR;
         }
-        let at = if self.is_seed { since + SEEDS_TIMEOUT } else { unlisted_since + UNLISTED_TIMEOUT };
+        let at = if self.is_seed {
+            since + OTHER_SEEDS_TIMEOUT
+        } else {
+            unlisted_since + SEEDS_MISSING_FROM_DNS_TIMEOUT
+        };
         at.max(unjoinable_until)
     }
 
@@ -482,7 +499,7 @@ impl Join {
         }
         let is_only_seed = !self.awaits_seeds
             && roster.live_count() == 1
-            && self.seeds.include_only_me(roster.me().address());
+            && self.seeds.resolve_only_to_me(roster.me().address());
         if is_only_seed || self.give_up_seeds_at() <= now {
             self.become_ready();
         }

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::sources::Sources;
+use super::sources::StateSources;
 use crate::member::MemberId;
 use crate::rng::Rng;
 use crate::roster::Roster;
@@ -13,29 +13,29 @@ use crate::time::Mono;
 
 /// When a large cluster starts and no member has the full state, a member is synced once its entries match
 /// those of this many peers.
-const EQUAL_MAX: usize = 64;
+const COLD_START_MATCHES_MAX: usize = 64;
 /// After this many anti-entropy sessions with one peer, the entries of both count as equal. Under constant
 /// writes, their Merkle roots may never match. One session is not enough, because a newer version may arrive
 /// just after it (`S5`).
-const SESSIONS: u8 = 5;
+const SESSIONS_PER_MATCH: u8 = 5;
 /// Maximum number of peers with which a member compares its entries at a time.
-const COMPARED_MAX: usize = 16;
+const COMPARISONS_PER_ROUND_MAX: usize = 16;
 /// Minimum and maximum interval at which a member that is not synced compares entries with its peers. The
-/// minimum applies for the first [`FAST_COMPARE_TTL`], if the bandwidth allows.
+/// minimum applies for the first [`FAST_COMPARE_PERIOD`], if the bandwidth allows.
 const COMPARE_INTERVAL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
-const FAST_COMPARE_TTL: Duration = Duration::from_secs(2);
+const FAST_COMPARE_PERIOD: Duration = Duration::from_secs(2);
 /// Size of the response to a request to compare entries, including all headers.
-const ANSWER_BYTES: usize = 64;
+const COMPARISON_RESPONSE_BYTES: usize = 64;
 /// When no member has the full state, matching one peer is enough once no comparison has found a difference
 /// for this long. The remaining peers may be permanently unreachable.
 const NO_DIFFERENCE_DELAY: Duration = Duration::from_secs(8);
 /// When no member has the full state, matching one peer is enough after this long, even if other peers still
 /// differ. Their differences may be permanent.
-const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const COLD_START_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
-pub(super) struct Peers {
-    pub(super) sources: Sources,
+pub(super) struct PeerSyncStatus {
+    pub(super) sources: StateSources,
     /// Whether a dead member that may hold missing entries could still be running.
     pub(super) awaits: bool,
     /// For each peer, whether it last reported having the full state.
@@ -55,11 +55,11 @@ pub(super) struct Peers {
     /// The last time at which a member with more entries than this one may have been running.
     blocked_at: Mono,
     compare_at: Mono,
-    /// When to evaluate [`Peers::is_cold_start_complete`] again.
+    /// When to evaluate [`PeerSyncStatus::is_cold_start_complete`] again.
     pub(super) check_at: Mono,
 }
 
-impl Peers {
+impl PeerSyncStatus {
     pub(super) fn record(&mut self, id: MemberId, is_ready: bool) {
         if self.ready.insert(id, is_ready) != Some(is_ready) {
             self.sessions.remove(&id);
@@ -76,12 +76,12 @@ impl Peers {
         (self.check_at, self.compare_at) = (Mono(0), Mono(0));
         let sessions = self.sessions.entry(id).or_default();
         *sessions = sessions.saturating_add(1);
-        *sessions >= SESSIONS
+        *sessions >= SESSIONS_PER_MATCH
     }
 
     /// Records that this member's entries equal those of `id`, a peer without the full state. `is_fresh` is
     /// whether the compared snapshot is no older than this member's start.
-    pub(super) fn record_equal(&mut self, id: MemberId, is_fresh: bool) {
+    pub(super) fn record_unsynced_match(&mut self, id: MemberId, is_fresh: bool) {
         self.has_matched = true;
         if is_fresh && self.equal.insert(id) {
             self.check_at = Mono(0);
@@ -90,7 +90,7 @@ impl Peers {
 
     /// Whether the cluster has, or has had, a member with the full state. If so, matching a peer without the
     /// full state proves nothing.
-    pub(super) fn knows_source(&self) -> bool {
+    pub(super) fn knows_of_synced_member(&self) -> bool {
         self.awaits || self.sources.had_synced
     }
 
@@ -112,9 +112,10 @@ impl Peers {
             self.blocked_at = now;
             return false;
         }
-        let has_all = has_met && self.equal.len() >= roster.live_count().saturating_sub(1).min(EQUAL_MAX);
+        let has_all =
+            has_met && self.equal.len() >= roster.live_count().saturating_sub(1).min(COLD_START_MATCHES_MAX);
         let has_waited =
-            (since.max(self.differed_at) + NO_DIFFERENCE_DELAY).min(since + READY_TIMEOUT) <= now;
+            (since.max(self.differed_at) + NO_DIFFERENCE_DELAY).min(since + COLD_START_TIMEOUT) <= now;
         has_all || self.has_matched && has_waited && self.sources.are_all_unsynced(roster)
     }
 
@@ -130,9 +131,10 @@ impl Peers {
     ) -> Vec<MemberId> {
         let is_due = self.compare_at <= now;
         if is_due {
-            let is_soon = self.since.is_none_or(|since| now < since + FAST_COMPARE_TTL);
-            let affordable =
-                Duration::from_secs_f64((roster.live_count() * ANSWER_BYTES) as f64 / answer_rate);
+            let is_soon = self.since.is_none_or(|since| now < since + FAST_COMPARE_PERIOD);
+            let affordable = Duration::from_secs_f64(
+                (roster.live_count() * COMPARISON_RESPONSE_BYTES) as f64 / answer_rate,
+            );
             self.compare_at = now
                 + if is_soon {
                     affordable.clamp(COMPARE_INTERVAL.0, COMPARE_INTERVAL.1)
@@ -145,7 +147,7 @@ impl Peers {
         match ready.get(rng.below(ready.len())) {
             _ if !is_due => Vec::new(),
             Some(id) => vec![*id],
-            None => roster.pick(rng, COMPARED_MAX, |id| !self.equal.contains(&id)),
+            None => roster.pick(rng, COMPARISONS_PER_ROUND_MAX, |id| !self.equal.contains(&id)),
         }
     }
 }

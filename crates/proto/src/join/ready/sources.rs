@@ -11,19 +11,19 @@ use crate::time::Mono;
 
 /// When a peer reports (with AWAITS) that it needs the state of a member that is unknown here, this member
 /// waits this long before it may become synced. Each comparison with the peer restarts the wait.
-const AWAITS_TTL: Duration = Duration::from_secs(10);
+const UNKNOWN_SOURCE_WAIT: Duration = Duration::from_secs(10);
 
 /// What a member last reported about having the cluster's full state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Reported {
+enum ReportedSyncStatus {
     Nothing,
     Unsynced,
     Synced,
 }
 
 #[derive(Default)]
-pub(super) struct Sources {
-    members: BTreeMap<MemberId, Reported>,
+pub(super) struct StateSources {
+    members: BTreeMap<MemberId, ReportedSyncStatus>,
     /// Whether the cluster has had a member with the full state. If so, any peer may have copied more entries
     /// from it than this member has.
     pub(super) had_synced: bool,
@@ -31,10 +31,11 @@ pub(super) struct Sources {
     pub(super) awaited_until: Mono,
 }
 
-impl Sources {
+impl StateSources {
     /// Records a known member's report of whether it has the full state.
     pub(super) fn record(&mut self, id: MemberId, is_synced: bool, roster: &Roster) {
-        self.members.insert(id, if is_synced { Reported::Synced } else { Reported::Unsynced });
+        self.members
+            .insert(id, if is_synced { ReportedSyncStatus::Synced } else { ReportedSyncStatus::Unsynced });
         self.had_synced |= is_synced;
         if self.members.len() > 2 * (roster.live_count() + roster.dead() + roster.left()) {
             self.members.retain(|id, _| roster.liveness(*id).is_some());
@@ -44,7 +45,7 @@ impl Sources {
     /// Starts tracking a member that has died, or whose state a peer is waiting for. Keeps what the member
     /// reported earlier.
     pub(super) fn record_missing(&mut self, id: MemberId) {
-        self.members.entry(id).or_insert(Reported::Nothing);
+        self.members.entry(id).or_insert(ReportedSyncStatus::Nothing);
     }
 
     /// Records that a peer is waiting for the state of `id`. This member may not know `id`, because the
@@ -53,20 +54,24 @@ impl Sources {
         if roster.liveness(id).is_some() {
             self.record_missing(id);
         } else {
-            (self.had_synced, self.awaited_until) = (true, now + AWAITS_TTL);
+            (self.had_synced, self.awaited_until) = (true, now + UNKNOWN_SOURCE_WAIT);
         }
     }
 
     /// The dead members that may hold entries that this member lacks. Includes members whose process is known
     /// to have exited.
     pub(super) fn dead<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = MemberId> + 'a {
-        let may_have_more =
-            self.members.iter().filter(|(_, reported)| self.had_synced || **reported != Reported::Unsynced);
+        let may_have_more = self
+            .members
+            .iter()
+            .filter(|(_, reported)| self.had_synced || **reported != ReportedSyncStatus::Unsynced);
         may_have_more.map(|(id, _)| *id).filter(|id| roster.liveness(*id).is_some_and(|is| !is.is_live()))
     }
 
     /// Whether every live peer has reported that it does not have the full state.
     pub(super) fn are_all_unsynced(&self, roster: &Roster) -> bool {
-        roster.live_ids().all(|id| id == roster.my_id() || self.members.get(&id) == Some(&Reported::Unsynced))
+        roster
+            .live_ids()
+            .all(|id| id == roster.my_id() || self.members.get(&id) == Some(&ReportedSyncStatus::Unsynced))
     }
 }
