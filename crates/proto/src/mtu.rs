@@ -16,25 +16,27 @@ use crate::time::Mono;
 
 /// The datagram size that fits every path: 1,280 bytes minus the IPv6 and UDP headers.
 pub const BASE_BYTES: usize = 1_232;
-/// Maximum number of tracked paths. When the table is full, the path with the earliest deadline is evicted.
+/// Maximum number of addresses whose MTU is tracked. Beyond this, the address with the earliest deadline is
+/// evicted.
 const PATHS_MAX: usize = 4_096;
-/// Number of unanswered probes after which a path is limited to [`BASE_BYTES`].
-const PROBES: u8 = 3;
+/// After this many unanswered full-size probes, datagrams to an address are limited to [`BASE_BYTES`].
+const MTU_PROBE_COUNT: u8 = 3;
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a probe's result is valid. After that, the next large datagram triggers a new probe.
+/// How long the discovered MTU of a path is valid. After that, the next large datagram triggers a new probe.
 const PATH_TTL: Duration = Duration::from_secs(600);
 /// Maximum number of recent responses that are remembered to detect a repeated request.
 const RECENT_RESPONSES_MAX: usize = 64;
 
-/// The discovery state of the path to an address.
+/// What is known about the MTU of the network path to an address.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum PathState {
-    /// Being probed with PINGs numbered `seq`. `left` more will be sent.
+    /// The path is being probed with full-size PINGs that have the sequence number `seq`. `left` more will be
+    /// sent.
     Probing { seq: u32, left: u8 },
-    /// Delivers full-size datagrams.
-    Long,
-    /// Drops full-size datagrams.
-    Short,
+    /// The path delivers full-size datagrams.
+    FullSize,
+    /// The path drops full-size datagrams.
+    BaseSizeOnly,
 }
 
 /// Tracks the datagram size that each path supports. Inactive unless the configured size exceeds
@@ -45,9 +47,10 @@ pub struct MtuDiscovery {
     /// Minimum time between probes, which limits them to 1/16 of the bandwidth.
     probe_interval: Duration,
     next_probe: Mono,
-    /// A path's deadline is its next probe, or the expiry of its result.
+    /// The state of each path, with a timer for its next probe or for the expiry of its result.
     paths: Timed<SocketAddr, PathState>,
-    /// The most recent records sent on request, with their requesters.
+    /// The records that were most recently sent on request, with their requesters. A repeated request
+    /// suggests that a datagram was too large.
     answered: VecDeque<(MemberId, RumorId)>,
 }
 
@@ -67,7 +70,7 @@ impl MtuDiscovery {
             return self.datagram_bytes_max;
         }
         match self.paths.get(&to) {
-            Some(PathState::Long) => self.datagram_bytes_max,
+            Some(PathState::FullSize) => self.datagram_bytes_max,
             Some(_) => BASE_BYTES,
             None => {
                 self.probe(to, rng);
@@ -81,14 +84,14 @@ impl MtuDiscovery {
         if self.paths.len() >= PATHS_MAX {
             self.paths.take_due(Mono::FAR);
         }
-        self.paths.insert(to, Mono(0), PathState::Probing { seq: rng.u32(), left: PROBES });
+        self.paths.insert(to, Mono(0), PathState::Probing { seq: rng.u32(), left: MTU_PROBE_COUNT });
     }
 
     /// Handles the ACK of a probe. Returns `false` if no probe has this sequence number.
     pub fn handle_ack(&mut self, now: Mono, seq: u32) -> bool {
         let is_probed = |state: &PathState| matches!(state, PathState::Probing { seq: s, .. } if *s == seq);
         let asked = self.paths.iter().find(|(_, state)| is_probed(state)).map(|(to, _)| *to);
-        asked.into_iter().for_each(|to| self.paths.insert(to, now + PATH_TTL, PathState::Long));
+        asked.into_iter().for_each(|to| self.paths.insert(to, now + PATH_TTL, PathState::FullSize));
         asked.is_some()
     }
 
@@ -100,7 +103,7 @@ impl MtuDiscovery {
         }
         if let Some(at) = self.answered.iter().position(|&(m, i)| (m, i) == (by, id)) {
             self.answered.remove(at);
-            if self.paths.get(&to) == Some(&PathState::Long) {
+            if self.paths.get(&to) == Some(&PathState::FullSize) {
                 self.probe(to, rng);
             }
             return;
@@ -124,7 +127,7 @@ impl MtuDiscovery {
         while let Some((to, _, state)) = self.paths.take_due(now) {
             let PathState::Probing { seq, left } = state else { continue };
             if left == 0 {
-                self.paths.insert(to, now + PATH_TTL, PathState::Short);
+                self.paths.insert(to, now + PATH_TTL, PathState::BaseSizeOnly);
                 return None;
             }
             self.paths.insert(to, now + PROBE_INTERVAL, PathState::Probing { seq, left: left - 1 });
@@ -190,7 +193,7 @@ mod tests {
         let (mut discovery, mut rng) = discovery(FULL);
         discovery.bytes_max_to(to(), &mut rng);
         let (probes, over) = probe(&mut discovery, false);
-        assert_eq!(probes, usize::from(PROBES));
+        assert_eq!(probes, usize::from(MTU_PROBE_COUNT));
         assert!(over < Mono(0) + PROBE_INTERVAL * 4);
         assert_eq!(discovery.bytes_max_to(to(), &mut rng), BASE_BYTES);
     }

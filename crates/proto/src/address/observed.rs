@@ -13,24 +13,26 @@ use crate::rng::Rng;
 use crate::time::Mono;
 use crate::wire::Message;
 
-/// Maximum peers with an observed address. Further peers are reached only at their advertised address.
+/// Maximum number of peers that are tracked because their datagrams come from an address that they do not
+/// advertise. Further peers are reached only at their advertised address.
 pub const OBSERVED_MAX: usize = 1_024;
-/// Number of PINGs sent to each address in one check.
-const PINGS_MAX: u8 = 3;
+/// Number of PINGs sent to each of a peer's two addresses, to check which address works.
+const PINGS_PER_CHECK: u8 = 3;
 /// Interval between PINGs to the same address.
 const PING_INTERVAL: Duration = Duration::from_millis(400);
-/// Time until the next check if the advertised address responded.
-const ADVERTISED_TTL: Duration = Duration::from_secs(300);
-/// Time until the next check if only the observed address responded.
-const OBSERVED_TTL: Duration = Duration::from_secs(60);
-/// Time until the next check if neither address responded.
-const SILENT_TTL: Duration = Duration::from_secs(10);
+/// Time until a peer's addresses are checked again, if it responded at its advertised address.
+const RECHECK_DELAY_IF_ADVERTISED_WORKS: Duration = Duration::from_secs(300);
+/// Time until a peer's addresses are checked again, if it responded only at the address that its datagrams
+/// come from.
+const RECHECK_DELAY_IF_OBSERVED_WORKS: Duration = Duration::from_secs(60);
+/// Time until a peer's addresses may be checked again, if it responded at neither of them.
+const RECHECK_DELAY_IF_SILENT: Duration = Duration::from_secs(10);
 
 /// A peer's two addresses, and which one is in use.
 struct ObservedAddress {
     /// The advertised address.
     advertised: SocketAddr,
-    /// The source address of its datagrams.
+    /// The address that the peer's datagrams come from.
     source: SocketAddr,
     /// Whether datagrams are sent to `source`.
     uses_source: bool,
@@ -38,7 +40,8 @@ struct ObservedAddress {
     seqs: [u32; 2],
     /// Whether a PING to `source` was answered.
     source_responds: bool,
-    /// Steps remaining in the current check. If 0, the next check starts at `next_at`.
+    /// Timer steps left in the current check of the two addresses. Each step but the last sends PINGs. If 0,
+    /// no check is running.
     steps_left: u8,
     next_at: Mono,
 }
@@ -48,18 +51,19 @@ struct ObservedAddress {
 pub struct ObservedAddresses(BTreeMap<MemberId, ObservedAddress>);
 
 impl ObservedAddresses {
-    /// Number of peers with an observed address.
+    /// Number of peers whose datagrams come from an address that they do not advertise.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether no peer has an observed address.
+    /// Whether no peer is known to send from an address that it does not advertise.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Records that a datagram from a known member came from `from`. If the member has already responded
-    /// there (`proved`), that address is used until the advertised one responds.
+    /// Records that a datagram from the known member `id` came from the address `from`. `proved` is whether
+    /// the member has already responded at `from`. If so, datagrams go there until the member responds at its
+    /// advertised address.
     pub fn handle_source(
         &mut self,
         now: Mono,
@@ -88,7 +92,7 @@ impl ObservedAddresses {
             uses_source: proved,
             seqs,
             source_responds: proved,
-            steps_left: PINGS_MAX + 1,
+            steps_left: PINGS_PER_CHECK + 1,
             next_at: now,
         };
         self.0.insert(id, observed);
@@ -112,7 +116,7 @@ impl ObservedAddresses {
         SocketAddr::new(self.address_for(advertised).ip(), advertised.port())
     }
 
-    /// Whether the check of both addresses of `id` has finished.
+    /// Whether this member has finished checking which of the two addresses of `id` works.
     pub fn is_known(&self, id: MemberId) -> bool {
         self.0.get(&id).is_some_and(|w| w.steps_left == 0)
     }
@@ -121,7 +125,8 @@ impl ObservedAddresses {
     pub fn handle_ack(&mut self, now: Mono, id: MemberId, seq: u32) -> bool {
         let Some(observed) = self.0.get_mut(&id).filter(|w| w.seqs.contains(&seq)) else { return false };
         if observed.seqs[0] == seq {
-            (observed.uses_source, observed.steps_left, observed.next_at) = (false, 0, now + ADVERTISED_TTL);
+            (observed.uses_source, observed.steps_left, observed.next_at) =
+                (false, 0, now + RECHECK_DELAY_IF_ADVERTISED_WORKS);
         } else {
             observed.source_responds = true;
         }
@@ -138,7 +143,7 @@ impl ObservedAddresses {
         self.0.values().map(|w| w.next_at).min().unwrap_or(Mono::FAR)
     }
 
-    /// Advances the checks that are due, and returns the PINGs to send with their destinations.
+    /// Advances the address checks that are due, and returns the PINGs to send with their destinations.
     pub fn handle_timeout(&mut self, now: Mono, rng: &mut Rng) -> Vec<(SocketAddr, Message)> {
         let mut queries = Vec::new();
         self.0.retain(|_, observed| {
@@ -149,12 +154,18 @@ impl ObservedAddresses {
                 0 if !observed.uses_source => return false,
                 0 => {
                     observed.seqs = [rng.u32(), rng.u32()];
-                    (observed.steps_left, observed.source_responds) = (PINGS_MAX + 1, false);
+                    (observed.steps_left, observed.source_responds) = (PINGS_PER_CHECK + 1, false);
                 }
                 1 => {
                     observed.uses_source = observed.source_responds;
-                    (observed.steps_left, observed.next_at) =
-                        (0, now + if observed.source_responds { OBSERVED_TTL } else { SILENT_TTL });
+                    (observed.steps_left, observed.next_at) = (
+                        0,
+                        now + if observed.source_responds {
+                            RECHECK_DELAY_IF_OBSERVED_WORKS
+                        } else {
+                            RECHECK_DELAY_IF_SILENT
+                        },
+                    );
                     return true;
                 }
                 _ => {}

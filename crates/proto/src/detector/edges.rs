@@ -14,46 +14,48 @@ use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::time::{Mono, Now};
 
-/// Largest sequence number step for which an interval is sampled. A larger step means that the edge was
-/// recreated or its schedule changed.
-const STEP_MAX: u32 = 256;
+/// A heartbeat interval is sampled only if the sequence number grew by at most this much. A larger jump means
+/// that the sender has restarted or rescheduled its heartbeats.
+const SAMPLED_SEQ_STEP_MAX: u32 = 256;
 
-/// Sequence number step that makes the receiver skip one interval sample.
-const SKIP_SAMPLE_STEP: u32 = 512;
+/// A sender advances its heartbeat sequence number by this much to keep the receiver from sampling an
+/// irregular interval.
+const SKIP_SAMPLE_SEQ_STEP: u32 = 512;
 
 /// Heartbeat sequence numbers never have [`REQUEST_BIT`] set.
 const SEQ_MASK: u32 = !REQUEST_BIT;
 
-/// Half of the sequence number range. A step of at least this size counts as going backwards.
-const SEQ_HALF: u32 = 1 << 30;
+/// Half of the sequence number range. Sequence numbers wrap around, so a jump of at least this size counts as
+/// going backwards.
+const SEQ_HALF_RANGE: u32 = 1 << 30;
 
-/// Number of recent BEATs per edge whose ACKs are still accepted.
-const RECENT_BEATS: usize = 4;
+/// Number of recent heartbeats per partner whose ACKs are still accepted.
+const UNACKED_BEATS_MAX: usize = 4;
 
-fn step(from: u32, to: u32) -> u32 {
+fn seq_step(from: u32, to: u32) -> u32 {
     to.wrapping_sub(from) & SEQ_MASK
 }
 
-/// Arrival statistics of one peer's heartbeats or ACKs on one edge (`D3`).
+/// Arrival statistics of one peer's heartbeats or heartbeat ACKs, from which phi is computed (`D3`).
 #[derive(Debug)]
-pub(super) struct Arrivals {
+pub(super) struct HeartbeatArrivals {
     last: Mono,
     probe_ended_at: Mono,
     seq: Option<u32>,
     window: ArrivalWindow,
     threshold: Threshold,
     pub(super) limit: Duration,
-    /// Whether the peer has been probed since the last arrival.
+    /// Whether the peer has been probed since its last heartbeat or ACK arrived.
     probed: bool,
     pub(super) rtt: Option<Rtt>,
 }
 
-impl Arrivals {
-    fn new(now: Mono, config: &config::Detector) -> Arrivals {
+impl HeartbeatArrivals {
+    fn new(now: Mono, config: &config::Detector) -> HeartbeatArrivals {
         let h = config.beat_period;
         let window = ArrivalWindow::with_prior(config.window_size, h, h / 10);
         let threshold = Threshold::new(config.model, config.threshold);
-        let mut arrivals = Arrivals {
+        let mut arrivals = HeartbeatArrivals {
             last: now,
             probe_ended_at: now,
             seq: None,
@@ -63,32 +65,36 @@ impl Arrivals {
             probed: false,
             rtt: None,
         };
-        arrivals.set_limit(config);
+        arrivals.update_silence_limit(config);
         arrivals
     }
 
-    fn set_limit(&mut self, config: &config::Detector) {
+    fn update_silence_limit(&mut self, config: &config::Detector) {
         let limit = self.window.timeout(self.threshold, config.min_std_dev);
         self.limit = limit.unwrap_or(config.beat_period);
     }
 
-    /// Records a BEAT or its ACK. The interval is divided by the step in `seq`, so that lost packets do not
-    /// inflate it.
+    /// Records the arrival of a heartbeat or its ACK, and samples the interval since the previous arrival.
+    /// The interval is divided by the increase of `seq`, so that lost packets do not inflate it. Old and
+    /// duplicate sequence numbers are ignored.
     ///
-    /// Old and duplicate sequence numbers are ignored. An interval is not sampled if it triggered a probe,
-    /// exceeded the limit (this process may have been paused), is part of the burst after a pause, or steps
-    /// `seq` by more than [`STEP_MAX`].
-    fn arrive(&mut self, now: Mono, seq: u32, config: &config::Detector) {
+    /// The interval is not sampled if:
+    ///
+    /// - it triggered a probe;
+    /// - it exceeded the silence limit, because this process may have been paused;
+    /// - it is very short, as in the burst after a pause;
+    /// - `seq` grew by more than [`SAMPLED_SEQ_STEP_MAX`].
+    fn record_arrival(&mut self, now: Mono, seq: u32, config: &config::Detector) {
         if let Some(known) = self.seq {
-            let step = step(known, seq);
-            if step == 0 || step >= SEQ_HALF {
+            let step = seq_step(known, seq);
+            if step == 0 || step >= SEQ_HALF_RANGE {
                 return;
             }
             let interval = now - self.last;
             let burst = interval < config.beat_period / 8;
-            if step <= STEP_MAX && !self.probed && !burst && now <= self.silent_at() {
+            if step <= SAMPLED_SEQ_STEP_MAX && !self.probed && !burst && now <= self.overdue_at() {
                 self.window.push(interval / step);
-                self.set_limit(config);
+                self.update_silence_limit(config);
             }
         }
         self.seq = Some(seq);
@@ -97,7 +103,7 @@ impl Arrivals {
     }
 
     /// When the peer will be probed unless a heartbeat arrives (`D4`).
-    fn silent_at(&self) -> Mono {
+    fn overdue_at(&self) -> Mono {
         self.last.max(self.probe_ended_at) + self.limit
     }
 
@@ -111,27 +117,29 @@ impl Arrivals {
     }
 }
 
-/// An edge on which this member sends a BEAT every heartbeat interval, and expects an ACK.
+/// A heartbeat partner. This member sends it a BEAT every heartbeat interval, and expects an ACK.
 #[derive(Debug)]
 pub(super) struct Edge {
     pub(super) id: MemberId,
-    /// Whether `D1` selected this partner. False for an edge that exists only for `observe`.
+    /// Whether the detector selected this partner (`D1`). False if the member is a partner only because the
+    /// user called `observe`.
     chosen: bool,
     permanent: bool,
-    pub(super) arrivals: Arrivals,
+    pub(super) arrivals: HeartbeatArrivals,
     seq: u32,
-    /// Whether the next interval will be irregular, so that the next BEAT must step by [`SKIP_SAMPLE_STEP`].
+    /// Whether the next heartbeat interval will be irregular. If so, the next sequence number jumps by
+    /// [`SKIP_SAMPLE_SEQ_STEP`], so that the interval is not sampled.
     restart: bool,
-    sent: [(u32, Mono); RECENT_BEATS],
-    /// Deadline for the ACK of the first BEAT; `None` once it has arrived.
-    ack_by: Option<Mono>,
-    /// Number of consecutive probes answered only through relays.
+    sent: [(u32, Mono); UNACKED_BEATS_MAX],
+    /// When the partner must have acknowledged the first heartbeat; `None` once it has.
+    first_ack_deadline: Option<Mono>,
+    /// Number of consecutive probes that this partner answered only indirectly, through other members.
     relayed: u8,
 }
 
 impl Edge {
     fn next_seq(&mut self, now: Mono) -> u32 {
-        self.seq = self.seq.wrapping_add(if self.restart { SKIP_SAMPLE_STEP } else { 1 }) & SEQ_MASK;
+        self.seq = self.seq.wrapping_add(if self.restart { SKIP_SAMPLE_SEQ_STEP } else { 1 }) & SEQ_MASK;
         self.restart = false;
         self.sent.rotate_right(1);
         self.sent[0] = (self.seq, now);
@@ -142,31 +150,33 @@ impl Edge {
         self.sent[0].1
     }
 
-    /// Marks BEAT `seq` as acknowledged and returns when it was sent. `None` if it is unknown or already
-    /// acknowledged.
-    fn take_sent(&mut self, seq: u32) -> Option<Mono> {
+    /// Marks heartbeat `seq` as acknowledged, and returns when it was sent. Returns `None` if the heartbeat
+    /// is unknown or already acknowledged.
+    fn acknowledge_beat(&mut self, seq: u32) -> Option<Mono> {
         let sent = self.sent.iter_mut().find(|(s, _)| *s == seq && seq != 0)?;
         sent.0 = 0;
         Some(sent.1)
     }
 }
 
-/// All edges of a member.
+/// The peers that this member exchanges heartbeats with, in both directions.
 #[derive(Debug)]
 pub(super) struct Edges {
-    /// Outgoing edges, served round-robin in up to `partners` groups. `turn` indexes the next edge.
+    /// The partners that this member sends heartbeats to, in round-robin order. `turn` is the index of the
+    /// next partner.
     list: Vec<Edge>,
     turn: usize,
     next_beat: Mono,
-    /// Incoming edges: members that chose this member as a partner.
-    pub(super) watched: BTreeMap<MemberId, Box<Arrivals>>,
+    /// Arrival statistics of the members that send heartbeats to this member.
+    pub(super) watched: BTreeMap<MemberId, Box<HeartbeatArrivals>>,
     observed: BTreeSet<MemberId>,
-    /// A sequence number at least as high as that of any removed edge.
+    /// Base for the heartbeat sequence numbers of a new partner. It is at least as high as the last number
+    /// sent to any former partner.
     seq_base: u32,
-    /// Number of live members when all partners were last chosen; 0 before the first choice.
+    /// Number of live members when all heartbeat partners were last chosen anew; 0 before the first choice.
     size_at_last_choice: usize,
     is_full_mesh: bool,
-    /// A partner to replace, because it answered two consecutive probes only through relays.
+    /// A heartbeat partner to replace, because it answered two consecutive probes only through other members.
     replace: Option<MemberId>,
 }
 
@@ -202,16 +212,16 @@ impl Edges {
     }
 
     #[cfg(test)]
-    pub(super) fn incoming_arrivals(&self, id: MemberId) -> Option<&Arrivals> {
+    pub(super) fn incoming_arrivals(&self, id: MemberId) -> Option<&HeartbeatArrivals> {
         self.watched.get(&id).map(|r| &**r)
     }
 
-    fn all_arrivals(&self) -> impl Iterator<Item = (MemberId, &Arrivals)> {
+    fn all_arrivals(&self) -> impl Iterator<Item = (MemberId, &HeartbeatArrivals)> {
         let chosen = self.list.iter().map(|e| (e.id, &e.arrivals));
         chosen.chain(self.watched.iter().map(|(id, r)| (*id, &**r)))
     }
 
-    fn arrivals_of(&mut self, id: MemberId) -> impl Iterator<Item = &mut Arrivals> {
+    fn arrivals_of(&mut self, id: MemberId) -> impl Iterator<Item = &mut HeartbeatArrivals> {
         let chosen = self.list.iter_mut().filter(move |e| e.id == id).map(|e| &mut e.arrivals);
         chosen.chain(self.watched.get_mut(&id).map(|r| &mut **r))
     }
@@ -226,7 +236,8 @@ impl Edges {
         self.arrivals_of(id).for_each(|r| r.probe_ended_at = now);
     }
 
-    /// The phi of `id`. If there is both an outgoing and an incoming edge, returns the lower value.
+    /// The phi of `id`, if it is monitored. If heartbeats flow in both directions, returns the lower of the
+    /// two values.
     pub(super) fn phi(&self, now: Mono, id: MemberId, config: &config::Detector) -> Option<f64> {
         let chosen = self.get(id).map(|e| e.arrivals.phi(now, config));
         let watched = self.watched.get(&id).map(|r| r.phi(now, config));
@@ -241,24 +252,25 @@ impl Edges {
         chosen.or_else(|| self.watched.get(&id).and_then(|r| r.rtt))
     }
 
-    /// The estimate of the edge with the largest smoothed round-trip time.
-    pub(super) fn rtt_largest(&self) -> Option<Rtt> {
+    /// The round-trip time estimate of the slowest monitored peer.
+    pub(super) fn slowest_rtt(&self) -> Option<Rtt> {
         self.all_arrivals().filter_map(|(_, r)| r.rtt).max_by_key(|r| r.srtt)
     }
 
-    pub(super) fn rtt_sample(&mut self, id: MemberId, sample: Duration) {
+    pub(super) fn add_rtt_sample(&mut self, id: MemberId, sample: Duration) {
         self.arrivals_of(id).for_each(|r| Rtt::add(&mut r.rtt, sample));
     }
 
     /// Records a direct response, which shows that the link to the partner works.
     pub(super) fn record_direct_ack(&mut self, id: MemberId) {
         if let Some(edge) = self.get_mut(id) {
-            edge.ack_by = None;
+            edge.first_ack_deadline = None;
             edge.relayed = 0;
         }
     }
 
-    /// Records that a partner answered a probe only through a relay. Two in a row get it replaced (`D1`).
+    /// Records that a heartbeat partner answered a probe only through a relay. After two such probes in a
+    /// row, the partner is replaced (`D1`).
     pub(super) fn record_relayed_ack(&mut self, id: MemberId) {
         let is_full_mesh = self.is_full_mesh;
         let Some(edge) = self.get_mut(id) else { return };
@@ -268,15 +280,16 @@ impl Edges {
         }
     }
 
-    /// Excludes every edge's next interval from sampling, because the heartbeat schedule is changing.
-    fn restart_all(&mut self) {
+    /// Keeps the next heartbeat interval of every partner from being sampled, because the heartbeat schedule
+    /// is changing.
+    fn skip_next_samples(&mut self) {
         self.list.iter_mut().for_each(|e| e.restart = true);
     }
 
     fn remove(&mut self, id: MemberId) {
         let Some(at) = self.list.iter().position(|e| e.id == id) else { return };
         let edge = self.list.remove(at);
-        if step(self.seq_base, edge.seq) < SEQ_HALF {
+        if seq_step(self.seq_base, edge.seq) < SEQ_HALF_RANGE {
             self.seq_base = edge.seq;
         }
         if at < self.turn {
@@ -288,12 +301,13 @@ impl Edges {
         if self.list.is_empty() {
             self.next_beat = Mono::FAR;
         }
-        self.restart_all();
+        self.skip_next_samples();
     }
 }
 
-/// Whether `me` initiates the edge to `other` in a fully connected cluster. The smaller ID initiates if the
-/// lowest bits of both are equal, and the larger one otherwise.
+/// In a fully connected cluster, decides whether `me` sends heartbeats to `other`, or the other way around.
+/// The member with the smaller ID sends if the lowest bits of both IDs are equal, and otherwise the member
+/// with the larger ID sends.
 pub(super) fn initiates_edge(me: MemberId, other: MemberId) -> bool {
     if (me.0 ^ other.0) & 1 == 0 { me < other } else { me > other }
 }
@@ -311,20 +325,21 @@ impl Detector {
         self.edges.replace = None;
     }
 
-    /// Adds an edge at the back of the rotation, and sends its first BEAT immediately (`D2`).
+    /// Adds a heartbeat partner at the end of the round-robin order, and sends it a first heartbeat
+    /// immediately (`D2`).
     fn add_edge(&mut self, now: Mono, id: MemberId, chosen: bool, permanent: bool) {
         let edges = &mut self.edges;
-        edges.restart_all();
-        edges.seq_base = edges.seq_base.wrapping_add(SKIP_SAMPLE_STEP) & SEQ_MASK;
+        edges.skip_next_samples();
+        edges.seq_base = edges.seq_base.wrapping_add(SKIP_SAMPLE_SEQ_STEP) & SEQ_MASK;
         let edge = Edge {
             id,
             chosen,
             permanent,
-            arrivals: Arrivals::new(now, &self.config),
+            arrivals: HeartbeatArrivals::new(now, &self.config),
             seq: edges.seq_base,
             restart: false,
-            sent: [(0, Mono::default()); RECENT_BEATS],
-            ack_by: None,
+            sent: [(0, Mono::default()); UNACKED_BEATS_MAX],
+            first_ack_deadline: None,
             relayed: 0,
         };
         edges.list.reserve_exact(1);
@@ -334,20 +349,21 @@ impl Detector {
         self.first_beat(now, id);
     }
 
-    /// Sends the first BEAT to a partner, which must acknowledge it within the probe time. Called again if
-    /// the partner did not know this member (`J3`).
+    /// Sends the first heartbeat to a new partner, which is probed unless it acknowledges in time. Called
+    /// again if the partner dropped the heartbeat because it did not know this member (`J3`).
     pub fn first_beat(&mut self, now: Mono, id: MemberId) {
-        let ack_by = now + self.probe_time(id);
+        let first_ack_deadline = now + self.probe_time(id);
         let deaf = self.is_deaf(now);
         let skip_deadline = self.config.lacks(DetectorRule::FirstBeat);
         let Some(edge) = self.edges.get_mut(id) else { return };
-        edge.ack_by = (!skip_deadline).then_some(ack_by);
+        edge.first_ack_deadline = (!skip_deadline).then_some(first_ack_deadline);
         let seq = edge.next_seq(now);
         edge.restart = true;
         self.actions.push_back(DetectorAction::Beat { to: id, seq, once: false, deaf });
     }
 
-    /// Adds and removes edges to satisfy `D1`. Cheap if nothing has to change.
+    /// Adds and removes heartbeat partners to fit the current membership (`D1`). Cheap if nothing has to
+    /// change.
     pub(super) fn choose_edges(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         if !self.running {
             return;
@@ -412,17 +428,18 @@ impl Detector {
                 None => {}
             }
         }
-        self.drop_unwanted();
+        self.drop_unwanted_edges();
     }
 
-    fn drop_unwanted(&mut self) {
+    fn drop_unwanted_edges(&mut self) {
         let unwanted: Vec<MemberId> =
             self.edges.list.iter().filter(|e| !e.chosen && !e.permanent).map(|e| e.id).collect();
         unwanted.into_iter().for_each(|id| self.edges.remove(id));
     }
 
-    /// Replaces the partner in `Edges::replace`, if another alive member is available.
-    fn replace_relayed(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+    /// Replaces a heartbeat partner that is reachable only through relays, if another alive member is
+    /// available.
+    fn replace_relayed_partner(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         let Some(old) = self.edges.replace.take() else { return };
         let except: Vec<MemberId> = self.edges.ids().collect();
         let pick = roster.pick_alive(rng, 1, &except).pop();
@@ -430,12 +447,13 @@ impl Detector {
         edge.relayed = 0;
         if let Some(new) = pick {
             edge.chosen = false;
-            self.drop_unwanted();
+            self.drop_unwanted_edges();
             self.add_edge(now, new, true, false);
         }
     }
 
-    /// Adds a permanent edge to a member (`D1`). If the member restarts, the edge moves to the new instance.
+    /// Makes `id` a permanent heartbeat partner, so that its phi is always measured (`D1`). If the member
+    /// restarts, its new instance is observed instead.
     ///
     /// # Errors
     /// [`TooManyObserved`] if [`OBSERVED_MAX`] other members are already observed.
@@ -460,7 +478,7 @@ impl Detector {
         if let Some(edge) = self.edges.get_mut(id) {
             edge.permanent = false;
         }
-        self.drop_unwanted();
+        self.drop_unwanted_edges();
     }
 
     /// When an observed ID leaves the roster, observes the instance that replaced it, if there is one.
@@ -473,18 +491,18 @@ impl Detector {
         }
     }
 
-    /// Records a heartbeat on an incoming edge. Returns false if the sender cannot be monitored, because it
-    /// is not live or the table is full.
+    /// Records a periodic heartbeat from a peer, and starts monitoring the peer if necessary. Returns false
+    /// if the peer cannot be monitored, because it is not live or too many peers are monitored already.
     pub(super) fn record_beat(&mut self, now: Mono, from: MemberId, seq: u32, roster: &Roster) -> bool {
         let watched = &mut self.edges.watched;
         if !watched.contains_key(&from) {
-            if watched.len() >= crate::detector::WATCHED_MAX || !roster.is_live(from) {
+            if watched.len() >= crate::detector::MONITORED_PEERS_MAX || !roster.is_live(from) {
                 return false;
             }
-            watched.insert(from, Box::new(Arrivals::new(now, &self.config)));
+            watched.insert(from, Box::new(HeartbeatArrivals::new(now, &self.config)));
         }
         if let Some(arrivals) = watched.get_mut(&from) {
-            arrivals.arrive(now, seq & SEQ_MASK, &self.config);
+            arrivals.record_arrival(now, seq & SEQ_MASK, &self.config);
         }
         true
     }
@@ -496,8 +514,8 @@ impl Detector {
     /// Records the ACK of a periodic BEAT, and returns when that BEAT was sent.
     pub(super) fn record_beat_ack(&mut self, now: Mono, from: MemberId, seq: u32) -> Option<Mono> {
         let edge = self.edges.get_mut(from)?;
-        let at = edge.take_sent(seq)?;
-        edge.arrivals.arrive(now, seq, &self.config);
+        let at = edge.acknowledge_beat(seq)?;
+        edge.arrivals.record_arrival(now, seq, &self.config);
         Some(at)
     }
 
@@ -505,27 +523,27 @@ impl Detector {
         if self.edges.replace.is_some() {
             return Mono::default();
         }
-        let acks = self.edges.list.iter().filter_map(|e| e.ack_by);
+        let acks = self.edges.list.iter().filter_map(|e| e.first_ack_deadline);
         let next = acks.fold(self.edges.next_beat, Mono::min);
         // `is_probed_or_suspect` is the expensive check, so it runs only for a timer that would be the
         // earliest.
-        let silences = self.edges.all_arrivals().map(|(id, arrivals)| (id, arrivals.silent_at()));
+        let silences = self.edges.all_arrivals().map(|(id, arrivals)| (id, arrivals.overdue_at()));
         silences
             .fold(next, |next, (id, at)| if at < next && !self.is_probed_or_suspect(id) { at } else { next })
     }
 
     /// Sends due BEATs (`D2`), and probes members whose heartbeats are overdue (`D4`).
     pub(super) fn run_edges(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
-        self.replace_relayed(now, roster, rng);
-        self.run_beat(now, rng);
+        self.replace_relayed_partner(now, roster, rng);
+        self.send_due_beats(now, rng);
         let mut silent: Vec<MemberId> = Vec::new();
         for edge in &mut self.edges.list {
-            if edge.ack_by.is_some_and(|at| at <= now) {
-                edge.ack_by = None;
+            if edge.first_ack_deadline.is_some_and(|at| at <= now) {
+                edge.first_ack_deadline = None;
                 silent.push(edge.id);
             }
         }
-        silent.extend(self.edges.all_arrivals().filter(|(_, r)| r.silent_at() <= now).map(|(id, _)| id));
+        silent.extend(self.edges.all_arrivals().filter(|(_, r)| r.overdue_at() <= now).map(|(id, _)| id));
         for id in silent {
             if !self.is_probed_or_suspect(id) {
                 self.probe_if_live(now, id, roster);
@@ -533,7 +551,7 @@ impl Detector {
         }
     }
 
-    fn run_beat(&mut self, now: Mono, rng: &mut Rng) {
+    fn send_due_beats(&mut self, now: Mono, rng: &mut Rng) {
         if now < self.edges.next_beat {
             return;
         }
@@ -545,16 +563,16 @@ impl Detector {
             edges.next_beat = Mono::FAR;
             return;
         }
-        // A pause of this process distorts the next interval on every edge.
+        // If this process was paused, the next heartbeat interval of every partner will be irregular.
         let late = now - edges.next_beat > h / 8;
         if late {
-            edges.restart_all();
+            edges.skip_next_samples();
         }
         let groups = count.min(self.config.partners);
         let end = ((edges.turn * groups / count + 1) * count).div_ceil(groups);
         for edge in edges.list.iter_mut().take(end).skip(edges.turn) {
-            // Groups shift when edges are added or removed. An interval shortened by that must not be
-            // sampled.
+            // Adding or removing partners shifts the schedule. An interval that was shortened by the shift
+            // must not be sampled.
             edge.restart |= now - edge.last_sent() < h.mul_f64(0.9);
             let (to, seq) = (edge.id, edge.next_seq(now));
             self.actions.push_back(DetectorAction::Beat { to, seq, once: false, deaf });
@@ -562,8 +580,8 @@ impl Detector {
         edges.turn = end % count;
         edges.next_beat = now + rng.jitter(h / groups as u32, 0.02);
         if let Some(next) = edges.list.get(edges.turn).filter(|_| !late) {
-            // After edges were removed, keep the next edge from waiting much longer than one heartbeat
-            // interval.
+            // After partners were removed, the next partner could wait much longer than one heartbeat
+            // interval. Send its heartbeat earlier.
             if edges.next_beat > next.last_sent() + h.mul_f64(1.04) {
                 edges.next_beat = (next.last_sent() + h).max(now);
             }

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::contacts::{PARTITION_SWEEP_CONTACTS, RequestKind};
+use super::contacts::{CONTACTS_AFTER_PARTITION, RequestKind};
 use super::{Detector, DetectorAction, VerdictInfo};
 use crate::config::DetectorRule;
 use crate::member::{Claim, Incarnation, MemberId};
@@ -17,28 +17,31 @@ use crate::wire::Message;
 /// Maximum running probes, and maximum queued probes. When the queue is full, its oldest probe is dropped.
 pub(super) const PROBES_MAX: usize = 1_024;
 
-/// Maximum retries of a probe during which some members responded, but no relay did (`D6`).
+/// Maximum retries of a probe when none of its relays responded, although other members did (`D6`).
 const NO_RELAY_RETRIES_MAX: u32 = 3;
 
-const ISOLATED_TRIES_MAX: u32 = 7;
+const ISOLATED_BACKOFF_STEPS_MAX: u32 = 7;
 
-/// Delay before retrying a probe that no member responded to. It grows linearly, up to eight times this value
-/// (`D6`).
-const ISOLATED_DELAY: Duration = Duration::from_secs(1);
+/// Delay before retrying a probe during which no member responded at all. The delay grows linearly, up to
+/// eight times this value (`D6`).
+const ISOLATED_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// How long a probe without any response counts as evidence of isolation. Exceeds the longest retry delay.
-const UNANSWERED_TTL: Duration = Duration::from_secs(15);
+/// How long a probe without any response counts as evidence that this member is isolated. Must exceed the
+/// longest delay between probe retries.
+const ISOLATION_EVIDENCE_TTL: Duration = Duration::from_secs(15);
 
-/// Minimum time between searches for reachable members while no relay responds.
-const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
-/// Each search pings 1 / `SEARCH_DIVISOR` of the live members, and at most [`SEARCH_MAX`].
-const SEARCH_DIVISOR: usize = 8;
-const SEARCH_MAX: usize = 256;
+/// While no relay responds to a probe, this member pings random peers to find reachable ones. This is the
+/// minimum time between those searches.
+const PEER_SEARCH_INTERVAL: Duration = Duration::from_millis(500);
+/// A search for reachable peers pings the live members divided by this number, and at most
+/// [`PEER_SEARCH_PINGS_MAX`].
+const PEER_SEARCH_DIVISOR: usize = 8;
+const PEER_SEARCH_PINGS_MAX: usize = 256;
 
-/// Shortest probe round.
-const ROUND_MIN: Duration = Duration::from_millis(100);
-/// Longest probe round.
-const ROUND_MAX: Duration = Duration::from_millis(250);
+/// Minimum time that a probe waits for a response before it pings again.
+const PROBE_ROUND_DURATION_MIN: Duration = Duration::from_millis(100);
+/// Maximum time that a probe's first attempt waits for a response before it pings again.
+const PROBE_ROUND_DURATION_MAX: Duration = Duration::from_millis(250);
 
 /// After this long without a response from any member, silent peers are marked as dead locally (`D14`).
 pub(super) const ISOLATION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -47,20 +50,21 @@ pub(super) const ISOLATION_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 struct Probe {
     incarnation: Incarnation,
-    /// A dead claim to send with each PING, so that the target can refute it (`D12`).
+    /// A peer's report that the probed member is dead. It is sent with each PING, so that the member can
+    /// refute it (`D12`).
     report: Option<Box<Claim>>,
     first_began_at: Mono,
     /// When the current attempt started.
     began: Mono,
-    /// `Detector::answers` when this attempt started. If it is unchanged at the end, this member may be
-    /// isolated.
+    /// The detector's count of received responses when this attempt started. If the count is unchanged at the
+    /// end, this member may be isolated.
     answers: u64,
-    /// Number of rounds sent in this attempt.
+    /// Number of rounds of pings sent in this attempt.
     round: u32,
     length: Duration,
-    /// Number of RECEIPTs in this attempt.
+    /// Number of times in this attempt that a relay confirmed a request to ping the probed member.
     receipts: usize,
-    /// Relays used in this attempt.
+    /// The members that were asked in this attempt to ping the probed member indirectly.
     relays: Vec<MemberId>,
     isolated_tries: u32,
     no_relay_retries: u32,
@@ -73,13 +77,13 @@ struct QueuedProbe {
     report: Option<Box<Claim>>,
 }
 
-/// Running and queued probes, by target.
+/// Running and queued probes, by probed member.
 #[derive(Debug, Default)]
 pub(super) struct Probes {
     running: Timed<MemberId, Probe>,
     waiting: VecDeque<QueuedProbe>,
     /// Earliest time for the next search for reachable members.
-    search_from: Mono,
+    next_peer_search_at: Mono,
 }
 
 impl Probes {
@@ -92,14 +96,15 @@ impl Probes {
         (self.running.len(), self.waiting.len())
     }
 
-    /// The incarnation at which `id` is being probed, if it is.
+    /// The incarnation of `id` that is being probed, or `None` if `id` is not being probed.
     pub(super) fn incarnation(&self, id: MemberId) -> Option<Incarnation> {
         let running = self.running.get(&id).map(|p| p.incarnation);
         running.or_else(|| self.waiting.iter().find(|w| w.id == id).map(|w| w.incarnation))
     }
 
-    /// Counts the RECEIPT for a PING_VIA sent at `at`, unless it belongs to an earlier attempt.
-    pub(super) fn receipt(&mut self, target: MemberId, at: Mono) {
+    /// Counts a relay's confirmation of the request, sent at `at`, to ping `target`. Confirmations for an
+    /// earlier attempt of the probe are ignored.
+    pub(super) fn record_receipt(&mut self, target: MemberId, at: Mono) {
         if let Some(probe) = self.running.get_mut(&target).filter(|p| p.began <= at) {
             probe.receipts += 1;
         }
@@ -111,17 +116,18 @@ impl Probes {
 }
 
 impl Detector {
-    /// Duration of one probe round. Based on the target's round-trip time, falling back to the slowest edge
-    /// and then to `rtt_initial`.
-    pub(super) fn round_of(&self, id: Option<MemberId>) -> Duration {
+    /// How long a probe of `id` waits for a response to each round of pings. Derived from the round-trip time
+    /// to `id`, or else to the slowest monitored peer, or else from `rtt_initial`.
+    pub(super) fn probe_round_duration(&self, id: Option<MemberId>) -> Duration {
         let own = id.and_then(|id| self.edges.rtt_of(id));
-        let rtt = own.or_else(|| self.edges.rtt_largest());
-        rtt.map_or(self.rtt_initial, |r| r.round()).clamp(ROUND_MIN, ROUND_MAX)
+        let rtt = own.or_else(|| self.edges.slowest_rtt());
+        rtt.map_or(self.rtt_initial, |r| r.probe_round())
+            .clamp(PROBE_ROUND_DURATION_MIN, PROBE_ROUND_DURATION_MAX)
     }
 
     /// Duration of all rounds of a probe of `id`.
     pub(super) fn probe_time(&self, id: MemberId) -> Duration {
-        self.round_of(Some(id)) * self.config.probe_rounds
+        self.probe_round_duration(Some(id)) * self.config.probe_rounds
     }
 
     /// Whether `id` is a suspect, or has a running or queued probe. Missed heartbeats then start no further
@@ -140,7 +146,8 @@ impl Detector {
         }
     }
 
-    /// Starts or queues a probe. If `id` already has one, only attaches `report` to it.
+    /// Starts a probe of `id`, or queues it if too many are running. If `id` already has a probe, only
+    /// attaches the death report `report` to that probe.
     pub(super) fn start_probe(
         &mut self,
         now: Mono,
@@ -189,9 +196,9 @@ impl Detector {
         true
     }
 
-    /// Starts an attempt. Its first round is a direct PING without relays.
+    /// Starts or retries the probe of `id`. The first round is a direct PING, without relays.
     fn begin_attempt(&mut self, now: Mono, id: MemberId) {
-        let length = self.round_of(Some(id));
+        let length = self.probe_round_duration(Some(id));
         let answers = self.answers;
         let Some(probe) = self.probes.running.get_mut(&id) else { return };
         probe.began = now;
@@ -202,11 +209,12 @@ impl Detector {
         probe.relays.clear();
         let due = now + probe.length;
         self.probes.running.set_due(id, due);
-        self.ping(now, id);
+        self.send_probe_ping(now, id);
     }
 
-    /// Sends a PING, preceded by the dead or suspect claim that the target needs to refute.
-    fn ping(&mut self, now: Mono, id: MemberId) {
+    /// Sends a PING to `id`. If `id` is suspected or reported dead, that accusation is sent first, so that
+    /// `id` can refute it.
+    fn send_probe_ping(&mut self, now: Mono, id: MemberId) {
         let report = self.probes.running.get(&id).and_then(|p| p.report.as_deref().cloned());
         if let Some(claim) = report.or_else(|| self.claim_of(id)) {
             self.send(id, Message::Claims(vec![claim]));
@@ -215,7 +223,7 @@ impl Detector {
         self.send(id, Message::Ping { seq, origin: None });
     }
 
-    /// Starts the rounds that are due, and concludes probes whose last round has timed out.
+    /// Sends the next pings of the probes that are due, and concludes probes whose last pings have timed out.
     pub(super) fn run_probes(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         while let Some(id) = self.probes.running.next_due(now) {
             let Some(probe) = self.probes.running.get(&id) else { return };
@@ -224,12 +232,12 @@ impl Detector {
             } else if probe.round < self.config.probe_rounds {
                 self.next_round(now, id, roster, rng);
             } else {
-                self.verdict(now, id, roster, rng);
+                self.conclude_attempt(now, id, roster, rng);
             }
         }
     }
 
-    /// Starts a later round: a direct PING, and a PING_VIA to each of a few new relays.
+    /// Continues a probe: pings `id` directly again, and asks a few new relays to ping it too.
     fn next_round(&mut self, now: Mono, id: MemberId, roster: &Roster, rng: &mut Rng) {
         let Some(probe) = self.probes.running.get_mut(&id) else { return };
         probe.round += 1;
@@ -237,7 +245,8 @@ impl Detector {
         let mut relays = roster.pick(rng, self.config.relays, |relay| {
             relay != id && roster.is_alive(relay) && !probe.relays.contains(&relay)
         });
-        // No relay has confirmed, so few members may be reachable. Include the one that was heard from last.
+        // No relay has responded yet, so few members may be reachable. Use the member that was heard from
+        // last as a relay.
         let heard = self.last_sender;
         if probe.round > 2
             && probe.receipts == 0
@@ -253,18 +262,20 @@ impl Detector {
         relays.extend(roster.pick_alive(rng, self.config.relays - relays.len(), &except));
         probe.relays.extend(&relays);
         self.probes.running.set_due(id, due);
-        self.ping(now, id);
+        self.send_probe_ping(now, id);
         for relay in relays {
             let seq = self.requests.push(now, relay, RequestKind::Via(id));
             self.send(relay, Message::PingVia { seq, target: id });
         }
     }
 
-    /// Concludes an attempt whose last round has timed out (`D6`).
-    fn verdict(&mut self, now: Mono, id: MemberId, roster: &Roster, rng: &mut Rng) {
+    /// Handles a probe whose last pings have timed out. Suspects `id`, or retries if the fault may lie with
+    /// this member's own network (`D6`).
+    fn conclude_attempt(&mut self, now: Mono, id: MemberId, roster: &Roster, rng: &mut Rng) {
         let (answers, unanswered_since) = (self.answers, self.unanswered_since(now));
         let Some(probe) = self.probes.running.get_mut(&id) else { return };
-        // Drop the probe if the target has left, died or refuted in the meantime.
+        // Drop the probe if the probed member has left, died or announced a newer incarnation in the
+        // meantime.
         let live = roster.status(id).filter(|(_, liveness)| liveness.is_live());
         let Some((incarnation, _)) = live.filter(|(known, _)| *known <= probe.incarnation) else {
             self.end_probe(now, id);
@@ -281,24 +292,25 @@ impl Detector {
                 self.declare_isolated(now, id);
                 return;
             }
-            let due = now + ISOLATED_DELAY * (1 + probe.isolated_tries);
-            probe.isolated_tries = (probe.isolated_tries + 1).min(ISOLATED_TRIES_MAX);
+            let due = now + ISOLATED_RETRY_DELAY * (1 + probe.isolated_tries);
+            probe.isolated_tries = (probe.isolated_tries + 1).min(ISOLATED_BACKOFF_STEPS_MAX);
             probe.round = 0;
             self.probes.running.set_due(id, due);
-            self.search(now, roster, rng);
+            self.search_reachable_peers(now, roster, rng);
         } else if no_receipts && probe.no_relay_retries < NO_RELAY_RETRIES_MAX {
             // Some members responded, but no relay did. Retry with longer rounds and other relays.
             probe.no_relay_retries += 1;
             self.begin_attempt(now, id);
-            self.search(now, roster, rng);
+            self.search_reachable_peers(now, roster, rng);
         } else {
-            // A relay confirmed, none was available, or the retries are used up: suspect the target.
+            // Suspect the probed member: a relay responded, no relay was available, or the retries are used
+            // up.
             let (pings, relays, receipts) = (probe.round, probe.relays.len(), probe.receipts);
             let relayed = receipts > 0;
             self.end_probe(now, id);
             if relayed && receipts * 2 < relays {
                 // Most relays are silent too, so the failure probably affects more members.
-                self.sweep(now, PARTITION_SWEEP_CONTACTS, rng);
+                self.schedule_random_contacts(now, CONTACTS_AFTER_PARTITION, rng);
             }
             if self.suspicions.accused_by(id, incarnation, roster.my_id()) {
                 return;
@@ -310,19 +322,19 @@ impl Detector {
         }
     }
 
-    /// Since when probes have had no response from any member, if that is still the case.
+    /// When this member's probes stopped getting responses from any member; `None` if they get responses.
     pub(super) fn unanswered_since(&self, now: Mono) -> Option<Mono> {
-        self.unanswered.filter(|(_, at)| now - *at <= UNANSWERED_TTL).map(|(since, _)| since)
+        self.unanswered.filter(|(_, at)| now - *at <= ISOLATION_EVIDENCE_TTL).map(|(since, _)| since)
     }
 
     /// Pings a sample of members to find reachable ones (`D6`). On the small side of a partition, random
     /// relays would rarely find them.
-    fn search(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
-        if now < self.probes.search_from {
+    fn search_reachable_peers(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+        if now < self.probes.next_peer_search_at {
             return;
         }
-        self.probes.search_from = now + SEARCH_INTERVAL;
-        let asked = (roster.live_count() / SEARCH_DIVISOR).clamp(1, SEARCH_MAX);
+        self.probes.next_peer_search_at = now + PEER_SEARCH_INTERVAL;
+        let asked = (roster.live_count() / PEER_SEARCH_DIVISOR).clamp(1, PEER_SEARCH_PINGS_MAX);
         let others = roster.pick(rng, asked, |id| roster.is_alive(id) && !self.probes.running.contains(&id));
         for id in others {
             let seq = self.requests.push(now, id, RequestKind::Ping);

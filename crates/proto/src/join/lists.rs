@@ -1,11 +1,12 @@
-//! Pulls the member list and the state entries, and chooses the *source* to pull them from (`J1`).
+//! Downloads (*pulls*) the member list and the state entries during a join, and chooses the peer to download
+//! them from, the *source* (`J1`).
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::pull::{Pull, PullSource, TRIES_MAX};
+use super::pull::{Pull, PullSource, TRIES_PER_SOURCE_MAX};
 use super::ready::PULL_RETRY_INTERVAL;
-use super::{HelloReason, Join, JoinAction, PARTNER_CONTACTS, PEERS_MAX, Phase, PullProgress};
+use super::{HelloReason, Join, JoinAction, PARTNER_CONTACT_COUNT, Phase, PullProgress, SUGGESTED_PEERS_MAX};
 use crate::member::{Member, MemberId};
 use crate::record::Tree;
 use crate::rng::Rng;
@@ -13,18 +14,22 @@ use crate::roster::Roster;
 use crate::time::{Mono, Now};
 use crate::wire::{Message, Page};
 
-/// Maximum PULLs without progress, across all sources, before the member list is left to anti-entropy.
-const MEMBER_TRIES_MAX: u32 = 16;
-/// Maximum PULLs without progress, across all sources, before the entries are left to anti-entropy.
-const ENTRY_TRIES_MAX: u32 = 8;
-/// Number of sources that may decline, because they are still joining, before falling back to the seed.
-const REFUSALS_MAX: u32 = 3;
-/// Number of unresponsive sources before falling back to the seed. The seed is known to be live, but comes
-/// last: each list costs it tens of kilobytes, and a thousand members may join through it.
-const SILENT_MAX: u32 = 3;
+/// After this many requests without progress, the download of the member list is abandoned, and anti-entropy
+/// fetches the rest.
+const MEMBER_PULL_TRIES_MAX: u32 = 16;
+/// After this many requests without progress, the download of the entries is abandoned, and anti-entropy
+/// fetches the rest.
+const ENTRY_PULL_TRIES_MAX: u32 = 8;
+/// After this many peers have declined a download because they are still joining, this member downloads from
+/// the seed instead.
+const DECLINED_PULLS_MAX: u32 = 3;
+/// After this many peers have not responded, this member downloads from the seed instead. The seed is known
+/// to be live, but is the last resort: each download costs it tens of kilobytes, and a thousand members may
+/// join through it.
+const SILENT_SOURCES_MAX: u32 = 3;
 /// Delays from receiving the member list to each contact with the heartbeat partners. The contacts reveal
 /// members that joined concurrently, and repeat because the partners may still be joining too.
-const PARTNER_CONTACT_DELAYS: [Duration; PARTNER_CONTACTS] = [
+const PARTNER_CONTACT_DELAYS: [Duration; PARTNER_CONTACT_COUNT] = [
     Duration::from_millis(100),
     Duration::from_millis(200),
     Duration::from_millis(400),
@@ -33,8 +38,8 @@ const PARTNER_CONTACT_DELAYS: [Duration; PARTNER_CONTACTS] = [
 ];
 
 impl Join {
-    /// Starts pulling the member list from the first of `peers`, or else from `seed`. `admitted` is whether
-    /// `seed` has already admitted this member.
+    /// Starts downloading the member list from the first of `peers`, or else from `seed`. `admitted` is
+    /// whether `seed` has already admitted this member.
     pub(super) fn begin_pull(
         &mut self,
         now: Mono,
@@ -47,24 +52,30 @@ impl Join {
         let mine = |&(id, address): &(MemberId, SocketAddr)| {
             id == roster.my_id() || address == roster.me().address()
         };
-        self.peers = peers.iter().take(PEERS_MAX).filter(|p| !mine(p) && p.0 != seed.id()).copied().collect();
+        self.peers = peers
+            .iter()
+            .take(SUGGESTED_PEERS_MAX)
+            .filter(|p| !mine(p) && p.0 != seed.id())
+            .copied()
+            .collect();
         let welcomed = PullSource::new((seed.id(), seed.address()), admitted);
         self.welcomed_by = Some(welcomed);
         let source = self.peers.first().map_or(welcomed, |peer| PullSource::new(*peer, false));
         self.pull = Some(Pull::new(Tree::Members, source));
-        self.request_spread(now, source, roster);
+        self.request_announcement(now, source, roster);
         self.send_pull(now, roster);
     }
 
-    /// Asks the source to announce this member to the cluster, unless another member already does.
-    fn request_spread(&mut self, now: Mono, source: PullSource, roster: &Roster) {
-        if source.admitted && self.pull.as_ref().is_some_and(|p| !p.is_spread) {
+    /// Asks the peer that serves the download to announce this member to the cluster, unless another peer
+    /// already does.
+    fn request_announcement(&mut self, now: Mono, source: PullSource, roster: &Roster) {
+        if source.admitted && self.pull.as_ref().is_some_and(|p| !p.is_announced) {
             self.send_hello(now, source.address, HelloReason::Source, true, roster);
         }
     }
 
-    /// Starts pulling from a random known member, for when this member was admitted but missed the WELCOME.
-    /// Returns false if no other member is known.
+    /// Starts downloading the member list from a random known member. This is for a member that was admitted,
+    /// but whose WELCOME was lost. Returns false if no other member is known.
     pub(super) fn pull_from_any(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) -> bool {
         let other = roster.pick_live(rng, 1).first().and_then(|&id| roster.get(id));
         if let Some(other) = &other {
@@ -73,11 +84,11 @@ impl Join {
         other.is_some()
     }
 
-    /// Rejoins under a new ID after a synchronization history conflict (`S7`), pulling both lists from
-    /// `from`.
+    /// Rejoins under a new ID, and downloads the member list and the entries from `from`. Called after this
+    /// member has dropped its old entries because it was absent for too long (`S7`).
     pub fn pull_again(&mut self, now: Now, from: &Member, roster: &Roster) {
         self.pending.clear();
-        self.partner_contacts = [Mono::FAR; PARTNER_CONTACTS];
+        self.partner_contacts = [Mono::FAR; PARTNER_CONTACT_COUNT];
         self.next_hello_at = Mono::FAR;
         self.metrics.renewals += 1;
         // Stale entries were dropped, so the state restored from disk is incomplete.
@@ -86,7 +97,8 @@ impl Join {
         self.begin_pull(now.mono, from, false, &[], roster);
     }
 
-    /// Sends the next PULL, or a HELLO if the source has not admitted this member yet.
+    /// Requests the next pages of the download. If the serving peer has not admitted this member yet, sends
+    /// it a join request (HELLO) instead.
     fn send_pull(&mut self, now: Mono, roster: &Roster) {
         let Some(pull) = self.pull.as_mut() else { return };
         let (tree, source, cursor) = (pull.tree, pull.source, pull.cursor);
@@ -104,16 +116,17 @@ impl Join {
         });
     }
 
-    /// Handles admission by a candidate source. The first candidate to respond becomes the source.
+    /// Handles admission by a peer that was asked to serve the download. The download uses the first peer
+    /// that responds.
     pub(super) fn handle_admitted(&mut self, now: Mono, from: SocketAddr, by: &Member, roster: &Roster) {
         let Some(pull) = self.pull.as_mut() else { return };
-        pull.is_spread = true;
+        pull.is_announced = true;
         if pull.source.admitted {
             return;
         }
         if [from, by.address()].contains(&pull.source.address) {
-            // The process at this address may have restarted. Update the fallback too, so that the old ID is
-            // not used again.
+            // The process at this address may have restarted under a new ID. If it is also the seed that the
+            // download falls back to, update that ID too.
             if let Some(known) = self.welcomed_by.as_mut().filter(|w| w.id == pull.source.id) {
                 known.id = by.id();
             }
@@ -125,10 +138,10 @@ impl Join {
         self.send_pull(now, roster);
     }
 
-    /// Records a PAGE from a datagram or stream, and sends the next PULL when needed.
+    /// Records a downloaded page that arrived by datagram or stream, and requests more pages when needed.
     pub fn handle_page(&mut self, now: Now, from: MemberId, page: &Page, roster: &Roster) -> PullProgress {
         if self.pull.as_ref().is_some_and(|p| p.is_refused(from, page)) {
-            self.handle_no_list(now.mono, roster);
+            self.handle_pull_declined(now.mono, roster);
             return PullProgress::Ignored;
         }
         let is_from_synced = self.is_peer_synced(from);
@@ -150,13 +163,14 @@ impl Join {
         PullProgress::More
     }
 
-    /// Switches source because the current one is still joining and has no list. Tries two other peers, then
-    /// the seed. If all of them are new, the list is left to anti-entropy.
-    fn handle_no_list(&mut self, now: Mono, roster: &Roster) {
+    /// Continues the download from another peer, because the current one is still joining and has nothing to
+    /// serve. Tries two other peers, then the seed. If all of them are new, the download is abandoned and
+    /// left to anti-entropy.
+    fn handle_pull_declined(&mut self, now: Mono, roster: &Roster) {
         let Some(pull) = self.pull.as_mut() else { return };
         pull.refusals += 1;
         let fit = |id: MemberId| id != pull.source.id && !pull.tried.contains(&id);
-        let peer = self.peers.iter().find(|p| fit(p.0) && pull.refusals < REFUSALS_MAX);
+        let peer = self.peers.iter().find(|p| fit(p.0) && pull.refusals < DECLINED_PULLS_MAX);
         let peer = peer.map(|peer| PullSource::new(*peer, false));
         match peer.or_else(|| self.welcomed_by.filter(|s| fit(s.id))) {
             Some(next) => {
@@ -165,24 +179,25 @@ impl Join {
             }
             None => {
                 let source = (pull.tree == Tree::Entries && pull.is_empty()).then_some(pull.source.id);
-                self.give_up(now, roster);
+                self.abandon_pull(now, roster);
                 self.actions.extend(source.map(|source| JoinAction::NoEntries { source }));
             }
         }
     }
 
-    fn give_up(&mut self, now: Mono, roster: &Roster) {
+    fn abandon_pull(&mut self, now: Mono, roster: &Roster) {
         let Some(pull) = self.pull.as_ref() else { return };
         self.metrics.pulls_given_up += 1;
         let (tree, source) = (pull.tree, pull.source);
         self.finish_pull(now, tree, source, roster);
     }
 
-    /// Advances after a pull has completed or been abandoned: from the member list to the entries, or from
-    /// the entries to the end of the join.
+    /// Takes the next step of the join after a download has completed or been abandoned. The member list is
+    /// followed by the entries, and the entries finish the join.
     fn finish_pull(&mut self, now: Mono, tree: Tree, source: PullSource, roster: &Roster) {
         let pull = self.pull.take();
-        let (is_complete, is_spread) = pull.as_ref().map_or((false, false), |p| (p.complete, p.is_spread));
+        let (is_complete, is_announced) =
+            pull.as_ref().map_or((false, false), |p| (p.complete, p.is_announced));
         match tree {
             Tree::Members => {
                 self.actions.push_back(JoinAction::StartDetector);
@@ -193,23 +208,23 @@ impl Join {
                 }
                 self.phase = Phase::PullingEntries;
                 let source = PullSource { stream_failed: false, ..source };
-                self.pull.insert(Pull::new(Tree::Entries, source)).is_spread = is_spread;
+                self.pull.insert(Pull::new(Tree::Entries, source)).is_announced = is_announced;
                 self.send_pull(now, roster);
             }
             Tree::Entries => {
                 self.finish_join(now);
                 if is_complete && !self.readiness.lacks_entries() && !self.is_store_full() {
-                    self.handle_pulled(source.id, pull.is_some_and(|p| !p.has_unsynced_source));
+                    self.handle_entries_pulled(source.id, pull.is_some_and(|p| !p.has_unsynced_source));
                 }
             }
         }
     }
 
-    /// Pulls the entries from `from`, for a member that has joined without them.
+    /// Downloads all entries from `from`, for a member that has joined without them.
     pub(super) fn pull_entries(&mut self, now: Mono, from: MemberId, roster: &Roster) {
         if let Some(profile) = roster.profile(from).filter(|_| self.pull.is_none()) {
             let source = PullSource::new((profile.id, profile.address), true);
-            self.pull.insert(Pull::new(Tree::Entries, source)).is_spread = true;
+            self.pull.insert(Pull::new(Tree::Entries, source)).is_announced = true;
             self.send_pull(now, roster);
         }
     }
@@ -226,42 +241,43 @@ impl Join {
         self.end_join_call(true);
     }
 
-    /// Handles a stream PULL that was declined (`busy`) or whose stream broke. The rest is requested again
-    /// after a delay; if the stream broke, the member list falls back to datagrams.
+    /// Handles a download over a stream that was declined (`busy`) or whose stream broke. The remaining pages
+    /// are requested again after a delay. If the stream broke, the member list falls back to datagrams.
     pub fn handle_pull_failed(&mut self, now: Now, tree: Tree, busy: bool) {
         if let Some(pull) = self.pull.as_mut().filter(|p| p.tree == tree && p.streaming) {
             pull.streaming = false;
             pull.source.stream_failed = !busy;
-            pull.restart_wait(now.mono);
+            pull.restart_timeout(now.mono);
         }
     }
 
-    /// Handles a member that died, left or restarted. If it was the source, switches source immediately. A
-    /// new process at its address has a different list, and needs a new handshake.
+    /// Handles a member that died, left or restarted. If that member was serving the download, switches to
+    /// another peer immediately. A new process at the same address has different data, and needs a new
+    /// handshake.
     pub fn handle_gone(&mut self, now: Now, id: MemberId) {
         self.record_source_gone(id);
         if let Some(pull) = self.pull.as_mut().filter(|p| p.source.id == id) {
             pull.source.admitted = false;
-            pull.tries = TRIES_MAX;
+            pull.tries = TRIES_PER_SOURCE_MAX;
             pull.retry_at = now.mono;
         }
     }
 
-    /// Retries a PULL that has timed out, switching source if necessary.
+    /// Retries a download request that has timed out, switching to another peer if necessary.
     pub(super) fn retry_pull(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         let Some(pull) = self.pull.as_mut().filter(|p| p.retry_at <= now) else { return };
         self.metrics.pulls_repeated += 1;
         pull.tries += 1;
         pull.tries_total += 1;
-        let tries_max = if pull.tree == Tree::Members { MEMBER_TRIES_MAX } else { ENTRY_TRIES_MAX };
+        let tries_max = if pull.tree == Tree::Members { MEMBER_PULL_TRIES_MAX } else { ENTRY_PULL_TRIES_MAX };
         if pull.tries_total >= tries_max {
-            self.give_up(now, roster);
+            self.abandon_pull(now, roster);
             return;
         }
-        // A candidate that ignores HELLO may be dead. Try another one as well; the first to respond becomes
-        // the source.
+        // A peer that ignores the join request may be dead. Ask another peer as well; the download uses the
+        // first that responds.
         let silent = !pull.source.admitted;
-        if pull.tries >= TRIES_MAX || silent {
+        if pull.tries >= TRIES_PER_SOURCE_MAX || silent {
             let fit = |id: MemberId| id != pull.source.id && !pull.tried.contains(&id);
             let fallback = self.welcomed_by.filter(|s| fit(s.id));
             let peer = self.peers.iter().find(|p| fit(p.0)).copied();
@@ -270,18 +286,21 @@ impl Join {
                 Some((id, roster.profile(id)?.address))
             });
             let peer = peer.map(|peer| PullSource::new(peer, false));
-            let next =
-                if silent && pull.tries_total >= SILENT_MAX { fallback.or(peer) } else { peer.or(fallback) };
+            let next = if silent && pull.tries_total >= SILENT_SOURCES_MAX {
+                fallback.or(peer)
+            } else {
+                peer.or(fallback)
+            };
             let same = PullSource { stream_failed: false, ..pull.source };
             let next = next.unwrap_or(same);
             pull.change_source(next);
-            self.request_spread(now, next, roster);
+            self.request_announcement(now, next, roster);
         }
         self.resend_pull(now, roster);
     }
 
-    /// Resends the PULL. If the source is no longer live, sends HELLO instead, because a new process at its
-    /// address must admit this member first.
+    /// Resends the download request. If the serving peer is no longer live, sends a join request (HELLO)
+    /// instead, because a new process at its address must admit this member first.
     fn resend_pull(&mut self, now: Mono, roster: &Roster) {
         if let Some(pull) = self.pull.as_mut() {
             pull.source.admitted &= roster.is_live(pull.source.id);

@@ -21,9 +21,9 @@ pub struct PhiOptions {
     /// Extra silence tolerated beyond the mean (Pekko's `acceptable-heartbeat-pause`). Must not be negative.
     /// Default: 0.
     pub acceptable_pause_ms: f64,
-    /// Expected interval, which seeds the window at the first heartbeat so that phi rises from then on. It
-    /// becomes two samples at 75% and 125% (as in Pekko), or one sample for the exponential model (as in
-    /// Cassandra).
+    /// Estimated heartbeat interval, which lets phi rise before any interval has been measured. The first
+    /// heartbeat adds two samples, at 75% and 125% of the estimate (as in Pekko). The exponential model adds
+    /// the estimate itself (as in Cassandra).
     ///
     /// Default: `None`, which keeps phi at 0 until the second heartbeat. For [`Model::Pekko`], `None`
     /// means 1000.
@@ -91,8 +91,8 @@ impl core::error::Error for PhiError {}
 /// A phi accrual failure detector for one resource. The caller supplies times in milliseconds from any
 /// monotonic clock, and every interval between heartbeats is sampled.
 ///
-/// With [`Model::Pekko`] it matches Pekko's `PhiAccrualFailureDetector`: it seeds two samples, uses the
-/// logistic formula, and does not sample an interval in which phi reached the threshold.
+/// With [`Model::Pekko`] it matches Pekko's `PhiAccrualFailureDetector`: it starts with two estimated
+/// samples, uses the logistic formula, and does not sample an interval in which phi reached the threshold.
 #[derive(Clone, Debug)]
 pub struct PhiAccrualDetector {
     pub(super) options: PhiOptions,
@@ -128,12 +128,12 @@ impl PhiAccrualDetector {
     /// Records a heartbeat at `now_ms`. Errors: [`PhiError::TimeNotFinite`], [`PhiError::TimeBackwards`].
     pub fn heartbeat(&mut self, now_ms: f64) -> Result<(), PhiError> {
         match self.silence_ms(now_ms)? {
-            None => self.push_prior(),
+            None => self.push_initial_estimate(),
             Some(silence_ms) => {
                 let outage = self.options.model == Model::Pekko
                     && self.phi_after(silence_ms) >= self.options.threshold;
                 if !outage {
-                    self.window.push(duration(silence_ms));
+                    self.window.push(duration_from_ms(silence_ms));
                 }
             }
         }
@@ -172,7 +172,8 @@ impl PhiAccrualDetector {
         self.window.std_dev_ms()
     }
 
-    /// The number of intervals in the window, prior samples included.
+    /// The number of intervals in the window, including the initial samples from
+    /// `first_heartbeat_estimate_ms`.
     #[must_use]
     pub fn samples(&self) -> usize {
         self.window.len()
@@ -193,21 +194,21 @@ impl PhiAccrualDetector {
         }
     }
 
-    fn push_prior(&mut self) {
+    fn push_initial_estimate(&mut self) {
         let pekko_default_ms = (self.options.model == Model::Pekko).then_some(1000.0);
         let Some(estimate_ms) = self.options.first_heartbeat_estimate_ms.or(pekko_default_ms) else {
             return;
         };
         if self.options.model == Model::Exponential {
-            self.window.push(duration(estimate_ms));
+            self.window.push(duration_from_ms(estimate_ms));
         } else {
-            self.window.push(duration(estimate_ms * 0.75));
-            self.window.push(duration(estimate_ms * 1.25));
+            self.window.push(duration_from_ms(estimate_ms * 0.75));
+            self.window.push(duration_from_ms(estimate_ms * 1.25));
         }
     }
 }
 
-/// Rounds to whole microseconds. The float cast saturates.
-fn duration(interval_ms: f64) -> Duration {
+/// Converts milliseconds to a `Duration`, rounded to whole microseconds. Out-of-range values saturate.
+fn duration_from_ms(interval_ms: f64) -> Duration {
     Duration::from_micros((interval_ms * 1e3).round() as u64)
 }

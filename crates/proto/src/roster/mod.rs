@@ -23,7 +23,7 @@ use crate::record::{RecordHasher, RumorId};
 use crate::rng::Rng;
 use crate::time::Mono;
 
-/// A member's position on the relay tree's ring: the low 32 bits of its random ID.
+/// A member's position on the ring that orders members for relaying: the low 32 bits of its random ID.
 pub fn ring_position(id: MemberId) -> u32 {
     id.0 as u32
 }
@@ -36,28 +36,29 @@ pub struct Roster {
     hasher: RecordHasher,
     hash_seed: u64,
     me: MemberId,
-    /// Free slots have the ID 0.
+    /// The member records, which the indexes refer to by position. Free slots have the ID 0.
     slots: Vec<Member>,
     free_slots: Vec<u32>,
     by_id: HashTable<u32>,
     by_name: HashTable<u32>,
     by_rumor: Option<BTreeMap<RumorId, u32>>,
-    /// The ring: position and slot of each live member, in ascending order.
+    /// The live members in ring order, each as (ring position, index in `slots`).
     ring: Vec<(u32, u32)>,
-    /// Members that are dead or have left, with the time of that change.
+    /// Members that are dead or have left, each with the time at which this member learned of it.
     gone: BTreeMap<MemberId, Mono>,
     /// The entries of `gone` in expiry order.
     gone_by_time: BTreeSet<(Mono, MemberId)>,
     /// Number of dead members in `gone`.
     dead: usize,
-    /// Members evicted from a full table, until [`Roster::handle_timeout`] returns them.
+    /// Members that were evicted because the table was full. Kept until [`Roster::handle_timeout`] returns
+    /// them.
     evicted: Vec<Member>,
-    /// IDs of replaced instances, each with the slot of the newer instance that took its name.
+    /// The former IDs of restarted members, each with the slot of the new instance that has the same name.
     retired: BTreeMap<MemberId, u32>,
     /// Sum of the hashes of all live members. The Merkle root is derived from it.
     sum: u128,
     alive: usize,
-    /// Incremented on every change.
+    /// Incremented on every change to the table, so that callers can detect stale caches.
     changes: u64,
     members_max: usize,
     forget_after: Duration,
@@ -179,7 +180,7 @@ impl Roster {
         self.find_name(name).map(|s| self.member(s))
     }
 
-    /// The newer instance that replaced `id`, if any.
+    /// The new instance of the member that had the ID `id`, if that member has restarted.
     pub fn successor(&self, id: MemberId) -> Option<Member> {
         self.retired.get(&id).map(|&s| self.member(s))
     }
@@ -232,13 +233,13 @@ impl Roster {
         self.ring.iter().map(|&(_, s)| &*self.slots[s as usize].profile)
     }
 
-    /// The live member at a ring index, wrapping around. `None` if no member is live.
+    /// The live member at `index` in ring order, wrapping around. `None` if no member is live.
     pub fn live_at(&self, index: usize) -> Option<MemberId> {
         let (_, slot) = self.ring.get(index.checked_rem(self.ring.len())?)?;
         Some(self.slots[*slot as usize].profile.id)
     }
 
-    /// The ring index of `id`.
+    /// The index of `id` among the live members in ring order.
     ///
     /// # Errors
     /// If the member is not live, returns the index where it would be inserted.
@@ -246,8 +247,8 @@ impl Roster {
         self.ring.binary_search(&(ring_position(id), self.find_slot(id).unwrap_or(0)))
     }
 
-    /// Number of live members before ring position `place`, which is also the index of the first one at or
-    /// after it.
+    /// Number of live members whose ring position is below `place`. This is also the index of the first live
+    /// member at or after `place`.
     pub fn live_below(&self, place: u32) -> usize {
         self.ring.partition_point(|&(other, _)| other < place)
     }
@@ -347,8 +348,8 @@ impl Roster {
         dead.get(rng.below(dead.len())).copied()
     }
 
-    /// The hash that a member contributes to the Merkle tree.
-    fn element(&self, slot: u32) -> u128 {
+    /// The hash that the member in `slot` contributes to the Merkle tree.
+    fn merkle_element(&self, slot: u32) -> u128 {
         let s = &self.slots[slot as usize];
         let hash = self.hasher.profile_hash(&s.profile);
         self.hasher.member_element(s.profile.id, hash, s.incarnation.0)
@@ -365,7 +366,7 @@ impl Roster {
     }
 
     fn insert(&mut self, now: Mono, member: Member) {
-        let (profile, liveness) = (shared::shared(&member.profile), member.liveness);
+        let (profile, liveness) = (shared::intern_profile(&member.profile), member.liveness);
         let member = Member { profile, ..member };
         let slot = self.free_slots.pop().unwrap_or(self.slots.len() as u32);
         match self.slots.get_mut(slot as usize) {
@@ -392,8 +393,8 @@ impl Roster {
         }
     }
 
-    /// Builds the rumor ID index on first use, which saves memory in simulated members that never need it.
-    /// Building it in bulk also packs the B-tree nodes fully.
+    /// Builds the index for looking up members by rumor ID, unless it exists. Building it on demand saves
+    /// memory in simulated members that never need it, and packs the B-tree nodes fully.
     pub fn index_rumors(&mut self) {
         if self.by_rumor.is_none() {
             let used = (0..).zip(&self.slots).filter(|(_, s)| s.profile.id != MemberId::NONE);
@@ -426,15 +427,15 @@ impl Roster {
         (ring_position(self.slots[slot as usize].profile.id), slot)
     }
 
-    /// Sets a slot's liveness and adds it to the matching lists and counters. The slot must not be in any of
-    /// them yet.
+    /// Sets the liveness of the member in `slot`, and adds the member to the matching lists and counters. It
+    /// must not be in any of them yet.
     fn add_to_counts(&mut self, slot: u32, liveness: Liveness, since: Mono) {
         self.slots[slot as usize].liveness = liveness;
         if liveness.is_live() {
             let key = self.ring_key(slot);
             let at = self.ring.partition_point(|other| *other < key);
             self.ring.insert(at, key);
-            self.sum = self.sum.wrapping_add(self.element(slot));
+            self.sum = self.sum.wrapping_add(self.merkle_element(slot));
             self.alive += usize::from(liveness == Liveness::Alive);
         } else {
             let id = self.slots[slot as usize].profile.id;
@@ -444,11 +445,11 @@ impl Roster {
         }
     }
 
-    /// Removes a slot from all lists and counters.
+    /// Removes the member in `slot` from the lists and counters of live and departed members.
     fn remove_from_counts(&mut self, slot: u32) {
         let (liveness, id) = (self.slots[slot as usize].liveness, self.slots[slot as usize].profile.id);
         if let Ok(at) = self.ring.binary_search(&self.ring_key(slot)) {
-            self.sum = self.sum.wrapping_sub(self.element(slot));
+            self.sum = self.sum.wrapping_sub(self.merkle_element(slot));
             self.alive -= usize::from(liveness == Liveness::Alive);
             self.ring.remove(at);
         } else if let Some(since) = self.gone.remove(&id) {
@@ -457,19 +458,19 @@ impl Roster {
         }
     }
 
-    fn change(&mut self, now: Mono, slot: u32, edit: impl FnOnce(&mut Member) -> Liveness) {
+    fn edit_slot(&mut self, now: Mono, slot: u32, edit: impl FnOnce(&mut Member) -> Liveness) {
         self.remove_from_counts(slot);
         let liveness = edit(&mut self.slots[slot as usize]);
         self.add_to_counts(slot, liveness, now);
         self.changes += 1;
     }
 
-    fn swap_profile(&mut self, now: Mono, slot: u32, profile: Arc<Profile>) {
+    fn replace_profile(&mut self, now: Mono, slot: u32, profile: Arc<Profile>) {
         if let Some(index) = &mut self.by_rumor {
             index.remove(&self.hasher.member_rumor(&self.slots[slot as usize].profile));
         }
-        self.change(now, slot, |s| {
-            s.profile = shared::shared(&profile);
+        self.edit_slot(now, slot, |s| {
+            s.profile = shared::intern_profile(&profile);
             s.liveness
         });
         self.index_rumor(slot);
@@ -501,7 +502,7 @@ impl Roster {
     /// # Errors
     /// Describes the first inconsistency found.
     pub fn audit(&self) -> Result<(), String> {
-        let sum = self.ring.iter().fold(0u128, |sum, &(_, s)| sum.wrapping_add(self.element(s)));
+        let sum = self.ring.iter().fold(0u128, |sum, &(_, s)| sum.wrapping_add(self.merkle_element(s)));
         if sum != self.sum {
             return Err("member sum differs from a rebuild".into());
         }
