@@ -21,8 +21,8 @@ use setting::{Above, Within, choices, options};
 
 pub use setting::{ConfigError, Setting};
 
-/// How records are gossiped (`gossip.mode`). In every mode, claims are pushed and anti-entropy repairs what
-/// gossip misses.
+/// How records are gossiped (`gossip.mode`). In every mode, liveness claims are sent in full, and
+/// anti-entropy repairs what gossip misses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mode {
     /// New records are sent in full. Older ones are announced by ID, and members request those that they
@@ -37,9 +37,11 @@ pub enum Mode {
 /// How a member decides to stop gossiping a rumor, after Demers et al. (1987).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Loss {
-    /// After each counted contact, stop with probability 1/k.
+    /// Each time that the rumor is sent to a peer, stop with probability 1/k. With feedback, only peers that
+    /// already knew the rumor count.
     Coin,
-    /// Stop after k counted contacts. With feedback, they must be consecutive.
+    /// Stop after sending the rumor k times. With feedback, only consecutive sends to peers that already knew
+    /// it count.
     Counter,
 }
 
@@ -53,12 +55,13 @@ pub enum Interest {
         /// Whether a contact counts only if the peer already knew the rumor.
         feedback: bool,
         loss: Loss,
-        /// The paper's k; at least 1.
+        /// How persistent the gossip is: a rumor stops after k contacts, or with probability 1/k after each.
+        /// At least 1.
         k: u8,
     },
 }
 
-/// Which member bootstraps a group of lock voters (`locks.bootstrap`).
+/// Which member may create the group of voters that elects the lock coordinator (`locks.bootstrap`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Bootstrap {
     /// The first member that needs a lock.
@@ -126,19 +129,21 @@ impl Gossip {
 pub enum DetectorRule {
     /// `D1`: a member picks new heartbeat partners when the number of live members has doubled.
     NewChoice,
-    /// `D2`: the first heartbeat must be acknowledged.
+    /// `D2`: the first heartbeat to a new partner must be acknowledged.
     FirstBeat,
-    /// `D6`: a failed probe raises no suspicion unless a relay sent a RECEIPT.
+    /// `D6`: a failed probe raises no suspicion unless a member that was asked to relay a ping confirmed the
+    /// request.
     Receipts,
     /// `D8`: members that do not monitor a suspect also probe it.
     Checkers,
-    /// `D9`: a suspicion with only one accuser is gossiped again.
+    /// `D9`: a suspicion that only one member has raised is gossiped again.
     Reminder,
     /// `D10`: a member that gets no responses may itself be isolated, so it declares no member dead.
     IsolationGuard,
     /// `D10`: a suspect gets a final check before it is declared dead.
     FinalCheck,
-    /// `D11`: other members are contacted after a death.
+    /// `D11`: after a member is declared dead, other members are contacted to check whether they have failed
+    /// too.
     Sweep,
     /// `D11`: a death is gossiped as a rumor.
     DeathRumor,
@@ -236,27 +241,30 @@ options! {
 /// detects the loss.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RepairRule {
-    /// `S5`: two listed records are treated as versions of one entry only if both are unmatched. Disabling
-    /// this also disables full sessions, which would hide the loss.
+    /// `S5`: two listed records with the same short key hash count as versions of one entry only if neither
+    /// has an exact match in the other list. Disabling this also disables the full exchange (`S8`), which
+    /// would hide the loss.
     Lists,
-    /// `S8`: a difference that persists is repaired by a full session.
+    /// `S8`: if a difference persists, anti-entropy exchanges every record in the differing buckets.
     Whole,
     /// `J5`: a leaving member hands its writes over to a member that stays.
     Handover,
-    /// Values that expired prematurely under a fast clock are restored.
+    /// Values that expired too early, because the local clock was ahead, are restored.
     Lifetimes,
-    /// `J1`: a member that has pulled no entries becomes ready only after a comparison as of its start time
-    /// or later.
+    /// `J1`: a member that has downloaded no entries becomes ready only after comparing its state with a
+    /// peer's as of its own start time or later.
     Present,
     /// `J1`: a comparison with one peer makes a member ready only if that peer is ready.
     Vouched,
-    /// `J1`: a ready member does not make a peer ready as of a second in which it may have missed writes.
+    /// `J1`: a ready member does not let a peer become ready by comparing the state as of a second in which
+    /// the ready member itself may have missed writes.
     Skipped,
     /// `J1`: members whose initial sync was interrupted wait for a dead member that may have more state.
     Interrupted,
-    /// `S10`: short tombstones. Disabling them also disables partial lists (`S13`).
+    /// `S10`: tombstones of values with a TTL are removed early. Disabling this also disables anti-entropy in
+    /// two passes (`S13`).
     ShortTombstones,
-    /// `S10`: a version inherits the retention of each version that it replaces.
+    /// `S10`: a key's tombstone is kept for as long as any overwritten version of the key required.
     Inheritance,
 }
 
@@ -418,8 +426,11 @@ impl Config {
         self.bytes_per_second_max.min(self.datagram_bytes_per_second_max)
     }
 
-    /// The bandwidth limit for bulk transfers and all other traffic combined, in bytes per second. `None`
-    /// below 10 MB/s, where datagrams are just as fast because a writer sends only one copy of each (`T4`).
+    /// The bandwidth limit for bulk transfers over streams and all other traffic combined, in bytes per
+    /// second.
+    ///
+    /// `None` if the limit is below 10 MB/s, which disables bulk transfers. Datagrams are then just as fast,
+    /// because a busy writer sends each record to only one peer (`T4`).
     pub fn bulk_rate(&self) -> Option<u64> {
         Some(self.bytes_per_second_max).filter(|rate| *rate >= 10_000_000)
     }
@@ -429,7 +440,8 @@ impl Config {
         self.limits.value_bytes_max + 64 * 1024
     }
 
-    /// Maximum bytes of messages in one datagram, which excludes the header and `seal_bytes`.
+    /// Maximum total size of the messages in one datagram. This excludes the header, and the bytes added by
+    /// encryption or the checksum.
     pub fn max_payload(&self) -> usize {
         self.limits.datagram_bytes_max.saturating_sub(self.seal_bytes + crate::wire::HEADER_BYTES)
     }

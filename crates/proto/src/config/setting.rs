@@ -20,7 +20,7 @@ macro_rules! options {
         }
 
         impl $name {
-            /// The defaults for members in one data centre.
+            /// The default settings, which suit members in one data centre.
             pub fn lan() -> $name {
                 $name { $($field: $default,)* }
             }
@@ -65,7 +65,7 @@ macro_rules! choices {
 
 pub(super) use {choices, options};
 
-/// The type of an option's value.
+/// A type that an option's value can have, which can be parsed from a string and checked against a range.
 pub trait Setting: Sized {
     /// Parses the string that the TypeScript layer passes. Durations are in milliseconds.
     fn read(text: &str) -> Option<Self>;
@@ -115,7 +115,7 @@ impl<T: Setting> Setting for Option<T> {
     }
 }
 
-/// Whole seconds, which the user gives in milliseconds.
+/// An option of type `u8` is a number of whole seconds, which the user gives in milliseconds.
 impl Setting for u8 {
     fn read(text: &str) -> Option<u8> {
         let ms: u32 = text.parse().ok()?;

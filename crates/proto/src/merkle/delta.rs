@@ -2,14 +2,15 @@
 
 use super::tree::{FANOUT, LEVEL_MAX, node_exists};
 
-/// The level whose nodes group the changes.
+/// Changes are grouped by the Merkle tree node at this level that they fall under.
 const GROUP_LEVEL: u8 = 2;
-/// The number of groups, and of buckets in each.
+/// The number of groups of changes, and also the number of Merkle buckets that each group covers.
 const WIDTH: usize = 256;
 /// Maximum changes in a group's list. A longer list would take more memory than one sum per bucket.
 const LISTED_MAX: usize = if cfg!(test) { 4 } else { 128 };
 
-/// A bucket and the amount added to it. The amount is split so that a change takes 24 bytes instead of 32.
+/// A bucket and the amount added to its sum. The 128-bit amount is stored as two halves, so that a change
+/// takes 24 bytes instead of 32.
 #[derive(Clone, Copy, Debug)]
 struct Change(u16, [u64; 2]);
 
@@ -19,7 +20,8 @@ impl Change {
     }
 }
 
-/// The changes below one node of [`GROUP_LEVEL`]: a list while they are few, and then a sum for each bucket.
+/// The changes under one tree node at [`GROUP_LEVEL`]. A few changes are stored as a list, and many as one
+/// sum per bucket.
 #[derive(Clone, Debug, Default)]
 struct Group {
     total: u128,
@@ -58,7 +60,7 @@ impl Group {
 /// 256 sums.
 #[derive(Clone, Debug, Default)]
 pub struct Delta {
-    /// The changes while they are too few for `groups`.
+    /// A plain list of the changes, used until there are enough of them to allocate `groups`.
     listed: Vec<Change>,
     groups: Vec<Group>,
     group_bytes: usize,
@@ -85,7 +87,8 @@ impl Delta {
         self.group_bytes += group.heap_bytes();
     }
 
-    /// Adds the delta of each of a node's children to `sums`. Does nothing for a bucket or an invalid node.
+    /// For each child of the node at `level` and `index`, adds the child's net change to `sums`. Does nothing
+    /// if the node is a leaf or does not exist.
     pub fn add_children(&self, level: u8, index: u16, sums: &mut [u128; FANOUT]) {
         if level >= LEVEL_MAX || !node_exists(level, index) {
             return;
@@ -113,7 +116,7 @@ impl Delta {
         }
     }
 
-    /// Approximate bytes of memory.
+    /// The approximate memory that this delta uses, in bytes.
     #[must_use]
     pub fn heap_bytes(&self) -> usize {
         self.listed.capacity() * size_of::<Change>()

@@ -1,6 +1,7 @@
 //! The keyed hashes of a cluster.
 
-/// The keys for all hashes that members compare: those of elements, names and nodes.
+/// The BLAKE3 keys for all hashes that members compare: hashes of records, of record names and of Merkle
+/// nodes.
 ///
 /// They are derived only from the cluster label, so rotating the encryption keys changes no hash. Each use
 /// has its own key, for domain separation. The hash is keyed BLAKE3, which processes up to 64 bytes in one
@@ -14,7 +15,7 @@ pub struct HashKey {
 }
 
 impl HashKey {
-    /// The key of the cluster with this label.
+    /// Derives the hash keys from the cluster's label.
     #[must_use]
     pub fn new(label: &str) -> Self {
         Self {
@@ -25,31 +26,33 @@ impl HashKey {
         }
     }
 
-    /// Hashes a record's 64-byte summary into the element that represents it in a tree.
+    /// Hashes a record's 64-byte summary into the 128-bit value that the record adds to a Merkle tree.
     #[must_use]
     pub fn element(&self, block: &[u8; 64]) -> u128 {
         first_u128(&keyed_hash(&self.element, block))
     }
 
-    /// The hash of a record's name or key, which orders records.
+    /// Hashes a member name or a state key. Records are ordered by this hash.
     #[must_use]
     pub fn name(&self, name: &[u8]) -> u64 {
         first_u64(&keyed_hash(&self.name, name))
     }
 
-    /// The bucket of a record: the first 16 bits of [`Self::name`], so that buckets keep its order.
+    /// The Merkle bucket of a record: the first 16 bits of its name hash, so that buckets are in the same
+    /// order as the hashes.
     #[must_use]
     pub fn bucket_of(name_hash: u64) -> u16 {
         (name_hash >> 48) as u16
     }
 
-    /// Hashes input of any length to 256 bits, for input that is too long for the block of [`Self::element`].
+    /// Hashes input of any length to 256 bits. Used for fields that are too long for the 64-byte summary that
+    /// [`Self::element`] takes.
     #[must_use]
     pub fn long(&self, bytes: &[u8]) -> [u8; 32] {
         *keyed_hash(&self.long, bytes).as_bytes()
     }
 
-    /// The wire digest of a node with this sum. Costs one BLAKE3 block.
+    /// The 32-bit digest of a Merkle node with this sum, as sent to peers. Costs one BLAKE3 block.
     #[must_use]
     pub fn node(&self, salt: u32, level: u8, index: u16, sum: u128) -> u32 {
         let mut block = [0u8; 23];
@@ -60,10 +63,10 @@ impl HashKey {
         first_u64(&keyed_hash(&self.node, &block)) as u32
     }
 
-    /// The root that a BEAT carries: [`Self::node`] at level 0, over [`super::MerkleTree::total`].
+    /// The Merkle root digest that a heartbeat carries, computed from [`super::MerkleTree::total`].
     ///
-    /// For entries, `salt` is the second that the BEAT names, and `total` excludes later changes. For
-    /// members, `salt` is 0.
+    /// For the tree of entries, `salt` is the past second that the heartbeat refers to, and `total` excludes
+    /// later changes. For the tree of members, `salt` is 0.
     #[must_use]
     pub fn root(&self, salt: u32, total: u128) -> u32 {
         self.node(salt, 0, 0, total)

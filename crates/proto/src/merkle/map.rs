@@ -44,7 +44,7 @@ struct Node {
 
 #[derive(Clone, Debug)]
 enum Content {
-    /// In order of key hash.
+    /// The leaf's entries, sorted by key hash.
     Leaf(Vec<Entry>),
     Inner {
         count: usize,

@@ -7,9 +7,10 @@ use super::key::HashKey;
 
 /// The number of buckets, which are the tree's leaves.
 pub const BUCKETS: usize = 1 << 16;
-/// Children per node.
+/// The number of children of each inner node.
 pub const FANOUT: usize = 16;
-/// The deepest level; level `l` has 16^l nodes, level 0 is the total.
+/// The deepest level of the tree, whose nodes are the buckets. Level `l` has 16^l nodes, and level 0 is the
+/// root.
 pub const LEVEL_MAX: u8 = 4;
 
 /// Whether `level <= 4` and `index < 16^level`. Use it to validate a node that a peer names.
@@ -27,8 +28,9 @@ pub fn bucket_range(level: u8, index: u16) -> RangeInclusive<u16> {
     first as u16..=(first + width - 1) as u16
 }
 
-/// The level at which a session stops descending a tree of `n` records, and lists them instead (`S4`). This
-/// is 0 for `n <= 220`, and otherwise the first level with at most 16 records per node, up to 4.
+/// The tree level at which anti-entropy stops comparing digests and lists the records instead, for a tree of
+/// `n` records (`S4`). This is 0 for `n <= 220`, and otherwise the first level with at most 16 records per
+/// node, up to 4.
 #[must_use]
 pub fn list_level(n: usize) -> u8 {
     if n <= 220 {
@@ -37,14 +39,15 @@ pub fn list_level(n: usize) -> u8 {
     (0..LEVEL_MAX).find(|level| n <= FANOUT * nodes(*level)).unwrap_or(LEVEL_MAX)
 }
 
-/// Compares two members' digests of a node's children. Returns the bitmap for DIFF: bit `i` is set if child
-/// `i` differs.
+/// Compares two members' digests of a node's children. Returns a bitmap in which bit `i` is set if child `i`
+/// differs, as sent in a DIFF message.
 #[must_use]
 pub fn differing(ours: &[u32; FANOUT], theirs: &[u32; FANOUT]) -> u16 {
     ours.iter().zip(theirs).enumerate().fold(0, |bits, (i, (a, b))| bits | (u16::from(a != b) << i))
 }
 
-/// The 16 digests of a node's children (see [`MerkleTree::digests`]), whose sums `sum(level, index)` returns.
+/// Computes the digests of a node's 16 children, like [`MerkleTree::digests`]. The callback
+/// `sum(level, index)` supplies each child's sum.
 #[must_use]
 pub fn child_digests(
     key: &HashKey,
@@ -68,12 +71,12 @@ fn nodes(level: u8) -> usize {
     1 << (4 * u32::from(level.min(LEVEL_MAX)))
 }
 
-/// Index at `level` of the node above `bucket`.
+/// The index of the node at `level` that contains `bucket`.
 fn above(level: u8, bucket: u16) -> usize {
     usize::from(bucket) >> (4 * u32::from(LEVEL_MAX - level.min(LEVEL_MAX)))
 }
 
-/// The sums of the buckets: a sorted map while few are used, an array once most are.
+/// The sum of each bucket. Stored as a sorted map while few buckets are used, and as an array once most are.
 #[derive(Clone, Debug)]
 enum BucketSums {
     Sparse(BTreeMap<u16, u128>),
@@ -111,8 +114,8 @@ impl BucketSums {
     }
 }
 
-/// A 16-ary tree of wrapping 128-bit sums over 2^16 buckets (`S4`). The module docs explain why sums are
-/// safe.
+/// A 16-ary Merkle tree over 2^16 buckets, in which each node is the wrapping 128-bit sum of the record
+/// hashes (*elements*) below it (`S4`). The module docs explain why sums are safe.
 ///
 /// An update costs one addition per level. Memory grows with the number of elements N: level `l` gets an
 /// array once N > 16^l, and frees it below a quarter of that. Up to 65,536 elements, the buckets are a sparse
@@ -135,7 +138,7 @@ impl Default for MerkleTree {
 }
 
 impl MerkleTree {
-    /// An empty tree; it holds no memory.
+    /// Creates an empty tree without allocating.
     #[must_use]
     pub fn new() -> Self {
         Self { len: 0, total: 0, middle: Vec::new(), bottom: BucketSums::Sparse(BTreeMap::new()) }
@@ -163,7 +166,7 @@ impl MerkleTree {
         self.change(bucket, new.wrapping_sub(old));
     }
 
-    /// Reads a bucket's sum to prefetch it, if the tree is large. The returned value has no meaning.
+    /// Loads a bucket's sum into the CPU cache, if the tree is large. The returned value has no meaning.
     pub(crate) fn peek(&self, bucket: u16) -> u32 {
         match &self.bottom {
             BucketSums::Dense(sums) => sums.get(usize::from(bucket)).map_or(0, |sum| *sum as u32),
@@ -183,13 +186,14 @@ impl MerkleTree {
         self.len == 0
     }
 
-    /// The sum of all elements: level 0.
+    /// The sum of all elements, which is the sum of the root node.
     #[must_use]
     pub fn total(&self) -> u128 {
         self.total
     }
 
-    /// The deepest level with an array of its own.
+    /// The deepest level whose sums are stored in an array. Sums of deeper nodes are computed from the
+    /// buckets on demand.
     #[must_use]
     pub fn levels(&self) -> u8 {
         match self.bottom {
@@ -221,11 +225,11 @@ impl MerkleTree {
         }
     }
 
-    /// The 16 digests of a node's children, as sent in WALK and DIFF. Returns `None` for a bucket or an
-    /// invalid node.
+    /// The digests of a node's 16 children, which anti-entropy sends in WALK and DIFF messages. Returns
+    /// `None` if the node is a leaf or does not exist.
     ///
-    /// `undo(level, index)` is subtracted from each child's sum. It returns the net effect of the changes
-    /// after the compared second (see [`Delta`](super::Delta)).
+    /// To get the digests of a past second, `undo(level, index)` returns the net change to a child since then
+    /// (see [`Delta`](super::Delta)). That amount is subtracted from the child's sum.
     #[must_use]
     pub fn digests(
         &self,
@@ -250,7 +254,7 @@ impl MerkleTree {
         self.bottom.change(bucket, amount);
     }
 
-    /// Allocates the next level and distributes the buckets over it.
+    /// Allocates the array for the next deeper level, and computes its sums from the buckets.
     fn grow(&mut self) {
         let level = self.middle.len() as u8 + 1;
         let mut sums = vec![0u128; nodes(level)];

@@ -26,20 +26,22 @@ pub const ROWS_MAX: usize = 4_096;
 pub const BYTES_MAX: usize = 1 << 20;
 /// Delay before changes to the member list are saved.
 const SAVE_MEMBERS_DELAY: Duration = Duration::from_secs(2);
-/// How often the peers' last synchronized times are saved. The interval is shorter if the grace period is
-/// under a few hours. After a restart, these times show how long the member was absent (`S7`).
+/// How often to save when this member last synchronized with each peer. After a restart, these times show how
+/// long the member was absent (`S7`). The interval is shorter if tombstones are kept for less than a few
+/// hours.
 const HISTORY_INTERVAL: Duration = Duration::from_secs(600);
 
-/// The name of the row that stores a cluster identity.
+/// The name of the row that stores a cluster's ID on disk.
 fn cluster_row(id: u64) -> Arc<str> {
     format!("\u{1}{id:016x}").into()
 }
 
-/// Describes a peer's row on disk.
+/// Which version of a peer's member record is on disk.
 struct PeerRow {
     id: MemberId,
     revision: u64,
-    /// Whether this process has seen the peer in its roster, as opposed to only loading its row.
+    /// Whether this process has seen the peer in its member table, as opposed to only loading the peer from
+    /// disk.
     is_seen: bool,
 }
 
@@ -52,18 +54,21 @@ pub struct Persistence {
     in_flight: Option<(u64, u64)>,
     /// The number of entry changes that are on disk.
     saved: u64,
-    /// The value of `saved` that a caller is waiting for.
+    /// A caller is waiting until this many entry changes are on disk.
     awaited: u64,
-    /// Whether an unsaved vote is holding up other members.
+    /// Whether other members are waiting for this member's lock vote to be saved, so that the next batch must
+    /// be written immediately.
     urgent: bool,
     /// When the oldest unsaved entry change was recorded.
     waiting_since: Option<Mono>,
     /// When the oldest unsaved member change was recorded.
     members_since: Option<Mono>,
-    /// The state of the roster ([`Roster::changes`]) that is on disk or being written.
+    /// The member table's change counter when the peers were last added to a batch. If the counter has moved
+    /// on, they need saving again.
     roster_changes: Option<u64>,
     members: BTreeMap<Arc<str>, PeerRow>,
-    /// Identities of the cluster that are on disk or being written.
+    /// The cluster IDs that are on disk or being written. A cluster has several if other clusters have merged
+    /// into it.
     clusters: Vec<u64>,
     started: Mono,
     forget_after: Duration,
@@ -84,7 +89,7 @@ impl Persistence {
         }
     }
 
-    /// Enables saving, and schedules the first batch, which contains this member's own row.
+    /// Enables saving, and schedules the first batch, which saves this member's own name, ID and clock.
     pub fn start(&mut self, now: Now) {
         self.on = true;
         self.started = now.mono;
@@ -101,13 +106,13 @@ impl Persistence {
         if self.members.len() >= self.members_max && !self.members.contains_key(&member.name) {
             return false;
         }
-        // Revision 0 forces the row to be rewritten once the peer is seen.
+        // Use revision 0, so that the row is rewritten once the peer appears in the member table.
         let saved = PeerRow { id: member.id, revision: 0, is_seen: false };
         self.members.insert(member.name.clone(), saved);
         true
     }
 
-    /// Returns the cluster identity stored in this row, or `None` if the row describes a peer. Identities are
+    /// Returns the cluster ID stored in this row, or `None` if the row describes a peer. Cluster IDs are
     /// saved as member rows with invalid names, so that older releases can read the file.
     pub fn restore_cluster(&mut self, row: &SavedPeer) -> Option<u64> {
         let id = row.id.0;
@@ -121,7 +126,7 @@ impl Persistence {
         Some(id)
     }
 
-    /// Appends the writes that change the saved cluster identities to `ids`.
+    /// Appends the disk writes that replace the saved cluster IDs with `ids`.
     pub fn save_clusters(&mut self, ids: &[u64], own: SocketAddr, writes: &mut Vec<Write>) {
         let gone = self.clusters.iter().filter(|id| !ids.contains(id));
         writes.extend(gone.map(|&id| Write::NoMember(cluster_row(id))));
@@ -133,13 +138,14 @@ impl Persistence {
                 id: MemberId(id),
                 incarnation: Incarnation(0),
                 liveness: Liveness::Left,
-                // Older releases treat this row as a peer's. Our own address keeps them from contacting
-                // another host.
+                // Older releases mistake this row for a peer. Using this member's own address keeps them from
+                // contacting another host.
                 address: own,
             })
         }));
         self.clusters = ids.to_vec();
-        // Otherwise a change of identities alone would keep a batch due until the roster changes.
+        // Stop the timer for saving members. If only the cluster IDs had changed, a batch would otherwise
+        // stay due until the member table changes.
         self.members_since = None;
     }
 
@@ -148,7 +154,7 @@ impl Persistence {
         self.awaited = self.awaited.max(changes_made);
     }
 
-    /// Sets whether a vote is waiting to be saved.
+    /// Sets whether a lock vote is waiting to be saved, in which case the next batch is due immediately.
     pub fn await_votes(&mut self, wait: bool) {
         self.urgent = wait;
     }
@@ -158,8 +164,8 @@ impl Persistence {
         self.saved
     }
 
-    /// Starts the batch timers if anything is unsaved. `changes_made` counts all entry changes, and `taken`
-    /// those that are already in a batch.
+    /// Starts the timers for the next batch if any entries or members are unsaved. `changes_made` counts all
+    /// entry changes so far, and `taken` counts those that are already in a batch.
     pub fn record_changes(
         &mut self,
         now: Mono,
@@ -192,8 +198,8 @@ impl Persistence {
         entries.min(members).min(self.history_at + self.history_every)
     }
 
-    /// Starts a batch with this member's own row. If due, also adds the changed peer rows and the peers' last
-    /// synchronized times.
+    /// Starts a batch with this member's own row. If the member table has changed or a periodic save is due,
+    /// also adds the changed peers, and when this member last synchronized with each peer.
     pub fn begin_batch(
         &mut self,
         now: Now,
@@ -221,8 +227,8 @@ impl Persistence {
         writes
     }
 
-    /// Appends the rows of peers that have changed, and removes the rows of peers that the roster has
-    /// forgotten.
+    /// Appends the disk writes that save the peers that have changed, and remove the peers that the member
+    /// table has forgotten.
     fn add_changed_members(&mut self, now: Mono, roster: &Roster, writes: &mut Vec<Write>) {
         let me = roster.my_id();
         for member in roster.iter().filter(|m| m.id() != me) {
@@ -242,7 +248,8 @@ impl Persistence {
                 address: profile.address,
             }));
         }
-        // Keep the row of a peer that this process has not seen for as long as a dead member is remembered.
+        // A saved peer that this process has never seen stays on disk for as long as a dead member would be
+        // remembered.
         let keeps_unseen = now < self.started + self.forget_after;
         self.members.retain(|name, saved| {
             let keep = if saved.is_seen {

@@ -11,23 +11,25 @@ use crate::entry::Entry;
 use crate::member::{Generation, Incarnation, Liveness, MemberId};
 use crate::time::{Second, Stamp, Wall};
 
-/// First character of the name of a saved voter's row (`U12`). A digit and the voter's name follow.
+/// Marks a row that stores a lock voter instead of a peer (`U12`). The row's name is this character, a digit
+/// and the voter's name.
 pub(crate) const VOTER: char = '\u{3}';
-/// First character of the name of a former ID's row. The ID follows, so that merged directories keep the IDs
-/// of both.
+/// Marks a row that stores the member ID of an earlier process that used this storage directory. The row's
+/// name is this character and the ID, so that merging two directories keeps the IDs of both.
 pub(crate) const FORMER_ID: char = '\u{4}';
 
-/// This member's own identity, which it needs after a restart.
+/// What a member saves about itself, to continue after a restart.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Own {
     pub name: Arc<str>,
-    /// The generation of the process that wrote this row. The next process takes a larger one, regardless of
-    /// the clock.
+    /// The generation of the process that wrote this row. The next process uses a larger generation, even if
+    /// the clock has gone back.
     pub generation: Generation,
     /// ID of the process instance.
     pub id: MemberId,
     pub incarnation: Incarnation,
-    /// The latest stamp of the hybrid clock that was issued or seen when this row was written.
+    /// The latest timestamp that the member's hybrid logical clock had issued or seen when this row was
+    /// written.
     pub clock: Stamp,
     /// When this row was written, by the member's wall clock.
     pub seen: Wall,
@@ -53,7 +55,7 @@ pub struct SavedPeer {
 pub enum Write {
     /// This member's own row.
     Own(Own),
-    /// Each peer's last synchronized time (`S7`).
+    /// For each peer, the second up to which this member has all of that peer's entries (`S7`).
     History(Vec<(MemberId, Second)>),
     /// A peer's row.
     Member(SavedPeer),
@@ -66,15 +68,15 @@ pub enum Write {
 }
 
 impl Write {
-    /// The name of the row, if this writes or removes a part of a vote (`L22`) or of the saved voters
+    /// The name of the affected row, if it stores part of a lock vote (`L22`) or of the saved list of voters
     /// (`U12`).
     pub fn vote_name(&self) -> Option<&Arc<str>> {
         let (Write::Member(SavedPeer { name, .. }) | Write::NoMember(name)) = self else { return None };
         name.starts_with([super::votes::MARK, VOTER, FORMER_ID]).then_some(name)
     }
 
-    /// Whether this saves a vote in a group of voters. Every start also saves an empty vote, whose group
-    /// is 0.
+    /// Whether this write saves a real lock vote. Every start also saves an empty placeholder vote, whose
+    /// group ID is 0.
     pub fn is_cast_vote(&self) -> bool {
         matches!(self, Write::Member(row) if super::votes::is_vote(row) && row.incarnation.0 != 0)
     }

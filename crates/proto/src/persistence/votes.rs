@@ -1,9 +1,9 @@
 //! Saves the lock votes of each process that has used a storage directory (`L22`). Votes are stored as member
 //! rows with invalid names, so that older releases can read the file.
 //!
-//! Each process has one row for its [`LastVote`], and extra rows with 16 bytes each of its encoded
-//! [`VotedTerms`]. Older releases ignore the extra rows. All rows of a vote are in one batch, so they are
-//! saved atomically.
+//! Each process has one row for its [`LastVote`]. Its encoded [`VotedTerms`] are split over extra rows of 16
+//! bytes each, which older releases ignore. All rows of a vote are in one batch, so they are saved
+//! atomically.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,16 +15,16 @@ use hearsay_locks::types::{LastVote, SavedVote, VoteRow, VotedTerms};
 use super::rows::{SavedPeer, Write};
 use crate::member::{Generation, Incarnation, Liveness, MemberId};
 
-/// First character of the names of these rows.
+/// The first character in the name of each row that stores a lock vote. No member name can start with it.
 pub(super) const MARK: char = '\u{2}';
-/// Bytes of the terms in one row.
+/// A vote's encoded election terms are split over several rows, with this many bytes in each.
 const PART_BYTES: usize = 16;
-/// Maximum rows for one process's terms: two terms of five voters, each with another group's term, and a
-/// ballot.
+/// Maximum rows for the election terms of one vote. This is enough for the largest case: a ballot and two
+/// terms of five voters, each of which names the term of another group that it merged into.
 const PARTS_MAX: usize = 20;
 
-/// The name of a vote's row. It includes `directory_id`, so that a copied directory cannot vote on behalf of
-/// the process that uses the original.
+/// The name of the row that stores the vote of the process `id`. The name includes `directory_id`, so that a
+/// process with a copy of the storage directory cannot vote on behalf of the process that uses the original.
 fn name(id: MemberId, directory_id: u64) -> Arc<str> {
     format!("{MARK}{:016x}{directory_id:016x}", id.0).into()
 }
@@ -33,7 +33,7 @@ fn part_name(id: MemberId, directory_id: u64, part: usize) -> Arc<str> {
     format!("{}{part:02x}", name(id, directory_id)).into()
 }
 
-/// The writes that save this change.
+/// Converts a change to a lock vote into the disk writes that save it.
 pub fn write(row: VoteRow, directory_id: u64, own: SocketAddr) -> Vec<Write> {
     let SavedVote { vote, terms } = match row {
         VoteRow::Put(saved) => saved,
@@ -44,7 +44,8 @@ pub fn write(row: VoteRow, directory_id: u64, own: SocketAddr) -> Vec<Write> {
     };
     let row = |name, first, second, liveness| {
         let (generation, incarnation) = (Generation(first), Incarnation(second));
-        // Older releases treat this row as a peer's. Our own address keeps them from contacting another host.
+        // Older releases mistake this row for a peer. Using this member's own address keeps them from
+        // contacting another host.
         Write::Member(SavedPeer { name, generation, id: vote.id, incarnation, liveness, address: own })
     };
     let liveness = if vote.accepted { Liveness::Suspect } else { Liveness::Left };
@@ -64,7 +65,7 @@ pub fn write(row: VoteRow, directory_id: u64, own: SocketAddr) -> Vec<Write> {
     writes
 }
 
-/// Whether this is the row of a vote.
+/// Whether this row stores part of a lock vote instead of a peer.
 pub fn is_vote(row: &SavedPeer) -> bool {
     row.name.starts_with(MARK)
 }
@@ -77,7 +78,8 @@ pub struct Restored {
 }
 
 impl Restored {
-    /// Adds a row, unless it was written in another directory.
+    /// Adds a vote row that was loaded from disk. Ignores rows that were written in another storage directory
+    /// and copied here.
     pub fn add(&mut self, row: &SavedPeer, directory_id: u64) {
         let Some(suffix) = row.name.strip_prefix(&*name(row.id, directory_id)) else { return };
         let (id, first, second) = (row.id, row.generation.0, row.incarnation.0);
@@ -99,8 +101,8 @@ impl Restored {
         rows.votes.iter().map(|vote| SavedVote { vote: *vote, terms: rows.terms(vote) }).collect()
     }
 
-    /// Decodes the terms of a vote. Leftover rows of an earlier, longer vote by the same process may follow
-    /// them.
+    /// Decodes the election terms that were saved with a vote. Ignores trailing rows, which an earlier,
+    /// longer vote by the same process may have left.
     fn terms(&self, vote: &LastVote) -> Option<VotedTerms> {
         let parts = (0..PARTS_MAX).map_while(|part| self.parts.get(&(vote.id, part)));
         let bytes: Vec<u8> = parts.flat_map(|bits| bits.to_le_bytes()).collect();

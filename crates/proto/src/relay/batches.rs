@@ -19,47 +19,52 @@ use crate::roster::{Roster, ring_position};
 use crate::time::{Mono, Stamp};
 use crate::wire::{BATCH_BYTES_MAX, Span, append_to_batch, decode_batch, record_message_bytes};
 
-/// The local write rate at which batching starts. A burst of one full batch also reaches it.
+/// The rate of local writes at which a member switches from datagrams to batches over streams. A single burst
+/// that fills one batch also reaches this rate.
 const BUSY_BYTES_PER_SECOND: f64 = 240_000.0;
-/// Minimum delay before a batch that is not full.
+/// A partly filled batch is sent no sooner than this after the previous batch.
 const INTERVAL: Duration = Duration::from_millis(10);
-/// Maximum bytes of batches queued, across all peers. When full, the oldest batch is left to anti-entropy.
+/// Maximum bytes of batches queued, across all peers. Beyond this, the oldest batch is dropped, and
+/// anti-entropy delivers its entries.
 pub(super) const QUEUED_BYTES_MAX: usize = 64 << 20;
-/// Writes are backlogged once this many bytes are queued behind the oldest unsent local batch.
+/// Local writes are reported as backlogged once this many bytes are queued behind the oldest local batch that
+/// no peer has been sent.
 const BACKLOG_BYTES: u64 = QUEUED_BYTES_MAX as u64 / 2;
 /// Bytes counted for each batch in addition to its entries, so that the number of small batches is limited
 /// too.
 const BATCH_OVERHEAD: usize = 512;
 /// A batch is dropped after this long in the queue, because anti-entropy is repairing its entries by then.
 const QUEUE_TTL: Duration = Duration::from_secs(10);
-/// Maximum links. Further peers get their entries by datagram.
+/// Maximum peers to which batches are sent over streams. Further peers get the entries by datagram.
 pub(super) const LINKS_MAX: usize = 128;
-/// How many members at the start of a span are considered as the forwarder of a batch.
+/// To forward a batch to a range of members, one of the first this many members in the range is chosen.
 const CANDIDATES: usize = 3;
-/// Batches are split into datagrams only while fewer than this many record copies are queued.
+/// A batch that no stream can carry is split into datagrams only while fewer than this many records are
+/// queued for sending.
 const DATAGRAM_COPIES_MAX: usize = 2_048;
 
 /// The batches that this member has created or is forwarding.
 #[derive(Default)]
 pub(super) struct Batches {
-    /// The local write rate in bytes, counted as entries are dequeued into batches or datagrams.
+    /// The rate of local writes in bytes per second. An entry is counted when it leaves the write queue for a
+    /// batch or a datagram.
     pub written: Rate,
-    /// The earliest time for the next batch that is not full.
+    /// The earliest time at which a partly filled batch may be sent.
     next_at: Mono,
-    /// Caches whether all live members support batches, with the [`Roster::changes`] at which that was
-    /// checked.
+    /// Caches whether all live members support batches, together with the member table's change counter at
+    /// the time of the check.
     supported: Option<(u64, bool)>,
     last_number: u64,
-    /// All queued batches, oldest first. A batch with no other references is finished.
+    /// All queued batches, oldest first. Once nothing else references a batch, it has been delivered.
     kept: VecDeque<Arc<Batch>>,
     pub kept_bytes: usize,
     /// The total size of all batches ever queued.
     total_bytes: u64,
-    /// The local batches not yet sent to any peer, by number, as (oldest write time, `total_bytes` at
-    /// creation).
+    /// This member's own batches that no peer has been sent yet, by batch number. Each has the time of its
+    /// oldest write, and the value of `total_bytes` when it was created.
     unsent: BTreeMap<u64, (Mono, u64)>,
     to_route: VecDeque<Delivery>,
-    /// Deliveries for peers that cannot be reached by stream.
+    /// The batches for peers that cannot be reached by stream, which will be split into datagrams.
     by_datagram: VecDeque<Delivery>,
     pub links: BTreeMap<MemberId, Link>,
 }
@@ -94,8 +99,8 @@ impl Batches {
         }
     }
 
-    /// Whether batching is possible: all members support it, and one of the next members on the ring is
-    /// reachable by stream.
+    /// Whether batching is possible: all members support it, and at least one of the next few members on the
+    /// ring of member IDs is reachable by stream.
     fn can_batch(&mut self, now: Mono, roster: &Roster) -> bool {
         if self.supported.is_none_or(|(changes, _)| changes != roster.changes()) {
             let all = roster.live_profiles().all(|profile| profile.revision & TAKES_BATCHES != 0);
@@ -110,7 +115,8 @@ impl Batches {
         is_reached && self.supported.is_some_and(|(_, all)| all)
     }
 
-    /// Whether batching is possible, and the write rate justifies it after counting `queued` more bytes.
+    /// Whether local writes should be sent in batches: batching is possible, and the write rate is high
+    /// enough if the `queued` bytes count too.
     fn should_batch(&mut self, now: Mono, queued: usize, roster: &Roster) -> bool {
         self.written.per_second_with(now, queued) >= BUSY_BYTES_PER_SECOND && self.can_batch(now, roster)
     }
@@ -121,7 +127,8 @@ impl Batches {
         }
     }
 
-    /// Splits the span into halves, and queues the batch for the first member of each (`T16`).
+    /// Splits the range of members that need a batch into halves. The first member of each half is sent the
+    /// batch, and forwards it to the rest of its half (`T16`).
     fn route(&mut self, now: Mono, roster: &Roster, delivery: &Delivery) {
         let members = members_of(roster, delivery.span);
         let middle = members.start + members.len() / 2;
@@ -133,8 +140,8 @@ impl Batches {
             (members.start..middle, Span { first, last: second.wrapping_sub(1) }),
             (middle..members.end, Span { first: second, last }),
         ];
-        // If two members share the first place, the first half is empty. Skip it, because its span would mean
-        // the whole ring.
+        // If two members share the range's first ring position, the first half is empty. Skip that half,
+        // because its end would precede its start, which denotes the whole ring.
         for (members, span) in halves.into_iter().skip(usize::from(second == first)) {
             let candidates = members.take(CANDIDATES).filter_map(|index| roster.live_at(index));
             let candidates: Vec<MemberId> = candidates.filter(|id| *id != roster.my_id()).collect();
@@ -156,8 +163,8 @@ impl Batches {
                 self.by_datagram.push_back(Delivery { span, ..half.clone() });
                 continue;
             }
-            // A member that shares its place with the start of the next half lies beyond `last`. It gets no
-            // span, which would wrap around the ring.
+            // A member can lie beyond `last` if it shares its ring position with the start of the next half.
+            // Do not ask it to forward, because its range would wrap around the ring.
             let has_rest = place.wrapping_sub(half.span.first) < last.wrapping_sub(half.span.first);
             let span = (index == head && has_rest).then(|| Span { first: place.wrapping_add(1), last });
             let copy = BatchCopy { batch: half.batch.clone(), span, may_bypass: half.may_bypass };
@@ -165,8 +172,8 @@ impl Batches {
         }
     }
 
-    /// Drops the batches that are finished, too old or over the limit. Returns the number of undelivered
-    /// entries dropped, and how many of them were local writes that no peer received.
+    /// Drops the batches that are delivered, too old or over the size limit. Returns the number of
+    /// undelivered entries dropped, and how many of these were local writes that no peer was sent.
     fn trim(&mut self, now: Mono) -> (usize, usize) {
         let (mut dropped, mut unsent, mut through) = (0, 0, None);
         while let Some(batch) = self.kept.front() {
@@ -195,18 +202,18 @@ impl Batches {
     }
 }
 
-/// The span of a single member.
+/// The range of ring positions that contains only this member.
 fn only(id: MemberId) -> Span {
     Span { first: ring_position(id), last: ring_position(id) }
 }
 
-/// The span of the whole ring without this member.
+/// The range of ring positions that contains every member except this one.
 fn all_others(roster: &Roster) -> Span {
     let place = ring_position(roster.my_id());
     Span { first: place.wrapping_add(1), last: place.wrapping_sub(1) }
 }
 
-/// The ring indexes of the live members in a span.
+/// The indexes, in ring order, of the live members whose positions lie in `span`.
 fn members_of(roster: &Roster, span: Span) -> Range<usize> {
     let (first, count) = tree::live_members(roster, span);
     first..first + count
@@ -253,15 +260,16 @@ impl Relay {
         self.trim_batches(now);
     }
 
-    /// Whether local batches are close to being dropped unsent. A fast writer reaches this point long before
-    /// a batch has waited a second.
+    /// Whether the batch queue is so full that local writes will soon be dropped unsent. A fast writer
+    /// reaches this point long before any batch has waited a second.
     pub fn is_nearly_full(&self) -> bool {
         let oldest = self.batches.unsent.values().next();
         oldest.is_some_and(|(_, total_bytes)| self.batches.total_bytes - total_bytes >= BACKLOG_BYTES)
     }
 
-    /// Drops all batches, and the queued local writes stamped at or before `until`, which may have been
-    /// deleted since (`S7`). Anti-entropy delivers the batches' newer entries.
+    /// Drops all batches, and the queued local writes with a timestamp at or before `until`, because the
+    /// cluster may have deleted those keys since (`S7`). Anti-entropy delivers the newer entries of the
+    /// dropped batches.
     pub fn drop_entries_until(&mut self, until: Stamp) {
         let queued: Vec<RelayRecord> = from_fn(|| self.own_entries.take_fitting(usize::MAX)).collect();
         for RelayRecord { record, id, since, .. } in queued {
@@ -278,7 +286,7 @@ impl Relay {
         self.metrics.unflushed_dropped += unsent as u64;
     }
 
-    /// Queues a received batch of `count` entries for forwarding to `span`.
+    /// Queues a received batch of `count` entries for forwarding to the members in the ring range `span`.
     pub fn forward_batch(&mut self, now: Mono, entries: Arc<[u8]>, count: usize, span: Span) {
         if count > 0 {
             self.batches.keep(entries, count, now, span);
@@ -286,8 +294,8 @@ impl Relay {
         }
     }
 
-    /// Handles a BATCH_ACK: `from` has merged the oldest unacknowledged batch on this stream. If
-    /// `is_refused`, it will not forward the batch (`T12`).
+    /// Handles a peer's confirmation that it has merged the oldest unacknowledged batch on this stream. If
+    /// `is_refused`, the peer will not forward the batch, so another forwarder is chosen (`T12`).
     pub fn handle_batch_ack(&mut self, now: Mono, from: MemberId, stream: StreamId, is_refused: bool) {
         let Batches { links, to_route, by_datagram, .. } = &mut self.batches;
         let Some(link) = links.get_mut(&from) else { return };
@@ -302,8 +310,8 @@ impl Relay {
         }
     }
 
-    /// Creates, routes and sends the batches that are due. See [`RelayContext`](super::RelayContext) for
-    /// `own_records_from`.
+    /// Creates, routes and sends the batches that are due. Routing waits until `own_records_from`, because
+    /// before then this member knows too few peers.
     pub fn send_batches(
         &mut self,
         now: Mono,
@@ -335,7 +343,8 @@ impl Relay {
         self.trim_batches(now);
     }
 
-    /// Sends on all links, and reroutes the batches of peers that are gone, blocked or lagging (`T18`).
+    /// Sends the next batch to each peer. If a peer is gone, unreachable or slow, other members take over the
+    /// forwarding of its batches (`T18`).
     fn serve_links(&mut self, now: Mono, roster: &Roster, streams: &mut dyn BulkStreams) {
         let Batches { links, to_route, by_datagram, unsent, .. } = &mut self.batches;
         links.retain(|&id, link| {
@@ -361,8 +370,8 @@ impl Relay {
         });
     }
 
-    /// Splits the batches that no stream can carry into records for the datagram tree, at the pace of that
-    /// tree.
+    /// Splits the batches that no stream can carry into single records, which are relayed by datagram. Pauses
+    /// while too many records are queued.
     fn split_batches(&mut self, now: Mono, roster: &Roster) {
         while self.peers.copies + self.forward_queue.len() < DATAGRAM_COPIES_MAX
             && let Some(Delivery { batch, span, .. }) = self.batches.by_datagram.pop_front()

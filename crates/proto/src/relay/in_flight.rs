@@ -9,16 +9,19 @@ use crate::member::MemberId;
 use crate::tables::Timed;
 use crate::time::Mono;
 
-/// Maximum datagrams in flight. When full, records wait until one is acknowledged or times out.
+/// Maximum unacknowledged datagrams. At this limit, records wait until a datagram is acknowledged or times
+/// out.
 pub(super) const IN_FLIGHT_MAX: usize = 4_096;
-/// If a timeout is noticed this late, this member is overloaded: the acknowledgement may be unread in its
-/// socket, or the peer may be overloaded too. The timeout is then extended by the lateness.
+/// If a datagram's timeout is noticed at least this late, the timeout is extended by the delay. The delay
+/// shows that this member is overloaded, so the acknowledgement may be unread in its socket, or the peer may
+/// be overloaded too.
 const EXTEND_IF_LATE_BY: Duration = Duration::from_millis(20);
-/// A timeout is never extended beyond this age of the datagram.
+/// A datagram's timeout is never extended beyond this time after it was sent.
 const EXTEND_UNTIL_AGE: Duration = Duration::from_secs(1);
 /// Maximum timed-out datagrams remembered, because a late acknowledgement is still an RTT sample.
 const TIMED_OUT_MAX: usize = 256;
-/// Later acknowledgements are ignored, because the datagram number may have been reused.
+/// An acknowledgement that arrives more than this long after its datagram was sent is ignored, because the
+/// datagram number may have been reused.
 const LATE_ACK_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// An unacknowledged datagram.

@@ -11,21 +11,23 @@ use crate::output::StreamId;
 use crate::time::Mono;
 use crate::wire::{Message, Span};
 
-/// Maximum unacknowledged batches on a link.
+/// Maximum unacknowledged batches on the stream to one peer.
 const WINDOW: usize = 16;
-/// A link is lagging if an acknowledgement takes this long, and blocked if connecting does.
+/// A peer counts as slow if it takes this long to acknowledge a batch, and as unreachable if connecting takes
+/// this long.
 const LAG: Duration = Duration::from_millis(500);
-/// Minimum interval between probes of a blocked link.
+/// While a peer is unreachable by stream, an empty batch is sent at most this often to test the stream again.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Encoded entries, shared by all their copies.
+/// A batch of encoded entries. The send queues of all peers share one instance.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
-    /// Increases with each batch that this member creates or forwards. Probes have the number 0.
+    /// Increases with each batch that this member creates or forwards. The empty batches that test a failed
+    /// stream have the number 0.
     pub number: u64,
     pub entries: Arc<[u8]>,
     pub count: usize,
-    /// When it was created or received.
+    /// When the batch was created or received.
     pub since: Mono,
 }
 
@@ -34,16 +36,17 @@ pub(super) struct Batch {
 pub(super) struct Delivery {
     pub batch: Arc<Batch>,
     pub span: Span,
-    /// Whether the span may be reassigned if its forwarder lags. This is allowed only once: if the local
-    /// network is the bottleneck, every link lags, and more copies would make it worse.
+    /// Whether another member may take over the forwarding if the chosen forwarder is slow. This is allowed
+    /// only once: if the local network is the bottleneck, every peer seems slow, and more copies would make
+    /// it worse.
     pub may_bypass: bool,
 }
 
-/// A batch queued on one link.
+/// A batch in the send queue of one peer.
 #[derive(Debug)]
 pub(super) struct BatchCopy {
     pub batch: Arc<Batch>,
-    /// The members that the receiver should forward it to.
+    /// The range of members to which the receiver should forward the batch.
     pub span: Option<Span>,
     pub may_bypass: bool,
 }
@@ -59,7 +62,8 @@ impl BatchCopy {
 pub(super) enum Health {
     #[default]
     Good,
-    /// The peer is slow or joining. It gets batches, but forwards them only if no other peer can.
+    /// The peer is slow or still joining. It gets batches, but is asked to forward them only if no other peer
+    /// can.
     Lagging,
     /// The stream failed. The peer gets entries by datagram until it acknowledges a probe, which is an empty
     /// batch.
@@ -83,7 +87,8 @@ impl Link {
         self.queue.push_back(copy);
     }
 
-    /// Queues a probe if the link is blocked and one is due.
+    /// If the peer is unreachable by stream and a retry is due, queues an empty batch to test the stream
+    /// again.
     pub fn probe(&mut self, now: Mono) {
         if self.health == Health::Blocked && self.is_idle() && self.probe_at <= now {
             self.probe_at = now + PROBE_INTERVAL;
@@ -95,7 +100,7 @@ impl Link {
         self.queue.is_empty() && self.in_flight.is_empty()
     }
 
-    /// Whether the link has no state worth keeping.
+    /// Whether the link can be dropped: it has no batches, no stream and no failure to remember.
     pub fn is_unused(&self) -> bool {
         self.is_idle() && self.stream.is_none() && self.health != Health::Blocked
     }
@@ -119,14 +124,16 @@ impl Link {
         self.health == Health::Blocked || self.connecting_since.is_none_or(|since| now < since + LAG)
     }
 
-    /// Marks the link as blocked, and returns all its queued and unacknowledged batches.
+    /// Marks the peer as unreachable by stream. Returns its queued and unacknowledged batches, which must be
+    /// delivered another way.
     pub fn block(&mut self) -> Vec<BatchCopy> {
         self.health = Health::Blocked;
         let in_flight = self.in_flight.drain(..).map(|(_, copy)| copy);
         in_flight.chain(self.queue.drain(..)).filter(|copy| copy.batch.count > 0).collect()
     }
 
-    /// Sends the next batch if the window and the stream allow it, and returns it.
+    /// Sends the next queued batch and returns it, unless the stream is busy or too many batches are
+    /// unacknowledged.
     pub fn send(&mut self, now: Mono, streams: &mut dyn BulkStreams) -> Option<Arc<Batch>> {
         let stream = self.stream.filter(|_| !self.queue.is_empty() && self.in_flight.len() < WINDOW)?;
         if streams.state(stream) != StreamState::Ready {
@@ -149,8 +156,8 @@ impl Link {
         Some(copy)
     }
 
-    /// If an acknowledgement is overdue, marks the link as lagging and returns the spans to reassign to other
-    /// peers.
+    /// If an acknowledgement is overdue, marks the peer as slow. Returns the batches that it should have
+    /// forwarded, so that other peers can forward them instead.
     pub fn bypass_if_late(&mut self, now: Mono) -> Vec<Delivery> {
         if self.health != Health::Good || self.in_flight.front().is_none_or(|(at, _)| now < *at + LAG) {
             return Vec::new();
@@ -161,12 +168,12 @@ impl Link {
         spans.map(|delivery| Delivery { may_bypass: false, ..delivery }).collect()
     }
 
-    /// Drops the queued batches up to this number.
+    /// Drops the queued batches whose number is at most `number`.
     pub fn drop_through(&mut self, number: u64) {
         self.queue.retain(|copy| copy.batch.number > number || copy.batch.count == 0);
     }
 
-    /// When the link will become lagging or blocked, unless it makes progress.
+    /// When the peer will count as slow or unreachable, unless it connects or acknowledges a batch first.
     pub fn deadline(&self) -> Mono {
         let connecting = self.connecting_since.filter(|_| self.health != Health::Blocked);
         let sent = self.in_flight.front().map(|(at, _)| *at).filter(|_| self.health == Health::Good);

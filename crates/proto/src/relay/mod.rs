@@ -1,8 +1,12 @@
 //! The relay tree (`T1`-`T14`), which replicates a new record from its writer to every member.
 //!
-//! Each member computes the tree locally from the sorted IDs of the live members, the *ring*. Every hop is
-//! acknowledged and retransmitted if necessary. As a safety net, each member also sends the IDs of new
-//! records to its ring successor. Anti-entropy repairs whatever is still missing.
+//! Each member computes the tree locally from the sorted IDs of the live members, the *ring*. A record is
+//! sent together with a *span*: the range of the ring to which the receiver must forward it. The receiver
+//! divides its span into *blocks* of adjacent members, and sends the record to one member of each block.
+//!
+//! Every hop is acknowledged, and retransmitted if necessary. As a safety net, each member also sends the IDs
+//! of new records to the next member on the ring, its *successor*. Anti-entropy repairs whatever is still
+//! missing.
 //!
 //! [`Relay::poll_datagram`] returns the datagrams to send. The rules are in `docs/protocol/spreading.md`.
 
@@ -44,40 +48,43 @@ use records::{Purpose, RecordCopy, RelayRecord, WriteQueue};
 const RELAY_BYTES: usize = 5;
 const GROUP_BYTES: usize = 1;
 const SPAN_BYTES: usize = 8;
-/// Bytes of a RELAY with one group and its span.
+/// The size of a RELAY message that gives forwarding instructions for one group of records.
 const RELAY_BYTES_MAX: usize = RELAY_BYTES + GROUP_BYTES + SPAN_BYTES;
-/// A pending ID is sent in its own datagram once it is this old.
+/// The longest that a new record's ID waits to share a datagram to the next member on the ring. After this
+/// time, the ID is sent in a datagram of its own.
 const ID_DELAY_MAX: Duration = Duration::from_secs(1);
 /// A record that has been queued for longer than this is checked before sending, in case a newer version has
 /// replaced it.
 const RECHECK_FROM_AGE: Duration = Duration::from_millis(10);
-/// The hop count of records sent along the tree. It is so high that members without the tree gossip only the
-/// record's ID (`T13`).
+/// The hop count that is sent with records on the relay tree. It is so high that a member that does not use
+/// the tree gossips only the record's ID, instead of the whole record (`T13`).
 pub const HOP_RELAYED: u8 = 199;
 
-/// How long a forwarded record's span is remembered, to detect duplicates (`T8`). Senders stop retransmitting
-/// before that.
+/// How long a member remembers to which range of members it forwarded a record, so that it does not forward a
+/// duplicate (`T8`). Senders stop retransmitting within this time.
 const SPAN_TTL: Duration = Duration::from_secs(4);
-/// Maximum spans remembered. When full, the oldest is evicted; if its acknowledgement was lost, that span's
-/// members get a duplicate.
+/// Maximum forwarded records remembered for duplicate detection. Beyond this, the oldest is forgotten, and
+/// would be forwarded again if it were retransmitted.
 const SPANS_MAX: usize = 16_384;
-/// Maximum IDs queued for the ring successor. When full, the oldest is left to anti-entropy.
+/// Maximum record IDs queued for announcing to the next member on the ring. Beyond this, the oldest ID is
+/// dropped, and anti-entropy covers its record.
 const PENDING_IDS_MAX: usize = 16_384;
 /// Maximum records queued for forwarding. The queue is drained after each received datagram.
 const FORWARD_QUEUE_MAX: usize = 16_384;
 /// Minimum interval between announcements of joining members. Records that are sent together share datagrams
 /// on every hop.
 const JOIN_ANNOUNCE_INTERVAL: Duration = Duration::from_millis(20);
-/// A writer that has used up its allowance delegates about one datagram of records to each spreader before
-/// picking another (`T4`).
+/// A writer that is short of bandwidth sends each record to just one random peer, which distributes it to the
+/// cluster. After this many bytes, about one datagram, the writer picks another peer (`T4`).
 const SPREADER_BYTES: usize = 1_300;
 
-/// The messages of one datagram. It fits in [`Config::base_max_payload`], so any path can carry it, and is
-/// already charged to the budget.
+/// The messages of one datagram. They fit in [`Config::base_max_payload`], so any network path can carry
+/// them, and are already charged to the bandwidth budget.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Datagram {
     pub to: MemberId,
-    /// In wire order: RELAY precedes its RECORDs.
+    /// The messages in wire order: the forwarding instructions (RELAY) precede the records that they apply
+    /// to.
     pub messages: Vec<Message>,
 }
 
@@ -86,18 +93,18 @@ pub struct RelayContext<'a> {
     /// This member's id.
     pub me: MemberId,
     pub roster: &'a Roster,
-    /// Returns whether a record has been replaced by a newer version, given its tree, its ID and when it
-    /// arrived or was written. Replaced records are not sent.
+    /// Returns whether a newer version has replaced a record. The arguments are the record's kind, its ID,
+    /// and when it arrived or was written. Replaced records are not sent.
     pub is_replaced: &'a dyn Fn(Tree, RumorId, Mono) -> bool,
     /// The longest recent round-trip time to any member.
     pub round_trip: Duration,
-    /// When this member may start sending its own records. While it is still pulling the member list, it
-    /// knows too few peers to reach them all (`T12`).
+    /// When this member may start sending its own records. While it is still downloading the member list, it
+    /// knows too few peers to reach the whole cluster (`T12`).
     pub own_records_from: Mono,
 }
 
-/// A peer that distributes this member's records to the whole ring, because this member writes too much to
-/// send them to every block itself (`T4`).
+/// A peer that distributes this member's records to the whole cluster. It is used when this member writes too
+/// much to send each record to several forwarders itself (`T4`).
 #[derive(Clone, Copy, Debug)]
 struct Spreader {
     to: MemberId,
@@ -118,21 +125,24 @@ pub struct Relay {
     pace: Pace,
     own_entries: WriteQueue,
     batches: Batches,
-    /// Records to forward, each with its target span. `None` marks this member's own record, which goes to
-    /// the whole ring.
+    /// The records to forward, each with the range of members that must receive it. `None` marks this
+    /// member's own member record, which goes to all members.
     forward_queue: VecDeque<(Arc<RelayRecord>, Option<Span>)>,
     /// Records of the joining members that this member admitted. They are sent at `announce_joins_at`.
     joining_members: VecDeque<Arc<RelayRecord>>,
     announce_joins_at: Mono,
-    /// Copies that their receivers will not forward, so this member must.
+    /// Records that a peer was asked to forward but will not, each with that peer. This member must forward
+    /// them in the peer's place.
     takeovers: Vec<(MemberId, RecordCopy)>,
-    /// The spans of recently forwarded records, to detect duplicates (`T8`).
+    /// For each recently forwarded record, the range of members that it was forwarded to. Used to detect
+    /// duplicates (`T8`).
     spans: BTreeMap<RumorId, Span>,
     spans_by_age: VecDeque<(Mono, RumorId)>,
-    /// IDs of new records to announce to the ring successor, oldest first (`T11`).
+    /// The IDs of new records to announce to the next member on the ring, oldest first. That member requests
+    /// any that it has missed (`T11`).
     pending_ids: VecDeque<PendingId>,
     spreader: Option<Spreader>,
-    /// The RELAY groups for the current datagram's remaining RECORDs.
+    /// The forwarding instructions for the remaining records of the datagram that is being handled.
     arriving: VecDeque<RelayGroup>,
     /// Whether this member declines to forward the current datagram's records, because it is still joining
     /// (`T12`).
@@ -148,8 +158,8 @@ impl Relay {
     pub fn new(config: &Config) -> Relay {
         let gossip = &config.gossip;
         let overhead = HEADER_BYTES + config.seal_bytes + DATAGRAM_OVERHEAD;
-        // Limit the local writes in the peers' send queues to 1/32 s of bandwidth. The rest wait in
-        // `own_entries`.
+        // Limit the local writes in the peers' send queues to what the bandwidth can send in 1/32 s. The rest
+        // wait in `own_entries`.
         let ahead = (config.datagram_rate() / 32) as usize;
         Relay {
             on: gossip.has_tree(),
@@ -168,7 +178,8 @@ impl Relay {
         self.on
     }
 
-    /// Whether a record can use the tree (`T3`): it must fit in a datagram together with its RELAY.
+    /// Whether a record can be sent along the relay tree (`T3`). The record must fit in a datagram together
+    /// with its forwarding instructions.
     pub fn carries(&self, record: &Record) -> bool {
         self.on && record_message_bytes(record) + RELAY_BYTES_MAX <= self.max_payload
     }
@@ -179,14 +190,16 @@ impl Relay {
         self.pace.records_per_second(now).max(self.pace.arrivals.per_second(now))
     }
 
-    /// Counts a record that arrived along the tree.
+    /// Counts a record that arrived along the relay tree toward [`Relay::records_per_second`].
     pub fn count_arrival(&mut self, now: Mono) {
         self.pace.arrivals.count(now, 1);
     }
 
-    /// Queues a local write for replication (`T4`). [`Relay::carries`] or [`Relay::batches_large`] must be
-    /// true for it. Returns `false`, leaving the entry to anti-entropy, if `limits.unflushed_max` writes are
-    /// already queued.
+    /// Queues a local write for replication (`T4`). Either [`Relay::carries`] or [`Relay::batches_large`]
+    /// must be true for the record.
+    ///
+    /// Returns `false` if `limits.unflushed_max` writes are already queued. Anti-entropy then replicates the
+    /// entry instead.
     pub fn put_entry(&mut self, now: Mono, record: Record, id: RumorId) -> bool {
         let relayed = RelayRecord::new(record, id, true, now);
         let is_large = relayed.bytes + RELAY_BYTES_MAX > self.max_payload;
@@ -196,9 +209,9 @@ impl Relay {
         put
     }
 
-    /// Registers a local write made while no peer is live. A member that joins within a second is sent its ID
-    /// (`T11`). The write also counts toward [`Relay::records_per_second`], so that the runtime does not wake
-    /// up for each one.
+    /// Registers a local write made while no peer is live. If a member joins within a second, it is sent the
+    /// write's ID (`T11`). The write also counts toward [`Relay::records_per_second`], so that the runtime
+    /// does not wake up for every write.
     pub fn put_unsent(&mut self, now: Mono, id: RumorId) {
         self.queue_id(now, Tree::Entries, id);
         self.count_arrival(now);
@@ -209,8 +222,8 @@ impl Relay {
         self.queue_forward(Arc::new(RelayRecord::new(record, id, true, now)), None);
     }
 
-    /// Queues the record of a joining member that this member admitted. Those admitted within 20 ms are sent
-    /// together (`J1`).
+    /// Queues the record of a joining member that this member admitted. The records of members that are
+    /// admitted within 20 ms of each other are sent together (`J1`).
     pub fn put_joining_member(&mut self, now: Mono, record: Record, id: RumorId) {
         if self.joining_members.len() < FORWARD_QUEUE_MAX {
             self.joining_members.push_back(Arc::new(RelayRecord::new(record, id, true, now)));
@@ -227,7 +240,8 @@ impl Relay {
         }
     }
 
-    /// Prepares for the next datagram or frame from `from`, whose header has these flags.
+    /// Starts handling a datagram or frame from the peer `from`. Its header `flags` show whether that peer
+    /// uses the relay tree.
     pub fn handle_header(&mut self, from: MemberId, flags: u8) {
         self.arriving.clear();
         if flags & HEADER_RELAYS != 0 {
@@ -242,8 +256,8 @@ impl Relay {
         self.non_relaying_members.remove(&id);
     }
 
-    /// Handles a RELAY, which gives the spans for the RECORDs that follow it in the datagram. `joining` means
-    /// that this member knows too few peers to forward them (`T12`).
+    /// Handles a RELAY message, which says to which members the following records in the datagram must be
+    /// forwarded. `joining` means that this member still knows too few peers to forward them (`T12`).
     pub fn handle_relay(
         &mut self,
         now: Mono,
@@ -265,8 +279,8 @@ impl Relay {
         }
     }
 
-    /// Returns the forwarding span, if any, for the next RECORD in the datagram. The outer `None` means that
-    /// the RECORD did not come along the tree.
+    /// Returns the range of members to which the next record in the datagram must be forwarded. `Some(None)`
+    /// means that the record needs no forwarding, and `None` that it did not arrive along the relay tree.
     pub fn next_record(&mut self) -> Option<Option<Span>> {
         let group = self.arriving.front_mut()?;
         group.records = group.records.saturating_sub(1);
@@ -277,8 +291,8 @@ impl Relay {
         Some(span)
     }
 
-    /// Handles a record that arrived along the tree, and queues it for forwarding to `span`. `is_new` means
-    /// that this member did not have it yet.
+    /// Handles a record that arrived along the relay tree, and queues it for forwarding to the members in
+    /// `span`. `is_new` means that this member did not have the record yet.
     pub fn handle_record(
         &mut self,
         now: Mono,
@@ -295,8 +309,8 @@ impl Relay {
             self.metrics.hot_dropped += 1;
             return;
         }
-        // A duplicate: either an acknowledgement was lost, or the sender has taken over from a silent member
-        // (`T8`).
+        // Do not forward the same record to the same members twice. Duplicates arrive if an acknowledgement
+        // was lost, or if the sender has taken over from an unresponsive forwarder (`T8`).
         if self.spans.insert(id, span) == Some(span) {
             return;
         }
@@ -310,7 +324,8 @@ impl Relay {
         self.queue_forward(Arc::new(RelayRecord::new(record, id, false, now)), Some(span));
     }
 
-    /// Queues an ID for the ring successor (`T11`).
+    /// Queues a new record's ID for announcing to the next member on the ring, in case that member missed the
+    /// record (`T11`).
     fn queue_id(&mut self, now: Mono, tree: Tree, id: RumorId) {
         if self.pending_ids.len() >= PENDING_IDS_MAX {
             self.pending_ids.pop_front();
@@ -318,8 +333,8 @@ impl Relay {
         self.pending_ids.push_back((now, tree, id));
     }
 
-    /// Handles a RELAYED, which acknowledges the datagrams with these numbers. If `refused`, the peer will
-    /// not forward their records, so this member takes over (`T12`).
+    /// Handles a peer's acknowledgement of the datagrams with these numbers. If `refused`, the peer will not
+    /// forward their records, so this member forwards them instead (`T12`).
     pub fn handle_relayed(&mut self, now: Mono, from: MemberId, refused: bool, numbers: &[u16]) {
         if let Some(peer) = self.peers.get_mut(from) {
             peer.record_received();
@@ -348,7 +363,8 @@ impl Relay {
         }
     }
 
-    /// When to next call [`Relay::poll_datagram`]. See [`RelayContext`] for `own_records_from`.
+    /// When to next call [`Relay::poll_datagram`]. `own_records_from` is when this member knows enough peers
+    /// to start sending records.
     pub fn deadline(&self, own_records_from: Mono) -> Mono {
         if !self.takeovers.is_empty() {
             return Mono(0);
@@ -415,8 +431,9 @@ impl Relay {
         }
     }
 
-    /// Sends a local record to every block. If the writer's allowance is used up, sends it to a single
-    /// spreader instead (`T4`).
+    /// Starts replicating a local record by sending it to one member in each block (section) of the ring. If
+    /// this member has used up its bandwidth allowance for that, it sends the record to a single peer, which
+    /// distributes it instead (`T4`).
     fn spread(&mut self, now: Mono, context: &RelayContext<'_>, relayed: &Arc<RelayRecord>, rng: &mut Rng) {
         self.queue_id(now, relayed.record.tree(), relayed.id);
         let ring = tree::ring_after(ring_position(context.me));
@@ -449,7 +466,7 @@ impl Relay {
         }
     }
 
-    /// Forwards a record to the members in `span`.
+    /// Forwards a record to the members whose ring positions lie in `span`.
     fn forward(&mut self, now: Mono, context: &RelayContext<'_>, relayed: &Arc<RelayRecord>, span: Span) {
         if span.first != span.last {
             self.send_to_blocks(
@@ -459,14 +476,16 @@ impl Relay {
                 &tree::blocks(context.roster, context.me, span, self.width),
             );
         } else if let Some(id) = tree::member_at(context.roster, span.first)
-            // Do not help with a target that is silent for this member too.
+            // A single position means that the sender cannot reach that member and is asking for help. Skip
+            // the member if it does not respond to this member either.
             .filter(|id| *id != context.me && !self.peers.is_silent(now, *id))
         {
             self.send(now, id, RecordCopy::new(relayed, Purpose::StoreFromHelper));
         }
     }
 
-    /// Sends a record to one member of each block.
+    /// Sends a record to one member in each block of adjacent members. That member forwards the record to the
+    /// rest of its block.
     fn send_to_blocks(
         &mut self,
         now: Mono,
@@ -487,7 +506,8 @@ impl Relay {
         }
     }
 
-    /// Whether a peer can forward records: it is live, uses the tree, and is not silent.
+    /// Whether a peer can be asked to forward records: it is live, uses the relay tree, and has been
+    /// acknowledging datagrams.
     fn can_take_span(&self, now: Mono, context: &RelayContext<'_>, id: MemberId) -> bool {
         context.roster.is_live(id)
             && !self.non_relaying_members.contains(&id)
@@ -500,7 +520,7 @@ impl Relay {
         }
     }
 
-    /// How long the oldest local write has waited for its first copy to be sent, or zero if there is none.
+    /// How long the oldest local write has waited without being sent to any peer, or zero if there is none.
     pub fn backlog_age(&self, now: Mono) -> Duration {
         let oldest = self.own_entries.oldest().into_iter().chain(self.batches.oldest_unsent()).min();
         oldest.map_or(Duration::ZERO, |since| now.since(since))
@@ -516,7 +536,7 @@ impl Relay {
             && self.peers.all_responsive()
     }
 
-    /// The number of unsent local writes, plus the queued copies of all records.
+    /// The number of unsent local writes, plus the number of records in the peers' send queues.
     pub fn waiting(&self) -> usize {
         self.own_entries.len() + self.peers.copies
     }

@@ -1,5 +1,5 @@
-//! Builds the outgoing datagrams from acknowledgements, records with their RELAY, and IDs (`T5`, `T6`, `T11`,
-//! `T14`).
+//! Builds the relay tree's outgoing datagrams from acknowledgements, records with their forwarding
+//! instructions, and record IDs (`T5`, `T6`, `T11`, `T14`).
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -21,33 +21,38 @@ use crate::roster::ring_position;
 use crate::time::Mono;
 use crate::wire::{Message, RelayGroup, Span};
 
-/// Bytes of a RELAYED without its numbers, or of an IHAVE without its ids.
+/// The size of an acknowledgement (RELAYED) or an announcement (IHAVE) message, excluding the numbers or IDs
+/// that it lists.
 const LIST_BYTES: usize = 4;
 const NUMBER_BYTES: usize = 2;
 const ID_BYTES: usize = 6;
 
 /// Maximum datagram numbers acknowledged by one RELAYED message.
 const NUMBERS_MAX: usize = 200;
-/// Maximum records in one group of a RELAY.
+/// Maximum records that can share one forwarding instruction in a RELAY message.
 const RECORDS_MAX: usize = 127;
-/// Datagrams' worth of budget that entries leave for responses to WANTs, whose records are known to be
-/// missing.
+/// Bandwidth that relayed entries leave unused, in datagrams, so that peers' requests for missing records can
+/// always be answered.
 const RESERVED_FOR_RESPONSES: usize = 2;
-/// Datagrams' worth of budget that IDs leave for records and for responses to WANTs (`T14`).
+/// Bandwidth that announcements of record IDs leave unused, in datagrams, so that they never delay the
+/// records themselves (`T14`).
 const RESERVED_BY_IDS: usize = 3;
-/// Forwarded records are dropped after this long in a queue, and left to the ring's IDs and anti-entropy.
+/// A forwarded record is dropped after this long in a send queue. Peers then learn of it from ID
+/// announcements or from anti-entropy.
 const DROP_FROM_AGE: Duration = Duration::from_secs(2);
-/// Minimum age at which an ID is piggybacked on a datagram to the ring successor.
+/// A new record's ID is announced to the next member on the ring no sooner than this, even if it could share
+/// a datagram.
 const ID_DELAY_MIN: Duration = Duration::from_millis(100);
-/// How many members along the ring are tried to find a responsive successor. The skipped members get the IDs
-/// too.
+/// Record IDs are announced to the next responsive member on the ring. At most this many members are checked
+/// to find it. The unresponsive members before it are sent the IDs too.
 const SUCCESSOR_CANDIDATES_MAX: usize = 8;
-/// Delay before unacknowledged IDs are retransmitted.
+/// Delay before an unacknowledged announcement of record IDs is retransmitted.
 pub(super) const IDS_RETRY_DELAY: Duration = Duration::from_millis(500);
-/// Maximum IDs in a datagram to a silent peer. It gets the rest once it responds.
+/// Maximum record IDs in a datagram to an unresponsive peer. The peer gets the rest once it responds.
 const IDS_TO_SILENT_MAX: usize = 16;
 
-/// The records of one tree that were selected for a datagram. `bytes` includes their RELAY groups.
+/// The member records or entries that were selected for one datagram. `bytes` includes their forwarding
+/// instructions.
 #[derive(Default)]
 struct ChosenRecords {
     copies: Vec<RecordCopy>,
@@ -74,7 +79,8 @@ impl ChosenRecords {
         self.copies.push(copy);
     }
 
-    /// Builds one RELAY group for each span, and sorts the copies into the same order.
+    /// Groups the records by the range of members that they must be forwarded to, and returns one forwarding
+    /// instruction for each group, in the same order.
     fn make_groups(&mut self) -> Vec<RelayGroup> {
         let spans = &self.spans;
         self.copies.sort_by_key(|copy| spans.iter().position(|span| *span == copy.purpose.span()));
@@ -101,7 +107,8 @@ impl Relay {
         (None, skipped)
     }
 
-    /// Queues the pending IDs for the ring successor, if the oldest cannot wait any longer (`T11`).
+    /// Queues the IDs of new records for sending to the next member on the ring, if the oldest ID cannot wait
+    /// any longer (`T11`).
     pub(super) fn send_ids(&mut self, now: Mono, context: &RelayContext<'_>) {
         if self.pending_ids.front().is_some_and(|&(at, ..)| at + ID_DELAY_MAX <= now) {
             let (next, skipped) = self.next_on_ring(now, context);
@@ -109,10 +116,10 @@ impl Relay {
         }
     }
 
-    /// Whether the oldest pending ID may be sent to this peer now.
+    /// Whether the oldest unannounced record ID may be sent to this peer now.
     ///
-    /// A slow peer would request records that are still in flight to it. IDs therefore wait for its
-    /// retransmission timeout, unless too many are pending.
+    /// If IDs were sent too early, a slow peer would request records that are still in flight to it. An ID
+    /// therefore waits for the peer's retransmission timeout, unless too many IDs are waiting.
     pub(super) fn may_send_oldest_id(&self, now: Mono, context: &RelayContext<'_>, to: MemberId) -> bool {
         let Some(age) =
             self.pending_ids.front().map(|&(at, ..)| now.since(at)).filter(|age| *age >= ID_DELAY_MIN)
@@ -174,7 +181,7 @@ impl Relay {
             }
         }
         let mut messages = Vec::new();
-        // Acknowledgements are charged to the budget, but never delayed by it.
+        // Acknowledgements are charged to the bandwidth budget, but never delayed by it.
         let mut used = self.add_acknowledgements(to, &mut messages);
         let mut unpaid_overhead = self.overhead;
         if used > 0 {
@@ -240,7 +247,7 @@ impl Relay {
         (!messages.is_empty()).then_some(Datagram { to, messages })
     }
 
-    /// Appends the RELAYED messages for `to`, and returns their size.
+    /// Appends the queued acknowledgements for the peer `to` to `messages`, and returns their size in bytes.
     fn add_acknowledgements(&mut self, to: MemberId, messages: &mut Vec<Message>) -> usize {
         let Some(peer) = self.peers.get_mut(to) else { return 0 };
         let mut bytes = 0;
@@ -254,7 +261,8 @@ impl Relay {
         bytes
     }
 
-    /// Dequeues the oldest records for `to` that fit. Drops those that are too old or have been replaced.
+    /// Dequeues the oldest records for the peer `to` that fit in `max_payload` bytes. Drops records that have
+    /// waited too long or have been overwritten.
     fn choose_records(
         &mut self,
         now: Mono,
@@ -298,8 +306,8 @@ impl Relay {
         waiting.drain(..fit).collect()
     }
 
-    /// Tracks a sent datagram for retransmission. Peers without the tree never acknowledge, so their
-    /// datagrams are not tracked.
+    /// Tracks a sent datagram for retransmission. Peers that do not use the relay tree never acknowledge, so
+    /// datagrams to them are not tracked.
     fn record_sent(
         &mut self,
         now: Mono,
@@ -309,7 +317,8 @@ impl Relay {
         ids: Vec<PendingId>,
         round_trip: Duration,
     ) {
-        // The copies of a record share `relayed`, so only its first copy counts.
+        // Count each record only the first time that it is sent to any peer. All its copies share the
+        // `is_sent` flag.
         let records =
             copies.iter().filter(|copy| !copy.relayed.is_sent.swap(true, Ordering::Relaxed)).count();
         self.pace.count_sent(now, records, copies.len());

@@ -1,5 +1,8 @@
-//! Rate limits of the relay tree: the send interval for each peer (`T5`), the writer's allowance for sending
-//! to all blocks itself (`T4`), and the use of helpers (`T9`).
+//! The rate limits of the relay tree:
+//!
+//! - how often a datagram is sent to each peer (`T5`),
+//! - how much a writer may send to several forwarders itself, instead of through a single peer (`T4`),
+//! - how often other members are asked to deliver a record to an unresponsive peer (`T9`).
 
 use std::time::Duration;
 
@@ -10,21 +13,25 @@ use crate::time::Mono;
 const SMOOTHING_SECS: f64 = 0.25;
 /// Up to this many records per second, datagrams are sent immediately.
 const QUIET_RATE: f64 = 100.0;
-/// From this many records per second, the send interval is [`INTERVAL_MAX`].
+/// At this many records per second or more, datagrams to one peer are sent [`INTERVAL_MAX`] apart, so that
+/// more records share each datagram.
 const BUSY_RATE: f64 = 1_500.0;
-/// Maximum send interval for one peer.
+/// Maximum interval between datagrams to one peer, which applies under heavy load.
 const INTERVAL_MAX: Duration = Duration::from_millis(20);
 /// How long an acknowledgement may wait to share a datagram. The actual delay is clamped between a quarter of
 /// the send interval and the full interval.
 const ACK_DELAY: Duration = Duration::from_millis(4);
-/// The share of the bandwidth with which a writer's allowance refills.
+/// The share of the bandwidth that a writer may use to send its records to several forwarders itself. Beyond
+/// this, it sends each record to a single peer that distributes it.
 const WRITER_SHARE: f64 = 1.0 / 8.0;
-/// The capacity of a writer's allowance, in seconds of refill. This amounts to 1/32 s of the whole bandwidth.
+/// The burst size of the `WRITER_SHARE` rate limit, in seconds of that rate. This amounts to 1/32 s of the
+/// whole bandwidth.
 const WRITER_SECONDS: f64 = 0.25;
 
-/// Helper requests earned for each copy sent (`T9`).
+/// For each record sent to a peer, this member earns this fraction of a *helper request*: asking another
+/// member to deliver a record to an unresponsive peer (`T9`).
 const HELP_SHARE: f64 = 0.25;
-/// Maximum helper requests that can be saved up.
+/// Maximum credit that can be saved up for asking other members to deliver records to unresponsive peers.
 const HELP_CREDIT_MAX: f64 = 16.0;
 
 /// Records or bytes per second, smoothed over [`SMOOTHING_SECS`].
@@ -39,7 +46,7 @@ impl Rate {
         *self = Rate { value: self.per_second_with(now, count), counted_at: now };
     }
 
-    /// The rate if `count` more were counted now.
+    /// What the rate would be if `count` more records or bytes were counted now.
     pub fn per_second_with(&self, now: Mono, count: usize) -> f64 {
         self.per_second(now) + count as f64 / SMOOTHING_SECS
     }
@@ -49,16 +56,17 @@ impl Rate {
     }
 }
 
-/// This member's measured rates and remaining allowances.
+/// This member's measured rates of relayed records, and the state of its rate limits.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Pace {
     /// The rate of records sent for the first time.
     sent: Rate,
-    /// The rate of records received along the tree.
+    /// The rate of records received along the relay tree.
     pub arrivals: Rate,
-    /// Bytes that this member may spend on sending its writes to all blocks itself.
+    /// A token bucket of the bytes that this member may spend on sending its writes to several forwarders
+    /// itself.
     allowance: Bucket,
-    /// The number of helper requests currently allowed.
+    /// How many more times this member may ask another member to deliver a record to an unresponsive peer.
     help_credit: f64,
 }
 
@@ -72,14 +80,15 @@ impl Pace {
         }
     }
 
-    /// Counts a send of `copies` record copies, of which `records` are sent for the first time.
+    /// Counts a datagram with `copies` records, of which `records` have not been sent to any peer before.
     pub fn count_sent(&mut self, now: Mono, records: usize, copies: usize) {
         self.sent.count(now, records);
         self.help_credit = (self.help_credit + copies as f64 * HELP_SHARE).min(HELP_CREDIT_MAX);
     }
 
-    /// Uses up one helper request, or returns `false` if none is left. Requests are limited because when many
-    /// peers are unreachable, helpers cannot reach them either.
+    /// Spends the credit for asking another member to deliver a record to an unresponsive peer. Returns
+    /// `false` if no credit is left. These requests are limited, because when many peers are unreachable,
+    /// other members cannot reach them either.
     pub fn may_delegate(&mut self) -> bool {
         let ok = self.help_credit >= 1.0;
         if ok {
@@ -106,7 +115,8 @@ impl Pace {
         interval.min(ACK_DELAY).max(interval / 4)
     }
 
-    /// Takes `bytes` from the writer's allowance. Returns `false` if not enough is left.
+    /// Charges `bytes` to the rate limit for sending local writes to several forwarders directly. Returns
+    /// `false` if that would exceed the limit.
     pub fn take_allowance(&mut self, now: Mono, bytes: usize) -> bool {
         let ok = self.allowance.fill(now) >= bytes as f64;
         if ok {

@@ -10,39 +10,42 @@ use crate::record::{RumorId, Tree};
 use crate::tables::Timed;
 use crate::time::Mono;
 
-/// Maximum peers tracked. A member sends to about 2 log3 N peers, plus one spreader if it writes a lot. When
-/// full, the longest-idle peer is evicted. If none is idle, copies for new peers are dropped.
+/// Maximum peers for which send state is kept. In a cluster of N members, a member sends to about 2 log3 N
+/// peers, plus one if it writes a lot. At this limit, the longest-idle peer is evicted. If no peer is idle,
+/// records for new peers are dropped.
 pub(super) const PEERS_MAX: usize = 1_024;
-/// Maximum record copies queued, across all peers. Further copies are dropped, and left to the ring's IDs and
-/// anti-entropy.
+/// Maximum records in the send queues of all peers together. Further records are dropped, and peers learn of
+/// them from ID announcements or from anti-entropy.
 pub(super) const COPIES_MAX: usize = 16_384;
 /// Maximum acknowledgements queued for one peer. Further ones are dropped, and the peer retransmits.
 const ACKS_MAX: usize = 1_024;
-/// Maximum IDs queued for one peer. Further ones are left to anti-entropy.
+/// Maximum record IDs queued for announcing to one peer. Further IDs are dropped, and anti-entropy covers
+/// their records.
 pub(super) const IDS_MAX: usize = 4_096;
-/// A peer is considered silent after this many consecutive timeouts (`T10`).
+/// A peer counts as unresponsive (*silent*) after this many consecutive datagrams to it have timed out
+/// (`T10`).
 pub(super) const SILENT_AFTER: u8 = 4;
-/// How long a peer is considered silent.
+/// How long a peer counts as unresponsive after its last timeout, unless it responds earlier.
 const SILENT_TTL: Duration = Duration::from_secs(2);
-/// Maximum retransmission timeout, even for an overloaded peer. Two of these fit in the time for which a
-/// record is retransmitted.
+/// Maximum retransmission timeout, even for an overloaded peer. It is short enough for two attempts before a
+/// queued record is dropped as too old.
 const TIMEOUT_MAX: Duration = Duration::from_millis(900);
-/// An overload has ended if the smoothed RTT exceeds four times the sum of the latest sample and this margin,
-/// in microseconds.
+/// A margin in microseconds for detecting that a peer is no longer overloaded. If the smoothed round-trip
+/// time exceeds 4 x (latest sample + this margin), it is halved instead of decaying slowly.
 const RECOVERY_MARGIN: u32 = 10_000;
-/// Minimum interval between datagrams to a silent peer.
+/// Minimum interval between datagrams to an unresponsive peer.
 const SILENT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The ID of a new record to announce, with its tree and the time when it arrived or was written.
+/// The ID of a new record that is waiting to be announced, as (time of arrival or write, kind of record, ID).
 pub(super) type PendingId = (Mono, Tree, RumorId);
 
 /// The send queues for one peer.
 #[derive(Debug, Default)]
 pub(super) struct Queues {
-    /// Member records, then entries.
+    /// The records to send: one queue for member records, and one for entries.
     pub copies: [VecDeque<RecordCopy>; 2],
-    /// Datagram numbers to acknowledge: first those whose spans this member accepted, then those that it
-    /// declined.
+    /// The numbers of received datagrams to acknowledge. The second list has the datagrams whose records this
+    /// member declines to forward.
     pub acks: [Vec<u16>; 2],
     pub ids: VecDeque<PendingId>,
 }
@@ -69,7 +72,7 @@ impl RelayPeer {
         self.queues.get_or_insert_default()
     }
 
-    /// Marks the peer as responsive, after a RELAY or RELAYED from it.
+    /// Marks the peer as responsive, after it has relayed records or sent an acknowledgement.
     pub fn record_received(&mut self) {
         self.timeouts = 0;
         self.silent_until = Mono(0);
@@ -90,8 +93,8 @@ impl RelayPeer {
         });
     }
 
-    /// Records the RTT of a datagram that had already timed out. A sample above the smoothed RTT replaces it,
-    /// so that the next timeout is long enough.
+    /// Records the round-trip time of a datagram that was acknowledged after its timeout. A sample above the
+    /// smoothed round-trip time replaces that average, so that the next timeout is long enough.
     pub fn record_late_round_trip(&mut self, sample: Duration) {
         if self.round_trip.is_some_and(|(mean, _)| u128::from(mean) < sample.as_micros()) {
             self.round_trip = None;
@@ -99,7 +102,8 @@ impl RelayPeer {
         self.record_round_trip(sample);
     }
 
-    /// Records a timeout. Returns whether the peer is now considered silent.
+    /// Records that a datagram to this peer was not acknowledged in time. Returns whether the peer now counts
+    /// as unresponsive.
     pub fn record_timeout(&mut self, now: Mono) -> bool {
         self.timeouts = self.timeouts.saturating_add(1);
         let silent = self.timeouts >= SILENT_AFTER;
@@ -113,8 +117,9 @@ impl RelayPeer {
         now < self.silent_until
     }
 
-    /// The retransmission timeout (`T7`), excluding the peer's acknowledgement delay. `longest`, the longest
-    /// recent RTT to any member, is used until this peer has responded.
+    /// The retransmission timeout (`T7`), excluding the time for which the peer may delay its
+    /// acknowledgement. Until this peer has responded, the timeout is based on `longest`, the longest recent
+    /// round-trip time to any member.
     pub fn ack_timeout(&self, longest: Duration) -> Duration {
         let micros = |(mean, variation)| Duration::from_micros(u64::from(mean) + u64::from(variation) * 4);
         let wait = self.round_trip.map_or(longest.mul_f64(1.5), micros);
@@ -148,18 +153,18 @@ impl RelayPeer {
         !self.has_copies() && !self.has_acks() && !self.has_ids()
     }
 
-    /// The number of record copies queued for this peer.
+    /// The number of records queued for this peer.
     fn copies(&self) -> usize {
         self.queues.as_ref().map_or(0, |queues| queues.copies.iter().map(VecDeque::len).sum())
     }
 }
 
-/// All tracked peers.
+/// The send state of all peers that this member relays records to or acknowledges.
 #[derive(Debug, Default)]
 pub(super) struct RelayPeers {
-    /// Each peer's deadline is the send time of its next datagram.
+    /// The peers by ID, each with the time at which its next datagram is due.
     all: Timed<MemberId, RelayPeer>,
-    /// The number of record copies queued, across all peers.
+    /// The number of records in the send queues of all peers together.
     pub copies: usize,
 }
 
@@ -192,12 +197,13 @@ impl RelayPeers {
         self.all.get(&id).is_some_and(|peer| peer.is_silent(now))
     }
 
-    /// Whether no peer has reached the timeout count that makes it silent.
+    /// Whether no peer has had enough consecutive timeouts to count as unresponsive.
     pub fn all_responsive(&self) -> bool {
         self.all.iter().all(|(_, peer)| peer.timeouts < SILENT_AFTER)
     }
 
-    /// Queues a copy, at the front if it is a retransmission. Returns `false` if a limit is reached.
+    /// Queues a record for a peer, at the front if it is a retransmission. Returns `false` if too many
+    /// records are queued or too many peers are tracked.
     pub fn push(&mut self, now: Mono, id: MemberId, copy: RecordCopy, interval: Duration) -> bool {
         if self.copies >= COPIES_MAX {
             return false;
@@ -208,7 +214,8 @@ impl RelayPeers {
         if copy.attempts > 0 {
             queue.push_front(copy);
         } else {
-            // A silent peer gets only one attempt before helpers are used.
+            // For an unresponsive peer, count one attempt as already failed, so that other members are asked
+            // sooner to deliver the record.
             queue.push_back(RecordCopy { attempts: u8::from(silent), ..copy });
         }
         let interval = if silent { SILENT_INTERVAL } else { interval };
@@ -218,7 +225,7 @@ impl RelayPeers {
         true
     }
 
-    /// Returns copies that could not be sent to the front of their queue.
+    /// Puts records that could not be sent back at the front of the peer's queue.
     pub fn put_back(&mut self, id: MemberId, tree: Tree, copies: Vec<RecordCopy>) {
         if let Some(peer) = self.all.get_mut(&id) {
             self.copies += copies.len();
@@ -237,7 +244,7 @@ impl RelayPeers {
         copies
     }
 
-    /// Updates the total after copies were dequeued from a peer.
+    /// Updates the total number of queued records after `copies` of them were taken from a peer's queue.
     pub fn record_taken(&mut self, copies: usize) {
         self.copies -= copies;
     }
@@ -269,7 +276,8 @@ impl RelayPeers {
         self.all.len()
     }
 
-    /// Checks that the total is correct, and that every non-empty queue has a deadline. Used by tests.
+    /// Checks that the total number of queued records is correct, and that every non-empty queue has a
+    /// deadline. Used by tests.
     pub fn audit(&self) -> Result<(), String> {
         let copies: usize = self.all.iter().map(|(_, peer)| peer.copies()).sum();
         let forgotten = self.all.iter().find(|(id, n)| !n.is_idle() && self.all.due(id) == Mono::FAR);

@@ -11,19 +11,19 @@ use crate::record::{Record, RumorId};
 use crate::time::Mono;
 use crate::wire::{Span, record_message_bytes};
 
-/// A record that is being replicated, shared by all its copies.
+/// A record that is being replicated. The send queues of all peers share one instance.
 #[derive(Debug)]
 pub(super) struct RelayRecord {
     pub record: Record,
     pub id: RumorId,
-    /// Bytes of its RECORD message.
+    /// The size of the message that carries the record, in bytes.
     pub bytes: usize,
-    /// Whether the record originates here: a local write, or a member that joined through this one. Such a
-    /// record is never dropped for waiting too long.
+    /// Whether the record originates here: it is a local write, or describes a member that joined through
+    /// this member. Such a record is never dropped for waiting too long.
     pub own: bool,
-    /// When it was written here or arrived.
+    /// When the record was written here or arrived.
     pub since: Mono,
-    /// Whether a copy has been sent.
+    /// Whether the record has been sent to at least one peer.
     pub is_sent: AtomicBool,
 }
 
@@ -40,7 +40,8 @@ impl RelayRecord {
         }
     }
 
-    /// The member that wrote the record or is described by it. That member is never sent a copy.
+    /// The member that wrote the entry, or that the member record describes. That member already has the
+    /// record, so it is never sent there.
     pub fn author(&self) -> MemberId {
         match &self.record {
             Record::Member(member) => member.id(),
@@ -52,19 +53,20 @@ impl RelayRecord {
 /// What the receiver should do with a record.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Purpose {
-    /// Store it without forwarding.
+    /// Store the record without forwarding it.
     Store,
-    /// Like `Store`, but sent on another member's behalf, so a timeout does not involve further helpers
-    /// (`T9`).
+    /// Like `Store`, but this member is delivering the record for another member that cannot reach the
+    /// receiver. If that fails too, no further member is asked (`T9`).
     StoreFromHelper,
-    /// Deliver it to the member at this place on the ring, which the sender cannot reach.
+    /// Deliver the record to the member at this ring position, which the sender cannot reach.
     DeliverTo(u32),
-    /// Forward it to all members in this span.
+    /// Forward the record to all members in this range of the ring.
     Forward(Span),
 }
 
 impl Purpose {
-    /// The span that encodes this purpose in a RELAY.
+    /// Encodes this purpose for the wire, as the range of members to which the receiver must forward the
+    /// record.
     pub fn span(self) -> Option<Span> {
         match self {
             Purpose::Store | Purpose::StoreFromHelper => None,
@@ -79,7 +81,7 @@ impl Purpose {
 pub(super) struct RecordCopy {
     pub relayed: Arc<RelayRecord>,
     pub purpose: Purpose,
-    /// The number of attempts that have timed out.
+    /// The number of times that sending the record to this peer has timed out.
     pub attempts: u8,
 }
 
@@ -94,23 +96,23 @@ impl RecordCopy {
 pub(super) struct WriteQueue {
     queue: VecDeque<RelayRecord>,
     queued_bytes: usize,
-    /// An index of the queued entries, as (bucket, turn). An entry's position in `queue` is its turn minus
-    /// `first_turn`.
+    /// An index for finding a queued entry by its key, as (Merkle bucket, sequence number). An entry's
+    /// position in `queue` is its sequence number minus `first_turn`.
     turns: HashTable<(u16, usize)>,
     first_turn: usize,
     /// Whether the queued entries will be sent in a batch (`T15`).
     pub is_for_batches: bool,
     /// Whether a queued entry may be too large for a datagram.
     pub has_large: bool,
-    /// The entries that have moved on to the peers' send queues, in order. Each is dropped once a copy has
-    /// been sent.
+    /// The entries that have moved on to the peers' send queues, in order. Each is dropped from this list
+    /// once it has been sent to a peer.
     released: VecDeque<Arc<RelayRecord>>,
     released_bytes: usize,
     released_max: usize,
     entries_max: usize,
 }
 
-/// Capacity that the queue keeps while it is empty.
+/// When the queue becomes empty, its capacity shrinks to this many entries.
 const IDLE_CAPACITY: usize = 4;
 
 fn hash(bucket: u16) -> u64 {
@@ -119,8 +121,8 @@ fn hash(bucket: u16) -> u64 {
 }
 
 impl WriteQueue {
-    /// Creates a queue for up to `entries_max` entries. It releases entries to the peers' send queues while
-    /// fewer than `released_max` released bytes are unsent.
+    /// Creates a queue for up to `entries_max` entries. Entries move on to the peers' send queues only while
+    /// fewer than `released_max` bytes of them are waiting there unsent.
     pub fn new(entries_max: usize, released_max: usize) -> WriteQueue {
         WriteQueue { released_max, entries_max, ..WriteQueue::default() }
     }
@@ -147,7 +149,7 @@ impl WriteQueue {
         true
     }
 
-    /// The size of the entries that have not been released to the peers' send queues.
+    /// The total size of the entries that have not yet moved on to the peers' send queues.
     pub fn queued_bytes(&self) -> usize {
         self.queued_bytes
     }
@@ -170,7 +172,8 @@ impl WriteQueue {
         Some(first)
     }
 
-    /// Drops the leading entries of `released` that have been sent, or that have no queued copies left.
+    /// Stops tracking the oldest entries that moved on to the peers' send queues, once they have been sent or
+    /// dropped from those queues.
     pub fn drop_sent(&mut self) {
         while let Some(first) = self.released.front()
             && (first.is_sent.load(Ordering::Relaxed) || Arc::strong_count(first) == 1)
@@ -180,7 +183,7 @@ impl WriteQueue {
         }
     }
 
-    /// Whether the next entry may be released to the peers' send queues.
+    /// Whether the next entry may move on to the peers' send queues.
     pub fn is_ready(&self) -> bool {
         !self.queue.is_empty()
             && !self.is_for_batches
@@ -188,7 +191,8 @@ impl WriteQueue {
             && self.released_bytes < self.released_max
     }
 
-    /// Releases the next entry, if that is allowed now.
+    /// Takes the next entry for the peers' send queues, unless it must wait for a batch or for those queues
+    /// to drain.
     pub fn take_next(&mut self) -> Option<Arc<RelayRecord>> {
         if !self.is_ready() {
             return None;

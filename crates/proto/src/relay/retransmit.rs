@@ -1,5 +1,5 @@
-//! Handles missing acknowledgements (`T7`-`T10`): retransmits records, delivers them through helpers, and
-//! takes over the forwarding of unresponsive peers.
+//! Handles missing acknowledgements (`T7`-`T10`). The sender retransmits the record, asks other members
+//! (*helpers*) to deliver it, and takes over the forwarding that the unresponsive peer should have done.
 
 use std::time::Duration;
 
@@ -11,17 +11,18 @@ use crate::rng::Rng;
 use crate::roster::ring_position;
 use crate::time::Mono;
 
-/// After this many timeouts, the sender takes over the peer's span and uses helpers to reach the peer.
+/// After a record to a peer has timed out this many times, the sender forwards the record in the peer's
+/// place, and asks other members to deliver it to the peer.
 const ATTEMPTS_BEFORE_HELP: u8 = 2;
 /// Maximum attempts to send a record to one peer.
 const ATTEMPTS_MAX: u8 = 5;
-/// Maximum attempts when sending as a helper.
+/// Maximum attempts to send a record on behalf of another member that cannot reach the receiver.
 const HELPER_ATTEMPTS_MAX: u8 = 3;
-/// How long unacknowledged IDs are retransmitted.
+/// How long an unacknowledged announcement of a record ID keeps being retransmitted.
 const IDS_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Relay {
-    /// Takes over the spans that peers declined, and handles all datagrams that have timed out.
+    /// Forwards the records that peers declined to forward, and handles all datagrams that have timed out.
     pub(super) fn handle_timeouts(&mut self, now: Mono, context: &RelayContext<'_>, rng: &mut Rng) {
         for (from, copy) in std::mem::take(&mut self.takeovers) {
             self.take_over(now, context, from, &copy);
@@ -53,7 +54,8 @@ impl Relay {
         silent: bool,
         rng: &mut Rng,
     ) {
-        // Skip the retry for a silent peer, because the members in its span are waiting for the record.
+        // If the peer is unresponsive, skip the plain retry, because the members that it should forward to
+        // are waiting for the record.
         copy.attempts = if silent { ATTEMPTS_BEFORE_HELP.max(copy.attempts + 1) } else { copy.attempts + 1 };
         let is_live = context.roster.is_live(to);
         if is_live && copy.attempts < ATTEMPTS_BEFORE_HELP {
@@ -61,7 +63,8 @@ impl Relay {
             return;
         }
         match copy.purpose {
-            // The helper `to` is unresponsive too, so try another.
+            // The member `to`, which was asked to deliver the record to an unresponsive peer, has not
+            // responded either. Ask another member.
             Purpose::DeliverTo(_) => {
                 if copy.attempts < ATTEMPTS_MAX {
                     self.delegate(now, context, to, &copy, rng);
@@ -93,7 +96,8 @@ impl Relay {
         }
     }
 
-    /// Sends a copy to a random responsive helper other than `except`.
+    /// Asks a random responsive member other than `except` to deliver a record to a peer that this member
+    /// cannot reach.
     fn delegate(
         &mut self,
         now: Mono,
@@ -116,8 +120,8 @@ impl Relay {
         }
     }
 
-    /// Forwards a record on behalf of `member`. Uses the same blocks and spans as `member` would, so that
-    /// peers that already have the record treat it as a duplicate (`T8`).
+    /// Forwards a record in place of `member`, which failed to do so. The ring is divided exactly as `member`
+    /// would divide it, so that peers that already have the record recognize it as a duplicate (`T8`).
     fn take_over(&mut self, now: Mono, context: &RelayContext<'_>, member: MemberId, copy: &RecordCopy) {
         if let Purpose::Forward(span) = copy.purpose {
             let blocks = tree::blocks(context.roster, member, span, self.width);
@@ -125,7 +129,8 @@ impl Relay {
         }
     }
 
-    /// Queues the takeover of the spans that `to` should have forwarded.
+    /// Queues the records that the peer `to` should have forwarded, so that this member forwards them
+    /// instead.
     pub(super) fn queue_takeover(&mut self, to: MemberId, copies: Vec<RecordCopy>) {
         let forwarded = copies.into_iter().filter(|copy| matches!(copy.purpose, Purpose::Forward(_)));
         self.takeovers.extend(forwarded.map(|copy| (to, copy)));

@@ -1,28 +1,31 @@
-//! Divides a span of the ring into blocks (`T1`, `T2`). These are pure functions of the member table.
+//! Computes the shape of the relay tree (`T1`, `T2`). A range of the member ring is divided into *blocks* of
+//! adjacent members, and each block gets one forwarder. These are pure functions of the member table.
 
 use crate::member::MemberId;
 use crate::roster::Roster;
 use crate::wire::Span;
 
-/// Maximum members of a block that are considered as its forwarder.
+/// To forward a record to a block of adjacent members, at most this many of them are considered as the
+/// forwarder.
 const CANDIDATES_MAX: usize = 16;
 
 /// A run of adjacent members on the ring. One of them receives a record and forwards it to the rest.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Block {
-    /// Index of its first member on the ring.
+    /// The index of the block's first member among the live members, in ring order.
     first: usize,
     /// The number of members in the block.
     pub members: usize,
     /// The offset of its middle member within the block.
     middle: usize,
-    /// The places from its first member to just before the next block. Leaving no gaps ensures that a member
-    /// unknown to the sender still falls in some block.
+    /// The ring positions from this block's first member to just before the next block. Blocks leave no gaps,
+    /// so a member that the sender does not know still falls in some block.
     pub span: Span,
 }
 
 impl Block {
-    /// The candidates for forwarder: the middle member first, then outward on alternating sides.
+    /// The members that could forward a record to the rest of this block, best first: the middle member, then
+    /// outward on alternating sides.
     pub fn candidates<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = MemberId> + 'a {
         let around =
             (1..self.members).flat_map(|step| [self.middle.checked_add(step), self.middle.checked_sub(step)]);
@@ -35,12 +38,12 @@ impl Block {
     }
 }
 
-/// The span that covers the whole ring, starting just after `place`.
+/// The range that covers the whole ring, starting just after the position `place`.
 pub(super) fn ring_after(place: u32) -> Span {
     Span { first: place.wrapping_add(1), last: place }
 }
 
-/// The ring index of the first live member in a span, and the number of live members in it.
+/// The live members whose ring positions lie in `span`, as (index of the first in ring order, count).
 pub(super) fn live_members(roster: &Roster, span: Span) -> (usize, usize) {
     let n = roster.live_count();
     let first = roster.live_below(span.first);
@@ -49,7 +52,7 @@ pub(super) fn live_members(roster: &Roster, span: Span) -> (usize, usize) {
     (first, count.min(n))
 }
 
-/// The live member at exactly this place.
+/// The live member at exactly this position on the ring.
 pub(super) fn member_at(roster: &Roster, place: u32) -> Option<MemberId> {
     match live_members(roster, Span { first: place, last: place }) {
         (_, 0) => None,
@@ -57,8 +60,9 @@ pub(super) fn member_at(roster: &Roster, place: u32) -> Option<MemberId> {
     }
 }
 
-/// Divides the members on one side of the centre into blocks, largest first. Returns each block as the
-/// distances from the centre to its (middle, nearest, farthest) member. `largest` must be a power of `width`.
+/// Divides the members on one side of the forwarding member into blocks, largest first. Each block is
+/// returned as three distances from the forwarding member: to its middle, nearest and farthest member.
+/// `largest` must be a power of `width`.
 fn blocks_on_side(members: usize, largest: usize, width: usize) -> Vec<(usize, usize, usize)> {
     let (mut left, mut size, mut blocks) = (members, largest, Vec::new());
     while size > 0 {
@@ -76,9 +80,12 @@ fn blocks_on_side(members: usize, largest: usize, width: usize) -> Vec<(usize, u
     blocks
 }
 
-/// Divides a span into blocks around `centre`, which is in none of them. `width` must be odd and at least 3.
+/// Divides the members in the ring range `span` into blocks of adjacent members. `centre` is the forwarding
+/// member, which is in no block and sends the record to one member of each. `width` must be odd and at
+/// least 3.
 ///
-/// Members with the same member list compute the same blocks, so one can take over from another (`T8`).
+/// Members with the same member list compute the same blocks, so one can take over the forwarding of another
+/// (`T8`).
 pub(super) fn blocks(roster: &Roster, centre: MemberId, span: Span, width: usize) -> Vec<Block> {
     let n = roster.live_count();
     let (first, count) = live_members(roster, span);
@@ -104,8 +111,8 @@ pub(super) fn blocks(roster: &Roster, centre: MemberId, span: Span, width: usize
     while (largest * width - 1) / 2 < left.max(right) {
         largest *= width;
     }
-    // Distances count from the centre. If the centre is not in the table, its index is that of the next
-    // member to the right.
+    // Convert distances from `centre` to ring indexes. If `centre` is not a known live member, `at` is the
+    // index of the next member to its right.
     let from_left = |distance: usize| (at + n - distance) % n;
     let from_right = |distance: usize| (at + distance - usize::from(!known)) % n;
     let place = |index: usize| roster.live_at(index).map_or(0, crate::roster::ring_position);

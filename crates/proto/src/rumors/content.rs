@@ -1,16 +1,17 @@
-//! Collects records, IDs and claims for one datagram.
+//! Collects records, record IDs and liveness claims for one gossip datagram.
 
 use crate::budget::Class;
 use crate::member::{Claim, MemberId};
 use crate::record::{Record, RumorId};
 use crate::wire::{self, CLAIMS_MAX, Message};
 
-/// Header size of a list message: kind, length, and the flags of IHAVE and WANT or the count of CLAIMS.
-/// SEEN's header has only 3 bytes.
+/// The header size of an IHAVE, WANT or CLAIMS message: its kind, its length, and one byte of flags or count.
+/// The header of a SEEN message is one byte smaller.
 const LIST_HEAD_BYTES: usize = 4;
 const ID_BYTES: usize = 6;
 
-/// The size of an IHAVE or WANT with `count` IDs. A SEEN is one byte smaller.
+/// The size in bytes of a message that announces (IHAVE) or requests (WANT) `count` records by ID. A SEEN
+/// message is one byte smaller.
 pub(super) fn ids_bytes(count: usize) -> usize {
     LIST_HEAD_BYTES + ID_BYTES * count
 }
@@ -88,7 +89,8 @@ impl PayloadBuilder {
         fits
     }
 
-    /// The messages in the order in which receivers should handle them: records, ids, claims.
+    /// Returns the messages in the order in which receivers should handle them: records, then record IDs,
+    /// then liveness claims.
     pub fn into_messages(self) -> Vec<Message> {
         let mut messages: Vec<Message> =
             self.records.into_iter().map(|(hop, record)| Message::Record { hop, record }).collect();

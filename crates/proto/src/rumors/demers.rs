@@ -14,7 +14,7 @@ pub enum Outcome {
     Useless,
 }
 
-/// The rule by which a rumor goes cold.
+/// A rule that decides when a rumor goes cold, which means that this member stops gossiping it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Rule {
     /// If `true`, only contacts with peers that knew the rumor count, and a peer that lacked it resets the
@@ -22,14 +22,16 @@ pub struct Rule {
     pub feedback: bool,
     /// Whether the rumor goes cold after k contacts (counter) or with probability 1/k after each (coin).
     pub loss: Loss,
-    /// The paper's k; 0 counts as 1.
+    /// The number of contacts after which the rumor goes cold or, for a coin, the inverse of the probability.
+    /// 0 counts as 1.
     pub k: u8,
 }
 
 impl Rule {
-    /// Updates a rumor's counter after one round, and returns whether the rumor goes cold. Several contacts
-    /// in one round count once, and reset the counter if any was useful (see the footnote to the paper's
-    /// table 3).
+    /// Updates a rumor's counter after one gossip round, and returns whether to stop gossiping the rumor.
+    ///
+    /// Several contacts in one round count as one, which is useful if any of the peers lacked the rumor (see
+    /// the footnote to table 3 of Demers et al.).
     pub fn goes_cold(&self, count: &mut u8, outcome: Outcome, rng: &mut Rng) -> bool {
         match outcome {
             Outcome::Nothing => return false,

@@ -1,5 +1,8 @@
-//! The flush (`R2`), which sends new rumors to a few random peers shortly after they are added. All peers
-//! normally get the same datagrams. A large flush is *striped* instead: each datagram goes to only one peer.
+//! Sends each new rumor to a few random peers without waiting for the next gossip round. This first send is
+//! called a *flush* (`R2`).
+//!
+//! All chosen peers normally get the same datagrams. A large flush is *striped* instead: each datagram goes
+//! to only one peer.
 
 use std::time::Duration;
 
@@ -13,32 +16,35 @@ use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::time::Mono;
 
-/// Minimum interval between two flushes of a queue.
+/// Minimum interval between two sends of new rumors (flushes) from the same queue.
 const FLUSH_GAP: Duration = Duration::from_millis(20);
-/// Maximum random delay before a flush.
+/// Maximum random delay before new rumors are first sent.
 const FLUSH_JITTER: Duration = Duration::from_millis(5);
-/// A flush is striped if its full records need more than this many datagrams.
+/// If the new records need more than this many datagrams, each datagram goes to only one of the chosen peers
+/// instead of to all of them.
 const STRIPE_FROM_DATAGRAMS: usize = 4;
 
-/// The send state for one class of rumors. Queue 0 has claims and member records, and queue 1 has entries.
+/// The send state for one class of rumors. Queue 0 has liveness claims and member records, and queue 1 has
+/// state entries.
 pub(super) struct FlushQueue {
     pub class: Class,
     due: Mono,
     last_flush_at: Option<Mono>,
-    /// Whether a flush is in progress.
+    /// Whether new rumors are currently being sent.
     active: bool,
-    /// The targets of the current flush.
+    /// The peers that receive the new rumors in the current flush.
     peers: Vec<MemberId>,
     /// Whether each datagram of the current flush goes to only one of `peers`.
     striped: bool,
     /// Whether a datagram had to wait for bandwidth since `peers` were chosen.
     pub stalled: bool,
     pub pending: Option<PendingPayload>,
-    /// When the budget will allow `pending`.
+    /// When there will be enough bandwidth to send the `pending` datagram.
     pub tokens_at: Mono,
-    /// The sequence numbers of the rumors that the current tick still has to send, in reverse order.
+    /// The sequence numbers of the rumors that the current gossip round still has to send, in reverse order.
     pub tick: Vec<u64>,
-    /// Whether the last datagram was built for a tick, in which case a flush goes next.
+    /// Whether the last datagram repeated older rumors for a gossip round. If so, new rumors go next, so that
+    /// neither kind starves.
     pub built_tick_last: bool,
 }
 
@@ -59,8 +65,8 @@ impl FlushQueue {
         }
     }
 
-    /// Schedules a flush, unless one is scheduled or in progress. It starts after a random delay of up to
-    /// [`FLUSH_JITTER`], and at least [`FLUSH_GAP`] after the last one.
+    /// Schedules the sending of new rumors, unless it is already scheduled or in progress. Sending starts
+    /// after a random delay of up to [`FLUSH_JITTER`], and at least [`FLUSH_GAP`] after the previous flush.
     pub fn schedule(&mut self, now: Mono, rng: &mut Rng) {
         if self.due == Mono::FAR && !self.active {
             let after_gap = self.last_flush_at.map_or(Mono(0), |last| last + FLUSH_GAP);
@@ -84,8 +90,8 @@ impl FlushQueue {
     }
 }
 
-/// Adds a rumor to a datagram. A record is added in full if `in_full`, and otherwise by ID. Returns `false`
-/// if it does not fit.
+/// Adds a rumor to a datagram. If `in_full` is set, a record is added with its contents, and otherwise only
+/// its ID is announced. Returns `false` if the rumor does not fit.
 pub(super) fn add_to_datagram(content: &mut PayloadBuilder, rumor: &Rumor, in_full: bool) -> bool {
     match &rumor.item {
         Item::Claim(claim) => content.add_claim(claim),
@@ -98,8 +104,8 @@ pub(super) fn add_to_datagram(content: &mut PayloadBuilder, rumor: &Rumor, in_fu
 }
 
 impl Rumors {
-    /// Starts a queue's flush when it is due, and ends it when the queue is empty. Returns whether there is a
-    /// datagram to build.
+    /// Starts sending a queue's new rumors when they are due, and stops when none are left. Returns whether
+    /// there is a datagram to build.
     pub(super) fn flush_is_ready(&mut self, tree: usize, now: Mono, roster: &Roster, rng: &mut Rng) -> bool {
         let waiting = self.hot.is_waiting(tree);
         let payload = self.hot.payload_waiting(tree);
@@ -126,7 +132,7 @@ impl Rumors {
         true
     }
 
-    /// Builds the next datagram of the current flush.
+    /// Builds the next datagram of rumors that have not been sent yet.
     pub(super) fn build_flush(
         &mut self,
         tree: usize,
@@ -169,7 +175,7 @@ impl Rumors {
         PendingPayload { to: peers, content, class }
     }
 
-    /// Adds as many unflushed records and IDs as fit, oldest first.
+    /// Fills the datagram with records and record IDs that have not been sent yet, oldest first.
     fn fill_by_age(&mut self, content: &mut PayloadBuilder, tree: usize) {
         let (in_full, ids) = QUEUES[tree];
         let (mut payloads_fit, mut ids_fit) = (true, true);
@@ -185,7 +191,8 @@ impl Rumors {
         }
     }
 
-    /// Adds rumors of a queue, oldest first. Returns false if one did not fit.
+    /// Fills the datagram with the unsent rumors of one queue, oldest first. Returns `false` if some did not
+    /// fit.
     fn fill_queue(&mut self, content: &mut PayloadBuilder, queue: usize) -> bool {
         while let Some(number) = self.hot.first_waiting(queue) {
             if !self.add_rumor(content, number) {
@@ -204,8 +211,10 @@ impl Rumors {
     }
 }
 
-/// Picks random peers for a flush. If the relay tree is enabled, one of them is the ring successor. Every
-/// member is some member's successor, so none is missed by all random picks and has to wait for a tick.
+/// Picks the random peers to which new rumors are first sent.
+///
+/// If the relay tree is enabled, one of the peers is the next member on the ring of member IDs. Every member
+/// follows some other member, so none depends on a random pick or has to wait for the next gossip round.
 fn flush_peers(gossip: &Gossip, roster: &Roster, rng: &mut Rng) -> Vec<MemberId> {
     let mut peers = roster.pick_gossip_targets(rng, gossip.flush_peers);
     let next = roster.next_on_ring().filter(|next| gossip.has_tree() && !peers.contains(next));

@@ -24,28 +24,29 @@ pub(super) enum Item {
 pub(super) struct Rumor {
     pub item: Item,
     pub hop: u8,
-    /// Size of its RECORD message; 0 for claims.
+    /// The size of the message that carries the record, in bytes. 0 for a liveness claim.
     pub bytes: u32,
-    /// Whether it is too large for a datagram (`R6`).
+    /// Whether the record is too large for a datagram, so that peers must fetch it over a stream (`R6`).
     pub large: bool,
-    /// Whether its first flush carries the full record instead of only the ID.
+    /// Whether the rumor's first send carries the whole record instead of only its ID.
     pub in_full: bool,
-    /// Whether this member wrote it.
+    /// Whether this member wrote the record.
     pub own: bool,
     pub flushed: bool,
-    /// The number of ticks that have sent it. A WANT subtracts one.
+    /// The number of gossip rounds in which the rumor was sent. A peer's request for the record subtracts
+    /// one, so that the rumor is gossiped for longer.
     pub rounds: u8,
     pub since: Mono,
-    /// The last tick in which a WANT extended this rumor, or 0 if none has. This limits extensions to one per
-    /// tick.
+    /// The last gossip round in which a peer's request extended this rumor, or 0 if none has. A rumor is
+    /// extended at most once per round.
     pub extended_in_tick: u16,
-    /// The number of peers that it was sent to since the last tick.
+    /// The number of peers that the rumor was sent to since the last gossip round began.
     pub contacts: u8,
-    /// How many of those peers responded with SEEN, because they knew it.
+    /// How many of the contacted peers reported that they already knew the rumor.
     pub seen: u8,
-    /// How many of those peers responded with WANT, because they lacked it.
+    /// How many of the contacted peers requested the record because they lacked it.
     pub wants: u8,
-    /// The counter of Demers' rules.
+    /// The number of contacts that count toward ending this rumor, under the rules of Demers et al.
     pub demers_count: u8,
 }
 
@@ -77,7 +78,8 @@ impl Rumor {
         }
     }
 
-    /// Counts a WANT, which extends the rumor by one round, at most once per tick (`R3`).
+    /// Records that a peer requested this record. The rumor is then gossiped for one more round, but gains at
+    /// most one round per tick (`R3`).
     pub fn count_want(&mut self, tick: u16) {
         self.wants = self.wants.saturating_add(1);
         if self.extended_in_tick != tick {
@@ -124,34 +126,36 @@ const CLAIM: usize = 0;
 const MEMBER: usize = 1;
 const ENTRY: usize = 2;
 
-// Indexes of the queues of rumors that wait for their first flush.
+// Indexes of the queues of rumors that have not been sent yet.
 pub(super) const CLAIMS: usize = 0;
 pub(super) const MEMBERS_FULL: usize = 1;
 pub(super) const MEMBERS_IDS: usize = 2;
 pub(super) const ENTRIES_FULL: usize = 3;
 pub(super) const ENTRIES_IDS: usize = 4;
 
-/// For members and for entries: the queue of records to send in full, and the queue of those to announce by
-/// ID.
+/// The queues of unsent rumors for members (0) and for entries (1). Each pair has the queue of records to
+/// send in full, and the queue of records to announce by ID.
 pub(super) const QUEUES: [(usize, usize); 2] = [(MEMBERS_FULL, MEMBERS_IDS), (ENTRIES_FULL, ENTRIES_IDS)];
 
-/// All hot rumors. The indexes refer to a rumor by its sequence number, which increases with each new rumor.
+/// All rumors that this member is currently gossiping. The indexes refer to a rumor by its sequence number,
+/// which increases with each new rumor.
 #[derive(Default)]
 pub(super) struct HotList {
-    /// Boxed, because a B-tree that only gets increasing keys leaves its nodes half empty.
+    /// The rumors by sequence number. Boxed, because a B-tree that only gets increasing keys leaves its nodes
+    /// half empty.
     all: BTreeMap<u64, Box<Rumor>>,
-    /// Sequence numbers, by [`Subject`].
+    /// The sequence number of the rumor about each member or state key.
     by_subject: HashTable<u64>,
     subject_hasher: RandomState,
     by_id: BTreeMap<RumorId, u64>,
-    /// For each kind, the rumors that count toward its limit, oldest first. Local writes count only after
-    /// their first flush.
+    /// For each kind of rumor (liveness claim, member record, entry), the rumors that count toward its size
+    /// limit, oldest first. A local write counts only after it was first sent.
     by_age: [BTreeSet<u64>; 3],
-    /// The queues of rumors that wait for their first flush.
+    /// The queues of rumors that have not been sent yet.
     waiting: [BTreeSet<u64>; 5],
-    /// Bytes of the RECORD messages in each queue of `waiting`.
+    /// The total size of the records in each queue of `waiting`, in bytes.
     waiting_bytes: [usize; 5],
-    /// Local writes that await their first flush.
+    /// The rumors about local writes that have not been sent yet.
     own_waiting: BTreeSet<u64>,
     last_number: u64,
     /// The size limit of each set in `by_age`.
@@ -168,7 +172,8 @@ impl HotList {
         }
     }
 
-    /// Whether a local write to `entry` can be queued for its first flush.
+    /// Whether the queue of unsent local writes has room for a write to this key. Overwriting a queued key
+    /// needs no room.
     pub fn has_capacity_for_own(&self, entry: Subject<'_>) -> bool {
         self.own_waiting.len() < self.own_waiting_max
             || self.find_by_subject(entry).is_some_and(|number| self.own_waiting.contains(&number))
@@ -180,10 +185,11 @@ impl HotList {
         self.by_subject.find(self.subject_hasher.hash_one(subject), is_it).copied()
     }
 
-    /// Adds a rumor, replacing any older one about the same subject. Returns the number of rumors evicted.
+    /// Adds a rumor, replacing any older one about the same member or key. Returns the number of rumors
+    /// evicted to stay within the size limit.
     ///
-    /// If the older rumor is still unflushed, the new one takes its place in the queue. Otherwise a key that
-    /// is written constantly would never be sent.
+    /// If the older rumor has not been sent yet, the new one takes its place in the queue. Otherwise a key
+    /// that is written constantly would never be sent.
     pub fn insert(&mut self, mut rumor: Rumor) -> u64 {
         let number = match self.remove_by_subject(rumor.subject()) {
             Some((number, old)) if !old.flushed => {
@@ -224,8 +230,8 @@ impl HotList {
         dropped
     }
 
-    /// Dequeues a rumor after its first flush. A local write now counts toward the size limit, so this
-    /// returns the number of rumors evicted.
+    /// Marks a rumor as sent for the first time. A local write only now starts to count toward the size
+    /// limit, which may evict other rumors. Returns the number evicted.
     pub fn mark_flushed(&mut self, number: u64) -> u64 {
         let Some(rumor) = self.all.get_mut(&number) else { return 0 };
         rumor.flushed = true;
@@ -237,7 +243,7 @@ impl HotList {
         0
     }
 
-    /// Removes a rumor from its flush queue. Returns whether it is a local write.
+    /// Removes a rumor from the queues of unsent rumors. Returns whether the rumor is about a local write.
     fn take_waiting(&mut self, number: u64, queue: usize, bytes: u32) -> bool {
         self.waiting[queue].remove(&number);
         self.waiting_bytes[queue] -= bytes as usize;
@@ -266,19 +272,19 @@ impl HotList {
         Some(rumor)
     }
 
-    /// Removes the rumor about this subject, and returns it with its number.
+    /// Removes the rumor about this member or key, and returns it with its sequence number.
     pub fn remove_by_subject(&mut self, subject: Subject<'_>) -> Option<(u64, Rumor)> {
         let number = self.find_by_subject(subject)?;
         self.remove(number).map(|rumor| (number, rumor))
     }
 
-    /// The sequence numbers of the rumors about entries stamped at or before `stamp`.
+    /// The sequence numbers of the rumors about entries that were written at or before the timestamp `stamp`.
     pub fn entries_until(&self, stamp: Stamp) -> Vec<u64> {
         let old = |rumor: &Rumor| matches!(&rumor.item, Item::Record(Record::Entry(e), _) if e.version.stamp <= stamp);
         self.all.iter().filter(|(_, rumor)| old(rumor)).map(|(number, _)| *number).collect()
     }
 
-    /// Whether the rumor about this subject is the record with this ID.
+    /// Whether the current rumor about this member or key carries the record version `id`.
     pub fn carries(&self, subject: Subject<'_>, id: RumorId) -> bool {
         self.find_by_subject(subject).is_some_and(|number| self.by_id.get(&id) == Some(&number))
     }
@@ -296,17 +302,18 @@ impl HotList {
         self.get_mut(number)
     }
 
-    /// The sequence number of the oldest rumor that awaits its first flush in this queue.
+    /// The sequence number of the oldest rumor in this queue of unsent rumors.
     pub fn first_waiting(&self, queue: usize) -> Option<u64> {
         self.waiting[queue].first().copied()
     }
 
-    /// The size of the unflushed records that will be sent in full, for members (0) or entries (1).
+    /// The total size of the unsent records that will be sent in full. `tree` is 0 for members and 1 for
+    /// entries.
     pub fn payload_waiting(&self, tree: usize) -> usize {
         self.waiting_bytes[QUEUES[tree].0]
     }
 
-    /// Whether any rumor awaits its first flush, for members (0) or entries (1).
+    /// Whether any rumor has not been sent yet. `tree` is 0 for members and 1 for entries.
     pub fn is_waiting(&self, tree: usize) -> bool {
         let (in_full, ids) = QUEUES[tree];
         !self.waiting[in_full].is_empty()
@@ -314,8 +321,11 @@ impl HotList {
             || (tree == 0 && !self.waiting[CLAIMS].is_empty())
     }
 
-    /// The sequence numbers of the flushed rumors added at or before `before`, for members (0) or entries
-    /// (1). They are ordered by kind (claims, member records, entries), then by fewest rounds, then by age.
+    /// The sequence numbers of the rumors to repeat in a gossip round: those that were added at or before
+    /// `before` and have been sent once. `tree` is 0 for members and 1 for entries.
+    ///
+    /// The rumors are ordered by kind (liveness claims, member records, entries), then by fewest rounds, then
+    /// by age.
     pub fn for_tick(&self, tree: usize, before: Mono) -> Vec<u64> {
         let kinds = if tree == 0 { CLAIM..=MEMBER } else { ENTRY..=ENTRY };
         let mut chosen: Vec<(usize, u8, u64)> = kinds
@@ -333,7 +343,7 @@ impl HotList {
         self.own_waiting.first().and_then(|number| self.all.get(number)).map(|rumor| rumor.since)
     }
 
-    /// Whether any entry is hot.
+    /// Whether any state entry is still being gossiped.
     pub fn has_entries(&self) -> bool {
         !self.by_age[ENTRY].is_empty() || !self.own_waiting.is_empty()
     }

@@ -1,11 +1,12 @@
 //! Random gossip of liveness claims and records (`R1`-`R6`).
 //!
-//! A *rumor* is a recent update that this member is still gossiping. A *flush* sends it soon after it is
-//! added, and periodic *ticks* repeat it while it is *hot*. A member that receives only a record's ID
-//! requests the record with WANT.
+//! A *rumor* is a recent update that this member is still gossiping. Its first send, the *flush*, happens
+//! soon after it is added. Periodic gossip rounds, the *ticks*, then repeat it for as long as it is *hot*. A
+//! member that receives only a record's ID requests the record with a WANT message.
 //!
-//! All output goes through [`Rumors::poll_datagram`], one datagram at a time, and is charged to the
-//! [`Budget`]. There are two flush queues, so that claims and member records never wait behind entries.
+//! All output goes through [`Rumors::poll_datagram`], one datagram at a time, and is charged to the bandwidth
+//! [`Budget`]. There are two send queues, so that liveness claims and member records never wait behind state
+//! entries.
 
 mod content;
 pub mod demers;
@@ -39,25 +40,26 @@ use flush::FlushQueue;
 use hot::{HotList, Item, Rumor, Subject};
 use wants::Wants;
 
-/// The hop count sent with a requested record that is no longer hot (`R4`).
+/// The hop count that is sent with a requested record if this member has stopped gossiping the record (`R4`).
 pub const HOP_REQUESTED: u8 = 200;
 
-/// The number of full copies of a record that the cluster pushes, as a share of its live members.
+/// How many copies of a whole record the cluster pushes in total, as a fraction of the number of live
+/// members. The other members learn only the record's ID, and request it.
 const PUSHED_SHARE: f64 = 0.7;
 
-/// Datagrams' worth of budget that flushes and ticks of entries leave for responses to WANTs, whose records
-/// are known to be missing. With 100 members, 400 updates/s, 100 kB/s and 5% loss, this reserve raises the
-/// share of completed updates from 92% to 100%.
+/// Bandwidth that the gossip of entries leaves unused, in datagrams, so that peers' requests for missing
+/// records can always be answered. With 100 members, 400 updates/s, 100 kB/s and 5% loss, this reserve raises
+/// the share of completed updates from 92% to 100%.
 const RESERVED_FOR_RESPONSES: usize = 2;
 
-/// The messages of one datagram, and its destinations. It fits in [`Config::max_payload`], and is already
-/// charged to the budget.
+/// The messages of one datagram, and its destinations. The messages fit in [`Config::max_payload`], and are
+/// already charged to the bandwidth budget.
 #[derive(Clone, PartialEq, Debug)]
 pub struct DatagramPayload {
     /// The destinations, which all get the same messages. Never empty.
     pub to: Vec<MemberId>,
     pub messages: Vec<Message>,
-    /// The traffic class that it was charged to.
+    /// The traffic class whose bandwidth budget paid for the datagram.
     pub class: Class,
 }
 
@@ -71,24 +73,26 @@ pub struct Rumors {
     hot: HotList,
     flush_queues: [FlushQueue; 2],
     wants: Wants,
-    /// Responses to WANTs, already charged to the budget.
+    /// Datagrams with records that peers have requested. They are already charged to the bandwidth budget.
     replies: VecDeque<DatagramPayload>,
     live_count: usize,
     spread: Spread,
-    /// The random phase of the ticks, chosen once when the first rumor is added.
+    /// The random offset of this member's gossip rounds within the gossip interval. It is chosen once, when
+    /// the first rumor is added.
     tick_phase: Option<Duration>,
     tick_due: Mono,
     tick_number: u16,
     tick_peers: Vec<MemberId>,
-    /// Whether the sender of the current datagram wants a SEEN for the rumors that were already known.
+    /// Whether the sender of the datagram being handled wants to be told which of its rumors this member
+    /// already knew.
     sender_wants_feedback: bool,
     backlog: Option<BacklogPeriod>,
-    /// Counters for flushes, ticks, WANT and IHAVE.
+    /// Counters for the records, IDs and requests that were sent or dropped.
     pub metrics: RumorMetrics,
 }
 
-/// A period in which rumors were repeatedly dropped, because bandwidth ran out or the hot list was full. It
-/// ends after [`BACKLOG_DELAY_MAX`] without a drop.
+/// A period in which rumors were repeatedly dropped, because bandwidth ran out or too many were being
+/// gossiped. The period ends after [`BACKLOG_DELAY_MAX`] without a drop.
 #[derive(Clone, Copy)]
 struct BacklogPeriod {
     since: Mono,
@@ -98,18 +102,20 @@ struct BacklogPeriod {
 /// Gossip parameters that depend on the number of live members.
 #[derive(Clone, Copy, PartialEq, Debug)]
 struct Spread {
-    /// The number of hops for which full records are always pushed.
+    /// For this many hops from the writer, a record is always sent in full instead of being announced by ID.
     levels: u8,
-    /// The probability that a full record is pushed on the hop after `levels`.
+    /// The probability that a record is still sent in full on the hop after `levels`.
     chance: f64,
-    /// The number of ticks for which a rumor stays hot.
+    /// The number of gossip rounds in which a rumor is repeated.
     rounds: u8,
 }
 
 impl Spread {
-    /// Chooses `levels` and `chance` so that a record is pushed about `share * live_count` times in total: f
-    /// times on the first hop, f^2 on the second, and so on. f is `flush_peers`, capped at the number of
-    /// peers. `rounds` is ceil(ln N / 3) + 1.
+    /// Computes the gossip parameters for a cluster of `live_count` members.
+    ///
+    /// `levels` and `chance` are chosen so that a record is sent in full about `share * live_count` times: f
+    /// times on the first hop, f^2 times on the second, and so on. f is `flush_peers`, capped at the number
+    /// of peers. `rounds` is ceil(ln(`live_count`) / 3) + 1.
     fn new(live_count: usize, flush_peers: usize, share: f64) -> Spread {
         let peers = flush_peers.min(live_count.saturating_sub(1)).max(1) as f64;
         let mut left = share.max(0.0) * live_count as f64;
@@ -147,7 +153,8 @@ impl Rumors {
         }
     }
 
-    /// Starts gossiping a claim, replacing any older claim about the same member (`R1`).
+    /// Starts gossiping a claim about a member's liveness, replacing any older claim about that member
+    /// (`R1`).
     pub fn put_claim(&mut self, now: Now, claim: Claim, rng: &mut Rng) {
         self.insert(now, Rumor::new(Item::Claim(claim), now.mono), 0, rng);
     }
@@ -161,10 +168,10 @@ impl Rumors {
     /// Starts gossiping an entry, replacing any older version of its key.
     ///
     /// `hop` is 0 for a local write, and otherwise the received hop count plus one (saturating). For an entry
-    /// from anti-entropy it is [`crate::wire::HOP_COLD`], and only the ID is gossiped.
+    /// from anti-entropy, `hop` is [`crate::wire::HOP_COLD`], and only the entry's ID is gossiped.
     ///
-    /// Returns `false` if too many local writes await their first flush. The entry is then left to
-    /// anti-entropy.
+    /// Returns `false` if too many local writes are still waiting to be sent. Anti-entropy then replicates
+    /// the entry instead.
     pub fn put_entry(
         &mut self,
         now: Now,
@@ -210,8 +217,8 @@ impl Rumors {
         }
     }
 
-    /// Records that `count` rumors were dropped or not sent, because bandwidth ran out or the hot list was
-    /// full.
+    /// Records that `count` rumors were dropped or not sent, because bandwidth ran out or too many rumors
+    /// were being gossiped.
     fn record_backlog(&mut self, now: Mono, count: u64) {
         if count > 0 {
             let since = self
@@ -222,28 +229,28 @@ impl Rumors {
         }
     }
 
-    /// Stops gossiping the claim about `id`.
+    /// Stops gossiping the liveness claim about the member `id`.
     pub fn drop_claim(&mut self, id: MemberId) {
         self.hot.remove_by_subject(Subject::Claim(id));
     }
 
-    /// Stops gossiping the entries stamped at or before `stamp` (`S7`).
+    /// Stops gossiping the entries that were written at or before the timestamp `stamp` (`S7`).
     pub fn drop_entries_until(&mut self, stamp: Stamp) {
         for number in self.hot.entries_until(stamp) {
             self.hot.remove(number);
         }
     }
 
-    /// Stops gossiping `key`, whose entry was replaced by a version that is not gossiped.
+    /// Stops gossiping `key`, because its entry was replaced by a version that is not gossiped.
     ///
-    /// The old version can no longer be sent, so peers would keep requesting it. Each WANT extends a rumor by
-    /// a round (`R3`), so it would stay hot forever.
+    /// The old version can no longer be sent, so peers would keep requesting it. Each request extends a rumor
+    /// by one gossip round (`R3`), so the rumor would never end.
     pub fn drop_entry(&mut self, key: &Key) {
         self.hot.remove_by_subject(Subject::Entry(key));
     }
 
-    /// Stops gossiping the member record with this name, unless its ID is `id`. See [`Rumors::drop_entry`]
-    /// for the reason.
+    /// Stops gossiping an outdated record of the member with this name. `id` identifies the current record,
+    /// which is still gossiped. See [`Rumors::drop_entry`] for the reason.
     pub fn drop_member(&mut self, name: &Arc<str>, id: RumorId) {
         let subject = Subject::Member(name);
         if !self.hot.carries(subject, id) {
@@ -251,8 +258,9 @@ impl Rumors {
         }
     }
 
-    /// Requests the `unknown` records that `from` announced (`R4`). If a record is already requested, `from`
-    /// becomes the target of the next retry. Large records are fetched by `transfer` instead (`R6`).
+    /// Requests the `unknown` records that the peer `from` announced (`R4`). If a record was already
+    /// requested, the next retry goes to `from`. Large records are fetched by the `transfer` module instead
+    /// (`R6`).
     pub fn handle_ihave(&mut self, now: Now, from: MemberId, unknown: &[RumorId]) {
         for &id in unknown {
             self.wants.handle_announced(now.mono, from, id);
@@ -264,29 +272,33 @@ impl Rumors {
         self.wants.cancel(id);
     }
 
-    /// Whether peers should report with SEEN which of this member's rumors they already knew.
+    /// Whether this member wants peers to report which of its rumors they already knew. Only the feedback
+    /// rules of Demers et al. need these reports.
     pub fn wants_feedback(&self) -> bool {
         matches!(self.gossip.interest, Interest::Demers { feedback: true, .. })
     }
 
-    /// Sets whether the sender of the next datagram wants SEEN feedback.
+    /// Sets whether the sender of the next datagram wants to be told which of its rumors this member already
+    /// knew.
     pub fn set_sender_feedback(&mut self, wants_feedback: bool) {
         self.sender_wants_feedback = wants_feedback;
     }
 
-    /// Queues a SEEN for a gossiped record that was already known, if `from` wants feedback.
+    /// Tells `from` that this member already knew a record that `from` gossiped, if `from` wants such
+    /// feedback.
     pub fn handle_known_record(&mut self, from: MemberId, id: RumorId) {
         self.handle_known_ids(from, &[id]);
     }
 
-    /// Queues a SEEN for announced IDs that were already known, if `from` wants feedback.
+    /// Tells `from` that this member already knew these announced records, if `from` wants such feedback.
     pub fn handle_known_ids(&mut self, from: MemberId, known: &[RumorId]) {
         if self.sender_wants_feedback {
             self.wants.queue_seen(from, known);
         }
     }
 
-    /// Handles a SEEN, which lists rumors that a peer already knew. Only Demers' rules use this feedback.
+    /// Handles a peer's report (SEEN) that it already knew these rumors. Only the feedback rules of Demers et
+    /// al. use it.
     pub fn handle_seen(&mut self, _now: Now, ids: &[RumorId]) {
         if self.wants_feedback() {
             for id in ids {
@@ -297,8 +309,9 @@ impl Rumors {
         }
     }
 
-    /// Handles a WANT by sending the requested records, from the hot list or else from `find` (`R4`). Skips
-    /// duplicate IDs, records that are too large for a datagram, and any that exceed the budget.
+    /// Sends the records that a peer requested with a WANT message (`R4`). Each record comes from the current
+    /// rumors, or else from `find`. Skips duplicate IDs, records that are too large for a datagram, and
+    /// records that exceed the bandwidth budget.
     pub fn handle_want(
         &mut self,
         now: Now,
@@ -353,20 +366,22 @@ impl Rumors {
         }
     }
 
-    /// Sets the longest recent round-trip time. A WANT is retried after 1.1 times that, plus 20 ms.
+    /// Sets the longest recent round-trip time. A request for a record is retried after 1.1 times this time,
+    /// plus 20 ms.
     pub fn set_rtt(&mut self, rtt_max: Duration) {
         self.wants.set_rtt(rtt_max);
     }
 
-    /// When to next call [`Rumors::handle_timeout`] and [`Rumors::poll_datagram`]: for a flush, a tick, a
-    /// WANT retry, or a budget refill.
+    /// When to next call [`Rumors::handle_timeout`] and [`Rumors::poll_datagram`]: when new rumors, a gossip
+    /// round or a retry are due, or when bandwidth is available again.
     pub fn deadline(&self) -> Mono {
         let flush_queues = self.flush_queues.iter().map(FlushQueue::deadline).min().unwrap_or(Mono::FAR);
         let requests = if self.wants.outbox_is_empty() { Mono::FAR } else { self.wants.tokens_at };
         flush_queues.min(requests).min(self.wants.deadline()).min(self.tick_due)
     }
 
-    /// Retries overdue WANTs (`R4`). Due flushes and ticks are sent by the next [`Rumors::poll_datagram`].
+    /// Retries overdue requests for records (`R4`). Rumors that are due are sent by the next
+    /// [`Rumors::poll_datagram`].
     pub fn handle_timeout(&mut self, now: Now, _roster: &Roster, _rng: &mut Rng) {
         self.metrics.wants_given_up += self.wants.handle_timeout(now.mono);
     }
@@ -408,7 +423,8 @@ impl Rumors {
         if self.wants.outbox_is_empty() {
             return None;
         }
-        // The smallest useful datagram: one ID each in WANT and SEEN.
+        // Wait until the budget allows the smallest useful datagram: a WANT and a SEEN message with one ID
+        // each.
         let least = self.overhead + 2 * content::ids_bytes(1);
         let available = budget.available(now, Class::Entries);
         if available < least {
@@ -435,8 +451,8 @@ impl Rumors {
                 None => {
                     let flush = self.flush_is_ready(tree, now, roster, rng);
                     let state = &mut self.flush_queues[tree];
-                    // Alternate between flushes and ticks, so that neither starves the other when bandwidth
-                    // is short.
+                    // Alternate between sending new rumors and repeating older ones, so that neither starves
+                    // the other when bandwidth is short.
                     state.built_tick_last = !state.tick.is_empty() && (!flush || !state.built_tick_last);
                     match state.built_tick_last {
                         true => self.build_tick(tree, now, budget),
@@ -445,7 +461,7 @@ impl Rumors {
                     }
                 }
             };
-            // There are no peers, or all of the datagram's rumors have gone cold meanwhile.
+            // Skip the datagram if there are no peers, or if none of its rumors is still being gossiped.
             if pending.to.is_empty() || pending.content.is_empty() {
                 continue;
             }
@@ -483,9 +499,10 @@ impl Rumors {
         }
     }
 
-    /// Whether gossip cannot keep up, so that peers are missing local writes. That is the case if a local
-    /// write has awaited its first flush for over [`BACKLOG_DELAY_MAX`], or if WANTs have gone unanswered or
-    /// rumors have been evicted for that long.
+    /// Whether gossip cannot keep up, so that peers are missing local writes.
+    ///
+    /// That is the case if a local write has been unsent for over [`BACKLOG_DELAY_MAX`]. It is also the case
+    /// if this member has kept dropping rumors or peers' requests for that long.
     pub fn backlogged(&self, now: Now) -> bool {
         let is_persistent = self.backlog.is_some_and(|backlog| {
             backlog.latest.since(backlog.since) > BACKLOG_DELAY_MAX
@@ -494,7 +511,7 @@ impl Rumors {
         is_persistent || self.backlog_age(now) > BACKLOG_DELAY_MAX
     }
 
-    /// How long the oldest local write has awaited its first flush, or zero if there is none.
+    /// How long the oldest unsent local write has been waiting, or zero if there is none.
     pub fn backlog_age(&self, now: Now) -> Duration {
         self.hot.oldest_own_waiting().map_or(Duration::ZERO, |since| now.mono.since(since))
     }
@@ -504,7 +521,7 @@ impl Rumors {
         self.hot.has_entries()
     }
 
-    /// The number of hot rumors, including local writes that await their first flush.
+    /// The number of rumors being gossiped, including local writes that have not been sent yet.
     pub fn hot(&self) -> usize {
         self.hot.len()
     }

@@ -1,5 +1,5 @@
-//! The periodic tick (`R3`), which sends the hot claims and the IDs of the hot records to a few random peers.
-//! Each rumor is repeated for a limited number of ticks.
+//! The periodic gossip round, or *tick* (`R3`). It sends recent liveness claims and the IDs of recent records
+//! to a few random peers. Each rumor is repeated for a limited number of rounds.
 
 use std::time::Duration;
 
@@ -14,14 +14,15 @@ use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::time::Mono;
 
-/// Ticks skip rumors younger than this, because their first flush is still in flight.
+/// A gossip round skips rumors younger than this, because their first send is still in flight.
 const TICK_FROM_AGE: Duration = Duration::from_millis(50);
-/// Maximum rounds for a rumor under Demers' rules, because the feedback that would end it may be lost.
+/// Maximum gossip rounds for a rumor under the rules of Demers et al. These rules end a rumor based on peers'
+/// feedback, which may be lost.
 const ROUNDS_MAX: u8 = 64;
 
 impl Rumors {
-    /// Picks the peers and the rumors for a new tick. Rumors that the last tick had no bandwidth for go
-    /// first.
+    /// Picks the peers and the rumors for a new gossip round. Rumors that the previous round had no bandwidth
+    /// for go first.
     pub(super) fn start_tick(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         self.tick_number = self.tick_number.wrapping_add(1);
         if self.hot.len() == 0 {
@@ -42,8 +43,8 @@ impl Rumors {
         }
     }
 
-    /// Applies Demers' rule to the feedback since the last tick. If the rumor goes cold, removes it and
-    /// returns `true`.
+    /// Decides from the peers' feedback since the last gossip round whether to stop gossiping a rumor. If so,
+    /// removes the rumor and returns `true`.
     fn goes_cold(&mut self, number: u64, rule: Rule, rng: &mut Rng) -> bool {
         let pushed = self.gossip.mode == Mode::Push;
         let Some(rumor) = self.hot.get_mut(number).filter(|rumor| !matches!(rumor.item, Item::Claim(_)))
@@ -53,7 +54,8 @@ impl Rumors {
         let outcome = if !rule.feedback {
             if rumor.contacts > 0 { Outcome::Useless } else { Outcome::Nothing }
         } else if rumor.wants > 0 || (pushed && rumor.seen < rumor.contacts) {
-            // A pushed record was new to every receiver that did not report it with SEEN.
+            // A peer lacked the record: either it requested the record, or it was sent the record and did not
+            // report it as already known.
             Outcome::Useful
         } else if rumor.seen > 0 {
             Outcome::Useless
@@ -68,7 +70,7 @@ impl Rumors {
         cold
     }
 
-    /// Builds the next datagram of the current tick.
+    /// Builds the next datagram of the current gossip round.
     pub(super) fn build_tick(&mut self, tree: usize, now: Mono, budget: &mut Budget) -> PendingPayload {
         let mut content = PayloadBuilder::new(self.max_payload);
         self.fill_tick(&mut content, tree);

@@ -1,4 +1,5 @@
-//! Requests announced records with WANT (`R4`), and reports rumors that were already known with SEEN.
+//! Requests the records that peers announced and this member lacks, with WANT messages (`R4`). Also tells
+//! peers which of their rumors were already known, with SEEN messages.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,12 +11,14 @@ use crate::tables::Timed;
 use crate::time::{Mono, answer_wait};
 use crate::wire::Message;
 
-/// Maximum retries of a WANT, at a fixed interval. With exponential backoff, records reached the last of 100
-/// members later at 20% loss (361 ms instead of 281 ms), and nothing improved under overload.
+/// Maximum retries of a request for a record. Retries use a fixed interval: with exponential backoff, records
+/// reached the last of 100 members later at 20% loss (361 ms instead of 281 ms), and nothing improved under
+/// overload.
 const RETRIES_MAX: u8 = 3;
 /// Cap on the round-trip time that determines the retry interval.
 const RTT_MAX: Duration = Duration::from_secs(60);
-/// Maximum IDs queued for SEEN. Further IDs are dropped.
+/// Maximum IDs of already known rumors that are queued for reporting to their senders. Further IDs are
+/// dropped.
 const SEEN_MAX: usize = 4_096;
 
 /// A requested record that has not arrived yet.
@@ -24,19 +27,19 @@ pub(super) struct Want {
     retries: u8,
 }
 
-/// The IDs queued for one peer.
+/// The record IDs to send to one peer: those to request, and those to report as already known.
 #[derive(Default)]
 struct Outgoing {
     wants: Vec<RumorId>,
     seen: Vec<RumorId>,
 }
 
-/// One datagram with a WANT, a SEEN or both.
+/// A datagram that requests records (WANT), reports rumors as already known (SEEN), or both.
 pub(super) struct WantDatagram {
     pub to: MemberId,
     pub messages: Vec<Message>,
     pub bytes: usize,
-    /// The number of records that its WANT requests.
+    /// The number of records that the datagram requests.
     pub wanted: usize,
 }
 
@@ -47,9 +50,9 @@ pub(super) struct Wants {
     outbox: BTreeMap<MemberId, Outgoing>,
     seen_waiting: usize,
     pending_max: usize,
-    /// How long to wait for a record before retrying its WANT.
+    /// How long to wait for a requested record before requesting it again.
     retry_after: Duration,
-    /// When the budget will allow a datagram from `outbox` again.
+    /// When there will be enough bandwidth to send the next datagram from `outbox`.
     pub tokens_at: Mono,
 }
 
@@ -60,13 +63,14 @@ impl Wants {
         wants
     }
 
-    /// Sets the longest recent round-trip time. A WANT is retried after 1.1 times that, plus 20 ms.
+    /// Sets the longest recent round-trip time. A request for a record is retried after 1.1 times this time,
+    /// plus 20 ms.
     pub fn set_rtt(&mut self, rtt_max: Duration) {
         self.retry_after = answer_wait(rtt_max.min(RTT_MAX));
     }
 
-    /// Requests a record that `from` announced. If it is already requested, `from` becomes the target of the
-    /// next retry.
+    /// Requests a record that the peer `from` announced. If the record was already requested, the next retry
+    /// goes to `from`.
     pub fn handle_announced(&mut self, now: Mono, from: MemberId, id: RumorId) {
         if let Some(want) = self.pending.get_mut(&id) {
             want.target = from;
@@ -78,13 +82,15 @@ impl Wants {
 
     fn request(&mut self, target: MemberId, id: RumorId) {
         let outgoing = self.outbox.entry(target).or_default();
-        // The previous WANT may still be waiting for bandwidth when its retry is due.
+        // Avoid a duplicate, because the previous request may still be waiting for bandwidth when its retry
+        // is due.
         if !outgoing.wants.contains(&id) {
             outgoing.wants.push(id);
         }
     }
 
-    /// Queues a SEEN that reports the `known` IDs to `to`. Drops it if the queue is full.
+    /// Queues a report to the peer `to` that this member already knew these rumors. Drops the report if the
+    /// queue is full.
     pub fn queue_seen(&mut self, to: MemberId, known: &[RumorId]) {
         if !known.is_empty() && self.seen_waiting + known.len() <= SEEN_MAX {
             self.seen_waiting += known.len();
@@ -100,7 +106,7 @@ impl Wants {
         self.pending.deadline()
     }
 
-    /// Retries the overdue WANTs. Returns the number of records abandoned.
+    /// Retries the overdue requests. Returns the number of records abandoned after too many retries.
     pub fn handle_timeout(&mut self, now: Mono) -> u64 {
         let mut abandoned = 0;
         while let Some((id, _, Want { target, retries })) = self.pending.take_due(now) {

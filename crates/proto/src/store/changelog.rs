@@ -1,19 +1,20 @@
-//! The change log: recent changes by key hash and second, stored in a queue with hash chains.
+//! The change log, which records how each key changed in each recent second. It is a queue of slots, indexed
+//! by a chained hash table.
 //!
-//! Adding a change writes 64 bytes and one chain head, and reads no other change. Chains link from newer to
-//! older changes, so the oldest can be dropped without unlinking them.
+//! Adding a change writes one 64-byte slot and the head of one hash chain, and reads no other change. Chains
+//! link from newer to older changes, so the oldest change can be dropped without unlinking it.
 
 use std::collections::VecDeque;
 use std::iter::successors;
 
 use super::timeline::KeyState;
 
-/// The end of a chain.
+/// The slot number that marks the end of a hash chain.
 const NONE: u32 = u32::MAX;
-/// Changes per block. Small blocks let the log grow without copying, and avoid large allocations: after
-/// freeing one, glibc retains more memory.
+/// The number of changes in one allocated block of the queue. Small blocks let the log grow without copying.
+/// They also avoid large allocations, after which glibc holds on to more freed memory.
 const BLOCK: usize = if cfg!(test) { 8 } else { 64 };
-/// The chains are rebuilt when they outnumber the changes by this factor.
+/// The hash table shrinks when it has over this many chains per logged change.
 const SPARSE_SHARE: usize = 16;
 const CHAINS_MIN: usize = 8;
 
@@ -22,7 +23,8 @@ const CHAINS_MIN: usize = 8;
 pub(super) struct Change {
     pub before: Option<KeyState>,
     pub after: KeyState,
-    /// Tag of the version that `after` replaced within the same second.
+    /// If the key had several versions within this second, the hash (tag) of the version before `after`.
+    /// Otherwise the tag of `after` itself.
     pub replaced_tag: u32,
 }
 
@@ -32,9 +34,10 @@ struct Slot {
     second: u32,
     after: KeyState,
     replaced_tag: u32,
-    /// The number of the next older slot of the chain.
+    /// The number of the next older slot in the same hash chain.
     next: u32,
-    /// Index into the block's `befores`. Previous states are stored separately because new keys have none.
+    /// The position of the key's previous state in [`Block::befores`]. Previous states are stored separately
+    /// to save memory, because new keys have none.
     before: Option<u8>,
     is_removed: bool,
 }
@@ -43,11 +46,11 @@ struct Slot {
 struct Block {
     slots: Vec<Slot>,
     befores: Vec<KeyState>,
-    /// The latest second of its changes.
+    /// The latest second among the changes in this block.
     latest: u32,
 }
 
-/// A change in the log.
+/// A reference to one change in the log.
 #[derive(Clone, Copy)]
 pub(super) struct Logged<'a> {
     pub key_hash: u64,
@@ -67,7 +70,8 @@ impl Logged<'_> {
     }
 }
 
-/// Changes by key hash and second. Iterators have no order.
+/// Recent changes to the store, indexed by key hash and second. Its iterators yield changes in no particular
+/// order.
 #[derive(Default)]
 pub(super) struct ChangeLog {
     blocks: VecDeque<Block>,
@@ -75,13 +79,14 @@ pub(super) struct ChangeLog {
     base: u32,
     /// How many slots of the first block were dropped.
     dropped: usize,
-    /// Slots that were not dropped, including those of removed and expired changes.
+    /// The number of slots in use. This includes slots whose change was removed or has expired.
     len: usize,
     befores: usize,
-    /// The newest slot of each chain, by the leading bits of the key hash. The length is zero or a power of
-    /// two.
+    /// The hash table: the number of the newest slot in each chain, indexed by the leading bits of the key
+    /// hash. The length is zero or a power of two.
     chains: Vec<u32>,
-    /// Changes of this second and earlier ones are ignored until their slots are dropped.
+    /// The newest second that is too old to keep. Changes up to this second are ignored until their slots are
+    /// dropped.
     horizon: u32,
 }
 
@@ -90,7 +95,7 @@ impl ChangeLog {
         self.len
     }
 
-    /// Approximate bytes of memory.
+    /// The approximate memory that the log uses, in bytes.
     pub fn heap_bytes(&self) -> usize {
         self.len * size_of::<Slot>() + self.befores * size_of::<KeyState>()
     }
@@ -99,12 +104,12 @@ impl ChangeLog {
         ((u128::from(key_hash) * self.chains.len() as u128) >> 64) as usize
     }
 
-    /// The head of a key's chain, for prefetching.
+    /// Reads the head of this key's hash chain, only to load it into the CPU cache.
     pub fn peek(&self, key_hash: u64) -> u32 {
         self.chains.get(self.chain_of(key_hash)).copied().unwrap_or(NONE)
     }
 
-    /// The slots of a chain, each with its offset from the start of the first block.
+    /// Iterates over the slots of one hash chain, each with its offset from the start of the first block.
     fn chain(&self, chain: usize) -> impl Iterator<Item = (usize, Logged<'_>)> {
         let at = |number: u32| {
             let offset = Some(number.checked_sub(self.base)? as usize).filter(|at| *at >= self.dropped)?;
@@ -167,7 +172,7 @@ impl ChangeLog {
         self.befores += usize::from(before.is_some());
     }
 
-    /// Resizes the table to between one and two chains per slot, and renumbers the slots from 0.
+    /// Resizes the hash table to between one and two chains per slot, and renumbers the slots from 0.
     fn rebuild_chains(&mut self) {
         self.chains = vec![NONE; (self.len + 1).next_power_of_two().max(CHAINS_MIN)];
         self.base = 0;
@@ -191,15 +196,15 @@ impl ChangeLog {
         Some((slots.get_mut(offset % BLOCK)?, befores))
     }
 
-    /// Replaces the resulting state of the change for this key and second. Returns `false` if there is no
-    /// such change.
+    /// Updates the change already logged for this key and second, so that it ends in the state `after`.
+    /// Returns `false` if none is logged.
     pub fn amend(&mut self, key_hash: u64, second: u32, after: KeyState) -> bool {
         let Some((slot, _)) = self.find(key_hash, second, false) else { return false };
         (slot.replaced_tag, slot.after) = (slot.after.tag, after);
         true
     }
 
-    /// Removes a change. Its slot stays in the queue, for [`ChangeLog::restore`].
+    /// Marks a change as removed. Its slot stays in the queue, so that [`ChangeLog::restore`] can reuse it.
     pub fn remove(&mut self, key_hash: u64, second: u32) {
         if let Some((slot, _)) = self.find(key_hash, second, false) {
             slot.is_removed = true;
@@ -207,7 +212,7 @@ impl ChangeLog {
     }
 
     /// Adds a change by reusing the slot of a removed change with the same key and second, so that rewriting
-    /// a key's history does not fill the log. Returns `false` if no such slot fits.
+    /// a key's history does not fill the log. Returns `false` if no slot can be reused.
     pub fn restore(&mut self, key_hash: u64, second: u32, change: Change) -> bool {
         let Some((slot, befores)) = self.find(key_hash, second, true) else { return false };
         match (slot.before.and_then(|index| befores.get_mut(usize::from(index))), change.before) {
@@ -240,10 +245,11 @@ impl ChangeLog {
         self.base += block.slots.len() as u32;
     }
 
-    /// Forgets the changes up to and including the second `horizon`, and frees the memory left by a burst.
+    /// Forgets the changes up to and including the second `horizon`, and frees the memory left by a burst of
+    /// writes.
     ///
-    /// Changes after the second `newest` come from a wrong clock, and are dropped if they block the front of
-    /// the queue. Returns whether that happened.
+    /// Changes dated after the second `newest` come from a wrong clock. They are dropped when they reach the
+    /// front of the queue, where they would block expiry. Returns whether any were dropped.
     pub fn expire(&mut self, horizon: u32, newest: u32) -> bool {
         self.horizon = horizon;
         let mut has_lost = false;
@@ -265,7 +271,8 @@ impl ChangeLog {
         has_lost
     }
 
-    /// Moves the horizon back, after the wall clock was set back.
+    /// Lets the log accept changes of earlier seconds again, after the wall clock was set back. Changes that
+    /// had already expired stay expired.
     pub fn rewind(&mut self, horizon: u32) {
         for slot in self.blocks.iter_mut().flat_map(|block| &mut block.slots) {
             slot.is_removed |= slot.second <= self.horizon;

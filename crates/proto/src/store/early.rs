@@ -12,18 +12,18 @@ use crate::entry::{Entry, Version};
 use crate::record::RecordHasher;
 use crate::time::{CLOCK_AHEAD_MAX, Mono, Now, millis};
 
-/// How long the wall clock is distrusted after startup or a forward jump. By then, peers have reported their
-/// time.
+/// How long the wall clock is distrusted after startup or a forward jump. Within this time peers report their
+/// own clocks, which reveals whether the local clock is ahead.
 const CLOCK_SETTLE_DELAY: Duration = Duration::from_secs(30);
 
-/// Minimum time for which an expired value is retained.
+/// Minimum time for which a copy of an expired value is kept, in case the clock turns out to be wrong.
 const RETAINED_TTL: Duration = Duration::from_secs(60);
 
-/// How often to check for a clock correction while values are retained. A member without peers has no other
-/// call that would notice one.
+/// How often to check whether the clock was corrected, while expired values are kept. A member without peers
+/// needs this timer, because nothing else would call its store.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Bytes per retained value, excluding its key and value.
+/// Approximate memory that keeping one expired value takes, excluding its key and value.
 const RETAINED_OVERHEAD_BYTES: usize = 200;
 
 struct ExpiredValue {
@@ -39,22 +39,24 @@ impl ExpiredValue {
     }
 }
 
-/// Values that expired while the clock was distrusted.
+/// Copies of the values that expired while the local clock may have been ahead. They are restored if the
+/// clock is set back.
 #[derive(Default)]
 pub(super) struct EarlyExpiries {
     /// The latest expired value of each key, by key hash. Earlier values cannot be revived.
     retained: BTreeMap<u64, ExpiredValue>,
-    /// The retained values as (expiry time, key hash).
+    /// An index of `retained` in order of expiry, as (expiry time, key hash).
     expiries: BTreeSet<(u64, u64)>,
     pub bytes: usize,
     /// Milliseconds by which the local clock is ahead of the peers' clocks, or 0 if within the tolerated
     /// skew.
     pub ahead_ms: u64,
     distrust_until: Mono,
-    /// When to next look for values to discard. This is independent of the last call, or every write would
-    /// postpone it.
+    /// When to next look for expired values to discard. This is an absolute time: if it were relative to the
+    /// last call to the store, every write would postpone the check.
     check_at: Mono,
-    /// Whether ephemeral values were revived. The store does not know whether their writers are live.
+    /// Whether ephemeral values were revived. The engine must then tell the store whether their writers are
+    /// live.
     has_revived_ephemerals: bool,
 }
 
@@ -104,12 +106,12 @@ impl EarlyExpiries {
         self.check_at = now.mono + EXPIRY_BATCH_INTERVAL;
     }
 
-    /// When to next check for values to revive or discard. `last` is the time of the last call.
+    /// When to next check for values to revive or discard. `last` is the time of the last call to the store.
     pub fn deadline(&self, last: Now) -> Mono {
         if self.retained.is_empty() { Mono::FAR } else { self.check_at.max(last.mono) }
     }
 
-    /// Whether a retained value is unexpired according to the current clock.
+    /// Whether any of the kept values expired too early: by the current clock, its TTL is not over yet.
     pub fn has_early(&self, now: Now) -> bool {
         self.expiries.last().is_some_and(|(end, _)| *end > now.wall.0)
     }
@@ -129,14 +131,17 @@ impl Store {
         self.has_expired(now, row) && end.saturating_add(self.early.ahead_ms) > now.wall.0
     }
 
-    /// Whether ephemeral values were revived since the last call. If so, call [`Store::update_writers`].
+    /// Returns whether a clock correction has revived ephemeral values since the last call. If so, the caller
+    /// must call [`Store::update_writers`].
     pub fn take_revived_ephemerals(&mut self) -> bool {
         std::mem::take(&mut self.early.has_revived_ephemerals)
     }
 
-    /// Retains a value that has expired by the local clock, if that clock may be wrong. `is_long_expired`
-    /// means that the value arrived, from a peer or from disk, so long after its expiry that the clocks
-    /// probably differ.
+    /// Keeps a copy of an expired value if the local clock may be ahead, so that the value can be revived
+    /// later.
+    ///
+    /// `is_long_expired` means that the value arrived from a peer or from disk long after its expiry, which
+    /// suggests that the local clock is wrong.
     pub(super) fn retain_expired(&mut self, key_hash: u64, entry: &Arc<Entry>, is_long_expired: bool) {
         let at = self.last_now.mono;
         let Some(end) = self.end_ms(EntryMeta::of(entry)) else { return };
@@ -147,7 +152,8 @@ impl Store {
         }
     }
 
-    /// Revives one batch of retained values that are unexpired according to the current clock.
+    /// Restores one batch of values that expired too early, because the local clock was ahead and has since
+    /// been set back.
     pub(super) fn revive(&mut self, now: Now) {
         self.early.discard_expired(now, EXPIRED_BY_TIMER_MAX);
         for _ in 0..EXPIRED_BY_TIMER_MAX {
@@ -168,13 +174,13 @@ impl Store {
         }
     }
 
-    /// Undoes a premature expiry. If the stored entry is the tombstone of `version`, and that version is
-    /// unexpired by the current clock, removes the tombstone from the store and its history. Returns whether
-    /// it did.
+    /// Removes the tombstone that `version` left by expiring too early, so that the value can be stored
+    /// again. Returns `false` if the stored entry is not that tombstone, or if the version's TTL is over by
+    /// the current clock.
     pub(super) fn undo_expiry(&mut self, now: Now, key_hash: u64, version: Version) -> bool {
         let Some(row) = self.pages.get(key_hash) else {
-            // The clock was so far ahead that the tombstone is gone too, and the change log would reject the
-            // value as old.
+            // The clock may have been so far ahead that the tombstone is gone too. Erase the key's history in
+            // that case, or the change log would reject the value as old.
             let is_gone = self.timeline.last_state(key_hash).is_some_and(|last| last.version == version);
             if is_gone {
                 self.timeline.forget(key_hash);

@@ -20,9 +20,9 @@ use crate::time::{Mono, Now, Stamp};
 #[derive(Default)]
 struct Writer {
     is_live: bool,
-    /// The values that watchers know of. Their keys are in the sorted key index.
+    /// The values that watchers have been told about. Their keys are in the sorted key index.
     visible: BTreeSet<u64>,
-    /// The values that watchers have not seen, or have seen expire.
+    /// The values that watchers were never told about, or were told have expired.
     invisible: BTreeSet<u64>,
 }
 
@@ -31,8 +31,8 @@ impl Writer {
         self.visible.len() + self.invisible.len()
     }
 
-    /// Returns the values whose visibility change has not been announced to watchers, and the set that they
-    /// move to once it is.
+    /// Returns two sets: the values whose change of visibility watchers have yet to be told about, and the
+    /// set to move each value to once they are told.
     fn unannounced(&mut self) -> (&mut BTreeSet<u64>, &mut BTreeSet<u64>) {
         if self.is_live {
             (&mut self.invisible, &mut self.visible)
@@ -48,12 +48,13 @@ pub(super) struct Ephemerals {
     writers: BTreeMap<MemberId, Writer>,
     /// The writer of the next entry to be merged, and whether that writer is live.
     expected: Option<(MemberId, bool)>,
-    /// The number of entries whose writer is not live, but whose expiry has not been announced to watchers.
+    /// The number of entries that reads already omit because their writer is not live, although watchers have
+    /// not been notified yet.
     pub hidden: usize,
     /// Writers whose liveness has changed, and that still have entries to announce to watchers.
     to_announce: BTreeSet<MemberId>,
     me: MemberId,
-    /// This member's own entries, as (expiry in wall-clock ms, key hash).
+    /// The ephemeral entries that this member wrote, as (expiry in wall-clock ms, key hash).
     own: BTreeSet<(u64, u64)>,
 }
 
@@ -162,13 +163,14 @@ impl Ephemerals {
 }
 
 impl Store {
-    /// Sets whether the writer of the next merged entry is live. Must be called before each merge.
+    /// Tells the store whether the writer of the next merged entry is live, which decides whether an
+    /// ephemeral value is visible. Must be called before each merge.
     pub fn expect_writer(&mut self, writer: MemberId, is_live: bool) {
         self.ephemerals.set_live(writer, is_live);
         self.ephemerals.expected = Some((writer, is_live));
     }
 
-    /// Sets the member ID of future local writes.
+    /// Sets this member's ID, by which the store recognizes the ephemeral values that it must renew.
     pub fn set_own_id(&mut self, me: MemberId) {
         self.ephemerals.me = me;
         self.ephemerals.own.clear();
@@ -191,15 +193,16 @@ impl Store {
         self.write(now, Entry { key: key.into(), value, version, tombstone: false, ttl_ms })
     }
 
-    /// Hides or shows each writer's values according to `is_live`. [`Store::take_announcements`] then
-    /// returns the changes for watchers.
+    /// Hides the ephemeral values of writers that are not live, and shows those of live writers.
+    /// [`Store::take_announcements`] then returns the changes for watchers.
     pub fn update_writers(&mut self, is_live: &dyn Fn(MemberId) -> bool) {
         let writers: Vec<MemberId> = self.ephemerals.writers.keys().copied().collect();
         writers.into_iter().for_each(|id| self.ephemerals.set_live(id, is_live(id)));
     }
 
-    /// Takes up to about a thousand changes for watchers: the entries of writers that are live again, and
-    /// tombstones for the entries of writers that are gone.
+    /// Returns up to about a thousand changes to ephemeral values that watchers must be told about. If a
+    /// writer is live again, the changes are its entries. If a writer is gone, they are tombstones for its
+    /// entries.
     pub fn take_announcements(&mut self) -> Vec<Arc<Entry>> {
         let changes = self.ephemerals.take_announcements(EXPIRED_PER_CALL_MAX);
         let mut visible = Vec::with_capacity(changes.len());
@@ -222,8 +225,8 @@ impl Store {
         !meta.tombstone && !is_hidden
     }
 
-    /// Updates the ephemeral entries when `meta` replaces `held`. Returns whether the key now belongs in the
-    /// sorted key index.
+    /// Updates the index of ephemeral values when the entry `meta` replaces the stored entry `held`. Returns
+    /// whether the key now belongs in the sorted key index.
     pub(super) fn track_ephemeral(
         &mut self,
         key_hash: u64,
@@ -246,8 +249,8 @@ impl Store {
         EntryMeta::of_row(row).is_ephemeral() && !self.ephemerals.shows(row.version.writer, row.key_hash)
     }
 
-    /// Whether watchers believe that this row has a value. That includes an expired value until they are
-    /// notified.
+    /// Whether watchers believe that this row has a value. An expired value counts until watchers are
+    /// notified of its expiry.
     pub(super) fn is_visible(&self, row: &Row<'_>) -> bool {
         if EntryMeta::of_row(row).is_ephemeral() {
             return self.ephemerals.is_visible(row.version.writer, row.key_hash);
@@ -272,8 +275,10 @@ impl Store {
         self.last_now.mono + Duration::from_millis(due.saturating_sub(self.last_now.wall.0))
     }
 
-    /// Renews up to `max` of this member's ephemeral entries that are halfway through their TTL. A renewal
-    /// takes the very next version, so it loses to any write made since the value was set.
+    /// Extends the TTL of up to `max` of this member's ephemeral entries that are halfway to expiry.
+    ///
+    /// A renewed entry gets the smallest timestamp after its old one, so it cannot overwrite any write made
+    /// since the value was set.
     pub fn renew(&mut self, now: Now, max: usize) -> Vec<Arc<Entry>> {
         self.advance_to(now);
         let due = now.wall.0.saturating_add(self.tombstone_lifetime_ms / 2);

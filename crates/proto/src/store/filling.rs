@@ -9,27 +9,27 @@ use super::Store;
 use super::lifecycle::EntryMeta;
 use crate::time::{Mono, millis};
 
-/// The warning starts at this share of a limit, and clears below `CLEAR_PERCENT`. The gap prevents
-/// flapping.
+/// The warning that the store is filling up starts at this percentage of a limit, and clears below
+/// `CLEAR_PERCENT`. The gap prevents flapping.
 const WARN_PERCENT: u128 = 80;
 const CLEAR_PERCENT: u128 = 75;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(300);
-/// Samples kept for the forecast. It uses the slowest growth between them, so that a burst or an initial
-/// state transfer causes no warning.
+/// The number of usage samples kept to forecast when the store will be full. The forecast uses the slowest
+/// growth between two samples, so that a burst of writes or an initial state transfer causes no warning.
 const SAMPLES: usize = 4;
 
 /// A limit that the store is about to reach.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Filling {
-    /// The name of the option.
+    /// The name of the option that sets the limit, such as `limits.entriesMax`.
     pub limit: &'static str,
     /// The limit, in entries or bytes.
     pub max: usize,
     /// The current usage, in the same unit.
     pub used: usize,
-    /// The part of `used` taken by tombstones that are kept for the full grace period.
+    /// The part of `used` taken by ordinary tombstones, which are kept for the whole tombstone lifetime.
     pub by_tombstones: usize,
-    /// The time until these tombstones fill the store, if they accumulate fast enough to do so.
+    /// The estimated time until tombstones fill the store. `None` if they accumulate too slowly to fill it.
     pub full_in: Option<Duration>,
 }
 
@@ -43,7 +43,8 @@ struct Level {
 /// Tracks recent usage to forecast when the store fills up. Each array is `[entries, bytes]`.
 #[derive(Default)]
 pub(super) struct FillForecast {
-    /// Usage by tombstones that are kept for the full grace period. Short tombstones level off by themselves.
+    /// The space taken by tombstones that are kept for the whole tombstone lifetime. Short-lived tombstones
+    /// are not counted, because their number levels off quickly.
     long_tombstones: [usize; 2],
     samples: VecDeque<(Mono, [Level; 2])>,
     next_sample_at: Mono,
@@ -51,8 +52,8 @@ pub(super) struct FillForecast {
 }
 
 impl FillForecast {
-    /// The slowest and the latest growth per millisecond caused by tombstones. Deleting an existing key adds
-    /// a tombstone, but does not count as growth.
+    /// How fast tombstones make the store grow, per millisecond: the slowest rate among the samples, and the
+    /// latest rate. Deleting an existing key adds a tombstone, but does not count as growth.
     fn growth(&self, now: Mono, unit: usize) -> (f64, f64) {
         if self.samples.len() < SAMPLES || now > self.next_sample_at + SAMPLE_INTERVAL {
             return (0.0, 0.0);
@@ -67,7 +68,7 @@ impl FillForecast {
 }
 
 impl Store {
-    /// Updates the usage by full-grace-period tombstones when an entry is added or removed.
+    /// Updates the space taken by long-lived tombstones when an entry is added or removed.
     pub(super) fn count_long_tombstones(&mut self, meta: EntryMeta, bytes: usize, added: bool) {
         if meta.tombstone && self.retention_ms(meta) == self.tombstone_lifetime_ms {
             for (total, amount) in self.fill.long_tombstones.iter_mut().zip([1, bytes]) {
@@ -84,7 +85,8 @@ impl Store {
         ]
     }
 
-    /// Takes a sample for the forecast, if one is due.
+    /// Records the store's current usage, if a sample is due. The samples are used to forecast when the store
+    /// will be full.
     pub(super) fn sample_levels(&mut self, now: Mono) {
         if now < self.fill.next_sample_at {
             return;
@@ -96,8 +98,8 @@ impl Store {
         self.fill.next_sample_at = now + SAMPLE_INTERVAL;
     }
 
-    /// The limit that the store is close to, or that tombstones will reach before the first of them are
-    /// removed.
+    /// Returns the limit that the store is about to reach, if any. Either usage is already close to the
+    /// limit, or tombstones accumulate fast enough to reach it before the oldest ones are removed.
     pub fn filling(&self, now: Mono) -> Option<Filling> {
         let limits = [
             ("limits.entriesMax", self.limits.entries_max),

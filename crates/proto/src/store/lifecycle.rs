@@ -57,13 +57,15 @@ pub(super) fn tombstone_of(entry: &Entry) -> Arc<Entry> {
 }
 
 impl Store {
-    /// When the current phase of an entry began, in wall-clock milliseconds.
+    /// When the entry was written or, for the tombstone of an expired value, when the value expired. In
+    /// wall-clock milliseconds.
     pub(super) fn began_ms(&self, meta: EntryMeta) -> u64 {
         let ttl = meta.ttl_ms.filter(|_| meta.tombstone).unwrap_or(0);
         meta.stamp_ms().saturating_add(ttl)
     }
 
-    /// When the entry's current phase ends, in wall-clock milliseconds. `None` for a value without a TTL.
+    /// When the value expires or the tombstone is removed, in wall-clock milliseconds. `None` for a value
+    /// without a TTL.
     pub(super) fn end_ms(&self, meta: EntryMeta) -> Option<u64> {
         let (stamp, ttl) = (meta.stamp_ms(), meta.ttl_ms);
         if meta.tombstone {
@@ -73,14 +75,15 @@ impl Store {
         }
     }
 
-    /// The state of a key that holds this entry. `hash` must be the hash of the entry's version.
+    /// Summarizes an entry for the change log and the Merkle tree. `hash` must be the hash of the entry's
+    /// version.
     pub(super) fn state_of(&self, hash: &EntryHash, meta: EntryMeta) -> KeyState {
         let sum = self.hasher.entry_element(&hash.name, meta.version, meta.tombstone, meta.ttl_ms);
         KeyState::new(meta.version, meta.phase(), hash.tag, sum)
     }
 
-    /// The entry's phases up to the current one, each with the second in which it begins. With `all`, future
-    /// phases are included too.
+    /// Lists the phases that the entry has gone through (live, tombstone, gone), each with the second in
+    /// which it begins. With `all`, future phases are included too.
     pub(super) fn phases(&self, hash: &EntryHash, meta: EntryMeta, all: bool) -> Vec<(u32, KeyState)> {
         let mut phases = Vec::with_capacity(3);
         if meta.tombstone && meta.ttl_ms.is_some() {
@@ -121,8 +124,8 @@ impl Store {
             listed = self.is_listed(held, key_hash);
             let over = self.end_ms(held).is_some_and(|end| second_of(end) <= began);
             if over && held.version < meta.version {
-                // The old entry's phase ended before the new entry was written, but the expiry timer has not
-                // processed it yet.
+                // The old entry was due to expire or be removed before the new entry was written, but the
+                // expiry timer has not processed it yet. Add its remaining phases to the key's history.
                 states.splice(0..0, self.phases(&of_held, held, true));
             }
             self.tree.replace(bucket, old.sum(), state.sum());
@@ -150,8 +153,9 @@ impl Store {
         }
         self.timeline.insert(key_hash, current, &states);
         if meta.tombstone {
-            // Reserve the next stamp, which a default would take. A write with that stamp could lose to the
-            // default, or even share its version.
+            // Skip the timestamp right after the tombstone's, because `setDefault` uses that one to replace a
+            // tombstone. An ordinary write with the same timestamp could lose to the default value, or even
+            // share its version.
             self.clock.adopt(Stamp(meta.version.stamp.0.saturating_add(1)));
         }
     }
@@ -161,13 +165,14 @@ impl Store {
         self.expiries.first().map(|(end, _)| *end)
     }
 
-    /// Pops an entry whose phase ends before `limit_ms`. Returns that end and the key hash.
+    /// Pops the next item from the expiry queue if it is due before `limit_ms`. Returns its due time and key
+    /// hash.
     fn pop_expired(&mut self, limit_ms: u64) -> Option<(u64, u64)> {
         self.next_expiry_ms().filter(|end| *end < limit_ms)?;
         self.expiries.pop_first()
     }
 
-    /// Updates the counts when an entry is added or removed.
+    /// Updates the store's byte and tombstone counts when an entry is added or removed.
     pub(super) fn count(&mut self, meta: EntryMeta, bytes: usize, added: bool) {
         let one = usize::from(meta.tombstone);
         if added {

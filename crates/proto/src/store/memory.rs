@@ -3,7 +3,7 @@
 
 use super::Store;
 
-/// Approximate bytes per entry in pages and indexes, excluding its key and value.
+/// Approximate memory that the table and its indexes need for each entry, excluding the key and value.
 const ROW_OVERHEAD_BYTES: usize = 56;
 /// Approximate bytes per item in the expiry queue.
 const EXPIRY_BYTES: usize = 28;
@@ -12,15 +12,15 @@ const EXPIRY_BYTES: usize = 28;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct HeapUse {
     pub bytes: usize,
-    /// The maximum since the previous [`Store::take_heap_use`].
+    /// The highest memory use since the previous [`Store::take_heap_use`].
     pub peak_bytes: usize,
 }
 
-/// The amount of data that merges have stored.
+/// The amount of data that the store has accepted from peers or from disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Intake {
     pub entries: usize,
-    /// Bytes of their keys and values.
+    /// The total size of the entries' keys and values.
     pub bytes: usize,
 }
 
@@ -46,14 +46,17 @@ impl Store {
         HeapUse { bytes, peak_bytes: std::mem::take(&mut self.memory.peak_bytes).max(bytes) }
     }
 
-    /// Moves values into the gaps that deletes left in the heap, so that an allocator without a trim call can
-    /// release the rest. Each call copies about `bytes_max` bytes. Start with `from` = 0, then pass each
-    /// result until it is `None`.
+    /// Reallocates large values so that they fill the gaps that deletes left in the heap. An allocator
+    /// without a trim call can then return the free memory to the OS.
+    ///
+    /// Each call copies about `bytes_max` bytes. Start with `from` = 0, then pass each result until it is
+    /// `None`.
     pub fn defragment(&mut self, from: u64, bytes_max: usize) -> Option<u64> {
         self.pages.move_large_values(from, bytes_max)
     }
 
-    /// Returns and resets the amount of data that merges have stored.
+    /// Returns the amount of data that the store has accepted from peers or from disk since the previous
+    /// call.
     pub fn take_intake(&mut self) -> Intake {
         std::mem::take(&mut self.memory.intake)
     }
@@ -63,8 +66,8 @@ impl Store {
         self.memory.has_rejected
     }
 
-    /// While memory is exhausted, the store rejects merges that would grow it, as if it were full. The
-    /// runtime checks local writes itself.
+    /// Sets whether the host is out of memory. While it is, the store rejects received entries that would
+    /// make it grow. The runtime checks local writes itself.
     pub fn set_memory_exhausted(&mut self, is_exhausted: bool) {
         self.memory.is_exhausted = is_exhausted;
         self.memory.has_rejected &= is_exhausted;

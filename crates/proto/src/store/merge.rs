@@ -15,10 +15,11 @@ use crate::time::{CLOCK_AHEAD_MAX, Now, millis};
 pub struct Replaced {
     /// The version that was replaced.
     pub version: Version,
-    /// Whether watchers still saw a value: they had not been notified of a delete, an expiry or the loss of
-    /// an ephemeral value's writer.
+    /// Whether watchers believed that the key had a value. That stays true until they are notified of a
+    /// delete, an expiry or the loss of an ephemeral value's writer.
     pub live: bool,
-    /// Whether the new version only extends the TTL or retention, with the same value and writer.
+    /// Whether the new version has the same value and writer, and only extends the TTL or the time that the
+    /// tombstone is kept.
     pub renewed: bool,
 }
 
@@ -29,7 +30,7 @@ pub enum MergedEntry {
     Accepted {
         /// The entry as stored: a tombstone if it had already expired.
         entry: Arc<Entry>,
-        /// The entry that it replaced.
+        /// The previous entry of the key, if there was one.
         before: Option<Replaced>,
     },
     /// The store has this version already.
@@ -46,11 +47,11 @@ pub enum MergedEntry {
 /// Why a received entry was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RefusedEntry {
-    /// Its stamp, or a tombstone's expiry time, is over 10 s ahead of the local wall clock.
+    /// The entry's timestamp, or a tombstone's expiry time, is over 10 s ahead of the local wall clock.
     Ahead,
-    /// Its key or value exceeds the limits, or its key is reserved for the protocol.
+    /// The key or value exceeds the size limits, or the key is reserved for the protocol.
     Size,
-    /// It is a tombstone past its retention.
+    /// The entry is so old that its tombstone, or that of a newer version, is already due for removal.
     Old,
     /// The store is full, or the host has no memory left.
     Full,
@@ -60,8 +61,8 @@ pub enum RefusedEntry {
 }
 
 impl Store {
-    /// Merges an entry: the larger version (stamp, writer) wins. Of two entries with the same version the
-    /// tombstone wins.
+    /// Merges an entry into the store. The greater version wins, compared by timestamp and then by writer. Of
+    /// two entries with the same version, the tombstone wins.
     pub fn merge(&mut self, now: Now, entry: &Arc<Entry>) -> MergedEntry {
         self.merge_hashed(now, entry, &self.hasher.entry(entry))
     }
@@ -79,8 +80,9 @@ impl Store {
         }
         let meta = EntryMeta::of(entry);
         let began = self.began_ms(meta);
-        // If the local clock is ahead, discount that. A peer whose clock is ahead too may have expired the
-        // value prematurely, and the value would be missing once the clock is corrected.
+        // Reject the tombstone of a value that has not really expired yet: the sender's clock may be ahead,
+        // and the value would be missing once that clock is corrected. If the local clock is known to be
+        // ahead too, subtract its offset first.
         let ahead_ms = if meta.ttl_ms.is_some() { self.early.ahead_ms } else { 0 };
         let latest = now.wall.0.saturating_add(millis(CLOCK_AHEAD_MAX)).saturating_sub(ahead_ms);
         if meta.tombstone && began > latest {
@@ -100,7 +102,7 @@ impl Store {
         merged
     }
 
-    /// The part of [`Store::merge`] that follows the size and stamp checks.
+    /// Merges an entry whose size and timestamp need no further checks.
     pub(super) fn merge_checked(
         &mut self,
         now: Now,
@@ -113,8 +115,8 @@ impl Store {
         if end.is_some_and(|end| end <= now.wall.0) {
             let ended = tombstone_of(entry);
             let merged = self.merge_current(now, &ended, hash);
-            // `Known` counts too: a peer whose clock is ahead may have sent the tombstone first, so this is
-            // the only copy of the value.
+            // Keep the expired value even if its version is already known. A peer whose clock is ahead may
+            // have sent the tombstone first, so this may be the only copy of the value.
             if matches!(merged, MergedEntry::Accepted { .. } | MergedEntry::Known) {
                 let is_long_expired =
                     end.is_some_and(|end| end.saturating_add(millis(CLOCK_AHEAD_MAX)) <= now.wall.0);
@@ -132,8 +134,9 @@ impl Store {
     fn merge_current(&mut self, now: Now, entry: &Arc<Entry>, hash: &EntryHash) -> MergedEntry {
         let (entry, key_hash, meta) = (entry.clone(), hash.key_hash, EntryMeta::of(entry));
         if self.end_ms(meta).is_some_and(|end| end <= now.wall.0) {
-            // Peers may have stored this entry before it was removed. If the key is unknown here, add the
-            // entry to its history, so that the roots of earlier seconds agree.
+            // The tombstone is past its removal time, but peers may have stored it until then. If the key is
+            // unknown here, add the entry to the key's history, so that the Merkle roots of earlier seconds
+            // match the peers' roots.
             if self.pages.get(key_hash).is_none() {
                 let states = self.phases(hash, meta, true);
                 let last = self.timeline.last_state(key_hash);

@@ -19,20 +19,21 @@ impl Store {
         self.pages.unsaved = Some(Unsaved::new(self.limits.entries_max));
     }
 
-    /// Merges an entry that was loaded from disk. `key_hash` is the saved hash, and `hash` is freshly
-    /// computed.
+    /// Merges an entry that was loaded from disk. `key_hash` is the hash under which it was saved, and `hash`
+    /// is freshly computed.
     ///
-    /// The stamp was validated before saving, so it is not checked against the wall clock. An entry that has
-    /// expired meanwhile becomes a tombstone or is dropped. Returns `false` if the entry does not fit because
-    /// the limits were lowered; it then stays only on disk.
+    /// The entry's timestamp was validated before saving, so it is not checked against the wall clock. An
+    /// entry that has expired meanwhile becomes a tombstone or is dropped. Returns `false` if the entry does
+    /// not fit because the limits were lowered. It then stays only on disk.
     pub fn restore(&mut self, now: Now, key_hash: u64, entry: &Arc<Entry>, hash: &EntryHash) -> bool {
         self.advance_to(now);
         self.clock.adopt(entry.version.stamp);
         let unsaved = self.pages.unsaved.take();
         let meta = EntryMeta::of(entry);
-        // Older releases saved tombstones of values that had expired prematurely under a fast clock.
+        // Older releases could save the tombstone of a value that expired too early because the clock was
+        // ahead. Discard such tombstones.
         let is_early = meta.tombstone && meta.ttl_ms.is_some() && self.began_ms(meta) > now.wall.0;
-        // Early releases also saved entries with reserved keys.
+        // Also discard entries with reserved keys, which early releases saved.
         let merged = if hash.key_hash == key_hash && !is_early && !entry.is_reserved() {
             self.merge_checked(now, entry, hash, meta)
         } else {
@@ -55,8 +56,8 @@ impl Store {
         self.pages.rows
     }
 
-    /// The total numbers of changes recorded and of changes taken for saving. Changes are taken in FIFO
-    /// order.
+    /// Two running totals: the changes queued for saving, and the changes taken from that queue. Changes are
+    /// taken in FIFO order.
     pub fn unsaved_counts(&self) -> (u64, u64) {
         self.pages.unsaved.as_ref().map_or((0, 0), Unsaved::counts)
     }
@@ -83,7 +84,7 @@ impl Store {
         }
     }
 
-    /// The row that saves the current state of a key. Adds its size to `bytes`.
+    /// Builds the disk write that saves the current state of a key. Adds the size of the write to `bytes`.
     fn row_to_save(&self, key_hash: u64, bytes: &mut usize) -> Write {
         *bytes += ROW_BYTES;
         let Some(row) = self.pages.get(key_hash) else { return Write::NoEntry { key_hash } };

@@ -1,7 +1,8 @@
 //! Tracks each namespace's usage, and checks local writes against its quota.
 //!
-//! Quotas are local settings. Merges, loads from disk and deletes are counted but never checked, so replicas
-//! converge regardless of quotas. A claim counts toward the namespace that made it.
+//! Quotas are local settings. Entries from peers or from disk, and deletes, are counted but never rejected,
+//! so replicas converge regardless of quotas. The entry behind a `claim()` call counts toward the namespace
+//! that made the call.
 
 use std::collections::BTreeMap;
 
@@ -11,31 +12,32 @@ use crate::output::CallError;
 
 /// Maximum length of a namespace name in bytes.
 const NAME_BYTES_MAX: usize = 64;
-/// The namespace that stores all claims, each under the name of the claiming namespace, a zero byte and the
-/// key of the claim.
+/// The internal namespace that stores the entries of all `claim()` calls. Each key in it is the name of the
+/// calling namespace, a zero byte and the claimed key.
 const CLAIMS: &[u8] = b"hearsay/claims";
-/// A quota that has rejected a write is reported until usage falls below this share, so that the report does
-/// not flap as keys expire.
+/// Once a quota has rejected a write, it is reported as reached until usage falls below this percentage. The
+/// margin keeps the report from flapping as keys expire.
 const CLEAR_PERCENT: usize = 90;
-/// A namespace is named as the cause of a full store if it takes at least this share of a limit.
+/// A namespace is reported as the cause of a full store if it takes at least this percentage of a store
+/// limit.
 const FILLING_PERCENT: usize = 25;
 
 /// A namespace's limits, which apply to local writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Quota {
-    /// Keys that have a value.
+    /// Maximum number of keys that have a value.
     pub entries_max: usize,
-    /// Bytes of keys and values. Tombstones count with their keys, so a namespace cannot fill the store with
-    /// deleted keys either.
+    /// Maximum total size of keys and values. The keys of tombstones count too, so that a namespace cannot
+    /// fill the store with deleted keys.
     pub bytes_max: usize,
 }
 
 /// The amount of data in a namespace.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Usage {
-    /// Keys that have a value.
+    /// The number of keys that have a value.
     pub entries: usize,
-    /// Deleted and expired keys that are still remembered.
+    /// The number of deleted or expired keys whose tombstones are still stored.
     pub tombstones: usize,
     /// Bytes of keys and values, tombstones included.
     pub bytes: usize,
@@ -55,7 +57,7 @@ struct Account {
 pub(super) struct Quotas {
     accounts: BTreeMap<Box<[u8]>, Account>,
     pub are_waived: bool,
-    /// The number of open waivers of each key.
+    /// The keys that are temporarily exempt from quotas, each with its number of nested exemptions.
     waived_keys: BTreeMap<Box<[u8]>, usize>,
 }
 
@@ -96,7 +98,8 @@ impl Account {
             usage.tombstone_bytes -= tombstone_bytes;
             usage.bytes -= bytes;
         }
-        // A value is only ever removed to be replaced, so usage is final after the addition that follows.
+        // Check whether the quota is still reached, unless a value was just removed. A value is only removed
+        // to be replaced, so usage is not final until its replacement is added.
         if let Some(quota) = self.quota.filter(|_| self.is_reached && (added || tombstone)) {
             let used = percent(usage.entries, quota.entries_max).max(percent(usage.bytes, quota.bytes_max));
             self.is_reached = used >= CLEAR_PERCENT;
@@ -139,8 +142,8 @@ impl Quotas {
         });
     }
 
-    /// Checks a local write whose key and value take `bytes`. `held` returns whether the key already has a
-    /// value, and its current size.
+    /// Checks a local write against its namespace's quota. `bytes` is the size of the new key and value.
+    /// `held` returns whether the key already has a value, and the size of its stored entry.
     pub fn check(
         &mut self,
         key: &[u8],

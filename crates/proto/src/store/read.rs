@@ -38,18 +38,19 @@ impl Store {
         self.pages.get(key_hash).map(|row| row.entry())
     }
 
-    /// The live entry of a key.
+    /// The entry of a key, unless it is deleted, expired or hidden.
     pub fn get(&self, now: Now, key: &[u8]) -> Option<Arc<Entry>> {
         self.live_row(now, key).map(|row| row.entry())
     }
 
-    /// The live value of a key, without a copy.
+    /// Borrows the value of a key, unless it is deleted, expired or hidden.
     pub fn value(&self, now: Now, key: &[u8]) -> Option<&[u8]> {
         self.live_row(now, key).map(|row| row.value())
     }
 
-    /// The rumor ID of an entry. This normally takes three hashes, but only one for a stored version, and
-    /// none for the last local write.
+    /// Returns the rumor ID of an entry. Reuses the stored ID where possible, because computing it takes
+    /// three hashes. Looking up a stored version takes one hash, and looking up the last local write takes
+    /// none.
     pub fn rumor_of(&self, entry: &Entry) -> RumorId {
         let last = self.pages.get(self.last_written_hash).filter(|row| row.key == &*entry.key);
         let held = last.or_else(|| self.row_of(&entry.key)).filter(|row| row.version == entry.version);
@@ -99,8 +100,9 @@ impl Store {
         }
     }
 
-    /// Whether this version, which was stored at `since`, has been replaced. The change log misses versions
-    /// of keys that are written many times a second, so any version that is not stored counts as replaced.
+    /// Whether the version `id`, which was stored at the time `since`, has been overwritten. Any version that
+    /// is no longer stored counts as overwritten, because the change log misses versions of keys that are
+    /// written many times a second.
     pub fn is_replaced(&self, id: RumorId, since: Mono) -> bool {
         self.replaced_at >= since && self.known(id) != Known::Yes
     }
@@ -110,9 +112,9 @@ impl Store {
         self.known(id) != Known::No
     }
 
-    /// The entry with this version, or its replacement if the change log still records the version. If
-    /// several entries share the ID, returns the largest, because small entries are pushed to peers without a
-    /// request.
+    /// Returns the entry with this rumor ID or, if it was overwritten recently, the entry that replaced it.
+    /// If several entries share the ID, returns the largest, because peers receive small entries without
+    /// requesting them.
     pub fn find(&self, id: RumorId) -> Option<Arc<Entry>> {
         let row = self.pages.find_all(id).max_by_key(Row::bytes).or_else(|| self.successor(id));
         row.map(|row| row.entry())
@@ -161,8 +163,9 @@ impl Store {
         page
     }
 
-    /// The IDs of the entries that match `versions` and were written in or after the second `from`. Defaults
-    /// count as recent, because their stamps are not write times. Scans the whole store.
+    /// The rumor IDs of the entries that were written in or after the second `from`, and whose version passes
+    /// the filter `versions`. Values from `setDefault` count as recent, because their timestamps are not
+    /// write times. Scans the whole store.
     pub fn ids_from(
         &self,
         from: Second,
@@ -173,8 +176,8 @@ impl Store {
         rows.filter(move |row| is_new(row.version.stamp) && versions(row.version)).map(|row| row.rumor())
     }
 
-    /// Whether any entry is stamped at or before `stamp`. Defaults are ignored, because their stamps are not
-    /// write times. May scan the whole store.
+    /// Whether any entry was written at or before the timestamp `stamp`. Values from `setDefault` are
+    /// ignored, because their timestamps are not write times. May scan the whole store.
     pub fn has_entry_until(&self, stamp: Stamp) -> bool {
         let mut stamps = self.pages.range(0, u64::MAX).map(|row| row.version.stamp);
         stamps.any(|of| of <= stamp && !of.is_default())

@@ -1,8 +1,9 @@
-//! Short tombstones (`S10`): a key whose values all have a TTL needs its tombstone only until the last of
-//! them has expired.
+//! Short-lived tombstones (`S10`). If all values of a key have a TTL, the key's tombstone is needed only
+//! until the last of these values has expired.
 //!
-//! The version of such an entry encodes its *retention*: how long after its stamp the key is remembered.
-//! Older releases treat the version as opaque, so the wire format and the file format stay the same.
+//! An entry's *retention* is how long after the write its tombstone is kept. A short retention is encoded in
+//! the writer field of the entry's version. Older releases treat the version as opaque, so the wire format
+//! and the file format stay the same.
 //!
 //! ```text
 //! writer of a short entry: low half of the member's id u32 | MARK u24 | retention u8
@@ -19,28 +20,33 @@ use crate::entry::{Entry, Version, is_ephemeral_ttl};
 use crate::member::MemberId;
 use crate::time::Now;
 
-/// Marks a writer field that encodes a retention (bits 8 to 31). One ID in 16 million has these bits by
-/// chance, so new members avoid such IDs.
+/// The pattern in bits 8 to 31 of a version's writer field which shows that the field encodes a short
+/// tombstone retention. One member ID in 16 million has this pattern by chance, so new members avoid such
+/// IDs.
 const MARK: u64 = 0xb5_e7d3;
-/// A retention exceeds its TTL by an eighth plus this margin, to tolerate a clock that steps back.
+/// A short-lived tombstone outlasts the value's TTL by an eighth of the TTL plus this margin, to tolerate a
+/// clock that steps back.
 const MARGIN_MS: u64 = 2_000;
 const MARGIN_SHARE: u64 = 8;
 
-/// How long after its stamp an entry is remembered: 1 s for 0, doubling every eight steps.
+/// How long after a write the entry's tombstone is kept. The scale is logarithmic: 0 means 1 s, and the
+/// duration doubles every eight steps.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Retention(u8);
 
 impl Retention {
-    /// The retention of an ordinary entry, whose tombstone is kept for the full grace period.
+    /// The retention of an ordinary entry, whose tombstone is kept for the whole configured tombstone
+    /// lifetime.
     pub const FULL: Retention = Retention(u8::MAX);
 
-    /// The retention encoded in a version.
+    /// Decodes from a version how long its tombstone is kept.
     pub fn of(version: Version) -> Retention {
         if Retention::is_marked(version.writer) { Retention(version.writer.0 as u8) } else { Retention::FULL }
     }
 
-    /// The retention of an entry. The ID of a member on an older release can contain the mark by chance, so
-    /// the mark is ignored on entries that `S10` cannot have produced.
+    /// How long this entry's tombstone is kept. Only entries in a namespace that have a TTL or are tombstones
+    /// can have a short retention (`S10`). On other entries [`MARK`] is ignored, because the ID of a member
+    /// on an older release can contain it by chance.
     pub(super) fn of_entry(key: &[u8], tombstone: bool, version: Version, ttl_ms: Option<u64>) -> Retention {
         let stated = Retention::of(version);
         let fits_ttl = |ttl| stated.ms() > ttl && !is_ephemeral_ttl(ttl_ms);
@@ -49,12 +55,14 @@ impl Retention {
         if is_short { stated } else { Retention::FULL }
     }
 
-    /// Whether this writer field encodes a retention instead of a plain member ID.
+    /// Whether this writer field of a version encodes a short tombstone retention, instead of being a plain
+    /// member ID.
     pub fn is_marked(writer: MemberId) -> bool {
         (writer.0 >> 8) & 0xff_ffff == MARK
     }
 
-    /// The low half of the writer's member ID, if the version encodes a retention.
+    /// The low 32 bits of the writer's member ID, which are all that a version with a short tombstone
+    /// retention keeps of the ID. `None` for an ordinary version.
     pub fn writer_place(version: Version) -> Option<u32> {
         Retention::is_marked(version.writer).then_some((version.writer.0 >> 32) as u32)
     }
@@ -64,31 +72,33 @@ impl Retention {
         Retention::writer_place(version).map_or(version.writer == id, |place| place == id.0 as u32)
     }
 
-    /// Whether two versions belong to the same write, and differ at most in their retention.
+    /// Whether two versions belong to the same write, and differ at most in how long their tombstone is kept.
     pub fn is_same_write(a: Version, b: Version) -> bool {
         a == b || (a.stamp == b.stamp && Retention::is_marked(a.writer) && a.writer.0 >> 8 == b.writer.0 >> 8)
     }
 
-    /// The shortest retention that outlasts this TTL with its margin.
+    /// The shortest tombstone retention that is at least this TTL plus a safety margin.
     fn covering(ttl_ms: u64) -> Retention {
         let least_ms = ttl_ms.saturating_add(ttl_ms / MARGIN_SHARE + MARGIN_MS);
         let doublings = (least_ms / 1_000).ilog2().min(31) as u8;
         (doublings * 8..u8::MAX).map(Retention).find(|of| of.ms() >= least_ms).unwrap_or(Retention::FULL)
     }
 
-    /// The retention in milliseconds, before it is capped at the grace period.
+    /// The retention in milliseconds, before it is capped at the configured tombstone lifetime.
     pub fn ms(self) -> u64 {
         (125 * (8 + u64::from(self.0 % 8))) << (self.0 / 8)
     }
 }
 
-/// The namespaces that use short tombstones.
+/// The namespaces whose tombstones are removed soon after their values' TTLs end, instead of after the whole
+/// tombstone lifetime.
 #[derive(Default)]
 pub(super) struct ShortTombstones {
     namespaces: BTreeSet<Box<[u8]>>,
-    /// Simulation switch: behave like a release without short tombstones.
+    /// For simulations only: behave like a release that has no short-lived tombstones.
     is_older_release: bool,
-    /// Simulation switch: a version does not inherit the retention of the one that it replaces.
+    /// For simulations only: a new version does not take over the longer tombstone retention of the version
+    /// that it replaces.
     lacks_inheritance: bool,
 }
 
@@ -103,14 +113,16 @@ impl ShortTombstones {
 }
 
 impl Store {
-    /// Enables short tombstones in a namespace, for local writes with a TTL and local deletes of such values.
+    /// Lets a namespace remove tombstones soon after the value's TTL ends. This applies to local writes with
+    /// a TTL, and to local deletes of values with a TTL.
     pub fn shorten_tombstones(&mut self, namespace: &[u8]) {
         if !self.short.is_older_release {
             self.short.namespaces.insert(namespace.into());
         }
     }
 
-    /// The writer field for a value with this TTL that the member `id` writes.
+    /// The writer field of the version for a value that the member `id` writes. This is `id` itself, unless
+    /// the value gets a short-lived tombstone, whose retention is then encoded in the field.
     pub(super) fn writer_of_value(&self, key: &[u8], ttl_ms: Option<u64>, id: MemberId) -> MemberId {
         let Some(ttl_ms) = ttl_ms.filter(|_| self.is_shortened(key)) else { return id };
         let held = self.held_retention(key).filter(|_| !self.short.lacks_inheritance);
@@ -118,8 +130,9 @@ impl Store {
         self.writer_with(held.map_or(own, |held| held.max(own)), id)
     }
 
-    /// The writer field for a delete by the member `id`. If the key is unknown, so are the TTLs of its
-    /// values, and the tombstone gets the full grace period.
+    /// The writer field of the version for a delete by the member `id`, which encodes how long the tombstone
+    /// is kept. If the key is unknown, so are the TTLs of its values, and the tombstone is kept for the whole
+    /// tombstone lifetime.
     pub(super) fn writer_of_delete(&self, key: &[u8], id: MemberId) -> MemberId {
         let held = if self.is_shortened(key) { self.held_retention(key) } else { None };
         held.map_or(id, |held| self.writer_with(held, id))
@@ -140,10 +153,12 @@ impl Store {
         MemberId(id.0 << 32 | MARK << 8 | u64::from(retention.0))
     }
 
-    /// Called when the version `loser` has lost to the stored entry of `key`. If the loser had the longer
-    /// retention, the stored entry inherits it and is returned for replication.
+    /// Ensures that a key is remembered for as long as an overwritten version of it might still arrive.
+    /// Called when the version `loser` has lost to the stored entry of `key`. If `loser` has the longer
+    /// tombstone retention, the stored entry takes it over and is returned for replication.
     ///
-    /// The new version keeps its order relative to other writes, and every member computes the same one.
+    /// The updated version keeps its order relative to other writes, and every member computes the same
+    /// version.
     pub fn inherit_retention(&mut self, now: Now, key: &[u8], loser: Version) -> Option<Arc<Entry>> {
         if self.short.is_older_release || self.short.lacks_inheritance || namespace_of(key).is_none() {
             return None;
@@ -157,7 +172,7 @@ impl Store {
         Some(entry)
     }
 
-    /// How long after its stamp the tombstone of this entry is needed, in milliseconds.
+    /// How long after the write this entry's tombstone is kept, in milliseconds.
     pub(super) fn retention_ms(&self, meta: EntryMeta) -> u64 {
         let stated = if self.short.is_older_release { Retention::FULL } else { meta.retention };
         stated.ms().min(self.tombstone_lifetime_ms)

@@ -24,8 +24,9 @@ impl Store {
         self.next_expiry_ms().is_none_or(|end| end >= limit)
     }
 
-    /// The Merkle root at the end of the second `settled`. Returns `None` if that second is over 75 s in the
-    /// past or over 10 s in the future, or if it has unprocessed expiries.
+    /// The store's Merkle root as of the end of the second `settled`. Returns `None` if that second is over
+    /// 75 s in the past or over 10 s in the future, or if entries that were due by then have not been expired
+    /// yet.
     pub fn settled_root(&mut self, now: Now, settled: Second) -> Option<u32> {
         self.advance_to(now);
         if !self.is_in_range(now, settled) || !self.expire_through(now, settled) {
@@ -40,8 +41,9 @@ impl Store {
         self.tree.total()
     }
 
-    /// The entries at the end of the second `settled`, for an anti-entropy session. Returns `None` if that
-    /// second is too old or has unprocessed expiries. The peer then gets BUSY.
+    /// A view of the entries as of the end of the second `settled`, for an anti-entropy session. Returns
+    /// `None` if that second is too old, or if entries that were due by then have not been expired yet. The
+    /// peer then gets a BUSY response.
     pub fn view(&mut self, now: Now, settled: Second) -> Option<Box<dyn Replica + '_>> {
         self.advance_to(now);
         let is_known = self.is_in_range(now, settled) && self.timeline.reaches_back_to(settled);
@@ -58,8 +60,9 @@ impl Store {
         }))
     }
 
-    /// The entries in `bucket` whose keys are written several times a second. A version that
-    /// [`Store::find_all`] has forgotten probably belonged to one of them.
+    /// The entries in a Merkle bucket whose keys were recently written several times within one second. The
+    /// change log misses some versions of these keys, so a version that [`Store::find_all`] cannot find
+    /// probably belonged to one of them.
     pub fn rewritten_in(&self, bucket: u16) -> Vec<Arc<Entry>> {
         self.timeline
             .rewritten_in(bucket)

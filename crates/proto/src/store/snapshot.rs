@@ -11,19 +11,19 @@ use crate::time::Now;
 
 /// Maximum snapshots open concurrently.
 const OPEN_MAX: usize = 4;
-/// A snapshot is abandoned when its preserved entries exceed this size.
+/// A snapshot is abandoned when its copies of overwritten entries exceed this size.
 const PRESERVED_BYTES_MAX: usize = if cfg!(test) { 1 << 20 } else { 256 << 20 };
-/// Approximate memory of a preserved entry, excluding its key and value.
+/// Approximate memory for a snapshot's copy of one overwritten entry, excluding its key and value.
 const PRESERVED_EXTRA_BYTES: usize = 160;
-/// Maximum keys visited for one page, because the engine's mutex is held meanwhile.
+/// Maximum keys visited to build one page of a snapshot. Limits how long the engine's mutex is held.
 const PAGE_KEYS_MAX: usize = if cfg!(test) { 8 } else { 1_024 };
-/// A page ends after the entry that takes it to this size.
+/// A page of a snapshot is complete once its keys and values reach this size.
 const PAGE_BYTES: usize = 1 << 20;
 
 /// Consecutive entries of a snapshot, in key order.
 #[derive(Debug)]
 pub struct SnapshotPage {
-    /// May be empty although more pages follow.
+    /// The entries of this page. The list may be empty even though more pages follow.
     pub entries: Vec<Arc<Entry>>,
     pub is_last: bool,
 }
@@ -40,7 +40,8 @@ struct Snapshot {
     at: Now,
     /// The last key that the reader has passed.
     after: Option<Key>,
-    /// The old entries of unread keys that have changed. None if the key was not part of the snapshot.
+    /// For each key that changed before the reader reached it, the entry that the key had when the snapshot
+    /// was opened. `None` if the key was not part of the snapshot.
     preserved: BTreeMap<Key, Option<Arc<Entry>>>,
     preserved_bytes: usize,
 }
@@ -89,7 +90,8 @@ impl Store {
         Some(page)
     }
 
-    /// Merges the current keys with the preserved ones.
+    /// Builds the snapshot's next page from the current entries. For keys that have changed since the
+    /// snapshot was opened, it uses the saved copies instead.
     fn next_page(&self, snapshot: &mut Snapshot) -> SnapshotPage {
         let from = snapshot.after.clone();
         let mut rows = self.keys.scan(&self.pages, b"", from.as_deref()).peekable();
@@ -123,7 +125,8 @@ impl Store {
         (!self.has_expired(at, row) && !is_ephemeral_ttl(row.ttl_ms)).then(|| row.entry())
     }
 
-    /// Must be called before the entry of a key is added or replaced.
+    /// Copies the key's current entry into each open snapshot that has not read the key yet. Must be called
+    /// before the entry is added or replaced.
     pub(super) fn preserve_for_snapshots(&mut self, key: &Key) {
         if self.snapshots.open.is_empty() {
             return;

@@ -1,11 +1,12 @@
 //! Tracks the state of each key at the end of each recent second (`S1`).
 //!
-//! Settled roots and view digests are computed from per-second sums of changes, which are complete at any
-//! write rate. The change log also keeps the latest individual changes, up to its size limit.
+//! Anti-entropy needs the Merkle root and node digests of a past second. They are computed by subtracting the
+//! later changes, which are summed per second and therefore complete at any write rate. The change log also
+//! keeps the latest individual changes, up to its size limit.
 //!
-//! At the end of a second, a key has the greatest state that began by then. An older version that arrives
-//! late is therefore inserted into the key's history, so that members with the same entries have the same
-//! roots regardless of arrival order.
+//! A key's state at the end of a second is the greatest version written by then. If an older version arrives
+//! late, it is therefore inserted into the key's history. Members with the same entries then have the same
+//! roots, regardless of arrival order.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,8 +18,8 @@ use crate::merkle::{Delta, FANOUT};
 use crate::record::{RecordHasher, RumorId};
 use crate::time::{CLOCK_AHEAD_MAX, Second};
 
-/// Seconds for which sums are kept: slightly more than the longest settle time plus
-/// [`crate::time::CLOCK_AHEAD_MAX`].
+/// How many seconds back a past Merkle root can be computed. This is slightly more than the longest
+/// configurable settle time plus [`crate::time::CLOCK_AHEAD_MAX`].
 pub(super) const SUMS_SECS: u32 = 75;
 
 /// The phases of an entry's lifecycle, in order.
@@ -63,12 +64,13 @@ fn sum_of(state: Option<&KeyState>) -> u128 {
     state.map_or(0, KeyState::sum)
 }
 
-/// The sums of changes per second, and the change log.
+/// The store's recent history, from which anti-entropy reconstructs the state at the end of a past second.
 #[derive(Default)]
 pub(super) struct Timeline {
-    /// For each second, the hashes that its changes added minus those that they removed.
+    /// For each second, the net change to the Merkle tree's total: the hashes of added entries minus those of
+    /// removed entries.
     sums: BTreeMap<u32, u128>,
-    /// The same sums by node of the Merkle tree, for the seconds after `horizon`.
+    /// For each second after `horizon`, the net change to each node of the Merkle tree.
     deltas: BTreeMap<u32, Delta>,
     delta_bytes: usize,
     /// The changes by key hash and second.
@@ -78,7 +80,7 @@ pub(super) struct Timeline {
     log_secs: u32,
     /// The log and `deltas` cover only the seconds after this one.
     horizon: u32,
-    /// The latest second for which the log is missing a change, because it was dropped early.
+    /// The latest second for which the log is incomplete, because a change was dropped before it expired.
     last_lost: u32,
     /// The latest second of a logged change that removed an entry.
     last_removal: u32,
@@ -113,29 +115,29 @@ impl Timeline {
         }
     }
 
-    /// Approximate bytes of memory.
+    /// The approximate memory that the history uses, in bytes.
     pub fn heap_bytes(&self) -> usize {
         self.log.heap_bytes() + self.delta_bytes
     }
 
-    /// Prefetches the key's chain. See [`ChangeLog::peek`].
+    /// Loads the change log's index for this key into the CPU cache. The returned value has no meaning.
     pub fn peek(&self, key_hash: u64) -> u32 {
         self.log.peek(key_hash)
     }
 
-    /// The second and the result of a key's last logged change.
+    /// The second of a key's last logged change, and the key's state after that change.
     fn last_change(&self, key_hash: u64) -> Option<(u32, KeyState)> {
         self.log.of(key_hash).max_by_key(|logged| logged.second).map(|logged| (logged.second, logged.after()))
     }
 
-    /// Whether the log has a change for this key. If not, the key's current state predates the log, so older
-    /// versions do not affect any root.
+    /// Whether the log has a change for this key. If not, the key's current state predates the log, so an
+    /// older version that arrives late affects no past Merkle root.
     pub fn has_changes_of(&self, key_hash: u64) -> bool {
         self.log.of(key_hash).next().is_some()
     }
 
-    /// Whether the log may have changes of keys that the store no longer holds. The removal itself may have
-    /// been dropped from the log.
+    /// Whether the log may still have changes for keys that were removed from the store. An incomplete log
+    /// counts too, because it may have lost the removal itself.
     fn may_have_gone_keys(&self) -> bool {
         self.last_removal.max(self.last_lost) > self.horizon
     }
@@ -145,13 +147,14 @@ impl Timeline {
         if self.may_have_gone_keys() { self.last_change(key_hash).map(|(_, after)| after) } else { None }
     }
 
-    /// Erases a key's history, so that it contributes to no second's root. The key must already be removed
-    /// from the store.
+    /// Erases a key's history, so that the key contributes to no past Merkle root. The key must already be
+    /// removed from the store.
     pub fn forget(&mut self, key_hash: u64) {
         self.take_changes(key_hash);
     }
 
-    /// Removes a key's changes from the log and the sums, and returns them.
+    /// Removes a key's changes from the log and from the per-second sums, and returns them in chronological
+    /// order.
     fn take_changes(&mut self, key_hash: u64) -> Vec<(u32, Change)> {
         let mut changes: Vec<(u32, Change)> =
             self.log.of(key_hash).map(|logged| (logged.second, logged.change())).collect();
@@ -184,8 +187,8 @@ impl Timeline {
             old.iter().map(|(s, c)| (*s, c.after, c.replaced_tag)).collect();
         let mut base = old.first().map_or(current, |(_, c)| c.before);
         if !is_complete {
-            // The log has dropped one of this key's changes, so its history cannot be rebuilt. Keep the old
-            // changes in the sums, but not in the log.
+            // The log has dropped one of this key's changes, so the key's history cannot be rebuilt. Put the
+            // old changes back into the per-second sums, but not into the log.
             for (second, change) in &old {
                 self.add_to_sum(key_hash, *second, change.after.sum(), sum_of(change.before.as_ref()));
                 self.last_lost = self.last_lost.max(*second);
@@ -255,12 +258,12 @@ impl Timeline {
         *sum = sum.wrapping_add(after).wrapping_sub(before);
     }
 
-    /// The sum of all changes after the second `settled`.
+    /// The net change to the Merkle tree's total since the end of the second `settled`.
     pub fn sum_after(&self, settled: Second) -> u128 {
         self.sums.range(settled.0.saturating_add(1)..).fold(0, |sum, (_, s)| sum.wrapping_add(*s))
     }
 
-    /// Whether [`Timeline::added_to_children`] knows every change after the second `settled`.
+    /// Whether the history is long enough to reconstruct the Merkle nodes as of the second `settled`.
     pub fn reaches_back_to(&self, settled: Second) -> bool {
         settled.0 >= self.horizon
     }
@@ -275,8 +278,8 @@ impl Timeline {
     }
 
     /// The keys with hashes in `first..=last` that changed after the second `settled`, sorted by hash. Each
-    /// comes with the tag of its version in that second, or `None` if it had no entry. Returns nothing if the
-    /// log is missing changes since then.
+    /// key comes with the hash (tag) of the version that it had at the end of that second, or `None` if it
+    /// had no entry. Returns an empty list if the log has lost changes since then.
     pub fn earlier_tags(&self, settled: Second, first: u64, last: u64) -> Vec<(u64, Option<u32>)> {
         if settled.0 < self.last_lost {
             return Vec::new();

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-/// Capacity that the queue keeps while it is empty.
+/// When the queue becomes empty, its capacity shrinks to this many items.
 const QUEUE_CAPACITY: usize = 1_024;
 
 /// The queue of key hashes whose entries are to be saved.
@@ -49,8 +49,8 @@ impl Unsaved {
         Some(key_hash)
     }
 
-    /// The total numbers of key hashes recorded and taken. Everything recorded so far has been taken once the
-    /// second count reaches the current value of the first.
+    /// Two running totals: the key hashes queued, and the key hashes taken. Everything that is queued now has
+    /// been taken once the second total reaches the current value of the first.
     pub fn counts(&self) -> (u64, u64) {
         (self.changes_made, self.taken)
     }

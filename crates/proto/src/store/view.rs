@@ -1,9 +1,9 @@
 //! A read-only view of the store at the end of an earlier second, for an anti-entropy session. Nothing is
 //! precomputed, so a request costs time only for the nodes and buckets that it names.
 //!
-//! Digests are exact at any write rate. Lists are exact if the change log still covers that second, and
-//! otherwise show the current versions. Sessions list only ranges whose digests differ, so the current
-//! versions add few writes that are still in flight.
+//! Node digests are exact at any write rate. Lists of entries are exact if the change log still covers that
+//! second, and otherwise show the current versions. This costs little, because a session lists only the
+//! ranges whose digests differ, and these contain few writes that are still in flight.
 
 use super::table::{Pages, Row};
 use super::timeline::Timeline;
@@ -13,7 +13,7 @@ use crate::replica::{Offer, Replica, WRITTEN_SINCE};
 use crate::time::Second;
 use crate::wire::ListTag;
 
-/// The entries as of the end of a settled second.
+/// The store's entries as they were at the end of the second `settled`, which anti-entropy compares.
 pub(super) struct View<'a> {
     pub pages: &'a Pages,
     pub tree: &'a MerkleTree,
@@ -68,7 +68,8 @@ impl Replica for View<'_> {
     }
 
     fn offers(&self, tag: &ListTag, take: &mut dyn FnMut(Offer)) {
-        // Entries with the same tag share a rumor ID, and a request for that ID returns all of them.
+        // One matching row is enough. Entries with the same version tag share a rumor ID, and a request for
+        // that ID returns all of them.
         let same = self.rows(tag.bucket, tag.tag).find(|row| row.tag == tag.version);
         // If the listed version was overwritten, offer its replacement: the peer may have missed both.
         let has_replaced = |row: &Row<'_>| {

@@ -1,5 +1,8 @@
-//! Tracks which peers have differed from this member, and since when (`S8`). If normal sessions do not repair
-//! a difference, the next session is a full one. If that fails too, the difference is reported to the user.
+//! Tracks which peers' replicas have differed from this member's, and since when (`S8`).
+//!
+//! If normal anti-entropy sessions do not repair a difference, the next one is a *full session*, which
+//! exchanges every record in the differing buckets. If that fails too, the difference is reported to the
+//! user.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,24 +15,27 @@ use crate::tables::{make_room, remove_and_shrink};
 use crate::time::{Mono, Second};
 
 const PEERS_MAX: usize = 64;
-/// A difference is forgotten if no comparison has confirmed it for this long.
+/// A difference between this member's replica and a peer's is forgotten if no comparison has confirmed it for
+/// this long.
 const DIFFERENCE_TTL: Duration = Duration::from_secs(60);
-/// Minimum age of a difference before a full session. Most differences under load are gone by then.
+/// How long two replicas must differ before anti-entropy falls back to a full exchange of the differing
+/// buckets. Most differences that load causes are gone by then.
 const FULL_SESSION_DELAY: Duration = Duration::from_secs(5);
-/// A full session follows this many sessions that transferred records but left the roots different.
+/// If this many anti-entropy sessions transfer records but leave the Merkle roots different, the next session
+/// exchanges every record in the differing buckets.
 const SESSIONS_MAX: u32 = 5;
-/// Interval between full sessions while concurrent writes explain every difference, because they could mask a
-/// persistent one.
+/// While concurrent writes seem to explain every difference between two replicas, the differing buckets are
+/// still exchanged in full at this interval. The writes could be masking a persistent difference.
 const BUSY_FULL_INTERVAL: Duration = Duration::from_secs(60);
-/// A member that only receives a peer's heartbeats starts sending its own once a difference is this old, and
-/// repeats them every [`COMPARE_INTERVAL`]. It may be the side that lacks records, so it must report the
-/// difference too.
+/// Once a peer's heartbeats have shown a difference for this long, this member sends that peer heartbeats
+/// too, every [`COMPARE_INTERVAL`]. This member may be the one that lacks records, so it must be able to
+/// report the difference as well.
 const COMPARE_DELAY: Duration = Duration::from_secs(5);
 const COMPARE_INTERVAL: Duration = Duration::from_secs(2);
-/// Minimum age of a difference before it is reported.
+/// How long two replicas must differ before the user is told.
 const REPORT_DELAY: Duration = Duration::from_secs(60);
 
-/// A difference that repair has failed to remove.
+/// A difference between this member's replica and a peer's that anti-entropy has failed to repair.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Divergence {
     /// The peer whose replica differs.
@@ -43,17 +49,19 @@ pub struct Divergence {
 #[derive(Clone, Copy)]
 struct Difference {
     since: Mono,
-    /// When a comparison last found it.
+    /// When a comparison of Merkle roots last showed the difference.
     seen_at: Mono,
     /// When to send the peer an extra heartbeat, unless a regular one is sent first.
     compare_at: Mono,
-    /// Sessions since the last full one, and how many of them transferred nothing.
+    /// The number of anti-entropy sessions since the last full exchange. `useless` counts those that
+    /// transferred nothing.
     sessions: u32,
     useless: u32,
     full_sessions: u32,
-    /// The second that the last normal session compared.
+    /// The second as of which the last normal anti-entropy session compared the replicas.
     repaired_until: Option<Second>,
-    /// When the next full session is due, if the last normal session found only a transient difference.
+    /// When the differing buckets must next be exchanged in full. Set only while concurrent writes seem to
+    /// explain the difference.
     busy_full_at: Option<Mono>,
 }
 
@@ -69,13 +77,14 @@ pub(super) struct Differences {
 }
 
 impl Differences {
-    /// Records that the ACK to a local heartbeat reported a difference.
+    /// Records that a peer reported different Merkle roots in its response to this member's heartbeat.
     pub fn record_difference(&mut self, now: Mono, peer: MemberId, tree: Tree) {
         let known = self.observe(now, (peer, tree));
         known.compare_at = known.compare_at.max(now + COMPARE_INTERVAL);
     }
 
-    /// Records a difference in the peer's heartbeat. Returns whether to send the peer a heartbeat too.
+    /// Records that the Merkle root in a peer's heartbeat differs from the local one. Returns whether to send
+    /// the peer a heartbeat too.
     pub fn record_heartbeat(&mut self, now: Mono, peer: MemberId, tree: Tree) -> bool {
         let known = self.observe(now, (peer, tree));
         let is_due = known.compare_at <= now;
@@ -104,13 +113,15 @@ impl Differences {
         known
     }
 
-    /// Records that the roots are equal. Returns whether that ends a difference that needed a full session.
+    /// Records that the peer's Merkle root equals the local one. Returns whether the difference that this
+    /// ends had needed a full exchange.
     pub fn record_equal(&mut self, peer: MemberId, tree: Tree) -> bool {
         remove_and_shrink(&mut self.all, &(peer, tree)).is_some_and(|known| known.full_sessions > 0)
     }
 
-    /// Records a session that finished its search. Returns whether the difference was transient: under load
-    /// the roots may never be equal, even though each session repairs everything that it finds.
+    /// Records the result of an anti-entropy session that ran to its end. Returns whether the difference was
+    /// transient, which means that ongoing writes caused it. Under load the Merkle roots may never be equal,
+    /// even though each session repairs everything that it finds.
     pub fn record_session(&mut self, now: Mono, plan: &Plan, transferred: u64, findings: &Findings) -> bool {
         let Some(known) = self.all.get_mut(&(plan.peer, plan.tree)) else {
             return findings.has_concurrent_writes;
@@ -138,20 +149,21 @@ impl Differences {
         is_transient
     }
 
-    /// Whether the roots have differed for so long that waiting for writes in flight does not help.
+    /// Whether this peer's Merkle root has differed for so long that writes in flight cannot be the cause.
     pub fn is_old(&self, now: Mono, peer: MemberId, tree: Tree) -> bool {
         self.all.get(&(peer, tree)).is_some_and(|known| known.since + FULL_SESSION_DELAY <= now)
     }
 
-    /// Restarts the timers of this tree's differences, because a stream is still delivering the records that
-    /// a session found.
+    /// Resets the age of all differences in this tree, because repair is making progress: for example, a
+    /// stream is still delivering missing records.
     pub fn record_progress(&mut self, tree: Tree) {
         for (_, known) in self.all.iter_mut().filter(|((_, of), _)| *of == tree) {
             known.restart();
         }
     }
 
-    /// Whether the next session with this peer should be a full one.
+    /// Whether normal anti-entropy has failed with this peer, so that the next session should exchange every
+    /// record in the differing buckets.
     pub fn needs_full(&self, now: Mono, peer: MemberId, tree: Tree) -> bool {
         self.all.get(&(peer, tree)).is_some_and(|known| {
             let persists = known.useless > 0 || known.sessions >= SESSIONS_MAX;
@@ -160,8 +172,8 @@ impl Differences {
         })
     }
 
-    /// Forgets the difference in entries, because the peer skipped the comparison. Its own health check
-    /// reports the cause, such as a full store.
+    /// Forgets that this peer's entries differ, because the peer has stopped comparing them. The peer's own
+    /// health check reports the cause, such as a full store.
     pub fn record_uncompared(&mut self, peer: MemberId) {
         remove_and_shrink(&mut self.all, &(peer, Tree::Entries));
     }

@@ -14,16 +14,17 @@ use crate::record::RumorId;
 use crate::tables::{Timed, remove_and_shrink};
 use crate::time::Mono;
 
-/// Maximum retries of a WANT before its record moves to the back of the queue.
+/// Maximum retries of the request for a record, before the record moves to the back of the fetch queue.
 const RETRIES_MAX: u32 = 3;
 /// A record is abandoned once it has been requeued this many times, and no record at all has arrived for
 /// [`IDLE_TIMEOUT`].
 const REQUEUES_MAX: u8 = 2;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The fetch window doubles if half of it is answered within this time.
+/// The number of concurrent record requests (the window) doubles if half of them are answered within this
+/// time.
 pub(super) const GROW_WITHIN: Duration = Duration::from_millis(50);
-/// The maximum window, as a multiple of the minimum.
+/// The maximum number of concurrent record requests, as a multiple of the initial number.
 const WINDOW_GROWTH_MAX: usize = 8;
 
 struct Pending {
@@ -33,7 +34,7 @@ struct Pending {
     requeues: u8,
 }
 
-/// The IDs to request with WANT, grouped by peer.
+/// The IDs of the records to request, grouped by the peer to ask.
 pub(super) type WantsByMember = BTreeMap<MemberId, Vec<RumorId>>;
 
 /// A peer's progress in sending the requested records.
@@ -62,10 +63,11 @@ pub(super) struct FetchQueue {
     open: BTreeMap<MemberId, usize>,
     last_arrived_at: Mono,
     pub dropped: u64,
-    /// The peer of the local session. Its records are never reassigned to another peer, or the session would
-    /// end before they arrive.
+    /// The peer in the anti-entropy session that this member is running. Records expected from this peer are
+    /// never reassigned to another, or the session would end before they arrive.
     pub session_peer: Option<MemberId>,
-    /// The number of records abandoned while their peer was the session's.
+    /// The number of records that were expected from `session_peer` and were abandoned after too many
+    /// retries.
     pub abandoned: u64,
 }
 
@@ -75,7 +77,7 @@ impl FetchQueue {
         FetchQueue { pending_min, pending_max: pending_min, queue_max, ..FetchQueue::default() }
     }
 
-    /// How many records of this peer are outstanding.
+    /// The number of records that are requested from this peer, or queued to be.
     pub fn open(&self, peer: MemberId) -> usize {
         self.open.get(&peer).copied().unwrap_or(0)
     }
@@ -93,12 +95,13 @@ impl FetchQueue {
         }
     }
 
-    /// Whether the queue is so long that sessions should stop looking for more records.
+    /// Whether the fetch queue is so long that anti-entropy should stop looking for more missing records.
     pub fn is_backlogged(&self) -> bool {
         self.queued.len() > self.queue_max / 2
     }
 
-    /// Reassigns an already requested or queued record to `peer`. Returns `false` if the record is neither.
+    /// If the record is already requested or queued, makes `peer` the member to fetch it from and returns
+    /// `true`.
     fn retarget(&mut self, peer: MemberId, id: RumorId) -> bool {
         let target = match (self.pending.get_mut(&id), self.queued.get_mut(&id)) {
             (Some(pending), _) => &mut pending.peer,
@@ -129,8 +132,8 @@ impl FetchQueue {
         }
     }
 
-    /// Marks as many of `ids` as the window allows as requested, and returns them for the caller's WANT.
-    /// Queues the rest.
+    /// Starts fetching these records from `peer`. Returns the IDs that the caller must request now, as many
+    /// as the limit on concurrent requests allows. Queues the rest.
     pub fn admit(&mut self, now: Mono, wait: Duration, peer: MemberId, ids: &[RumorId]) -> Vec<RumorId> {
         let mut requested = Vec::new();
         for &id in ids {
@@ -149,8 +152,8 @@ impl FetchQueue {
         requested
     }
 
-    /// Refills the window from the queue. Waits until half of the window is free, so that each WANT carries
-    /// many IDs.
+    /// Takes queued records up to the limit on concurrent requests, and returns their IDs for the caller to
+    /// request. Waits until half of the limit is free, so that each request message carries many IDs.
     pub fn pump(&mut self, now: Mono, wait: impl Fn(MemberId) -> Duration) -> WantsByMember {
         let mut wants = WantsByMember::new();
         if self.pending.len() > self.pending_max / 2 {
@@ -191,8 +194,8 @@ impl FetchQueue {
         Some(peer)
     }
 
-    /// Handles a peer's response that it lacks the record. Drops the record and returns `true` if it is still
-    /// assigned to that peer.
+    /// Handles a peer's response that it lacks a requested record. If the record was still expected from that
+    /// peer, stops fetching it and returns `true`.
     pub fn handle_missing(&mut self, now: Mono, peer: MemberId, id: RumorId) -> bool {
         let requested = self.pending.get(&id).map(|p| p.peer).or(self.queued.get(&id).copied());
         requested == Some(peer) && self.arrived(now, id).is_some()
@@ -210,7 +213,8 @@ impl FetchQueue {
             if let Some(progress) =
                 progress.filter(|a| a.up_to <= pending.requested_at && now < a.last + wait)
             {
-                // The peer is still sending records from earlier requests.
+                // Wait longer instead of retrying, because the peer is still sending records from earlier
+                // requests.
                 self.pending.insert(id, progress.last + wait, pending);
                 continue;
             }
@@ -232,7 +236,7 @@ impl FetchQueue {
         wants
     }
 
-    /// Drops the records that are assigned to this peer.
+    /// Stops fetching the records that are expected from this peer.
     pub fn forget(&mut self, peer: MemberId) {
         let gone: Vec<RumorId> =
             self.pending.iter().filter(|(_, p)| p.peer == peer).map(|(id, _)| *id).collect();

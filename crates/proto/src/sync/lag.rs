@@ -8,30 +8,31 @@ use crate::tables::{make_room, remove_and_shrink};
 use crate::time::Mono;
 
 const PEERS_MAX: usize = 64;
-/// A peer is ignored if it has not been compared for this long.
+/// A peer is left out of the replication lag if its entries have not been compared for this long.
 const PEER_TTL: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy)]
 struct Peer {
     compared_at: Mono,
-    /// The first comparison that found a difference after the last match.
+    /// When the peer's entries were first found to differ since they last matched. `None` while they match.
     unmatched_since: Option<Mono>,
 }
 
-/// The latest comparison of entries with each peer.
+/// Measures this member's replication lag from the latest comparison of entries with each peer.
 #[derive(Default)]
 pub struct Lag {
     peers: BTreeMap<MemberId, Peer>,
 }
 
 impl Lag {
-    /// Records that the roots differ.
+    /// Records that the Merkle root of this peer's entries differs from the local one.
     pub fn record_difference(&mut self, now: Mono, peer: MemberId) {
         let known = self.peers.get(&peer).filter(|known| known.compared_at + PEER_TTL > now);
         self.record(now, peer, known.and_then(|known| known.unmatched_since).or(Some(now)));
     }
 
-    /// Records that the roots are equal, or that a session has delivered everything that this member lacked.
+    /// Records that this member has caught up with a peer: their Merkle roots are equal, or anti-entropy has
+    /// delivered every missing entry.
     pub fn record_match(&mut self, now: Mono, peer: MemberId) {
         self.record(now, peer, None);
     }
@@ -46,8 +47,8 @@ impl Lag {
         remove_and_shrink(&mut self.peers, &peer);
     }
 
-    /// How long this member has differed from more than half of its peers. Roots do not show which side lacks
-    /// entries, so the minority is assumed to be behind.
+    /// How long this member's entries have differed from those of more than half of its peers. Merkle roots
+    /// do not show which side lacks entries, so the minority is assumed to be behind.
     pub fn behind(&self, now: Mono) -> Duration {
         let recent = self.peers.values().filter(|known| known.compared_at + PEER_TTL > now);
         let mut times: Vec<Duration> = recent

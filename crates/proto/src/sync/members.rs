@@ -12,7 +12,7 @@ use crate::wire::ListTag;
 struct LiveMember {
     element: u128,
     key_hash: u64,
-    /// The hash that represents this version in a LIST.
+    /// The 32-bit hash by which anti-entropy lists this version of the member's record.
     version: u32,
     id: MemberId,
 }
@@ -32,20 +32,21 @@ impl LiveMember {
     }
 }
 
-/// The live members in LIST order. The index is built when a session needs it, rebuilt when the roster
-/// changes, and freed when unused.
+/// The live members, sorted by hash as anti-entropy lists them. The index is built when a session needs it,
+/// rebuilt when the member table changes, and freed when unused.
 #[derive(Debug, Default)]
 pub struct MemberIndex {
-    /// [`Roster::changes`] of the last build.
+    /// The member table's change counter when this index was built. If the counter has moved on, the index is
+    /// stale.
     built: Option<u64>,
     members: Vec<LiveMember>,
-    /// Whether a session has used the index since the last comparison that found the members equal.
+    /// Whether anti-entropy has used the index since a comparison last found the member lists equal.
     pub is_used: bool,
 }
 
 impl MemberIndex {
-    /// Records that a comparison found the member lists equal. The second such comparison since the index was
-    /// last used frees it.
+    /// Frees the index when anti-entropy no longer needs it. Call this whenever a peer's member list is found
+    /// equal to the local one. The index is freed if it was not used since the previous call.
     pub fn handle_equal(&mut self) {
         if !std::mem::take(&mut self.is_used) {
             *self = MemberIndex::default();
@@ -84,8 +85,9 @@ impl MemberIndex {
         MemberView { index: self, roster }
     }
 
-    /// Looks up live members. A rumor ID returns the member's record, and a version hash from a LIST returns
-    /// an offer (`S6`).
+    /// Looks up the live members that a peer requested. If `id` is a rumor ID, the result is the member's
+    /// record. If `id` is a version hash from an anti-entropy list, the result is the member's rumor ID and
+    /// liveness, so that the peer can decide whether it needs the record (`S6`).
     pub fn find(&mut self, roster: &Roster, id: RumorId) -> Vec<Found> {
         self.build(roster);
         let members = self.range(id.bucket, id.bucket).iter().filter_map(|live| {

@@ -1,5 +1,5 @@
 //! Anti-entropy (`S1` to `S6`, `S9`): compares the Merkle roots of two members, finds the records that
-//! differ, and transfers them.
+//! differ, and transfers them. One such repair between two members is a *session*.
 
 mod divergence;
 mod fetch;
@@ -46,43 +46,46 @@ use crate::wire::{Compared, DiffItem, Message, Roots};
 /// An action that anti-entropy needs the engine to execute.
 #[derive(Clone, PartialEq, Debug)]
 pub enum SyncAction {
-    /// Send these messages in order, in one datagram. They are known to fit, and to be within the budget of
-    /// [`Class::Repair`](crate::budget::Class).
+    /// Send these messages in order, in one datagram. They fit in the datagram, and within the bandwidth
+    /// budget of [`Class::Repair`](crate::budget::Class).
     Send { to: MemberId, messages: Vec<Message> },
-    /// Send this peer an extra BEAT (with `once`), to confirm a difference (`S2`) or to recheck after a
-    /// session that transferred records (`S3`).
+    /// Send this peer a one-off heartbeat, so that it compares Merkle roots again. This confirms a difference
+    /// (`S2`), or checks whether a repair has removed it (`S3`).
     ConfirmBeat { to: MemberId },
-    /// A session that this member started has ended.
+    /// An anti-entropy session that this member started has ended.
     SessionEnded {
         tree: Tree,
         peer: MemberId,
-        /// The number of records and claims exchanged, in both directions.
+        /// The number of records and liveness claims exchanged, in both directions.
         transferred: u64,
-        /// `false` if the session, or part of it, was abandoned after a BUSY or a timeout.
+        /// `false` if all or part of the session was abandoned, because the peer rejected a request or timed
+        /// out.
         uninterrupted: bool,
         /// The second as of which entries were compared.
         settled: Second,
-        /// Every difference found was exchanged, so the two members count as synchronized (`S7`).
+        /// Whether every difference that was found has been exchanged, so that the two members count as
+        /// synchronized (`S7`).
         complete: bool,
-        /// The session explains why the roots differed, and this member accepted everything that it requested
-        /// (`S11`).
+        /// Whether this member has caught up with the peer (`S11`): the session found why the Merkle roots
+        /// differed, and this member accepted every record that it requested.
         caught_up: bool,
     },
 }
 
-/// The local values that are compared with the roots in a BEAT (`S1`).
+/// The local Merkle roots, to compare with those in a peer's heartbeat (`S1`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LocalRoots {
     /// Merkle root of the live members.
     pub members: u32,
     /// The number of live members, including this one.
     pub live_count: usize,
-    /// Merkle root of the entries at the second that the BEAT names, if it can be computed.
+    /// Merkle root of the entries as of the second that the heartbeat refers to. `None` if it cannot be
+    /// computed.
     pub entries: Option<u32>,
 }
 
-/// Compares a BEAT's roots with the local ones (`S1`), and returns the results for (members, entries). A
-/// member that is still joining has no roots.
+/// Compares the Merkle roots in a peer's heartbeat with the local ones (`S1`). Returns the results for
+/// (members, entries). A member that is still joining has no roots, so nothing is compared.
 pub fn compare(remote: Option<&Roots>, local: Option<&LocalRoots>) -> (Compared, Compared) {
     let (Some(remote), Some(local)) = (remote, local) else { return (Compared::Not, Compared::Not) };
     let (a, b) = (usize::from(remote.live_count), local.live_count.min(usize::from(u16::MAX)));
@@ -101,21 +104,21 @@ pub fn compare(remote: Option<&Roots>, local: Option<&LocalRoots>) -> (Compared,
     (members, entries)
 }
 
-/// The result of looking up an ID that a peer requested with a repair WANT.
+/// The result of looking up a record ID that a peer requested during anti-entropy.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Found {
-    /// The record, to be sent with hop 255.
+    /// The requested record.
     Record(Record),
     /// The entry that has replaced, or has probably replaced, the requested version.
     Successor(Record),
-    /// The ID and liveness claim of a member that was requested by its version in a LIST (`S6`).
+    /// The record ID and liveness of a member that the peer requested by its version hash. The peer requests
+    /// the record itself only if it needs it (`S6`).
     Offer(Offer),
 }
 
 /// Callbacks through which anti-entropy reads the records that peers request.
 pub struct RepairSource<'a> {
-    /// Looks up an ID in the store and the roster ([`members::MemberIndex::find`]). Multiple matches are
-    /// rare.
+    /// Looks up a record ID in the store and in the member table. Several records rarely match.
     pub find: &'a mut dyn FnMut(RumorId) -> Vec<Found>,
     /// Returns the maximum payload of a datagram to this peer.
     pub max_payload: &'a mut dyn FnMut(MemberId) -> usize,
@@ -124,13 +127,13 @@ pub struct RepairSource<'a> {
 /// The outcome of merging a received record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MergeOutcome {
-    /// It changed the member list or the store.
+    /// The record changed the member list or the store.
     Stored,
-    /// This member already had it, or does not need it.
+    /// This member already had the record, or does not need it.
     Known,
-    /// This member lacks it, but rejected it.
+    /// This member lacks the record, but rejected it.
     Rejected,
-    /// This member lacks it, but is too full to store it.
+    /// This member lacks the record, but its store is full.
     StoreFull,
 }
 
@@ -141,30 +144,34 @@ impl MergeOutcome {
     }
 }
 
-/// The result of [`Sync::handle_arrived`].
+/// Tells the engine how a received record relates to anti-entropy. Returned by [`Sync::handle_arrived`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Arrived {
-    /// Whether a session had requested the record.
+    /// Whether anti-entropy had requested the record.
     pub wanted: bool,
-    /// Whether the entry is new, and should be gossiped to other members with hop 255 (`S5`).
+    /// Whether the entry is new and its ID should be gossiped, because other members may lack it too (`S5`).
     pub hot: bool,
 }
 
-/// Maximum requests served per peer per second.
+/// Maximum anti-entropy requests that this member serves for one peer per second.
 const SERVED_MAX: u32 = 2_048;
-/// A peer is assumed to be running a session with this member for this long after its last request.
+/// For this long after a peer's last anti-entropy request, the peer is assumed to be still running a session
+/// with this member.
 const PEER_SESSION_TTL: Duration = Duration::from_millis(200);
-/// Maximum entries received in one session that are gossiped to other members (`S5`).
+/// Of the entries that one anti-entropy session receives, at most this many are gossiped on to other members
+/// (`S5`).
 const GOSSIPED_MAX: usize = 4_096;
 
-/// The anti-entropy state machine. It confirms differences, runs at most one session as requester, and
-/// fetches the missing records. It serves peers' sessions without keeping state for them.
+/// The anti-entropy state machine. It confirms that a peer's replica differs, runs a session to find the
+/// differences, and fetches the missing records. It runs at most one session of its own at a time, and
+/// answers peers' sessions without keeping state for them.
 pub struct Sync {
     max_payload: usize,
     /// The response timeout for requests sent by datagram.
     datagram_timeout: Duration,
     schedule: Schedule,
-    /// Tracks how long this member has been behind. The engine records comparisons and matches in it.
+    /// Tracks how long this member's entries have been behind its peers'. The engine records the results of
+    /// comparisons here.
     pub lag: Lag,
     session: Option<Session>,
     fetches: FetchQueue,
@@ -173,17 +180,17 @@ pub struct Sync {
     sync_streams: BTreeMap<MemberId, SyncStream>,
     failed_streams: Recent<MemberId>,
     gossiped: usize,
-    /// Whether this member is too full to accept new keys.
+    /// Whether this member's store is full, so that anti-entropy skips the keys that it lacks.
     skips_missing: bool,
-    /// Local versions that turned out newer than the records fetched from a peer, to be announced to that
-    /// peer.
+    /// The local versions to announce to peers that turned out to have older ones.
     reannounced: Reannouncements,
     /// Sequence number for the first request of the next session.
     seq: u32,
-    /// Requests served during `served_second`, by peer.
+    /// The number of requests served for each peer during `served_second`, for rate limiting.
     served: BTreeMap<MemberId, u32>,
     served_second: u64,
-    /// For each tree, the peer that last queried it, and when.
+    /// For each Merkle tree (members, entries), the peer that last sent an anti-entropy request for it, and
+    /// when.
     last_requester: [Option<(MemberId, Mono)>; 2],
     actions: VecDeque<SyncAction>,
     metrics: SyncMetrics,
@@ -219,18 +226,19 @@ impl Sync {
         self.datagram_timeout = answer_wait(rtt_max);
     }
 
-    /// Sets whether sessions skip the keys that this member lacks, because it is full (`S12`).
+    /// Sets whether anti-entropy skips the keys that this member lacks, because its store is full (`S12`).
     pub fn set_skips_missing(&mut self, skips_missing: bool) {
         self.skips_missing = skips_missing;
     }
 
-    /// Handles the comparison result in an ACK, and schedules a session if needed (`S2`).
+    /// Handles a peer's report of whether its Merkle roots match those in this member's heartbeat. Schedules
+    /// an anti-entropy session if needed (`S2`).
     pub fn handle_comparison(&mut self, now: Now, comparison: &Comparison, rng: &mut Rng) {
         let running = self.session.as_ref().map(|s| s.plan.tree);
         self.schedule.handle_comparison(now.mono, comparison, running, rng);
     }
 
-    /// Records the result of comparing a peer's BEAT with the local roots.
+    /// Records whether the Merkle roots in a peer's heartbeat match the local ones.
     pub fn handle_beat(&mut self, now: Now, from: MemberId, members: Compared, entries: Compared) {
         let of_members = self.schedule.handle_beat(now.mono, from, Tree::Members, members);
         if self.schedule.handle_beat(now.mono, from, Tree::Entries, entries) || of_members {
@@ -271,8 +279,9 @@ impl Sync {
         ok
     }
 
-    /// Serves a known peer's WALK or LIST, or handles the DIFF that responds to a local request. The caller
-    /// must first handle the other messages in a DIFF's datagram, in order.
+    /// Handles a message that searches for differences. A known peer's request (WALK or LIST) is answered,
+    /// and a response (DIFF) advances this member's own session. The caller must first handle the other
+    /// messages in a DIFF's datagram, in order.
     ///
     /// `synced` is the second up to which `from` probably has all of this member's entries.
     pub fn handle_message(
@@ -301,7 +310,8 @@ impl Sync {
             return;
         }
         if is_list && self.fetches.is_backlogged() {
-            // The fetch queue might overflow with this list's records. Drop the request; the peer retries.
+            // Comparing the peer's list could find more missing records than the fetch queue can hold. Drop
+            // the request; the peer retries.
             self.metrics.requests_dropped += 1;
             return;
         }
@@ -344,8 +354,8 @@ impl Sync {
         self.advance(now);
         let (backlogged, wait) = (self.is_backlogged(), self.wait());
         let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) else { return };
-        // Ignore late responses to an earlier session before building a view, because they can name any
-        // second.
+        // Ignore late responses to an earlier session before building a view of the replica, because they may
+        // refer to any past second.
         if !session.awaits(seq) {
             return;
         }
@@ -364,7 +374,8 @@ impl Sync {
         self.check_finished(now);
     }
 
-    /// Queues the session's requests, and the unsolicited records that a full session pushes to the peer.
+    /// Queues the session's requests for sending. In a full exchange (`S8`), also queues the local records
+    /// that are pushed to the peer unrequested.
     fn send_requests(&mut self, requests: Vec<Message>) {
         let Some(session) = &mut self.session else { return };
         let (peer, unsolicited) = (session.plan.peer, std::mem::take(&mut session.unsolicited));
@@ -380,7 +391,7 @@ impl Sync {
         self.schedule.differences.lasting(now.mono)
     }
 
-    /// Whether the send or fetch queue is so long that the session should pause.
+    /// Whether the send queue or the fetch queue is so long that the anti-entropy session should pause.
     fn is_backlogged(&self) -> bool {
         let sync_stream = self.session.as_ref().and_then(|session| self.sync_streams.get(&session.plan.peer));
         sync_stream.map_or(&self.outgoing, |sync_stream| &sync_stream.outgoing).is_backlogged()
@@ -393,8 +404,8 @@ impl Sync {
         }
     }
 
-    /// Handles a BUSY that names a record, which means that the peer has replaced it. The next comparison
-    /// finds the replacement.
+    /// Handles a peer's response that it no longer has a requested record, because a newer version has
+    /// replaced it. The next comparison of Merkle roots finds the newer version.
     pub fn handle_missing(&mut self, now: Now, from: MemberId, id: RumorId) {
         if !self.fetches.handle_missing(now.mono, from, id) {
             return;
@@ -406,8 +417,9 @@ impl Sync {
         self.check_finished(now);
     }
 
-    /// Handles a repair IHAVE: requests the unknown records, and announces any newer local versions. Records
-    /// marked `large` are transferred over a stream, so they leave the fetch queue.
+    /// Handles the record IDs that a peer announces during anti-entropy. Requests the unknown records, and
+    /// announces any newer local versions in return. Records marked `large` are transferred over a stream, so
+    /// they leave the fetch queue.
     pub fn handle_ihave(
         &mut self,
         now: Now,
@@ -424,8 +436,8 @@ impl Sync {
                 self.fetches.arrived(now.mono, id);
             }
             match known(id) {
-                // A full session does not trust IDs: the local record may be a different one with the same
-                // ID.
+                // A full exchange (`S8`) requests even the known IDs, because the local record with that ID
+                // may be a different record.
                 _ if full && !large => unknown.push(id),
                 Known::No if large => {}
                 Known::No => unknown.push(id),
@@ -445,7 +457,8 @@ impl Sync {
         }
     }
 
-    /// Whether a full session with this peer is running (`S8`).
+    /// Whether this member is running an anti-entropy session with `peer` that exchanges every record in the
+    /// differing buckets (`S8`).
     pub fn is_full_with(&self, peer: MemberId) -> bool {
         self.session.as_ref().is_some_and(|s| s.plan.full && s.plan.peer == peer)
     }
@@ -461,7 +474,8 @@ impl Sync {
         self.request(wants);
     }
 
-    /// Handles any received RECORD, whether or not anti-entropy requested it.
+    /// Updates the fetch queue and the session after a record has arrived. Called for every received record,
+    /// whether or not anti-entropy requested it.
     pub fn handle_arrived(&mut self, now: Now, id: RumorId, outcome: MergeOutcome) -> Arrived {
         let Some(peer) = self.fetches.arrived(now.mono, id) else { return Arrived::default() };
         let is_new = outcome == MergeOutcome::Stored;
@@ -471,7 +485,8 @@ impl Sync {
             session.transferred += u64::from(is_new);
             session.progressed_at = now.mono;
         }
-        // The request may have gone to another peer that announced the record too.
+        // Record a rejection regardless of who sent the record. The session may have found the record, and
+        // then requested it from another peer that announced it too.
         if let Some(session) = &mut self.session {
             session.findings.has_rejected |=
                 matches!(outcome, MergeOutcome::Rejected | MergeOutcome::StoreFull);
@@ -492,8 +507,8 @@ impl Sync {
         self.reannounced.add(now.mono, self.wait(), from, newer);
     }
 
-    /// Counts a claim from the session's peer as progress, because it changed the roster or needed a response
-    /// (`S6`).
+    /// Counts a liveness claim from the session's peer as repair progress. Called only for claims that
+    /// changed the member table or needed a correction (`S6`).
     pub fn handle_claim(&mut self, now: Now, from: MemberId) {
         self.handle_reply(now, from);
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) {
@@ -501,8 +516,8 @@ impl Sync {
         }
     }
 
-    /// Counts a new large record that a session found and a stream delivered as progress, even if that
-    /// session has ended.
+    /// Counts a new large record as repair progress, if anti-entropy found it and a stream delivered it. The
+    /// session that found the record may already have ended.
     pub fn handle_streamed(&mut self, from: MemberId, tree: Tree) {
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from && s.plan.tree == tree) {
             session.transferred += 1;
@@ -511,8 +526,10 @@ impl Sync {
         self.schedule.differences.record_progress(tree);
     }
 
-    /// Records that an entry found by a session was rejected because this member is full. That explains the
-    /// difference, so no full session follows, and no hold-off delays the repair once space is freed.
+    /// Records that the store was too full for an entry that anti-entropy found.
+    ///
+    /// A full store explains why the replicas differ. Anti-entropy therefore neither escalates to a full
+    /// exchange nor backs off, so repair resumes as soon as space is freed.
     pub fn handle_store_full(&mut self) {
         // Large records arrive by stream, so `handle_arrived` does not see them.
         if let Some(session) = &mut self.session {
@@ -522,13 +539,14 @@ impl Sync {
         self.schedule.differences.record_progress(Tree::Entries);
     }
 
-    /// Records that a large record found by a session is still being fetched, which counts as progress.
+    /// Records that a peer is still fetching large records that anti-entropy found, which counts as repair
+    /// progress.
     pub fn handle_fetched(&mut self) {
         self.schedule.differences.record_progress(Tree::Entries);
     }
 
-    /// Cancels the hold-offs, because all peers that offered a session's large records are gone. Other peers
-    /// can then be compared immediately.
+    /// Cancels the backoff between anti-entropy sessions, because all peers that offered some missing large
+    /// records are gone. The records can then be found on other peers immediately.
     pub fn handle_sources_gone(&mut self) {
         self.schedule.release(Tree::Members);
         self.schedule.release(Tree::Entries);
@@ -581,8 +599,10 @@ impl Sync {
         self.start(now, replicas, rng);
     }
 
-    /// Updates the session's scope, and advances the second that it compares. If a session for the member
-    /// list is waiting, the second is not advanced, so the running session ends within seconds.
+    /// Updates which keys the running session skips, and moves the second that it compares forward in time.
+    ///
+    /// If a repair of the member list is waiting, the second stays fixed. It then soon becomes too old to
+    /// compare, which ends the running session.
     fn advance(&mut self, now: Now) {
         let Some(session) = &mut self.session else { return };
         session.update_scope(now.mono, self.skips_missing);
@@ -620,8 +640,9 @@ impl Sync {
                 self.schedule.postpone(plan, at + PEER_SESSION_TTL);
                 continue;
             }
-            // Defaults and renewals have old stamps, so a steady stream of them changes every root. That must
-            // not postpone repair forever.
+            // Cancel the session if the local root has changed since the comparison, unless the difference is
+            // old. Default values and renewals have old timestamps, so a steady stream of them changes every
+            // past root, and would otherwise postpone repair forever.
             let has_changed = replicas.root(now, plan.tree, plan.settled) != Some(plan.root);
             let is_overdue = plan.tree == Tree::Entries
                 && self.fetches.is_empty()
@@ -683,8 +704,9 @@ impl Sync {
         });
     }
 
-    /// Returns the next action for the engine, which charges `budget` for each datagram that it sends. Call
-    /// this once per received datagram instead of once per message, so that responses can share datagrams.
+    /// Returns the next action for the engine, which must charge `budget` for each datagram that it sends.
+    /// Call this once per received datagram instead of once per message, so that responses can share
+    /// datagrams.
     pub fn poll_action(
         &mut self,
         now: Now,

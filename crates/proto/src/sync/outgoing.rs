@@ -12,14 +12,14 @@ use crate::record::{Record, RumorId};
 use crate::time::{Mono, Now};
 use crate::wire::{HEADER_BYTES, HOP_COLD, Message, message_bytes};
 
-/// The queue of requests and responses holds 1/8 s of bandwidth. Further ones are dropped, and the requester
-/// retries.
+/// The queue of anti-entropy requests and responses holds one second of bandwidth divided by this number.
+/// Further messages are dropped, and the requester retries.
 const QUEUE_SHARE: u64 = 8;
 /// Maximum bytes of requests and responses queued for a stream.
 const STREAM_QUEUE_BYTES_MAX: usize = 2 << 20;
 /// Maximum records queued for sending, across all peers. Further requests are dropped, and the peer retries.
 const REQUESTED_MAX: usize = 16_384;
-/// A session sends no new requests while at least this many datagrams are queued.
+/// An anti-entropy session sends no new requests while at least this many datagrams are queued.
 const BACKLOG_THRESHOLD: usize = 4;
 
 /// The messages of one queued datagram.
@@ -42,7 +42,7 @@ pub(super) struct Outgoing {
     /// deduplication.
     order: VecDeque<(MemberId, RumorId)>,
     requested: BTreeSet<(MemberId, RumorId)>,
-    /// When the budget allows the next datagram.
+    /// When there will be enough bandwidth for the next datagram.
     wake_at: Mono,
 }
 
@@ -102,7 +102,7 @@ impl Outgoing {
         true
     }
 
-    /// Whether the queue is so long that the session should pause.
+    /// Whether the send queue is so long that the anti-entropy session should pause.
     pub fn is_backlogged(&self) -> bool {
         self.payloads.len() >= BACKLOG_THRESHOLD
     }
@@ -120,7 +120,8 @@ impl Outgoing {
         if self.is_empty() { Mono::FAR } else { self.wake_at }
     }
 
-    /// Whether the budget allows a datagram of `bytes` now. If not, schedules a wake-up for when it does.
+    /// Whether the bandwidth budget allows a datagram of `bytes` now. If not, schedules a wake-up for when it
+    /// does.
     fn may_send(&mut self, now: Mono, budget: &mut Budget, bytes: usize) -> bool {
         let ok = budget.allows(now, Class::Repair, bytes, 0);
         if !ok {
@@ -138,12 +139,12 @@ impl Outgoing {
 }
 
 impl Sync {
-    /// Handles a repair WANT by queueing the requested records.
+    /// Queues the records that a peer has requested during anti-entropy.
     pub fn handle_want(&mut self, now: Now, from: MemberId, ids: &[RumorId]) {
         self.handle_reply(now, from);
         self.reannounced.record_requested(from, ids);
-        // Until the peer uses the stream, respond by datagram. Its short timeout would expire before a frame
-        // arrived.
+        // Respond by datagram until the peer has sent something on the stream. Until then the peer uses its
+        // short datagram timeout, which would expire before a frame arrived.
         let sync_stream = self.sync_streams.get_mut(&from).filter(|sync_stream| sync_stream.has_received);
         let outgoing = sync_stream.map_or(&mut self.outgoing, |sync_stream| &mut sync_stream.outgoing);
         for &id in ids {
@@ -151,7 +152,7 @@ impl Sync {
         }
     }
 
-    /// The next datagram to send, if the repair budget allows one.
+    /// The next anti-entropy datagram to send, if the bandwidth budget allows one.
     pub(super) fn next_datagram(
         &mut self,
         now: Now,
@@ -176,8 +177,8 @@ impl Sync {
         self.metrics.bytes_sent += messages.iter().map(message_bytes).sum::<usize>() as u64;
     }
 
-    /// Dequeues as many records for `to` as fit in `max_payload` bytes, from its stream's queue or the
-    /// datagram queue.
+    /// Dequeues as many requested records for the peer `to` as fit in `max_payload` bytes. `is_stream`
+    /// selects the queue of the peer's stream instead of the shared datagram queue.
     pub(super) fn take_records(
         &mut self,
         now: Now,
@@ -251,13 +252,14 @@ fn responses(id: RumorId, source: &mut RepairSource<'_>) -> Vec<Vec<Message>> {
     let found = (source.find)(id);
     let busy = || Message::Busy { tree: None, id: Some(id) };
     if found.is_empty() {
-        // The record was replaced, and the change log has forgotten its successor. BUSY stops the peer's
-        // retries.
+        // The record was overwritten, and the change log no longer shows by what. Respond with BUSY, so that
+        // the peer stops retrying.
         return vec![vec![busy()]];
     }
     let response = |found| match found {
         Found::Record(record) => vec![Message::Record { hop: HOP_COLD, record }],
-        // The successor has a different ID, so BUSY is needed to complete the peer's request.
+        // The newer version has a different ID, so also send BUSY to make the peer stop waiting for the
+        // requested one.
         Found::Successor(record) => vec![Message::Record { hop: HOP_COLD, record }, busy()],
         Found::Offer(offer) => {
             let ihave = Message::IHave { repair: true, large: offer.large, ids: vec![offer.id] };

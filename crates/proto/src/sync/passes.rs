@@ -1,32 +1,36 @@
-//! Splits a long session into two passes (`S13`). The first repairs the keys that both members hold, because
-//! one of them is serving an outdated value. The second transfers the keys that only one member holds.
+//! Splits a long anti-entropy session into two passes (`S13`). The first pass repairs the keys that both
+//! members hold, because one of the members is serving an outdated value. The second pass transfers the keys
+//! that only one member holds.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// A session splits its remaining work once it has run for this long and has found [`SPLIT_FOUND`]
-/// differences. Shorter sessions would gain too little from listing their ranges twice.
+/// An anti-entropy session switches to two passes, outdated values first and missing keys second, once it has
+/// run for this long and has found [`SPLIT_FOUND`] differences. A shorter session would gain too little from
+/// listing its records twice.
 const SPLIT_AFTER: Duration = Duration::from_millis(500);
 const SPLIT_FOUND: u64 = 4_096;
 
 /// The first and last bucket of a range.
 type Range = (u16, u16);
 
-/// Which one-sided keys a list comparison skips.
+/// Which keys to ignore when two members compare their lists of records, out of the keys that only one of
+/// them has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Scope {
-    /// Keys that the requester lacks.
+    /// Ignore the keys that the requester lacks, instead of offering them.
     pub skips_offers: bool,
-    /// Keys that the responder lacks.
+    /// Ignore the keys that the responder lacks, instead of requesting them.
     pub skips_wants: bool,
 }
 
 #[derive(Default)]
 pub(super) enum Pass {
-    /// All differences in one pass.
+    /// Repairs all differences in one pass.
     #[default]
     Single,
-    /// Only keys that both members hold. `later` has the ranges for the second pass.
+    /// Repairs only the keys that both members hold. `later` collects the bucket ranges to compare again in
+    /// the second pass.
     First {
         later: VecDeque<Range>,
     },
@@ -34,24 +38,26 @@ pub(super) enum Pass {
 }
 
 impl Pass {
-    /// Whether a session of this age, with this many differences found, should switch to two passes.
+    /// Whether an anti-entropy session that has run for `age` and found `found` differences should switch to
+    /// two passes.
     pub fn is_split_due(&self, age: Duration, found: u64) -> bool {
         matches!(self, Pass::Single) && age >= SPLIT_AFTER && found >= SPLIT_FOUND
     }
 
-    /// Remembers a differing range for the second pass.
+    /// During the first pass, remembers a differing range of buckets so that the second pass compares it
+    /// again.
     pub fn record(&mut self, range: Range) {
         if let Pass::First { later } = self {
             later.push_back(range);
         }
     }
 
-    /// Whether a second pass has ranges to list.
+    /// Whether the first pass has left any ranges of buckets for the second pass.
     pub fn has_later(&self) -> bool {
         matches!(self, Pass::First { later } if !later.is_empty())
     }
 
-    /// Ends the first pass, and returns the ranges to list again.
+    /// Ends the first pass, and returns the ranges of buckets that the second pass must compare again.
     pub fn take_later(&mut self) -> VecDeque<Range> {
         let Pass::First { later } = self else { return VecDeque::new() };
         let later = std::mem::take(later);
@@ -59,7 +65,8 @@ impl Pass {
         later
     }
 
-    /// The scope of the next list. `skips_missing` means that the requester is too full for new keys.
+    /// Which keys the next list comparison ignores. `skips_missing` means that the requester's store is too
+    /// full for new keys.
     pub fn scope(&self, skips_missing: bool) -> Scope {
         let is_first = matches!(self, Pass::First { .. });
         Scope { skips_offers: is_first || skips_missing, skips_wants: is_first }

@@ -1,8 +1,9 @@
-//! The responder's side of a session: answers WALK and LIST without keeping state (`S4`-`S6`).
+//! The responder's side of an anti-entropy session (`S4`-`S6`). It compares the requester's Merkle digests
+//! (WALK) and lists of records (LIST) with the local replica, and keeps no state.
 //!
-//! Each datagram of a LIST's response has IHAVE, CLAIMS and WANT, and then a DIFF. The DIFF acknowledges the
-//! ranges that the datagram covers, so that only lost parts are retried. It reuses the fields of
-//! [`DiffItem`]:
+//! Each datagram of the response to a LIST offers records (IHAVE, CLAIMS), requests records (WANT), and ends
+//! with a DIFF. The DIFF acknowledges the bucket ranges that the datagram covers, so that only lost parts are
+//! retried. For this it reuses the fields of [`DiffItem`]:
 //!
 //! - `level` 3: `index` is the range's position in the LIST, and `bitmap` the number of records that will be
 //!   requested from it.
@@ -20,18 +21,18 @@ use crate::wire::{CLAIMS_MAX, DiffItem, ListRange, ListTag, Message, WalkItem, c
 
 /// Maximum datagrams in the response to one request.
 pub(super) const RESPONSE_DATAGRAMS_MAX: usize = 8;
-/// Maximum nodes whose child digests one response includes. This limits the work for a request on a stream;
-/// the requester descends the other nodes itself.
+/// Maximum Merkle nodes whose children's digests are included in one response. This limits the work for a
+/// large request on a stream. The requester asks about the remaining nodes later.
 const DIGESTED_MAX: usize = 256;
 const DIFF_HEAD: usize = 12;
 const DIFF_ITEM: usize = 6;
 const IDS_HEAD: usize = 4;
 const ID: usize = 6;
-/// Maximum local records compared for one LIST, to limit the time under the engine's mutex. The requester
-/// lists the rest again.
+/// Maximum local records compared with one list from a peer, to limit how long the engine's mutex is held.
+/// The peer sends the rest of its list again.
 const COMPARED_MAX: usize = 4_096;
-/// A range is compared in slices of at most this many buckets and about `SLICE_RECORDS` records, because the
-/// response may fill up long before a wide range ends.
+/// A range of buckets is compared in slices of at most this many buckets and about `SLICE_RECORDS` records.
+/// This avoids wasted work, because the response may be full long before a wide range ends.
 const SLICE_BUCKETS: usize = 128;
 const SLICE_RECORDS: usize = 512;
 
@@ -51,8 +52,9 @@ impl RequestContext {
     }
 }
 
-/// Builds the response to a WALK, in up to eight datagrams: the differing children of each node, and the
-/// digests of their children.
+/// Compares a peer's digests of Merkle nodes (a WALK message) with the local tree. The response names the
+/// children that differ in each node, and includes the digests one level below them. It takes up to eight
+/// datagrams.
 pub(super) fn walk(
     context: &RequestContext,
     view: &dyn Replica,
@@ -95,7 +97,7 @@ pub(super) fn walk(
     payloads
 }
 
-/// The contents of one datagram in the response to a LIST.
+/// The contents of one datagram in the response to a peer's list of records.
 #[derive(Default)]
 struct DatagramPayload {
     have: Vec<RumorId>,
@@ -117,7 +119,8 @@ impl DatagramPayload {
             + self.acks.len() * DIFF_ITEM
     }
 
-    /// Acknowledges the buckets `from..end` of range `k`, unless that is empty.
+    /// Acknowledges that the buckets `from..end` of the request's range number `k` have been compared. Does
+    /// nothing if `from..end` is empty.
     fn settle_part(&mut self, k: usize, wants: u16, from: u16, end: u16) {
         if from < end {
             self.acks.extend([ack(3, k, wants), ack(1, 0, from), ack(0, 0, end - 1)]);
@@ -173,7 +176,8 @@ fn compare(
     let only_in = |these: &[ListTag], others: &[ListTag]| -> Vec<ListTag> {
         these.iter().filter(|tag| others.binary_search(tag).is_err()).copied().collect()
     };
-    // Drop the records that both sides have, so that they cannot mask another record with the same tag.
+    // Drop the versions that both sides have, so that they cannot mask a different key with the same short
+    // hash (tag).
     let (all, all_remote) = (local, remote);
     let (mut local, mut remote) = (only_in(local, remote), only_in(remote, local));
     local.dedup();
@@ -193,14 +197,16 @@ fn compare(
         let these = if context.options.lacks(RepairRule::Lists) { all } else { these };
         these.iter().any(|t| t.tag == tag)
     };
-    // If both sides have different versions of an entry, either offer or request it, but not both. After a
-    // wrong guess, the side with the newer version announces it, which costs one extra record. If two
-    // different entries share a tag, the next session transfers the second.
+    // If both sides have different versions of an entry, the hashes do not show which is newer. Guess, and
+    // either offer or request the entry, but not both. After a wrong guess, the side with the newer version
+    // announces it, which costs one extra record. If two different keys share a short hash (tag), the next
+    // session transfers the second.
     let mut requested = Vec::new();
     for tag in &local {
         let also_theirs = context.tree == Tree::Entries && has(&remote, all_remote, tag.tag);
         view.offers(tag, &mut |offer| {
-            // The requester once had this version, so its current one must be newer.
+            // The requester was synchronized after the local version was written, so the requester's version
+            // must be the newer one.
             if also_theirs
                 && offer.written.zip(context.synced).is_some_and(|(written, synced)| written <= synced)
             {
@@ -224,8 +230,9 @@ fn ack(level: u8, index: usize, bitmap: u16) -> DiffItem {
     DiffItem { level, index: index as u16, bitmap, children: Vec::new() }
 }
 
-/// Compares a LIST with the view, and builds a response of up to `responses_max` datagrams or frames. `admit`
-/// returns the records that the response may request immediately, and queues the rest.
+/// Compares a peer's list of records with the local replica, and builds a response of up to `responses_max`
+/// datagrams or frames. `admit` is given the missing records. It returns those that the response may request
+/// immediately, and queues the rest.
 pub(super) fn list(
     context: &RequestContext,
     view: &dyn Replica,
@@ -238,8 +245,8 @@ pub(super) fn list(
     let mut payload = DatagramPayload::default();
     let (width, mut compared) = ((SLICE_RECORDS * BUCKETS / view.count().max(1)).clamp(1, SLICE_BUCKETS), 0);
     for (k, range) in ranges.iter().enumerate() {
-        // The range's first bucket that no earlier datagram covers, and the range's WANTs in the current
-        // datagram.
+        // `from` is the first bucket of this range that no earlier datagram covers. `wants` counts the
+        // records of this range that the current datagram requests.
         let (mut from, mut wants) = (range.first, 0u16);
         for first in (range.first..=range.last).step_by(width) {
             if compared >= COMPARED_MAX {
@@ -289,8 +296,8 @@ fn tags_within(range: &ListRange, first: u16, last: u16) -> &[ListTag] {
     range.tags.get(from..to).unwrap_or(&[])
 }
 
-/// Adds one bucket's differences to a datagram. Any that do not fit in an empty datagram are left for the
-/// next session.
+/// Adds one bucket's differences to a datagram. Differences that do not fit even in an empty datagram are
+/// left for the next anti-entropy session.
 fn put(payload: &mut DatagramPayload, found: BucketDiff, max_payload: usize) {
     for offer in found.offers {
         let more = ID + offer.claim.as_ref().map_or(0, |c| claim_bytes(c) + 1);
@@ -312,7 +319,8 @@ fn put(payload: &mut DatagramPayload, found: BucketDiff, max_payload: usize) {
     }
 }
 
-/// The buckets that differ, in order.
+/// Compares two sorted lists of records, and returns the differences of each bucket that has any, in bucket
+/// order.
 fn differences(
     context: &RequestContext,
     view: &dyn Replica,

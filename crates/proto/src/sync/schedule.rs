@@ -1,6 +1,6 @@
-//! Decides when a session starts (`S2`, `S3`). A session follows a confirmed difference after a random delay.
-//! Sessions run one at a time with a gap between them, and one that transfers nothing causes a *hold-off*,
-//! which delays the next.
+//! Decides when an anti-entropy session starts (`S2`, `S3`). Once a second comparison has confirmed a
+//! difference, a session follows after a random delay. Sessions run one at a time, with a gap between them. A
+//! session that transfers nothing causes a *hold-off*: an exponential backoff before the next session.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,63 +18,69 @@ use crate::time::{Mono, Second};
 use crate::wire::{Compared, Roots};
 
 const CONFIRMS_MAX: usize = 64;
-/// An unconfirmed difference is discarded after this time.
+/// A difference between Merkle roots is discarded if no second comparison confirms it within this time.
 const CONFIRM_AGE_MAX: Duration = Duration::from_secs(60);
-/// The hold-off after consecutive sessions that transfer nothing.
+/// The backoff before the next anti-entropy session, after consecutive sessions that transferred nothing.
 const HOLD_OFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(60));
-/// Minimum interval between the starts of two sessions.
+/// Minimum interval between the starts of two anti-entropy sessions.
 const SESSION_GAP: Duration = Duration::from_secs(1);
-/// Maximum random delay before a session.
+/// Maximum random delay before an anti-entropy session starts.
 const SESSION_JITTER: Duration = Duration::from_millis(400);
-/// The gap and the jitter for a difference that needs no confirmation.
+/// Replaces [`SESSION_GAP`] for an urgent repair, such as after a join or a partition. [`QUICK_JITTER`]
+/// likewise replaces [`SESSION_JITTER`].
 const QUICK_INTERVAL: Duration = Duration::from_millis(50);
 const QUICK_JITTER: Duration = Duration::from_millis(20);
-/// Delay between a session that transferred records and the extra BEAT that rechecks its peer.
+/// After an anti-entropy session has transferred records, an extra heartbeat is sent this much later to
+/// compare the Merkle roots again.
 const RECHECK_DELAY: Duration = Duration::from_secs(1);
 const RECHECKS_MAX: usize = 64;
 
-/// The result of a root comparison, as seen by the sender of the BEAT.
+/// The result of comparing Merkle roots, which a peer reported in its response to this member's heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Comparison {
     pub peer: MemberId,
-    /// When the BEAT was sent.
+    /// When the heartbeat was sent.
     pub sent_at: Mono,
-    /// The roots that the BEAT carried.
+    /// The Merkle roots that the heartbeat carried.
     pub roots: Roots,
-    /// The second for which the BEAT's entry root was computed.
+    /// The past second for which the heartbeat's root of entries was computed.
     pub settled: Second,
-    /// Result for the member tree, from the ACK.
+    /// Whether the peer found the member lists equal.
     pub members: Compared,
-    /// Result for the entry tree, from the ACK.
+    /// Whether the peer found the entries equal.
     pub entries: Compared,
-    /// Whether a difference can skip confirmation (`S2`).
+    /// Whether a difference may be repaired without waiting for a second comparison to confirm it (`S2`).
     pub quick: bool,
-    /// Whether the peer supports PARTIAL_LIST (`S13`).
+    /// Whether the peer supports comparisons that ignore the keys that only one side has (PARTIAL_LIST,
+    /// `S13`).
     pub reads_partial_lists: bool,
 }
 
-/// A scheduled session.
+/// An anti-entropy session that is scheduled to start.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Plan {
     pub tree: Tree,
     pub peer: MemberId,
     pub settled: Second,
-    /// The local root at the time of the comparison. If it has changed since, records were in flight, and the
-    /// session is cancelled unless the difference is old.
+    /// The local Merkle root at the time of the comparison. If the root has changed by the start of the
+    /// session, records were merely in flight. The session is then cancelled, unless the replicas have
+    /// differed for a long time.
     pub root: u32,
     pub quick: bool,
-    /// The live member counts are far apart, so the session lists all members without descending the tree.
+    /// Whether the two members count very different numbers of live members. The session then lists all
+    /// members instead of descending the Merkle tree.
     pub far: bool,
-    /// Normal sessions have failed, so this one exchanges every record in the differing buckets (`S8`).
+    /// Whether to exchange every record in the differing buckets, because normal sessions have failed to
+    /// repair the difference (`S8`).
     pub full: bool,
-    /// Whether the peer supports PARTIAL_LIST.
+    /// Whether the peer supports comparisons that ignore the keys that only one side has (PARTIAL_LIST).
     pub reads_partial_lists: bool,
     pub at: Mono,
 }
 
 struct Confirm {
     first: Mono,
-    /// When to send the BEAT that confirms the difference; [`Mono::FAR`] once it is sent.
+    /// When to send the heartbeat that confirms the difference. [`Mono::FAR`] once it has been sent.
     due: Mono,
 }
 
@@ -82,7 +88,7 @@ struct Confirm {
 struct HoldOff {
     until: Mono,
     length: Duration,
-    /// The peer of the session that caused the hold-off.
+    /// The peer of the unsuccessful session that caused this backoff.
     peer: Option<MemberId>,
 }
 
@@ -93,7 +99,7 @@ pub(super) struct Schedule {
     holds: [HoldOff; 2],
     rechecks: Vec<(Mono, MemberId)>,
     pub last_start_at: Option<Mono>,
-    /// The peers that differed at their last comparison.
+    /// The peers whose Merkle roots differed from the local ones at the last comparison.
     pub differences: Differences,
 }
 
@@ -119,7 +125,9 @@ impl Schedule {
                 Compared::Not => {
                     if tree == Tree::Entries {
                         self.differences.record_uncompared(c.peer);
-                        // A full peer accepts no records. That must not delay sessions with other peers.
+                        // The peer skipped the comparison, for example because its store is full and accepts
+                        // no records. A backoff that this peer caused must not delay sessions with other
+                        // peers.
                         if self.holds[tree as usize].peer == Some(c.peer) {
                             self.release(tree);
                         }
@@ -153,7 +161,8 @@ impl Schedule {
         }
     }
 
-    /// Records the result of comparing a peer's BEAT. Returns whether to send that peer a BEAT too (`S8`).
+    /// Records whether the Merkle root in a peer's heartbeat matches the local one. Returns whether to send
+    /// that peer a heartbeat too (`S8`).
     pub fn handle_beat(&mut self, now: Mono, peer: MemberId, tree: Tree, result: Compared) -> bool {
         match result {
             Compared::Differ | Compared::Far => return self.differences.record_heartbeat(now, peer, tree),
@@ -163,8 +172,8 @@ impl Schedule {
         false
     }
 
-    /// Whether a BEAT sent at `sent_at` confirms an earlier difference. If there was none, schedules the
-    /// confirming BEAT.
+    /// Whether the difference that the heartbeat sent at `sent_at` revealed was also seen by an earlier
+    /// heartbeat. If this is the first sighting, schedules a second heartbeat to confirm it.
     fn is_confirmed(&mut self, now: Mono, key: (MemberId, Tree), sent_at: Mono) -> bool {
         if self.is_held(now, key.1) {
             return false;
@@ -178,7 +187,7 @@ impl Schedule {
         false
     }
 
-    /// Ends the hold-off of this tree.
+    /// Cancels the backoff that delays the next anti-entropy session for this tree.
     pub fn release(&mut self, tree: Tree) {
         self.holds[tree as usize] = HoldOff::default();
     }
@@ -192,7 +201,8 @@ impl Schedule {
         self.last_start_at.map_or(Mono(0), |at| at + gap)
     }
 
-    /// Takes the next session that is due, preferring the member tree. Call only while no session is running.
+    /// Takes the next anti-entropy session that is due, preferring a repair of the member list. Call only
+    /// while no session is running.
     pub fn take_due(&mut self, now: Mono) -> Option<Plan> {
         for tree in [Tree::Members, Tree::Entries] {
             let Some(plan) = self.plans[tree as usize] else { continue };
@@ -218,7 +228,8 @@ impl Schedule {
         self.plans[plan.tree as usize] = Some(Plan { at, ..plan });
     }
 
-    /// Updates the hold-off after a session, and schedules the recheck of its peer.
+    /// Updates the backoff after an anti-entropy session has ended, and schedules another comparison with its
+    /// peer.
     pub fn ended(
         &mut self,
         now: Mono,
@@ -228,14 +239,15 @@ impl Schedule {
         findings: &Findings,
     ) {
         let Plan { tree, peer, quick, full, .. } = *plan;
-        // If this member is full, the engine paces its sessions and reports the difference.
+        // If this member's store is full, the engine itself paces anti-entropy and reports the difference.
         if findings.is_store_full {
             return;
         }
         let is_transient =
             (uninterrupted || full) && self.differences.record_session(now, plan, transferred, findings);
         let hold = &mut self.holds[tree as usize];
-        // A full session always transfers records, so hold off until a comparison shows that it helped.
+        // A full exchange always transfers records, even if it repairs nothing. So back off until a
+        // comparison shows that it helped.
         if !is_transient && (full || transferred == 0 && uninterrupted && !quick) {
             hold.length = HOLD_OFF.next(hold.length);
             hold.until = now + hold.length;
@@ -250,7 +262,8 @@ impl Schedule {
         }
     }
 
-    /// Takes the peers that are due an extra BEAT.
+    /// Takes the peers that are due an extra heartbeat, to confirm a difference or to check that a repair
+    /// worked.
     pub fn due_beats(&mut self, now: Mono) -> Vec<MemberId> {
         let mut peers: Vec<MemberId> =
             self.confirms.iter().filter(|(_, c)| c.due <= now).map(|((peer, _), _)| *peer).collect();

@@ -1,5 +1,5 @@
-//! The requester's side of a session (`S4`). It descends the Merkle tree where digests differ, and lists the
-//! records under those nodes, until every request has a response.
+//! The requester's side of an anti-entropy session (`S4`). The requester descends the Merkle tree where
+//! digests differ, and then lists the records under the differing nodes, until every request has a response.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -15,16 +15,17 @@ use crate::replica::{Replica, WRITTEN_SINCE};
 use crate::time::{Mono, Second};
 use crate::wire::{DiffItem, ListRange, Message, WalkItem, message_bytes};
 
-/// Maximum requests in flight by datagram.
+/// Maximum unanswered requests of an anti-entropy session that uses datagrams.
 const WINDOW: usize = 32;
-/// Maximum requests in flight on a stream. Each response announces up to 4,000 records, which must all fit in
-/// the fetch queue.
+/// Maximum unanswered requests of an anti-entropy session that uses a stream. Each response announces up to
+/// 4,000 records, which must all fit in the fetch queue.
 const STREAM_WINDOW: usize = 8;
-/// Maximum request size and burst size on a stream. Both limit how long repair holds the engine's mutex.
+/// Maximum size of one request on a stream. Together with `STREAM_BURST`, the maximum requests sent back to
+/// back, this limits how long anti-entropy holds the engine's mutex.
 const STREAM_REQUEST_BYTES_MAX: usize = 12_000;
 const STREAM_BURST: u32 = 2;
-/// A session switches to a stream once the nodes to compare and the records that the peer will request add up
-/// to this number.
+/// An anti-entropy session switches from datagrams to a stream once it has this much work left. Work is the
+/// number of Merkle nodes to compare plus the number of records that the peer will request.
 const STREAM_THRESHOLD: usize = 1_024;
 /// Requests are paced so that the peer can serve them all: a burst of `BURST`, then one every
 /// `BURST_INTERVAL`.
@@ -32,39 +33,42 @@ const BURST: u32 = 16;
 const BURST_INTERVAL: Duration = Duration::from_micros(500);
 /// Maximum retries of a request, with exponential backoff.
 const RETRIES_MAX: u32 = 3;
-/// How often a request's retries start over while the peer is responsive but the session makes no progress.
+/// How many times a request may use up all its retries and start over, while the peer still responds but the
+/// session makes no progress.
 const ROUNDS_MAX: u32 = 4;
 const WALK_HEAD: usize = 16;
 const WALK_ITEM: usize = 67;
 const LIST_HEAD: usize = 12;
 const RANGE_HEAD: usize = 6;
-/// Approximate maximum of records listed at a time. A range can hold many more if the store has grown since
-/// the session began.
+/// Approximate maximum of records that are read at a time to list a range of buckets. A range can hold many
+/// more if the store has grown since the session began.
 const LISTED_MAX: usize = 2_048;
-/// Maximum buckets that a full session exchanges.
+/// Maximum buckets whose records are all exchanged in one session, after normal sessions have failed to
+/// repair a difference (`S8`).
 const FULL_BUCKETS_MAX: usize = 64;
-/// A session that is waiting for records ends after this much silence.
+/// An anti-entropy session that is only waiting for records ends if the peer sends nothing for this long.
 const QUIET_TIMEOUT: Duration = Duration::from_secs(2);
-/// A session that is waiting only for the peer's WANTs ends after this many response timeouts (W). The peer
-/// retries a WANT after 1, 2 and 4 W, so by then it has the records from other members.
+/// A session that is only waiting for the peer to request records ends after this many response timeouts. The
+/// peer retries a request after 1, 2 and 4 timeouts, so if none has arrived by then, the peer got the records
+/// from other members.
 const WANT_WAITS: u32 = 8;
 
-/// After this many seconds, a session advances the second that it compares, because members can reconstruct
-/// only recent trees.
+/// A session compares the replicas as of a past second. After running for this many seconds, it starts moving
+/// that second forward, because members can reconstruct only recent Merkle trees.
 const ADVANCE_AFTER_SECS: u64 = 3;
 
-/// What a session has learned about the cause of the difference.
+/// What an anti-entropy session has learned about why the two replicas differ.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Findings {
-    /// The differing ranges are being written to. Members skip versions of such keys, so the roots can differ
-    /// although nothing is missing.
+    /// Whether keys in the differing buckets are being written. Anti-entropy skips recently written keys, so
+    /// the Merkle roots can differ although nothing is missing.
     pub has_concurrent_writes: bool,
-    /// Entries with old stamps, such as defaults, were in flight, so the age of a record does not show that
-    /// it was missed.
+    /// Whether entries with old timestamps, such as default values, were still in flight. If so, an old
+    /// timestamp does not prove that an earlier session missed the record.
     pub is_unsettled: bool,
-    /// This member rejected a record that it had requested.
+    /// Whether this member rejected a record that it had requested.
     pub has_rejected: bool,
-    /// A record was rejected because this member is full.
+    /// Whether this member rejected or skipped a record because its store is full.
     pub is_store_full: bool,
     /// The write time of the oldest entry that the peer requested.
     pub oldest_sent: Option<Second>,
@@ -72,7 +76,7 @@ pub(super) struct Findings {
 
 enum RequestKind {
     Walk(Vec<(u8, u16)>),
-    /// The unanswered parts of each range, in the order of the LIST.
+    /// For each bucket range in the list that was sent, the parts that the peer has not acknowledged yet.
     List(Vec<Vec<(u16, u16)>>),
 }
 
@@ -88,15 +92,16 @@ pub(super) struct Session {
     pub plan: Plan,
     pub route: Route,
     pub findings: Findings,
-    /// The second that new requests compare. A peer's entries of a later second include or replace those of
-    /// `plan.settled`.
+    /// The second as of which new requests compare the replicas. It may be later than `plan.settled`, which
+    /// is safe: the entries of a later second include or replace those of an earlier one.
     pub settled: Second,
     started_at: Mono,
-    /// Records that a full session pushes to the peer without a request.
+    /// The local records to push to the peer without a request, during a full exchange of the differing
+    /// buckets (`S8`).
     pub unsolicited: Vec<RumorId>,
-    /// How many buckets may still be exchanged in a full session.
+    /// How many more buckets this session may exchange in full (`S8`).
     buckets_left: usize,
-    /// Number of records and claims that were exchanged, in both directions.
+    /// The number of records and liveness claims exchanged, in both directions.
     pub transferred: u64,
     /// `false` once any request has been abandoned.
     pub uninterrupted: bool,
@@ -109,7 +114,7 @@ pub(super) struct Session {
     walks: VecDeque<(u8, u16)>,
     lists: VecDeque<(u16, u16)>,
     requests: BTreeMap<u32, Request>,
-    /// When another burst may be sent.
+    /// When the rate limit allows another full burst of requests.
     next_burst_at: Mono,
     /// The number of records that the peer has said it will request.
     pub wants_expected: u64,
@@ -122,7 +127,7 @@ pub(super) struct Session {
     /// Number of records that the peer has announced and this member lacks.
     pub announced: u64,
     pass: Pass,
-    /// Whether this member is too full to accept new keys.
+    /// Whether this member's store is full, so that the session skips the keys that it lacks.
     skips_missing: bool,
 }
 
@@ -170,7 +175,8 @@ impl Session {
         session
     }
 
-    /// Advances the compared second, so that members can still reconstruct its tree during a long session.
+    /// Moves the second as of which the replicas are compared forward. A long session needs this, because
+    /// members can reconstruct only recent Merkle trees.
     pub fn advance(&mut self, now: Mono) {
         if self.plan.tree == Tree::Entries {
             let passed = now.since(self.started_at).as_secs().saturating_sub(ADVANCE_AFTER_SECS);
@@ -178,8 +184,8 @@ impl Session {
         }
     }
 
-    /// Decides which keys the next lists skip (`S13`). `skips_missing` means that this member is too full for
-    /// new keys.
+    /// Decides which keys the next list comparisons ignore (`S13`). `skips_missing` means that this member's
+    /// store is too full for new keys.
     pub fn update_scope(&mut self, now: Mono, skips_missing: bool) {
         if self.plan.tree != Tree::Entries || self.plan.full || !self.plan.reads_partial_lists {
             return;
@@ -219,8 +225,8 @@ impl Session {
         self.walks.is_empty() && self.lists.is_empty() && self.requests.is_empty()
     }
 
-    /// When the session ends if nothing more arrives, or [`Mono::FAR`] while it is still searching. `open` is
-    /// the number of records still expected from the peer.
+    /// When the session ends if nothing more arrives, or [`Mono::FAR`] while it is still searching for
+    /// differences. `open` is the number of records still expected from the peer.
     pub fn ends(&self, wait: Duration, open: usize) -> Mono {
         if !self.is_search_done() {
             Mono::FAR
@@ -233,7 +239,8 @@ impl Session {
         }
     }
 
-    /// Returns the new requests that the window and pacing allow now.
+    /// Returns the new requests that may be sent now, within the limits on request rate and on unanswered
+    /// requests.
     pub fn pump(&mut self, now: Mono, wait: Duration, view: &dyn Replica) -> Vec<Message> {
         if self.is_pass_done() {
             self.lists = self.pass.take_later();
@@ -250,7 +257,7 @@ impl Session {
         messages
     }
 
-    /// When pacing allows the next new request.
+    /// When the rate limit allows the next new request.
     fn next_request(&self) -> Mono {
         let burst = if self.route == Route::Stream { STREAM_BURST } else { BURST };
         Mono(self.next_burst_at.0.saturating_sub((BURST_INTERVAL * (burst - 1)).as_nanos() as u64))
@@ -299,8 +306,8 @@ impl Session {
         }
     }
 
-    /// Picks the next differing bucket for a full session. The choice is random, so that a bucket that stays
-    /// different cannot starve the others.
+    /// Picks the next differing bucket whose records are all exchanged (`S8`). The choice is random, so that
+    /// a bucket that stays different cannot starve the others.
     fn next_to_exchange(&mut self) -> Option<(u16, u16)> {
         if self.buckets_left == 0 {
             self.uninterrupted &= self.lists.is_empty();
@@ -312,8 +319,8 @@ impl Session {
         Some(bucket)
     }
 
-    /// Takes as many queued ranges as fit in one LIST. A range that does not fit is split at a bucket
-    /// boundary.
+    /// Lists the local records of as many queued bucket ranges as fit in one request. A range that does not
+    /// fit is split at a bucket boundary.
     fn ranges(&mut self, view: &dyn Replica) -> Vec<ListRange> {
         let mut ranges = Vec::new();
         if self.plan.full {
@@ -353,8 +360,8 @@ impl Session {
                 self.lists.push_front((cut, last));
                 ranges.push(ListRange { first, last: cut - 1, tags });
             } else if ranges.is_empty() {
-                // A single bucket overflows the datagram (over 10^7 records). The peer treats the omitted
-                // records as missing.
+                // A single bucket overflows the datagram, which takes a store of over 10^7 records. Truncate
+                // the list. The peer then assumes that this member lacks the omitted records.
                 if first < last {
                     self.lists.push_front((first + 1, last));
                 }
@@ -374,7 +381,8 @@ impl Session {
         self.requests.contains_key(&seq)
     }
 
-    /// Handles a DIFF. `view` must be for the second that its request compared.
+    /// Handles the peer's response (DIFF) to the request `seq`. `view` must show the local replica as of the
+    /// second that the request compared.
     pub fn handle_diff(
         &mut self,
         now: Mono,
@@ -419,7 +427,8 @@ impl Session {
                         _ => settle(k, first.take().unwrap_or(u16::MAX), item.bitmap),
                     }
                 }
-                // On a stream, a LIST gets only one response, so request the rest immediately.
+                // On a stream, the peer sends only one response to a list, so queue the unacknowledged ranges
+                // again immediately.
                 if self.route == Route::Stream {
                     left.drain(..).flatten().rev().for_each(|range| self.lists.push_front(range));
                 }
@@ -448,7 +457,8 @@ impl Session {
         }
     }
 
-    /// Queues a differing node: for listing if it is deep enough, or otherwise for comparing its children.
+    /// Queues a Merkle node whose digests differ. If the node is deep enough, its records will be listed.
+    /// Otherwise its children will be compared.
     fn expand_node(&mut self, level: u8, index: u16) {
         if level >= self.list_level {
             let range = bucket_range(level, index).into_inner();
@@ -471,8 +481,9 @@ impl Session {
                 if self.received_at <= request.since {
                     return None;
                 }
-                // A peer that is short of bandwidth drops requests. Abandoning them would skip the same keys
-                // in every session.
+                // The peer is responsive, but may be dropping requests because it is short of bandwidth.
+                // Start the retries over, because abandoning the request would skip the same keys in every
+                // session.
                 request.rounds = if self.progressed_at > request.since { 0 } else { request.rounds + 1 };
                 request.retries = 0;
                 request.since = now;
@@ -503,7 +514,8 @@ impl Session {
                 }
             };
             if message_bytes(&message) > self.max_payload() {
-                // The ranges have been fragmented or have grown, so queue them for new requests.
+                // The retry no longer fits in one message, because its ranges were split or have gained
+                // records. Queue the ranges for new requests.
                 if let RequestKind::List(left) = request.requested {
                     self.lists.extend(left.into_iter().flatten());
                 }
@@ -515,8 +527,8 @@ impl Session {
         Some(messages)
     }
 
-    /// When the next request times out, or pacing allows a new one. New requests are ignored while the queues
-    /// are `backlogged`.
+    /// When the next request times out, or when the rate limit allows a new one. If the send or fetch queue
+    /// is `backlogged`, only timeouts count.
     pub fn deadline(&self, backlogged: bool) -> Mono {
         let requests = self.requests.values().map(|r| r.deadline);
         let held_back =

@@ -13,11 +13,13 @@ use crate::tables::remove_and_shrink;
 use crate::time::{Mono, Now};
 use crate::wire::Message;
 
-/// Maximum payload of a frame.
+/// Maximum size of the anti-entropy messages in one stream frame, in bytes.
 pub(super) const FRAME_PAYLOAD_MAX: usize = 24_000;
-/// Maximum open streams. A further peer's stream is closed, and that peer continues by datagram.
+/// Maximum peers with which anti-entropy uses a stream concurrently. Further peers' streams are closed, and
+/// these peers continue by datagram.
 const STREAMS_MAX: usize = 16;
-/// A stream is closed after this much silence, unless the local session uses it or records are outstanding.
+/// Anti-entropy stops using a stream after this much silence, unless this member's own session needs it or
+/// records are outstanding.
 const IDLE: Duration = Duration::from_secs(1);
 /// Minimum response timeout while a stream is open, because frames are never lost but can queue behind each
 /// other.
@@ -25,11 +27,12 @@ const WAIT_MIN: Duration = Duration::from_millis(250);
 /// Minimum timeout for a record requested on a stream. Such a record is late rather than lost, so a retry
 /// would deliver it twice.
 const RECORD_WAIT_MIN: Duration = Duration::from_secs(4);
-/// A session switches to a stream once this many records are waiting to be fetched.
+/// An anti-entropy session switches from datagrams to a stream once this many records are waiting to be
+/// fetched.
 const FETCH_STREAM_THRESHOLD: usize = 1_024;
 /// Maximum peers remembered as having a failed stream.
 pub(super) const FAILED_MAX: usize = 64;
-/// How long sessions with a peer use datagrams after its stream has failed.
+/// After the stream to a peer has failed, anti-entropy with that peer uses datagrams for this long.
 pub(super) const FAILED_FOR: Duration = Duration::from_secs(30);
 
 /// A stream that carries all anti-entropy messages to one peer.
@@ -41,7 +44,7 @@ pub(super) struct SyncStream {
     pub has_received: bool,
 }
 
-/// The transport that a session uses.
+/// The transport that an anti-entropy session uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Route {
     Datagrams,
@@ -52,7 +55,8 @@ pub(super) enum Route {
     DatagramsOnly,
 }
 
-/// Returns the timeout for a requested record, as a function of the peer.
+/// Returns a function that gives the timeout for a record requested from a peer. The timeout is longer if the
+/// peer uses a stream.
 pub(super) fn record_timeout(
     sync_streams: &BTreeMap<MemberId, SyncStream>,
     datagram_timeout: Duration,
@@ -84,7 +88,7 @@ impl Sync {
         Some(sync_stream)
     }
 
-    /// The response timeout.
+    /// How long to wait for the response to an anti-entropy request.
     pub(super) fn wait(&self) -> Duration {
         if self.sync_streams.is_empty() { self.datagram_timeout } else { self.datagram_timeout.max(WAIT_MIN) }
     }
@@ -99,8 +103,8 @@ impl Sync {
         if self.sync_streams.contains_key(&peer) { FRAME_PAYLOAD_MAX } else { self.max_payload }
     }
 
-    /// Opens and closes streams, and sends the next frame on each. Returns whether new actions may be
-    /// pending.
+    /// Opens and closes anti-entropy streams, and sends the next frame on each. Returns whether the caller
+    /// should poll for new actions.
     pub fn send_frames(
         &mut self,
         now: Now,
@@ -138,7 +142,7 @@ impl Sync {
         has_acted
     }
 
-    /// Switches the local session to a stream if it has enough work left.
+    /// Switches this member's anti-entropy session from datagrams to a stream, if it has enough work left.
     fn open_stream(&mut self, now: Mono, streams: &mut dyn BulkStreams) {
         let Some(session) = &self.session else { return };
         let peer = session.plan.peer;

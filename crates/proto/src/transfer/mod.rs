@@ -31,8 +31,8 @@ use stream::{Forwarding, QueuedItem, Sending, Stream};
 
 /// Looks up the records that peers request over streams. The engine implements it.
 pub trait StreamSource {
-    /// The record with this ID, or its replacement, and the hop count to send with it: the hot rumor's, or
-    /// else 200.
+    /// Returns the record with this ID, or the newer version that replaced it, and the hop count to send with
+    /// it. The hop count is that of the rumor if the record is still being gossiped, and otherwise 200.
     fn record(&mut self, id: RumorId) -> Option<(u8, Record)>;
     /// The other entries whose ID collides with this record's.
     fn id_collisions(&mut self, _id: RumorId, _of: &Record) -> Vec<Record> {
@@ -54,17 +54,18 @@ pub enum TransferAction {
     SendBulk { stream: StreamId, messages: Vec<Message> },
     /// Close a stream.
     Close { stream: StreamId },
-    /// Announce a large record that has started to arrive, because this member can already forward it (`R6`).
+    /// Announce to peers a large record that has started to arrive, because this member can forward its parts
+    /// before it is complete (`R6`).
     Began { id: RumorId },
     /// No peer delivered this large record, so it is left to anti-entropy.
     GaveUp { id: RumorId },
-    /// Records were abandoned because all their announcers are gone. Anti-entropy should look for other
-    /// sources.
+    /// Some large records could not be fetched, because all peers that announced them are gone. Anti-entropy
+    /// should look for them on other peers.
     SourcesGone,
-    /// Notify `join` that a PULL did not complete.
+    /// Notify the `join` component that a download of the member list or the entries did not complete.
     PullFailed {
         tree: Tree,
-        /// Whether the source rejected it because it is serving too many peers.
+        /// Whether the peer rejected the download because it is already serving too many.
         busy: bool,
     },
     /// A message from [`Transfer::send`] was not sent, because the stream broke or could not be opened.
@@ -77,10 +78,10 @@ const OPENED_MAX: usize = 64;
 const ACCEPTED_MAX: usize = 256;
 /// Maximum large records fetched concurrently, and also served concurrently (`R6`).
 const RECORDS_MAX: usize = 4;
-/// A backlog ends after this long without a send being blocked. Blocked sends retry at least every 50 ms, so
-/// by then all have completed.
+/// Large records no longer count as backlogged once no send has waited for bandwidth for this long. Waiting
+/// sends retry at least every 50 ms, so by then all of them have completed.
 const BACKLOG_TTL: Duration = Duration::from_millis(200);
-/// Maximum PULLs served concurrently.
+/// Maximum joining members that may download the state from this member concurrently.
 const PULLS_SERVED_MAX: usize = 16;
 /// Maximum messages queued on one stream.
 const QUEUE_MAX: usize = 32;
@@ -93,8 +94,9 @@ const ACCEPTED_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// A stream is considered broken if an expected frame takes this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// Replaces [`STALL_TIMEOUT`] if only records are expected, because other peers have them too. It is long
-/// enough for the minimum bandwidth share (`LARGE_SHARE`) to send a part to each of four receivers.
+/// Replaces [`STALL_TIMEOUT`] if only large records are expected on the stream, because other peers can
+/// supply them too. It is long enough for a sender with only its guaranteed bandwidth (`LARGE_SHARE`) to send
+/// one part to each of four receivers.
 const RECORD_STALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The state machine for all of the engine's streams.
@@ -110,7 +112,8 @@ pub struct Transfer {
     streams: BTreeMap<StreamId, Box<Stream>>,
     by_address: BTreeMap<SocketAddr, StreamId>,
     wants: BTreeMap<RumorId, Want>,
-    /// Records found by anti-entropy that do not fit in `wants` yet, each with a peer that has it.
+    /// Missing large records that anti-entropy found while `wants` was full, each with a peer that has the
+    /// record.
     waiting: BTreeMap<RumorId, MemberId>,
     pulls: BTreeMap<Tree, StreamId>,
     /// Streams that may have something to send now.
@@ -120,11 +123,13 @@ pub struct Transfer {
     wake_at: Mono,
     pull_rate: Bucket,
     large_rate: LargeRate,
-    /// The first and the latest time that a send was blocked, in a period without a gap of [`BACKLOG_TTL`].
+    /// The first and the latest time that a send had to wait for bandwidth. A gap longer than [`BACKLOG_TTL`]
+    /// starts a new period.
     backlog: Option<(Mono, Mono)>,
     /// Counts the frames sent for large records and messages, to schedule the streams fairly.
     turns: u64,
-    /// If set, large records are served only to this peer.
+    /// If set, large records are served only to this peer, so that a leaving member can hand them over
+    /// quickly.
     reserved: Option<MemberId>,
     value_bytes_max: usize,
     /// Maximum size of a message that arrives in parts.
@@ -147,8 +152,9 @@ impl Transfer {
         }
     }
 
-    /// Sends a PULL to `address`, which requests all members or entries from the key hash `cursor` onward. An
-    /// unfinished PULL for the same tree is assumed to have stalled, and its stream is closed.
+    /// Starts downloading all members or entries from the peer at `address`, beginning at the key hash
+    /// `cursor`. An unfinished download of the same tree is assumed to have stalled, and its stream is
+    /// closed.
     pub fn pull(&mut self, now: Now, tree: Tree, address: SocketAddr, cursor: u64, roster: &Roster) {
         if let Some(stalled) = remove_and_shrink(&mut self.pulls, &tree) {
             self.close(now, stalled, roster);
@@ -184,9 +190,9 @@ impl Transfer {
         }
     }
 
-    /// Sends a message to a known peer over a stream, as soon as the budget for entries allows. Emits
-    /// [`TransferAction::SendFailed`] on failure. Does nothing if the same message is already queued for that
-    /// peer.
+    /// Sends a message to a known peer over a stream, as soon as the bandwidth budget for entries allows.
+    /// Emits [`TransferAction::SendFailed`] on failure. Does nothing if the same message is already queued
+    /// for that peer.
     pub fn send(&mut self, now: Now, to: MemberId, message: Message, roster: &Roster) {
         let address = roster.profile(to).map(|p| p.address);
         let stream = address.and_then(|a| self.stream_to(now.mono, a));
@@ -199,9 +205,10 @@ impl Transfer {
         }
     }
 
-    /// Responds on the stream that `to` opened, or falls back to [`Transfer::send`] if there is none.
+    /// Sends a response on the stream that the peer `to` opened, or falls back to [`Transfer::send`] if there
+    /// is none.
     ///
-    /// Responses also wait for the budget, because all members may send a request at the same time. A broken
+    /// Responses wait for bandwidth too, because all members may send a request at the same time. A broken
     /// stream is not reported, because the peer retries.
     pub fn answer(&mut self, now: Now, to: MemberId, message: Message, roster: &Roster) {
         let theirs = |s: &Stream| !s.opened_here && s.peer == Some(to) && s.queue.len() < QUEUE_MAX;
@@ -217,7 +224,8 @@ impl Transfer {
         !self.actions.is_empty() || !self.ready.is_empty()
     }
 
-    /// Whether a stream can take a frame of a bulk transfer.
+    /// Whether a stream is ready for the next frame of a bulk transfer, which is a batch of entries or
+    /// anti-entropy traffic.
     pub fn bulk_state(&self, stream: StreamId) -> StreamState {
         match self.streams.get(&stream) {
             None => StreamState::Closed,
@@ -236,7 +244,7 @@ impl Transfer {
         }
     }
 
-    /// Sends a short response that the budget never delays. Closes the stream if the peer is not reading its
+    /// Sends a short response without waiting for bandwidth. Closes the stream if the peer is not reading its
     /// responses.
     pub fn reply(&mut self, now: Now, stream: StreamId, message: Message, roster: &Roster) {
         if self.streams.get(&stream).is_some_and(|s| s.queue.len() >= 2 * QUEUE_MAX) {
@@ -339,8 +347,8 @@ impl Transfer {
         self.handle_closed(now, stream, roster);
     }
 
-    /// Closes the stream to a peer that was declared dead, so that its records are requested from other
-    /// peers.
+    /// Closes the stream to a peer that was declared dead, so that the records expected from it are requested
+    /// from other peers.
     pub fn handle_dead(&mut self, now: Now, address: SocketAddr, roster: &Roster) {
         if let Some(&stream) = self.by_address.get(&address) {
             self.close(now, stream, roster);

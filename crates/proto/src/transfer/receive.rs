@@ -17,14 +17,14 @@ const INCOMPLETE_MAX: usize = 64;
 pub enum Delivered {
     /// Nothing: [`Transfer`] has handled it.
     Nothing,
-    /// Treat this requested record like a RECORD in a datagram: merge it, and gossip it with hop + 1.
+    /// Merge this requested record and gossip it with `hop` + 1, as if it had arrived in a datagram.
     Record {
         hop: u8,
         record: Record,
-        /// Whether it was announced by anti-entropy (`S5`) rather than only by a rumor.
+        /// Whether anti-entropy found the record (`S5`), as opposed to only a rumor announcing it.
         repair: bool,
     },
-    /// Pass this requested page to `join`, and merge its records.
+    /// Pass this page of the initial state download to the `join` component, and merge its records.
     Page(Page),
     /// Handle this message as if it had arrived in a datagram (DIRECT, ANSWER, DONE, HISTORY, LOCKS, CLAIMS),
     /// or as part of a bulk transfer.

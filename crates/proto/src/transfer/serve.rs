@@ -1,7 +1,8 @@
 //! Schedules what is sent on streams, one frame at a time.
 //!
-//! Large records and messages are sent in parts as the budget allows, fewest remaining bytes first. Pages for
-//! joining members have their own rate limit. Both can also use the bulk budget, if there is one.
+//! Large records and messages are sent in parts as the bandwidth budget allows, fewest remaining bytes first.
+//! The pages of state that joining members download have their own rate limit. Both kinds of traffic can also
+//! use the bandwidth for bulk transfers, if the configuration provides any.
 
 use std::time::Duration;
 
@@ -15,13 +16,13 @@ use crate::record::{Record, RumorId, Tree};
 use crate::time::{Mono, Now};
 use crate::wire::{self, Framing, Message, Page, message_bytes};
 
-/// Maximum size of a PAGE frame, unless a single entry is larger.
+/// Maximum size of one page of the state that a joining member downloads, unless a single entry is larger.
 pub(super) const PAGE_BYTES: usize = 64 * 1024;
 
-/// The rate limit shared by all PULLs being served.
+/// The combined rate limit for all joining members that are downloading the state from this member.
 const PULL_BYTES_PER_SECOND: f64 = 10_000_000.0;
 
-/// The burst size of that rate limit.
+/// The burst size of the rate limit for state downloads ([`PULL_BYTES_PER_SECOND`]).
 const PULL_BURST_BYTES: f64 = 500_000.0;
 
 /// Lower bound on the part size for large records and messages.
@@ -33,8 +34,8 @@ const PART_BYTES_MAX: usize = 16 * 1024;
 /// The share of the bandwidth that is guaranteed to large records and messages.
 const LARGE_SHARE: f64 = 1.0 / 8.0;
 
-/// The share of the budget's burst that is reserved for other traffic, once large records exceed their
-/// guaranteed share.
+/// Once large records have used up their guaranteed bandwidth, they must leave this share of the budget's
+/// burst size for other traffic.
 const RESERVED_SHARE: f64 = 1.0 / 4.0;
 
 /// Overhead of a frame that fits in one TCP segment: header, encryption, length, and the TCP and IP headers.
@@ -43,19 +44,20 @@ const FRAME_OVERHEAD: usize = 96;
 /// Bytes of a frame that fit in one TCP segment.
 const SEGMENT_BYTES: usize = 1_400;
 
-/// Bytes of the TCP and IP headers of each further segment.
+/// The size of the TCP and IP headers of each segment after the first of a frame.
 const SEGMENT_OVERHEAD: usize = 52;
 
-/// Maximum wait before a blocked stream rechecks the budget, because other traffic may use less than
-/// expected.
+/// Maximum time before a stream that is waiting for bandwidth checks the budget again, because other traffic
+/// may use less than expected.
 const TOKEN_WAIT_MAX: Duration = Duration::from_millis(50);
 
 const TOKEN_WAIT_MIN: Duration = Duration::from_millis(1);
 
-/// One in this many parts goes to the stream that has waited longest, regardless of its remaining bytes.
+/// The stream with the fewest remaining bytes normally sends next. To prevent starvation, one in this many
+/// parts goes to the stream that has waited longest instead.
 const TURN_EVERY: u64 = 16;
 
-/// Creates the rate limiter shared by all PULLs being served.
+/// Creates the rate limiter that all state downloads from this member share.
 pub(super) fn pull_rate(now: Mono) -> Bucket {
     Bucket::new(PULL_BYTES_PER_SECOND, PULL_BURST_BYTES, now)
 }
@@ -64,10 +66,10 @@ pub(super) fn pull_rate(now: Mono) -> Bucket {
 #[derive(Default)]
 pub(super) struct LargeRate {
     bytes_per_second: f64,
-    /// Maximum size of a part: 1/32 s of bandwidth. Larger parts could make a single second far exceed the
-    /// limit.
+    /// Maximum size of a part: what the bandwidth can send in 1/32 s. With larger parts, the traffic within a
+    /// single second could far exceed the limit.
     part_bytes: usize,
-    /// The token bucket for the guaranteed share.
+    /// The token bucket for the share of the bandwidth that is guaranteed to large records and messages.
     share: Bucket,
 }
 
@@ -80,13 +82,15 @@ impl LargeRate {
         LargeRate { bytes_per_second, part_bytes, share }
     }
 
-    /// The bytes that can be sent before a rejected receiver retries with another peer.
+    /// The number of bytes that this member can send in the time that a rejected requester waits before
+    /// asking another peer.
     fn bytes_until_retry(&self) -> usize {
         (self.bytes_per_second * RETRY_DELAY.as_secs_f64()) as usize
     }
 
-    /// Charges a part to the budget if enough of it is free, or else to the guaranteed share. If neither has
-    /// enough, returns how long to wait.
+    /// Pays for sending one part of a large record or message. Uses spare bandwidth if there is enough, and
+    /// otherwise the share that is guaranteed to large records. If neither suffices, returns how long to
+    /// wait.
     fn try_pay(
         &mut self,
         now: Mono,
@@ -133,15 +137,17 @@ enum NextStep {
     Nothing,
 }
 
-/// Sends a request or rejection immediately. It is never delayed, but its cost delays other traffic.
+/// Sends a short request or rejection immediately. The message never waits for bandwidth, but it is charged
+/// to the budget, which delays other traffic.
 fn control(now: Mono, budget: &mut Budget, message: Message) -> NextStep {
     budget.spend(now, Class::Repair, wire_bytes(message_bytes(&message)));
     NextStep::Frame(message)
 }
 
 impl Transfer {
-    /// Returns the next action for the engine. Every frame is charged to the budget, except pages: they have
-    /// their own 10 MB/s, and only the excess is charged as bulk traffic.
+    /// Returns the next action for the engine. Every frame is charged to the bandwidth budget, except the
+    /// pages of a state download. Pages have their own 10 MB/s, and only the excess is charged as bulk
+    /// traffic.
     pub fn poll_action(
         &mut self,
         now: Now,
@@ -272,8 +278,9 @@ impl Transfer {
 
     /// Starts sending the stream's next queued record or message.
     ///
-    /// Returns BUSY if this member lacks the record, or still has much of it to send to another peer. The
-    /// requester then tries another announcer, such as that peer, which forwards the record as it arrives.
+    /// Returns a rejection (BUSY) if this member lacks the record, or still has much of it to send to another
+    /// peer. The requester then asks a different member that announced the record. That may be the other
+    /// peer, which can forward the record while it is still arriving.
     fn begin_next(&mut self, now: Now, s: &mut Stream, source: &mut dyn StreamSource) -> Option<Message> {
         let (message, record, to, class) = match s.queue.pop_front()? {
             QueuedItem::Control(message) => return Some(message),
@@ -326,7 +333,7 @@ impl Transfer {
     }
 
     /// Starts forwarding a record that is still arriving: first the buffered parts, then the rest as they
-    /// come. `busy` is sent if the upstream transfer fails.
+    /// come. The rejection `busy` is sent if the record fails to arrive completely.
     fn start_forwarding(&self, id: RumorId, busy: &Message) -> Option<Sending> {
         let (&stream, from) = self.streams.iter().find(|(_, s)| s.arriving_record == Some(id))?;
         Some(Sending {
@@ -340,8 +347,9 @@ impl Transfer {
         })
     }
 
-    /// Forwards bytes from the stream `from` to the peers that are fetching the same record from this member.
-    /// `upstream` is the new upstream state, or `None` if these are the last bytes.
+    /// Forwards bytes that arrived on the stream `from` to the peers that are fetching the same record from
+    /// this member. `upstream` says whether more bytes will follow or the transfer has failed, and is `None`
+    /// if these are the last bytes.
     pub(super) fn forward(&mut self, from: StreamId, bytes: &[u8], upstream: Option<Forwarding>) {
         let ready = &mut self.ready;
         for (&stream, s) in &mut self.streams {
@@ -354,7 +362,7 @@ impl Transfer {
     }
 
     /// Sends the next part of the current record or message, or all of it if it is short. Returns how long to
-    /// wait if the budget is exhausted.
+    /// wait if there is not enough bandwidth.
     fn send_part(&mut self, now: Now, s: &mut Stream, budget: &mut Budget) -> NextStep {
         let Some(mut sending) = s.sending.take() else { return NextStep::Nothing };
         if sending.upstream == Some(Forwarding::Broken) {

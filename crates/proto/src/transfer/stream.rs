@@ -14,13 +14,15 @@ use crate::wire::Message;
 
 /// A message or record that is queued for sending.
 pub(super) enum QueuedItem {
-    /// A short message (WANT, PULL, BUSY), which the budget never delays.
+    /// A short request or rejection (WANT, PULL, BUSY), which never waits for bandwidth.
     Control(Message),
-    /// A record, which is looked up only when its turn comes. `repair` means that anti-entropy requested it.
+    /// A requested record, which is looked up only when it reaches the front of the queue. `repair` means
+    /// that anti-entropy requested it.
     Record { id: RumorId, repair: bool },
-    /// A message from `Transfer::send`.
+    /// A message for the peer `to`, queued by `Transfer::send`. A failure to send it is reported to the
+    /// engine.
     Push { to: MemberId, message: Message },
-    /// A message from `Transfer::answer`.
+    /// A response to the peer that opened the stream, queued by `Transfer::answer`.
     Answer(Message),
 }
 
@@ -46,12 +48,12 @@ impl Sending {
     }
 }
 
-/// The upstream state of a record that is forwarded while it arrives.
+/// The state of the incoming transfer of a record that this member forwards while it is still arriving.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Forwarding {
     /// More parts will arrive on this stream.
     From(StreamId),
-    /// The upstream transfer has failed.
+    /// The incoming transfer has failed, so the rest of the record will not arrive.
     Broken,
 }
 
@@ -65,25 +67,28 @@ pub(super) struct Stream {
     pub(super) open: bool,
     /// Whether the runtime is still writing the last frame.
     pub(super) in_flight: bool,
-    /// Whether the frame that is being written is the last of a record.
+    /// Whether the frame that is being written completes a large record.
     pub(super) sending_record: bool,
     pub(super) queue: VecDeque<QueuedItem>,
     pub(super) sending: Option<Sending>,
-    /// The next frame of a bulk transfer.
+    /// The next frame of a bulk transfer, which is a batch of entries or anti-entropy traffic.
     pub(super) bulk: Option<Vec<Message>>,
-    /// Whether the last frame was a bulk frame. Bulk frames alternate with records and pages.
+    /// Whether the last frame belonged to a bulk transfer. Bulk frames alternate with large records and pages
+    /// of state, so that neither starves.
     pub(super) was_bulk: bool,
     /// The parts received so far of an incomplete message.
     pub(super) parts: Vec<u8>,
     /// The record that `parts` belongs to. Known only if exactly one record was requested when the first part
     /// arrived.
     pub(super) arriving_record: Option<RumorId>,
-    /// The ID and key of the last entry received. Other keys' entries with the same ID may follow it
-    /// unrequested.
+    /// The rumor ID and key of the last entry received. If other keys' entries have the same ID, the peer
+    /// sends them next, and they are accepted without a request.
     last_entry: Option<(RumorId, Arc<[u8]>)>,
-    /// The turn in which this stream last sent a part. The stream with the smallest turn has waited longest.
+    /// The value of the frame counter that all streams share, when this stream last sent a part. The stream
+    /// with the smallest value has waited longest.
     pub(super) turn: u64,
-    /// The PULL being served on this stream: the tree, and the key hash at which the next page starts.
+    /// The state download that is being served on this stream: whether it is for members or entries, and the
+    /// key hash at which the next page starts.
     pub(super) pull_served: Option<(Tree, u64)>,
     /// The records that this member has requested on this stream.
     pub(super) requested: BTreeSet<RumorId>,
@@ -144,8 +149,8 @@ impl Stream {
         waiting + usize::from(self.sending_record || leaving)
     }
 
-    /// Whether this DIRECT_TO or ANSWER is already queued or being sent. Both are retried until acknowledged,
-    /// so duplicates are common.
+    /// Whether this direct message or query answer is already queued or being sent. Both kinds are retried
+    /// until acknowledged, so duplicates are common.
     pub(super) fn has(&self, message: &Message) -> bool {
         let same = |other: &Message| match (message, other) {
             (Message::DirectTo { seq: a, .. }, Message::DirectTo { seq: b, .. }) => a == b,

@@ -13,42 +13,46 @@ use crate::tables::remove_and_shrink;
 use crate::time::{Mono, Now};
 use crate::wire::Message;
 
-/// Delay before a record is requested from another announcer.
+/// After a failed fetch, the delay before the record is requested from another peer that announced it.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// Delay before retrying the only announcer after it responded with BUSY.
+/// The delay before a record is requested again from a busy peer, if no other peer has announced the record.
 pub(super) const BUSY_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Strikes for a broken stream.
+/// The penalty points (strikes) that a record's fetch gets when its stream breaks. The fetch is abandoned at
+/// [`STRIKES_MAX`].
 pub(super) const STRIKES_BROKEN: u32 = 100;
 
-/// Strikes per second of BUSY if the record has probably been replaced, so that it is abandoned after 30 s.
+/// The penalty points (strikes) per second of rejected requests, if a newer version has probably replaced the
+/// record. At this rate the fetch is abandoned after 30 s.
 const STRIKES_REPLACED: u32 = 20;
 
-/// A record is abandoned after this many strikes. A broken stream counts 100 and a BUSY only 1, because BUSY
-/// is normal: a member that sends a megabyte to four peers is busy for 30 s.
+/// Failed fetches earn a record penalty points (strikes), and it is abandoned at this total. A broken stream
+/// counts 100. A BUSY response counts only 1, because it is normal: a member that sends a megabyte to four
+/// peers is busy for 30 s.
 const STRIKES_MAX: u32 = 600;
 
-/// Maximum announcers remembered for each record.
+/// For each missing record, at most this many of the peers that announced it are remembered.
 const ANNOUNCERS_MAX: usize = 4;
 
 /// A large record that this member lacks.
 #[derive(Default)]
 pub(super) struct Want {
-    /// The peers that announced it, most recent last.
+    /// The peers that announced the record, most recent last.
     announcers: Vec<MemberId>,
-    /// An announcer that has left the cluster, but is still running to hand the record over (`J5`).
+    /// A peer that announced the record and has left the cluster, but is still running to hand the record
+    /// over (`J5`).
     leaver: Option<MemberId>,
     last_source: Option<MemberId>,
-    /// Whether it was announced by anti-entropy (`S5`) rather than only by a rumor.
+    /// Whether anti-entropy found the record (`S5`), as opposed to only a rumor announcing it.
     pub(super) repair: bool,
-    /// The stream on which it is currently requested.
+    /// The stream on which the record is currently requested.
     stream: Option<StreamId>,
-    /// When to request it next, if no request is in flight.
+    /// When to request the record next, if no request is in flight.
     request_at: Mono,
     strikes: u32,
-    /// Whether another record in its bucket has arrived since. That is probably a newer version, so this one
-    /// may no longer exist anywhere.
+    /// Whether another record in the same Merkle bucket has arrived meanwhile. That is probably a newer
+    /// version of the same key, so the missing record may no longer exist anywhere.
     replaced: bool,
 }
 
@@ -67,8 +71,8 @@ impl Transfer {
     /// Starts fetching a missing large record that `from` announced (`R6`). `repair` means that the
     /// announcement came from anti-entropy.
     ///
-    /// Beyond `limits.wants_max` missing records, those from anti-entropy are queued, and those from rumors
-    /// are dropped and left to anti-entropy.
+    /// At most `limits.wants_max` missing records are tracked. Beyond that, records that anti-entropy found
+    /// are queued. Records that rumors announced are dropped, and anti-entropy finds them later.
     pub fn handle_announced(&mut self, now: Now, from: MemberId, id: RumorId, repair: bool, roster: &Roster) {
         if !self.wants.contains_key(&id) && self.wants.len() >= self.wants_max {
             if repair && (self.waiting.len() < self.waiting_max || self.waiting.contains_key(&id)) {
@@ -118,7 +122,8 @@ impl Transfer {
     /// Whether records that the peer `id` announced during anti-entropy are still missing (`S5`).
     pub fn is_repaired_by(&self, id: MemberId) -> bool {
         self.wants.values().any(|want| want.repair && want.announcers.contains(&id))
-            // A queued record keeps only its latest announcer, so any of them might be from `id`.
+            // A record in the overflow queue remembers only the last peer that announced it, so `id` may have
+            // announced any of them.
             || !self.waiting.is_empty()
     }
 
@@ -147,8 +152,8 @@ impl Transfer {
         }
     }
 
-    /// Requests the records that are due. Abandons those whose announcers are all gone, and returns their
-    /// number.
+    /// Requests the records that are due. Abandons a record if all peers that announced it are gone, and
+    /// returns the number abandoned.
     fn request_due(&mut self, now: Mono, roster: &Roster) -> usize {
         let mut in_flight = self.wants.values().filter(|w| w.stream.is_some()).count();
         if in_flight >= RECORDS_MAX {
@@ -178,7 +183,8 @@ impl Transfer {
         orphans
     }
 
-    /// Requests a record from one of its announcers. Returns whether the request is now in flight.
+    /// Requests a record from one of the peers that announced it. Returns whether the request is now in
+    /// flight.
     fn start_want(&mut self, now: Mono, id: RumorId, roster: &Roster) -> bool {
         let Some(want) = self.wants.get_mut(&id) else { return false };
         let other = want.announcers.iter().rev().find(|a| want.last_source != Some(**a));
@@ -200,8 +206,8 @@ impl Transfer {
         true
     }
 
-    /// Adds strikes for a failed fetch, and schedules a retry, with another announcer if possible. Abandons
-    /// the record after too many strikes.
+    /// Records a failed fetch by adding penalty points (`strikes`) to the record, and schedules a retry, with
+    /// another peer if possible. Abandons the record once it has too many points.
     pub(super) fn strike(&mut self, now: Mono, id: RumorId, strikes: u32) {
         let Some(want) = self.wants.get_mut(&id) else { return };
         let busy_alone = strikes < STRIKES_BROKEN && want.announcers.len() < 2;

@@ -1,4 +1,5 @@
-//! The entries of a BATCH. They stay encoded while they are queued and forwarded.
+//! Encodes and decodes the entries of a BATCH message, which replicates many writes over a stream. The
+//! entries stay encoded while they are queued and forwarded.
 
 use std::sync::Arc;
 
@@ -6,7 +7,8 @@ use hearsay_base::codec::{Decode, Field, Limits, Reader};
 
 use crate::entry::Entry;
 
-/// Maximum size of the entries in a BATCH. It keeps the frame below 64 KiB, which every member accepts.
+/// Maximum total size of the entries in one BATCH message. This keeps the frame below 64 KiB, a size that
+/// every member accepts.
 pub const BATCH_BYTES_MAX: usize = 60_000;
 
 /// Encodes an entry and appends it to the body of a BATCH.

@@ -9,7 +9,7 @@ use crate::entry::VALUE_BYTES_CEILING;
 use crate::member::{Claim, MemberId};
 use crate::record::Record;
 
-/// Maximum number of messages in one datagram or frame, including skipped ones.
+/// Maximum number of messages in one datagram or frame, including messages of unknown kinds.
 pub const MESSAGES_MAX: usize = 16_384;
 
 /// Whether messages are sent in a datagram or in a frame of a stream.
@@ -109,7 +109,7 @@ pub fn message_bytes(message: &Message) -> usize {
     Framing::Datagram.head_bytes() + body_bytes(message)
 }
 
-/// The size of a claim in a CLAIMS or PAGE message, in bytes.
+/// The encoded size of a liveness claim, in bytes.
 pub fn claim_bytes(claim: &Claim) -> usize {
     claim.bytes()
 }
@@ -119,7 +119,7 @@ pub fn record_message_bytes(record: &Record) -> usize {
     5 + record_bytes(record)
 }
 
-/// The size of a record in a PAGE message, in bytes.
+/// The encoded size of a record without any message header, in bytes.
 pub fn record_bytes(record: &Record) -> usize {
     let mut count = Count::default();
     put_record(record, &mut count);

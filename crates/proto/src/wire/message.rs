@@ -18,90 +18,99 @@ use crate::time::{Second, Stamp};
 pub const WIRE_VERSION: u8 = 1;
 /// Size of the header of a datagram or frame, in bytes.
 pub const HEADER_BYTES: usize = 12;
-/// Maximum number of members in an AWAITS.
+/// Maximum number of dead members that a joining member can list in an AWAITS message, to say that it is
+/// waiting for their state.
 pub const AWAITS_MAX: usize = 8;
 /// The hop count that tells the receiver to announce the record by ID only, instead of forwarding it.
 pub const HOP_COLD: u8 = 255;
 
-/// Minimum size of a HELLO, including kind and length. It is padded with zeros so that no response to an
-/// unknown sender is larger than the request (`J6`).
+/// Minimum size of a join request (HELLO), including kind and length. The request is padded with zeros so
+/// that no response to an unknown sender is larger than the request (`J6`).
 pub const HELLO_BYTES: usize = 96;
-/// Maximum number of claims in a CLAIMS.
+/// Maximum number of liveness claims in one CLAIMS message.
 pub const CLAIMS_MAX: usize = 255;
-/// Maximum number of peers in a WELCOME.
+/// Maximum number of peers that a WELCOME message suggests to a joining member for downloading the state.
 pub const PEERS_MAX: usize = 6;
-/// Maximum number of queries in a LEAVING.
+/// Maximum number of queries that a leaving member can list in its LEAVING message, to say that it will still
+/// answer them.
 pub const LEAVING_MAX: usize = 64;
-/// Maximum number of keys in a POLL_KEYS, chosen to fit the smallest datagram.
+/// Maximum number of keys whose replication one POLL_KEYS message can check. Chosen to fit the smallest
+/// datagram.
 pub const POLLED_KEYS_MAX: usize = 40;
-/// The deepest level of the Merkle tree that a WALK or DIFF may name. The children of its nodes are the
-/// buckets.
+/// The deepest level of the Merkle tree whose nodes anti-entropy may ask about. The children of these nodes
+/// are the buckets.
 pub const WALK_LEVEL_MAX: u8 = 3;
 
-/// [`Header`] flag: the sender gossips by Demers' rules with feedback. The receiver must respond with SEEN
-/// for each record or ID that it already knew.
+/// [`Header`] flag: the sender uses feedback to decide when to stop gossiping a rumor. The receiver must
+/// respond with SEEN for each record or ID that it already knew.
 pub const HEADER_FEEDBACK: u8 = 1;
-/// [`Header`] flag: the sender forwards records along the relay tree and acknowledges RELAY (`T13`).
+/// [`Header`] flag: the sender uses the relay tree, so it forwards records and acknowledges relayed datagrams
+/// (`T13`).
 pub const HEADER_RELAYS: u8 = 2;
 
-/// [`Header`] flag that is set in every regular header. Some probes have no flags at all, so the receiver
-/// trusts a cleared [`HEADER_UNREADY`] only if this flag is set.
+/// [`Header`] flag that is set in every regular header, to show that the other flags are meaningful. Some
+/// probes are sent with no flags at all, so a missing [`HEADER_UNREADY`] means "ready" only if this flag is
+/// set.
 pub const HEADER_CLUSTER: u8 = 4;
-/// [`Header`] flag: the sender is not ready, so it may lack entries (`J1`).
+/// [`Header`] flag: the sender has not finished its initial sync, so it may lack entries (`J1`).
 pub const HEADER_UNREADY: u8 = 8;
-/// [`Header`] flag: the datagram is bound to one process instance (`H6`). The engine appends the receiver's
-/// 8-byte ID, which the host authenticates but does not send.
+/// [`Header`] flag: only the intended process instance can authenticate this datagram (`H6`). The engine
+/// appends the receiver's 8-byte ID, which the runtime includes in the authentication but does not send.
 pub const HEADER_BOUND: u8 = 0x40;
 
-/// Maximum number of cluster identities in a CLUSTER.
+/// Maximum number of IDs by which a cluster identifies itself: its own, and those of clusters that merged
+/// into it.
 pub const CLUSTER_IDS_MAX: usize = 8;
 
-/// Identifies the sender's cluster (`J9`). It accompanies a HELLO or WELCOME, or is sent to other members of
-/// the cluster.
+/// Identifies the sender's cluster, so that unrelated clusters do not merge by accident (`J9`). It
+/// accompanies a join request (HELLO) or its acceptance (WELCOME), or is sent to other members of the
+/// cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Cluster {
-    /// Marks a rejection, which is sent instead of a WELCOME if the receiver belongs to another cluster.
+    /// Whether this rejects a join request, normally because the receiver belongs to another cluster.
     pub refused: bool,
     /// In a rejection: the actual reason is that the cluster already has
     /// [`Limits::members_max`](crate::config::Limits) live members.
     pub full: bool,
-    /// With a HELLO: whether the user configured the receiver's address as a seed.
+    /// In a join request: whether the user configured the receiver's address as a seed.
     pub named: bool,
-    /// With a HELLO: whether the sender knows the receiver's ID from its own cluster.
+    /// In a join request: whether the sender knows the receiver's ID as a member of its own cluster.
     pub known: bool,
-    /// With a HELLO: the name hash of the member that the sender expects at the receiver's address, or 0 if
-    /// there is none.
+    /// In a join request: the hash of the name of the member that the sender expects at the receiver's
+    /// address, or 0 if it expects none.
     pub name: u64,
-    /// Identities of the sender's cluster, in ascending order. The first is the cluster's own, and the others
+    /// The IDs of the sender's cluster, in ascending order. The first is the cluster's own, and the others
     /// belonged to clusters that merged into it.
     pub ids: Vec<u64>,
 }
 
-/// Maximum number of former process IDs that a directory remembers (`U12`).
+/// Maximum number of member IDs that a storage directory remembers of the earlier processes that used it
+/// (`U12`).
 pub const FORMER_IDS_MAX: usize = 16;
 
-/// A voter that has storage.
+/// A lock voter that saves its state to disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SavedVoter {
     pub id: MemberId,
     pub name: Arc<str>,
 }
 
-/// What a member knows about the directories that may hold confirmed updates (`U12`).
+/// A member's report on which voters' storage directories may hold confirmed atomic updates. After all
+/// members restart, atomic updates wait for these voters (`U12`).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SavedVoters {
-    /// The receiver must respond with its own report.
+    /// Whether the receiver must respond with its own report.
     pub is_request: bool,
-    /// The sender has the cluster's updates, so it waits for no voter.
+    /// Whether the sender has all confirmed atomic updates, and so is not waiting for any voter.
     pub is_current: bool,
-    /// The group of the newest term that the sender knows or has saved.
+    /// The ID of the group of voters in the newest election term that the sender knows or has saved.
     pub group: u64,
-    /// The first token of that term; 0 if the sender knows of no update.
+    /// The first fencing token of the newest election term. 0 if the sender knows of no atomic update.
     pub base: u64,
     pub voters: Vec<SavedVoter>,
     /// The voters that an operator has declared lost.
     pub given_up: Vec<MemberId>,
-    /// The processes that have used the sender's directory, including the sender.
+    /// The member IDs of the processes that have used the sender's storage directory, including the sender.
     pub former_ids: Vec<MemberId>,
 }
 
@@ -130,20 +139,21 @@ pub enum Compared {
     Equal = 1,
     /// The roots differ.
     Differ = 2,
-    /// Members only: the roots differ, and the two sides count very different numbers of live members.
+    /// Only for member lists: the roots differ, and the two sides count very different numbers of live
+    /// members.
     Far = 3,
 }
 
-/// The status that an ACK reports.
+/// The flags in the acknowledgement (ACK) of a heartbeat or ping.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct AckFlags {
-    /// Whether the ACK responds to a BEAT instead of a PING.
+    /// Whether this acknowledges a heartbeat instead of a ping.
     pub to_beat: bool,
     /// Whether the ACK's sender also monitors the receiver.
     pub watched: bool,
-    /// Result of comparing the member roots. `Not` in response to a PING.
+    /// The result of comparing the Merkle roots of the member lists. Always `Not` in response to a ping.
     pub members: Compared,
-    /// Result of comparing the entry roots. Never `Far`.
+    /// The result of comparing the Merkle roots of the entries. Never `Far`.
     pub entries: Compared,
 }
 
@@ -161,11 +171,13 @@ pub struct Roots {
 /// A heartbeat. It takes 27 B, or 17 B while its sender is joining.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Beat {
-    /// Sequence number of the sender's heartbeats to this receiver. With `once`, a request ID instead.
+    /// The sequence number among the sender's heartbeats to this receiver. In a one-off heartbeat (`once`),
+    /// this is a request ID instead.
     pub seq: u32,
     /// The sender's hybrid logical clock.
     pub clock: Stamp,
-    /// Minimum age of the entries that the sender compares, in seconds.
+    /// How many seconds before `clock` the Merkle root of the entries was taken. Newer writes may still be in
+    /// flight, so they are not compared.
     pub settle_secs: u8,
     /// Marks a one-off heartbeat that contacts a member or confirms a difference. It does not count as a
     /// regular heartbeat.
@@ -182,11 +194,12 @@ pub struct WalkItem {
     pub level: u8,
     /// Index of the node within its level.
     pub index: u16,
-    /// Digests of its children, hashed with the salt of the WALK.
+    /// The digests of the node's children, salted with the random number in the enclosing WALK message.
     pub children: [u32; 16],
 }
 
-/// The response for one node of a WALK: which of its children differ, and the digests one level below them.
+/// The response for one Merkle node that a peer asked to compare: which of its children differ, and the
+/// digests one level below those children.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DiffItem {
     /// Level of the node.
@@ -199,13 +212,13 @@ pub struct DiffItem {
     pub children: Vec<[u32; 16]>,
 }
 
-/// A record in a LIST, represented by hashes of its key and version.
+/// One record in an anti-entropy list, represented by short hashes of its key and version.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ListTag {
-    /// The record's bucket. It is encoded as an offset from the previous record's, and omitted if the range
-    /// has only one bucket.
+    /// The record's Merkle bucket. It is encoded as an offset from the previous record's bucket, and omitted
+    /// if the listed range has only one bucket.
     pub bucket: u16,
-    /// 16 more bits of the hash of the key or name ([`RecordHasher::tag`]).
+    /// The 16 bits of the key's or name's hash that follow the bucket ([`RecordHasher::tag`]).
     pub tag: u16,
     /// Hash of the version: the tag of an entry's [`RumorId`], or [`RecordHasher::member_version`] for a
     /// member.
@@ -219,29 +232,30 @@ impl ListTag {
     }
 }
 
-/// A version of a key. The receiver acknowledges it if it has this version or a newer one.
+/// A version of a key whose replication the sender is checking. The receiver confirms it if it has this
+/// version or a newer one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PolledKey {
     /// Hash of the key.
     pub key_hash: u64,
     pub version: Version,
-    /// The tag of the version's [`RumorId`].
+    /// The 32-bit hash of the version, which forms its [`RumorId`] together with the key's bucket.
     pub tag: u32,
 }
 
 impl PolledKey {
-    /// The ID that acknowledges this version in a SEEN.
+    /// The rumor ID by which the receiver confirms this version in its SEEN response.
     pub fn id(&self) -> RumorId {
         RumorId { bucket: RecordHasher::bucket(self.key_hash), tag: self.tag }
     }
 }
 
-/// All of the sender's records in a range of buckets.
+/// All of the sender's records in a range of Merkle buckets, for anti-entropy to compare.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ListRange {
-    /// First bucket.
+    /// The first bucket of the range.
     pub first: u16,
-    /// Last bucket, inclusive.
+    /// The last bucket of the range, inclusive.
     pub last: u16,
     /// The records, ordered by bucket, tag and version.
     pub tags: Vec<ListTag>,
@@ -250,7 +264,7 @@ pub struct ListRange {
 /// One page of the complete list of members or entries, which is sorted by key hash.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Page {
-    /// Whether it holds members or entries.
+    /// Whether the page holds members or entries.
     pub tree: Tree,
     /// The key hash at which this page begins.
     pub from: u64,
@@ -259,7 +273,7 @@ pub struct Page {
     /// Whether this is the last page.
     pub last: bool,
     pub records: Vec<Record>,
-    /// In a page of members: the suspicions that the sender knows of.
+    /// In a page of members: the liveness claims about members that the sender knows to be suspected.
     pub claims: Vec<Claim>,
 }
 
@@ -283,7 +297,8 @@ pub struct Span {
     pub last: u32,
 }
 
-/// Forwarding instructions for consecutive RECORDs that follow a RELAY.
+/// Tells the receiver of a RELAY message where to forward a group of consecutive records in the same
+/// datagram.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RelayGroup {
     /// Number of RECORDs in the group, 1..=127.

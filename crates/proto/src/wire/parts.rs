@@ -37,7 +37,7 @@ layout! {
         tags: Tags as TagList,
     } if name_is_valid(name) => Name;
     struct Member { profile: Arc<Profile>, incarnation: Incarnation, liveness: Liveness }
-        // Only a claim may say that a member is dead.
+        // A member record never has the status dead. Only a liveness claim can declare a member dead.
         if *liveness != Liveness::Dead => Liveness;
     struct Entry {
         key: Arc<[u8]> as Varint<KEY_BYTES_MAX>,
@@ -112,8 +112,8 @@ pub(super) fn put_record(record: &Record, out: &mut impl Sink) {
     }
 }
 
-/// Maximum value size that the decoder accepts in an entry. The extra 4 KiB held the sender, topic and filter
-/// when queries were sent as entries.
+/// Maximum value size that the decoder accepts in an entry. The extra 4 KiB date from releases that sent
+/// queries as entries, with the sender, topic and filter in the value.
 pub(super) const ENTRY_BYTES_MAX: usize = VALUE_BYTES_CEILING + 4_096;
 
 /// A `Tree` that gives the record's type, then the record.
@@ -192,8 +192,9 @@ impl Field<'_> for Claim {
         let accusers = (0..head >> 4).map(|_| Field::read(r)).collect::<Decode<_>>()?;
         Ok(Claim { id, incarnation, liveness, accusers })
     }
-    /// Checks the number of accusers: none for alive, one or two distinct ones for suspect, and one for dead.
-    /// Left has none, or names the reporting member (`S6`).
+    /// Checks that the claim names the right number of accusing members: none if alive, one or two distinct
+    /// ones if suspect, and one if dead. A claim that a member has left names none, or the member that
+    /// reports it (`S6`).
     fn check(&self, limits: &Limits) -> Decode<()> {
         let holds = match (self.liveness, self.accusers.as_slice()) {
             (Liveness::Alive | Liveness::Left, [])

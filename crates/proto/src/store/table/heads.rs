@@ -3,10 +3,10 @@
 
 use std::ops::Range;
 
-/// A full list grows by this many items at a time.
+/// When a list runs out of capacity, it grows by this many items.
 pub(super) const GROWTH: usize = 16;
 
-/// The heads of a sorted list of keys.
+/// Four bytes of each key in a sorted list, by which most comparisons are decided without reading the keys.
 #[derive(Default)]
 pub(super) struct Heads {
     /// A prefix that all keys have.
@@ -25,8 +25,8 @@ fn head(key: &[u8], common: usize) -> u32 {
 }
 
 impl Heads {
-    /// The indexes of the keys that have the same head as `key`. Keys before them are less than `key`, and
-    /// keys after them greater.
+    /// Narrows a search for `key` to the keys that have the same four-byte head. Keys before the returned
+    /// index range are less than `key`, and keys after it are greater.
     pub fn ties(&self, key: &[u8]) -> Range<usize> {
         if shared_bytes(&self.common, key) < self.common.len() {
             let at = if *key < *self.common { 0 } else { self.heads.len() };
@@ -45,8 +45,8 @@ impl Heads {
         if self.heads.is_empty() {
             self.common = key.into();
         } else if shared < self.common.len() {
-            // The common prefix becomes shorter, and the bytes that it loses become the first ones of each
-            // head.
+            // The new key shortens the common prefix. The bytes that are cut from the prefix move to the
+            // front of every head.
             let lost = &self.common[shared..];
             let first = head(lost, 0);
             let shifted = |head: u32| head.checked_shr(8 * lost.len() as u32).unwrap_or(0);
@@ -60,8 +60,9 @@ impl Heads {
         remove_at(&mut self.heads, at);
     }
 
-    /// Returns the heads for a subrange of the keys. `key_at` takes an index within the subrange. It is
-    /// called for every key only if the subrange has a longer common prefix.
+    /// Builds the search index for a subrange of the keys, when a node is split. `key_at` takes an index
+    /// within the subrange. All keys are read only if the subrange has a longer common prefix than the whole
+    /// list.
     pub fn part<'a>(&self, range: Range<usize>, key_at: impl Fn(usize) -> &'a [u8]) -> Heads {
         let Some(last) = range.len().checked_sub(1) else { return Heads::default() };
         let first = key_at(0);

@@ -9,7 +9,8 @@ use crate::entry::NAMESPACED;
 /// thousand branches.
 const NODE_MAX: usize = if cfg!(test) { 8 } else { 256 };
 
-/// The keys that have a value, in sorted order. The pages hold an entry for each.
+/// A sorted index of the keys that have a value. It stores only key hashes, and reads the keys from
+/// [`Pages`].
 #[derive(Default)]
 pub(in crate::store) struct Keys {
     root: Branch<Branch<Leaf>>,
@@ -18,20 +19,20 @@ pub(in crate::store) struct Keys {
     pub namespaced: usize,
 }
 
-/// A range of consecutive keys.
+/// A leaf of the B+ tree: the hashes of consecutive keys, in key order.
 #[derive(Default)]
 struct Leaf {
     heads: Heads,
     key_hashes: Vec<u64>,
 }
 
-/// An inner node with consecutive children.
+/// An inner node of the B+ tree, with its children in key order.
 #[derive(Default)]
 struct Branch<T> {
     /// Separator keys: `bounds[i]` is greater than every key in `children[i]`, and at most the first key in
     /// `children[i + 1]`.
     bounds: Vec<Box<[u8]>>,
-    /// The heads of `bounds`.
+    /// Four bytes of each key in `bounds`, to speed up searches.
     heads: Heads,
     children: Vec<T>,
 }
@@ -41,7 +42,7 @@ fn key_of(pages: &Pages, key_hash: u64) -> &[u8] {
 }
 
 impl Leaf {
-    /// How many of its keys are less than `key`.
+    /// The number of keys in this leaf that are less than `key`.
     fn count_below(&self, key: &[u8], pages: &Pages) -> usize {
         let ties = self.heads.ties(key);
         let tied = &self.key_hashes[ties.clone()];
@@ -111,7 +112,7 @@ impl<T: Default> Branch<T> {
 }
 
 impl Keys {
-    /// Adds a key. The pages must hold it under this hash.
+    /// Adds a key to the index. `pages` must already contain the key's entry under `key_hash`.
     pub fn insert(&mut self, key: &[u8], key_hash: u64, pages: &Pages) {
         let (branch_at, is_last_branch, branch) = self.root.child_mut(key);
         let (leaf_at, is_last_leaf, leaf) = branch.child_mut(key);
@@ -135,7 +136,7 @@ impl Keys {
         }
     }
 
-    /// Removes a key, if it is listed.
+    /// Removes a key from the index, if it is present.
     pub fn remove(&mut self, key: &[u8], key_hash: u64) {
         let (branch_at, _, branch) = self.root.child_mut(key);
         let (leaf_at, _, leaf) = branch.child_mut(key);

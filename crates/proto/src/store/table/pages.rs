@@ -20,15 +20,15 @@ use crate::record::{RecordHasher, RumorId};
 use crate::store::unsaved::Unsaved;
 use crate::time::Stamp;
 
-/// A page is split when its valid rows exceed this size. Rewriting a page takes well under a millisecond.
-/// Unit tests use a small size so that pages split after a few rows.
+/// A page is split when its current rows exceed this size, so that rewriting a page takes well under a
+/// millisecond. Unit tests use a small size so that pages split after a few rows.
 const PAGE_BYTES: usize = if cfg!(test) { 4 << 10 } else { 256 << 10 };
-/// A page is rewritten when over a quarter of its bytes are outdated.
+/// A page is compacted when over a quarter of its bytes belong to replaced or removed rows.
 const OUTDATED_SHARE: usize = 4;
 /// Values of at least this size are stored outside the pages, and shared with readers instead of copied.
 const LARGE_BYTES: usize = 1024;
-/// Bits of a slot that hold the row's offset. The remaining bits hold the low bits of the row's tag, so that
-/// a search by rumor ID rarely reads a row that does not match.
+/// The number of bits in an index slot that hold the row's offset in its page. The remaining bits hold part
+/// of the row's rumor ID, so that a search by rumor ID rarely reads a row that does not match.
 const OFFSET_BITS: u32 = 20;
 const OFFSET_MASK: u32 = (1 << OFFSET_BITS) - 1;
 const HEAD_BYTES: usize = 23;
@@ -42,7 +42,7 @@ const VALUE_SHIFT: u32 = 13;
 #[derive(Clone, Copy)]
 pub(in crate::store) struct Row<'a> {
     pub key_hash: u64,
-    /// The version's tag, which is part of its rumor ID.
+    /// A 32-bit hash of the entry's version. Together with the key's Merkle bucket, it forms the rumor ID.
     pub tag: u32,
     pub version: Version,
     pub tombstone: bool,
@@ -187,7 +187,7 @@ impl Pages {
         self.firsts.partition_point(|first| *first <= key_hash).saturating_sub(1)
     }
 
-    /// Prefetches the slot of this key hash. See [`Slots::peek`].
+    /// Loads the index slot of this key hash into the CPU cache. The returned value has no meaning.
     pub fn peek(&self, key_hash: u64) -> u32 {
         self.pages.get(self.index_of(key_hash)).map_or(0, |page| page.slots.peek(key_hash))
     }
@@ -288,8 +288,8 @@ impl Pages {
         None
     }
 
-    /// Splits the page if it is too large, or compacts it if it has too many outdated bytes. Compaction
-    /// merges it with the previous page if both are small.
+    /// Splits the page if it is too large, or compacts it if replaced and removed rows waste too much of it.
+    /// A compacted page is merged with the previous page if both are small.
     fn split_or_compact(&mut self, index: usize) {
         let page = &self.pages[index];
         let is_full = page.valid_bytes() > PAGE_BYTES && page.slots.len() > 1;

@@ -1,14 +1,14 @@
 //! The bytes of one page, split into fixed-size segments. Growing a page copies nothing, and any page can
 //! reuse a freed segment, so the heap does not fragment.
 
-/// Bytes of a full segment. It must hold the longest row.
+/// The capacity of one segment in bytes. It must be enough for the longest possible row.
 const SEGMENT_BYTES: usize = if cfg!(test) { 2 << 10 } else { 16 << 10 };
 
 /// A byte buffer whose rows are addressed by offset. No row spans two segments.
 #[derive(Default)]
 pub(super) struct Segments {
     segments: Vec<Vec<u8>>,
-    /// Bytes of all rows.
+    /// The total size of all rows, in bytes.
     pub len: usize,
 }
 

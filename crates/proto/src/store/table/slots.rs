@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 /// The table grows when more than 7 of 8 slots are used, and then has 4 slots for every 3 key hashes.
 const LOAD_MAX: (usize, usize) = (7, 8);
 const LOAD_NEW: (usize, usize) = (3, 4);
-/// Spare slots after the last home, for key hashes that collisions push past the end.
+/// Spare slots at the end of the table, for key hashes that collisions push past the last regular slot.
 const OVERFLOW: usize = 8;
 /// Maximum linear probes before a lookup falls back to binary search.
 const PROBES_MAX: usize = 16;
@@ -33,13 +33,14 @@ impl Slot {
     }
 }
 
-/// Maps key hashes to row offsets. Used slots are sorted by key hash, and no empty slot lies between a key
-/// hash and its home.
+/// An ordered hash table from key hashes to row offsets. Used slots are sorted by key hash, and no empty slot
+/// lies between a key hash and its preferred (*home*) slot.
 pub(super) struct Slots {
     slots: Vec<Slot>,
     range: RangeInclusive<u64>,
     homes: usize,
-    /// Homes per key hash, as a fixed-point number with 64 fractional bits.
+    /// The factor that maps a key hash's position in `range` to its preferred slot. A fixed-point number with
+    /// 64 fractional bits.
     scale: u128,
     len: usize,
 }
@@ -75,7 +76,7 @@ impl Slots {
         ((u128::from(key_hash.saturating_sub(*self.range.start())) * self.scale) >> 64) as usize
     }
 
-    /// Reads the home slot of this key hash to prefetch it. The returned value has no meaning.
+    /// Loads the preferred slot of this key hash into the CPU cache. The returned value has no meaning.
     pub fn peek(&self, key_hash: u64) -> u32 {
         self.slots.get(self.home(key_hash)).map_or(0, |slot| slot.offset)
     }
@@ -85,8 +86,8 @@ impl Slots {
         let home = self.home(key_hash);
         let tail = self.slots.get(home..).unwrap_or_default();
         let is_before = |slot: &Slot| key_hash > { slot.key_hash };
-        // A joining member receives entries in key hash order, so they crowd into a few homes of its last
-        // page.
+        // Fall back to binary search if the probe sequence is long. That happens on a joining member: it
+        // receives entries in key hash order, so they crowd into a few slots of its last page.
         let near = tail.iter().take(PROBES_MAX).take_while(|slot| is_before(slot)).count();
         home + if near < PROBES_MAX { near } else { tail.partition_point(is_before) }
     }
