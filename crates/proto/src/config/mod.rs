@@ -17,7 +17,7 @@ use hearsay_locks::types::LocksConfig;
 use crate::mtu::BASE_BYTES;
 use crate::phi::Model;
 use crate::record::Hashes;
-use setting::{Above, Within, choices, options};
+use setting::{Above, ValidRange, choices, options};
 
 pub use setting::{ConfigError, Setting};
 

@@ -39,7 +39,7 @@ macro_rules! options {
             fn check_ranges(&self) -> Result<(), ConfigError> {
                 $($(
                     let [_path, ..] = [$($path,)? stringify!($field)];
-                    $(if !Within::has(&$range, &self.$field) {
+                    $(if !ValidRange::has(&$range, &self.$field) {
                         return Err(ConfigError { path: _path, must: stringify!($range) });
                     })?
                 )?)*
@@ -127,18 +127,18 @@ impl Setting for u8 {
 }
 
 /// The valid range of an option.
-pub trait Within {
+pub trait ValidRange {
     /// Whether the value is in the range.
     fn has(&self, value: &impl Setting) -> bool;
 }
 
-impl Within for RangeInclusive<u64> {
+impl ValidRange for RangeInclusive<u64> {
     fn has(&self, value: &impl Setting) -> bool {
         value.number().is_none_or(|number| number >= *self.start() as f64 && number <= *self.end() as f64)
     }
 }
 
-impl Within for RangeFrom<u64> {
+impl ValidRange for RangeFrom<u64> {
     fn has(&self, value: &impl Setting) -> bool {
         value.number().is_none_or(|number| number >= self.start as f64)
     }
@@ -147,7 +147,7 @@ impl Within for RangeFrom<u64> {
 /// The range of finite numbers greater than this bound.
 pub struct Above(pub f64);
 
-impl Within for Above {
+impl ValidRange for Above {
     fn has(&self, value: &impl Setting) -> bool {
         value.number().is_none_or(|number| number > self.0 && number.is_finite())
     }

@@ -5,9 +5,9 @@ use super::tree::{FANOUT, LEVEL_MAX, node_exists};
 /// Changes are grouped by the Merkle tree node at this level that they fall under.
 const GROUP_LEVEL: u8 = 2;
 /// The number of groups of changes, and also the number of Merkle buckets that each group covers.
-const WIDTH: usize = 256;
+const GROUP_WIDTH: usize = 256;
 /// Maximum changes in a group's list. A longer list would take more memory than one sum per bucket.
-const LISTED_MAX: usize = if cfg!(test) { 4 } else { 128 };
+const LISTED_CHANGES_MAX: usize = if cfg!(test) { 4 } else { 128 };
 
 /// A bucket and the amount added to its sum. The 128-bit amount is stored as two halves, so that a change
 /// takes 24 bytes instead of 32.
@@ -33,17 +33,17 @@ impl Group {
     fn add(&mut self, change: Change) {
         self.total = self.total.wrapping_add(change.amount());
         if self.buckets.is_empty() {
-            if self.listed.len() < LISTED_MAX {
+            if self.listed.len() < LISTED_CHANGES_MAX {
                 return self.listed.push(change);
             }
-            self.buckets = vec![0; WIDTH];
+            self.buckets = vec![0; GROUP_WIDTH];
             std::mem::take(&mut self.listed).into_iter().for_each(|change| self.add_to_bucket(change));
         }
         self.add_to_bucket(change);
     }
 
     fn add_to_bucket(&mut self, change: Change) {
-        if let Some(sum) = self.buckets.get_mut(usize::from(change.0) % WIDTH) {
+        if let Some(sum) = self.buckets.get_mut(usize::from(change.0) % GROUP_WIDTH) {
             *sum = sum.wrapping_add(change.amount());
         }
     }
@@ -71,17 +71,17 @@ impl Delta {
     pub fn add(&mut self, bucket: u16, amount: u128) {
         let change = Change(bucket, [amount as u64, (amount >> 64) as u64]);
         if self.groups.is_empty() {
-            if self.listed.len() < 2 * LISTED_MAX {
+            if self.listed.len() < 2 * LISTED_CHANGES_MAX {
                 return self.listed.push(change);
             }
-            self.groups = vec![Group::default(); WIDTH];
+            self.groups = vec![Group::default(); GROUP_WIDTH];
             std::mem::take(&mut self.listed).into_iter().for_each(|change| self.add_to_group(change));
         }
         self.add_to_group(change);
     }
 
     fn add_to_group(&mut self, change: Change) {
-        let Some(group) = self.groups.get_mut(usize::from(change.0) / WIDTH) else { return };
+        let Some(group) = self.groups.get_mut(usize::from(change.0) / GROUP_WIDTH) else { return };
         self.group_bytes -= group.heap_bytes();
         group.add(change);
         self.group_bytes += group.heap_bytes();
@@ -103,15 +103,16 @@ impl Delta {
         self.listed.iter().for_each(|change| add(change.0.into(), change.amount()));
         let width = FANOUT << child_shift;
         let first = usize::from(index) * width;
-        for (number, group) in self.groups.iter().enumerate().skip(first / WIDTH).take(width.div_ceil(WIDTH))
+        for (number, group) in
+            self.groups.iter().enumerate().skip(first / GROUP_WIDTH).take(width.div_ceil(GROUP_WIDTH))
         {
             if level < GROUP_LEVEL {
-                add(number * WIDTH, group.total);
+                add(number * GROUP_WIDTH, group.total);
                 continue;
             }
             group.listed.iter().for_each(|change| add(change.0.into(), change.amount()));
-            for (offset, sum) in group.buckets.iter().enumerate().skip(first % WIDTH).take(width) {
-                add(number * WIDTH + offset, *sum);
+            for (offset, sum) in group.buckets.iter().enumerate().skip(first % GROUP_WIDTH).take(width) {
+                add(number * GROUP_WIDTH + offset, *sum);
             }
         }
     }

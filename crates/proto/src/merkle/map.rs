@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 
 /// Maximum entries in a leaf before it splits.
-const LEAF_MAX: usize = 16;
+const LEAF_ENTRIES_MAX: usize = 16;
 /// The number of nibbles in a key hash. A leaf at this depth cannot split.
 const DEPTH_MAX: usize = 64;
 
@@ -130,7 +130,7 @@ fn hash(bytes: &[u8]) -> [u8; 32] {
 }
 
 /// The index of the child that leads to this key, in a node at `depth`.
-fn slot(key_hash: &[u8; 32], depth: usize) -> usize {
+fn child_index(key_hash: &[u8; 32], depth: usize) -> usize {
     let byte = key_hash.get(depth / 2).copied().unwrap_or(0);
     usize::from(if depth.is_multiple_of(2) { byte >> 4 } else { byte & 15 })
 }
@@ -139,7 +139,7 @@ fn slot(key_hash: &[u8; 32], depth: usize) -> usize {
 /// uniform, so the next byte predicts the index to within one or two. A binary search would load four distant
 /// entries instead.
 fn find(entries: &[Entry], key_hash: &[u8; 32], depth: usize) -> Result<usize, usize> {
-    let next = slot(key_hash, depth) * 16 + slot(key_hash, depth + 1);
+    let next = child_index(key_hash, depth) * 16 + child_index(key_hash, depth + 1);
     let mut place = next * entries.len() / 256;
     while entries.get(place).is_some_and(|entry| entry.key_hash < *key_hash) {
         place += 1;
@@ -160,7 +160,7 @@ fn find(entries: &[Entry], key_hash: &[u8; 32], depth: usize) -> Result<usize, u
 /// single key.
 fn digest_of<'a>(kind: u8, hashes: impl Iterator<Item = &'a [u8; 32]>) -> [u8; 32] {
     // Hashing the whole input in one call is much faster than hashing it incrementally.
-    let mut input = [kind; 1 + 64 * LEAF_MAX];
+    let mut input = [kind; 1 + 64 * LEAF_ENTRIES_MAX];
     let mut length = 1;
     for (place, hash) in input.get_mut(1..).unwrap_or_default().as_chunks_mut().0.iter_mut().zip(hashes) {
         *place = *hash;
@@ -176,13 +176,13 @@ impl Node {
 
     /// Builds the subtree at `depth` from entries that are sorted by key hash.
     fn of(entries: Vec<Entry>, depth: usize) -> Self {
-        if entries.len() <= LEAF_MAX || depth >= DEPTH_MAX {
+        if entries.len() <= LEAF_ENTRIES_MAX || depth >= DEPTH_MAX {
             return Self::leaf(entries);
         }
         let count = entries.len();
         let mut parts: [Vec<Entry>; 16] = Default::default();
         for entry in entries {
-            if let Some(part) = parts.get_mut(slot(&entry.key_hash, depth)) {
+            if let Some(part) = parts.get_mut(child_index(&entry.key_hash, depth)) {
                 part.push(entry);
             }
         }
@@ -219,7 +219,7 @@ impl Node {
                 Err(place) => {
                     let entry = Entry { key_hash: *key_hash, value_hash: *value_hash, key: key.into() };
                     entries.insert(place, entry);
-                    if entries.len() > LEAF_MAX && depth < DEPTH_MAX {
+                    if entries.len() > LEAF_ENTRIES_MAX && depth < DEPTH_MAX {
                         let entries = core::mem::take(entries);
                         *self = Self::of(entries, depth);
                     }
@@ -227,7 +227,7 @@ impl Node {
                 }
             },
             Content::Inner { count, children } => {
-                let child = children.get_mut(slot(key_hash, depth));
+                let child = children.get_mut(child_index(key_hash, depth));
                 let change =
                     child.map_or(Change::None, |child| child.set(key, key_hash, value_hash, depth + 1));
                 *count += usize::from(change == Change::Added);
@@ -246,7 +246,7 @@ impl Node {
                 find(entries, key_hash, depth).map(|place| entries.remove(place)).is_ok()
             }
             Content::Inner { count, children } => {
-                let child = children.get_mut(slot(key_hash, depth));
+                let child = children.get_mut(child_index(key_hash, depth));
                 let removed = child.is_some_and(|child| child.delete(key_hash, depth + 1));
                 *count -= usize::from(removed);
                 removed
@@ -254,8 +254,8 @@ impl Node {
         };
         if removed {
             self.digest = OnceLock::new();
-            if matches!(self.content, Content::Inner { count, .. } if count <= LEAF_MAX) {
-                let mut entries = Vec::with_capacity(LEAF_MAX);
+            if matches!(self.content, Content::Inner { count, .. } if count <= LEAF_ENTRIES_MAX) {
+                let mut entries = Vec::with_capacity(LEAF_ENTRIES_MAX);
                 self.drain(&mut entries);
                 self.content = Content::Leaf(entries);
             }
@@ -278,7 +278,7 @@ impl Node {
                 Content::Leaf(entries) => {
                     return find(entries, key_hash, depth).is_ok();
                 }
-                Content::Inner { children, .. } => match children.get(slot(key_hash, depth)) {
+                Content::Inner { children, .. } => match children.get(child_index(key_hash, depth)) {
                     Some(child) => node = child,
                     None => return false,
                 },
@@ -287,10 +287,10 @@ impl Node {
         false
     }
 
-    fn visit<'a>(&'a self, into: &mut Vec<&'a Entry>) {
+    fn collect_entries<'a>(&'a self, into: &mut Vec<&'a Entry>) {
         match &self.content {
             Content::Leaf(entries) => into.extend(entries),
-            Content::Inner { children, .. } => children.iter().for_each(|child| child.visit(into)),
+            Content::Inner { children, .. } => children.iter().for_each(|child| child.collect_entries(into)),
         }
     }
 
@@ -308,8 +308,8 @@ impl Node {
         // At least one side is a leaf, so compare the entries of both in key hash order.
         let mut ours = Vec::with_capacity(self.count());
         let mut theirs = Vec::with_capacity(other.count());
-        self.visit(&mut ours);
-        other.visit(&mut theirs);
+        self.collect_entries(&mut ours);
+        other.collect_entries(&mut theirs);
         let (mut ours, mut theirs) = (ours.into_iter().peekable(), theirs.into_iter().peekable());
         loop {
             let order = match (ours.peek(), theirs.peek()) {

@@ -16,7 +16,7 @@ pub const LEVEL_MAX: u8 = 4;
 /// Whether `level <= 4` and `index < 16^level`. Use it to validate a node that a peer names.
 #[must_use]
 pub fn node_exists(level: u8, index: u16) -> bool {
-    level <= LEVEL_MAX && usize::from(index) < nodes(level)
+    level <= LEVEL_MAX && usize::from(index) < node_count(level)
 }
 
 /// The buckets under a node. An index that is out of range (see [`node_exists`]) wraps around.
@@ -24,7 +24,7 @@ pub fn node_exists(level: u8, index: u16) -> bool {
 pub fn bucket_range(level: u8, index: u16) -> RangeInclusive<u16> {
     let level = level.min(LEVEL_MAX);
     let width = BUCKETS >> (4 * u32::from(level));
-    let first = (usize::from(index) & (nodes(level) - 1)) * width;
+    let first = (usize::from(index) & (node_count(level) - 1)) * width;
     first as u16..=(first + width - 1) as u16
 }
 
@@ -36,7 +36,7 @@ pub fn list_level(n: usize) -> u8 {
     if n <= 220 {
         return 0;
     }
-    (0..LEVEL_MAX).find(|level| n <= FANOUT * nodes(*level)).unwrap_or(LEVEL_MAX)
+    (0..LEVEL_MAX).find(|level| n <= FANOUT * node_count(*level)).unwrap_or(LEVEL_MAX)
 }
 
 /// Compares two members' digests of a node's children. Returns a bitmap in which bit `i` is set if child `i`
@@ -67,12 +67,12 @@ pub fn child_digests(
     }))
 }
 
-fn nodes(level: u8) -> usize {
+fn node_count(level: u8) -> usize {
     1 << (4 * u32::from(level.min(LEVEL_MAX)))
 }
 
 /// The index of the node at `level` that contains `bucket`.
-fn above(level: u8, bucket: u16) -> usize {
+fn ancestor_index(level: u8, bucket: u16) -> usize {
     usize::from(bucket) >> (4 * u32::from(LEVEL_MAX - level.min(LEVEL_MAX)))
 }
 
@@ -147,7 +147,7 @@ impl MerkleTree {
     pub fn add(&mut self, bucket: u16, element: u128) {
         self.len += 1;
         self.change(bucket, element);
-        if self.levels() < LEVEL_MAX && self.len > nodes(self.levels() + 1) {
+        if self.levels() < LEVEL_MAX && self.len > node_count(self.levels() + 1) {
             self.grow();
         }
     }
@@ -156,7 +156,7 @@ impl MerkleTree {
     pub fn remove(&mut self, bucket: u16, element: u128) {
         self.len = self.len.saturating_sub(1);
         self.change(bucket, element.wrapping_neg());
-        if self.len < nodes(self.levels()) / 4 && self.levels() > 0 {
+        if self.len < node_count(self.levels()) / 4 && self.levels() > 0 {
             self.shrink();
         }
     }
@@ -247,7 +247,7 @@ impl MerkleTree {
     fn change(&mut self, bucket: u16, amount: u128) {
         self.total = self.total.wrapping_add(amount);
         for (level, sums) in (1..).zip(&mut self.middle) {
-            if let Some(sum) = sums.get_mut(above(level, bucket)) {
+            if let Some(sum) = sums.get_mut(ancestor_index(level, bucket)) {
                 *sum = sum.wrapping_add(amount);
             }
         }
@@ -257,9 +257,9 @@ impl MerkleTree {
     /// Allocates the array for the next deeper level, and computes its sums from the buckets.
     fn grow(&mut self) {
         let level = self.middle.len() as u8 + 1;
-        let mut sums = vec![0u128; nodes(level)];
+        let mut sums = vec![0u128; node_count(level)];
         self.bottom.for_each(|bucket, amount| {
-            if let Some(sum) = sums.get_mut(above(level, bucket)) {
+            if let Some(sum) = sums.get_mut(ancestor_index(level, bucket)) {
                 *sum = sum.wrapping_add(amount);
             }
         });

@@ -29,10 +29,10 @@ const SAVE_MEMBERS_DELAY: Duration = Duration::from_secs(2);
 /// How often to save when this member last synchronized with each peer. After a restart, these times show how
 /// long the member was absent (`S7`). The interval is shorter if tombstones are kept for less than a few
 /// hours.
-const HISTORY_INTERVAL: Duration = Duration::from_secs(600);
+const SAVE_SYNC_TIMES_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The name of the row that stores a cluster's ID on disk.
-fn cluster_row(id: u64) -> Arc<str> {
+fn cluster_row_name(id: u64) -> Arc<str> {
     format!("\u{1}{id:016x}").into()
 }
 
@@ -83,7 +83,7 @@ impl Persistence {
         Persistence {
             forget_after: config.forget_dead_after,
             members_max: config.limits.members_max,
-            history_every: HISTORY_INTERVAL.min(config.tombstone_lifetime / 16),
+            history_every: SAVE_SYNC_TIMES_INTERVAL.min(config.tombstone_lifetime / 16),
             history_at: now.mono,
             ..Persistence::default()
         }
@@ -116,7 +116,7 @@ impl Persistence {
     /// saved as member rows with invalid names, so that older releases can read the file.
     pub fn restore_cluster(&mut self, row: &SavedPeer) -> Option<u64> {
         let id = row.id.0;
-        if *row.name != *cluster_row(id) {
+        if *row.name != *cluster_row_name(id) {
             return None;
         }
         if !self.clusters.contains(&id) {
@@ -129,11 +129,11 @@ impl Persistence {
     /// Appends the disk writes that replace the saved cluster IDs with `ids`.
     pub fn save_clusters(&mut self, ids: &[u64], own: SocketAddr, writes: &mut Vec<Write>) {
         let gone = self.clusters.iter().filter(|id| !ids.contains(id));
-        writes.extend(gone.map(|&id| Write::NoMember(cluster_row(id))));
+        writes.extend(gone.map(|&id| Write::NoMember(cluster_row_name(id))));
         let new = ids.iter().filter(|id| !self.clusters.contains(id));
         writes.extend(new.map(|&id| {
             Write::Member(SavedPeer {
-                name: cluster_row(id),
+                name: cluster_row_name(id),
                 generation: Generation(0),
                 id: MemberId(id),
                 incarnation: Incarnation(0),

@@ -72,7 +72,7 @@ impl Write {
     /// (`U12`).
     pub fn vote_name(&self) -> Option<&Arc<str>> {
         let (Write::Member(SavedPeer { name, .. }) | Write::NoMember(name)) = self else { return None };
-        name.starts_with([super::votes::MARK, VOTER, FORMER_ID]).then_some(name)
+        name.starts_with([super::votes::VOTE_ROW_PREFIX, VOTER, FORMER_ID]).then_some(name)
     }
 
     /// Whether this write saves a real lock vote. Every start also saves an empty placeholder vote, whose
@@ -94,17 +94,17 @@ pub struct Batch {
 // The on-disk encoding of row values.
 layout! {
     struct Own {
-        generation: Generation as Long,
+        generation: Generation as FixedU64,
         id: MemberId,
-        incarnation: Incarnation as Long,
+        incarnation: Incarnation as FixedU64,
         clock: Stamp,
         seen: Wall,
         name: Arc<str> as Rest,
     };
     struct SavedPeer {
-        generation: Generation as Long,
+        generation: Generation as FixedU64,
         id: MemberId,
-        incarnation: Incarnation as Long,
+        incarnation: Incarnation as FixedU64,
         liveness: Liveness,
         address: SocketAddr,
         name: Arc<str> as Key,
@@ -112,11 +112,11 @@ layout! {
 }
 
 /// Encodes a number in a fixed eight bytes, unlike the shorter encoding in messages.
-struct Long;
+struct FixedU64;
 
 macro_rules! long {
     ($($Type:ident)*) => {
-        $(impl Form<'_, $Type> for Long {
+        $(impl Form<'_, $Type> for FixedU64 {
             fn put(number: &$Type, out: &mut impl Sink) {
                 out.u64(number.0);
             }

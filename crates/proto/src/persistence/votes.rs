@@ -16,17 +16,17 @@ use super::rows::{SavedPeer, Write};
 use crate::member::{Generation, Incarnation, Liveness, MemberId};
 
 /// The first character in the name of each row that stores a lock vote. No member name can start with it.
-pub(super) const MARK: char = '\u{2}';
+pub(super) const VOTE_ROW_PREFIX: char = '\u{2}';
 /// A vote's encoded election terms are split over several rows, with this many bytes in each.
-const PART_BYTES: usize = 16;
+const TERM_BYTES_PER_ROW: usize = 16;
 /// Maximum rows for the election terms of one vote. This is enough for the largest case: a ballot and two
 /// terms of five voters, each of which names the term of another group that it merged into.
-const PARTS_MAX: usize = 20;
+const TERM_ROWS_MAX: usize = 20;
 
 /// The name of the row that stores the vote of the process `id`. The name includes `directory_id`, so that a
 /// process with a copy of the storage directory cannot vote on behalf of the process that uses the original.
 fn name(id: MemberId, directory_id: u64) -> Arc<str> {
-    format!("{MARK}{:016x}{directory_id:016x}", id.0).into()
+    format!("{VOTE_ROW_PREFIX}{:016x}{directory_id:016x}", id.0).into()
 }
 
 fn part_name(id: MemberId, directory_id: u64, part: usize) -> Arc<str> {
@@ -38,7 +38,7 @@ pub fn write(row: VoteRow, directory_id: u64, own: SocketAddr) -> Vec<Write> {
     let SavedVote { vote, terms } = match row {
         VoteRow::Put(saved) => saved,
         VoteRow::Remove(id) => {
-            let parts = (0..PARTS_MAX).map(|part| part_name(id, directory_id, part));
+            let parts = (0..TERM_ROWS_MAX).map(|part| part_name(id, directory_id, part));
             return parts.chain([name(id, directory_id)]).map(Write::NoMember).collect();
         }
     };
@@ -52,7 +52,7 @@ pub fn write(row: VoteRow, directory_id: u64, own: SocketAddr) -> Vec<Write> {
     let mut writes = vec![row(name(vote.id, directory_id), vote.number, vote.group, liveness)];
     let mut bytes = Vec::new();
     terms.iter().for_each(|terms| terms.put(&mut bytes));
-    bytes.resize(bytes.len().next_multiple_of(PART_BYTES), 0);
+    bytes.resize(bytes.len().next_multiple_of(TERM_BYTES_PER_ROW), 0);
     for (part, bytes) in bytes.as_chunks().0.iter().enumerate() {
         let bits = u128::from_le_bytes(*bytes);
         writes.push(row(
@@ -67,7 +67,7 @@ pub fn write(row: VoteRow, directory_id: u64, own: SocketAddr) -> Vec<Write> {
 
 /// Whether this row stores part of a lock vote instead of a peer.
 pub fn is_vote(row: &SavedPeer) -> bool {
-    row.name.starts_with(MARK)
+    row.name.starts_with(VOTE_ROW_PREFIX)
 }
 
 /// Reassembles votes from the rows loaded at startup, which arrive in any order.
@@ -104,7 +104,7 @@ impl Restored {
     /// Decodes the election terms that were saved with a vote. Ignores trailing rows, which an earlier,
     /// longer vote by the same process may have left.
     fn terms(&self, vote: &LastVote) -> Option<VotedTerms> {
-        let parts = (0..PARTS_MAX).map_while(|part| self.parts.get(&(vote.id, part)));
+        let parts = (0..TERM_ROWS_MAX).map_while(|part| self.parts.get(&(vote.id, part)));
         let bytes: Vec<u8> = parts.flat_map(|bits| bits.to_le_bytes()).collect();
         let terms = VotedTerms::read(&mut Reader::new(&bytes)).ok()?;
         terms.check(&Limits { value_bytes_max: 0 }).ok()?;

@@ -7,8 +7,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::links::{Batch, BatchCopy, Delivery, Health, Link};
-use super::pace::Rate;
+use super::links::{Batch, BatchCopy, BatchDelivery, BatchLink, LinkHealth};
+use super::pace::SmoothedRate;
 use super::records::RelayRecord;
 use super::{Relay, tree};
 use crate::bulk::BulkStreams;
@@ -21,9 +21,9 @@ use crate::wire::{BATCH_BYTES_MAX, Span, append_to_batch, decode_batch, record_m
 
 /// The rate of local writes at which a member switches from datagrams to batches over streams. A single burst
 /// that fills one batch also reaches this rate.
-const BUSY_BYTES_PER_SECOND: f64 = 240_000.0;
+const BATCHING_BYTES_PER_SECOND_MIN: f64 = 240_000.0;
 /// A partly filled batch is sent no sooner than this after the previous batch.
-const INTERVAL: Duration = Duration::from_millis(10);
+const PARTIAL_BATCH_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum bytes of batches queued, across all peers. Beyond this, the oldest batch is dropped, and
 /// anti-entropy delivers its entries.
 pub(super) const QUEUED_BYTES_MAX: usize = 64 << 20;
@@ -38,17 +38,17 @@ const QUEUE_TTL: Duration = Duration::from_secs(10);
 /// Maximum peers to which batches are sent over streams. Further peers get the entries by datagram.
 pub(super) const LINKS_MAX: usize = 128;
 /// To forward a batch to a range of members, one of the first this many members in the range is chosen.
-const CANDIDATES: usize = 3;
+const FORWARDER_CANDIDATES: usize = 3;
 /// A batch that no stream can carry is split into datagrams only while fewer than this many records are
 /// queued for sending.
-const DATAGRAM_COPIES_MAX: usize = 2_048;
+const QUEUED_DATAGRAM_RECORDS_MAX: usize = 2_048;
 
 /// The batches that this member has created or is forwarding.
 #[derive(Default)]
 pub(super) struct Batches {
     /// The rate of local writes in bytes per second. An entry is counted when it leaves the write queue for a
     /// batch or a datagram.
-    pub written: Rate,
+    pub written: SmoothedRate,
     /// The earliest time at which a partly filled batch may be sent.
     next_at: Mono,
     /// Caches whether all live members support batches, together with the member table's change counter at
@@ -63,10 +63,10 @@ pub(super) struct Batches {
     /// This member's own batches that no peer has been sent yet, by batch number. Each has the time of its
     /// oldest write, and the value of `total_bytes` when it was created.
     unsent: BTreeMap<u64, (Mono, u64)>,
-    to_route: VecDeque<Delivery>,
+    to_route: VecDeque<BatchDelivery>,
     /// The batches for peers that cannot be reached by stream, which will be split into datagrams.
-    by_datagram: VecDeque<Delivery>,
-    pub links: BTreeMap<MemberId, Link>,
+    by_datagram: VecDeque<BatchDelivery>,
+    pub links: BTreeMap<MemberId, BatchLink>,
 }
 
 impl Batches {
@@ -79,23 +79,23 @@ impl Batches {
         self.unsent.values().next().map(|(since, _)| *since)
     }
 
-    fn keep(&mut self, entries: Arc<[u8]>, count: usize, since: Mono, span: Span) {
+    fn queue_batch(&mut self, entries: Arc<[u8]>, count: usize, since: Mono, span: Span) {
         self.last_number += 1;
         self.kept_bytes += entries.len() + BATCH_OVERHEAD;
         self.total_bytes += (entries.len() + BATCH_OVERHEAD) as u64;
         let batch = Arc::new(Batch { number: self.last_number, entries, count, since });
         self.kept.push_back(batch.clone());
-        self.to_route.push_back(Delivery { batch, span, may_bypass: true });
+        self.to_route.push_back(BatchDelivery { batch, span, may_bypass: true });
     }
 
-    fn health(&self, roster: &Roster, id: MemberId) -> Health {
+    fn health(&self, roster: &Roster, id: MemberId) -> LinkHealth {
         let takes_batches = roster.profile(id).is_some_and(|profile| profile.revision & TAKES_BATCHES != 0);
         match self.links.get(&id).map(|link| link.health) {
-            _ if !takes_batches => Health::Blocked,
-            None if self.links.len() >= LINKS_MAX => Health::Blocked,
-            None | Some(Health::Good) if roster.is_alive(id) => Health::Good,
-            Some(Health::Blocked) => Health::Blocked,
-            _ => Health::Lagging,
+            _ if !takes_batches => LinkHealth::Blocked,
+            None if self.links.len() >= LINKS_MAX => LinkHealth::Blocked,
+            None | Some(LinkHealth::Good) if roster.is_alive(id) => LinkHealth::Good,
+            Some(LinkHealth::Blocked) => LinkHealth::Blocked,
+            _ => LinkHealth::Lagging,
         }
     }
 
@@ -106,11 +106,11 @@ impl Batches {
             let all = roster.live_profiles().all(|profile| profile.revision & TAKES_BATCHES != 0);
             self.supported = Some((roster.changes(), all));
         }
-        let others = members_of(roster, all_others(roster));
+        let others = ring_indexes_in(roster, span_of_all_others(roster));
         let mut is_reached = others.is_empty();
-        for id in others.take(CANDIDATES).filter_map(|index| roster.live_at(index)) {
+        for id in others.take(FORWARDER_CANDIDATES).filter_map(|index| roster.live_at(index)) {
             self.probe(now, id);
-            is_reached |= self.health(roster, id) != Health::Blocked;
+            is_reached |= self.health(roster, id) != LinkHealth::Blocked;
         }
         is_reached && self.supported.is_some_and(|(_, all)| all)
     }
@@ -118,7 +118,8 @@ impl Batches {
     /// Whether local writes should be sent in batches: batching is possible, and the write rate is high
     /// enough if the `queued` bytes count too.
     fn should_batch(&mut self, now: Mono, queued: usize, roster: &Roster) -> bool {
-        self.written.per_second_with(now, queued) >= BUSY_BYTES_PER_SECOND && self.can_batch(now, roster)
+        self.written.per_second_with(now, queued) >= BATCHING_BYTES_PER_SECOND_MIN
+            && self.can_batch(now, roster)
     }
 
     fn probe(&mut self, now: Mono, id: MemberId) {
@@ -129,8 +130,8 @@ impl Batches {
 
     /// Splits the range of members that need a batch into halves. The first member of each half is sent the
     /// batch, and forwards it to the rest of its half (`T16`).
-    fn route(&mut self, now: Mono, roster: &Roster, delivery: &Delivery) {
-        let members = members_of(roster, delivery.span);
+    fn route(&mut self, now: Mono, roster: &Roster, delivery: &BatchDelivery) {
+        let members = ring_indexes_in(roster, delivery.span);
         let middle = members.start + members.len() / 2;
         let Some(second) = roster.live_at(middle).filter(|_| !members.is_empty()).map(ring_position) else {
             return;
@@ -143,24 +144,24 @@ impl Batches {
         // If two members share the range's first ring position, the first half is empty. Skip that half,
         // because its end would precede its start, which denotes the whole ring.
         for (members, span) in halves.into_iter().skip(usize::from(second == first)) {
-            let candidates = members.take(CANDIDATES).filter_map(|index| roster.live_at(index));
+            let candidates = members.take(FORWARDER_CANDIDATES).filter_map(|index| roster.live_at(index));
             let candidates: Vec<MemberId> = candidates.filter(|id| *id != roster.my_id()).collect();
-            self.route_half(now, roster, &candidates, Delivery { span, ..delivery.clone() });
+            self.route_half(now, roster, &candidates, BatchDelivery { span, ..delivery.clone() });
         }
     }
 
-    fn route_half(&mut self, now: Mono, roster: &Roster, candidates: &[MemberId], half: Delivery) {
+    fn route_half(&mut self, now: Mono, roster: &Roster, candidates: &[MemberId], half: BatchDelivery) {
         candidates.iter().for_each(|id| self.probe(now, *id));
         let first_with = |health| candidates.iter().position(|id| self.health(roster, *id) == health);
-        let Some(head) = first_with(Health::Good).or_else(|| first_with(Health::Lagging)) else {
+        let Some(head) = first_with(LinkHealth::Good).or_else(|| first_with(LinkHealth::Lagging)) else {
             self.by_datagram.extend((!candidates.is_empty()).then_some(half));
             return;
         };
         for (index, &id) in candidates.iter().enumerate().take(head + 1) {
             let (place, last) = (ring_position(id), half.span.last);
-            if self.health(roster, id) == Health::Blocked {
-                let span = if index == head { Span { first: place, last } } else { only(id) };
-                self.by_datagram.push_back(Delivery { span, ..half.clone() });
+            if self.health(roster, id) == LinkHealth::Blocked {
+                let span = if index == head { Span { first: place, last } } else { span_of_member(id) };
+                self.by_datagram.push_back(BatchDelivery { span, ..half.clone() });
                 continue;
             }
             // A member can lie beyond `last` if it shares its ring position with the start of the next half.
@@ -203,18 +204,18 @@ impl Batches {
 }
 
 /// The range of ring positions that contains only this member.
-fn only(id: MemberId) -> Span {
+fn span_of_member(id: MemberId) -> Span {
     Span { first: ring_position(id), last: ring_position(id) }
 }
 
 /// The range of ring positions that contains every member except this one.
-fn all_others(roster: &Roster) -> Span {
+fn span_of_all_others(roster: &Roster) -> Span {
     let place = ring_position(roster.my_id());
     Span { first: place.wrapping_add(1), last: place.wrapping_sub(1) }
 }
 
 /// The indexes, in ring order, of the live members whose positions lie in `span`.
-fn members_of(roster: &Roster, span: Span) -> Range<usize> {
+fn ring_indexes_in(roster: &Roster, span: Span) -> Range<usize> {
     let (first, count) = tree::live_members(roster, span);
     first..first + count
 }
@@ -254,8 +255,8 @@ impl Relay {
         self.pace.count_sent(now, count, 0);
         let batches = &mut self.batches;
         batches.written.count(now, entries.len());
-        batches.next_at = now + INTERVAL;
-        batches.keep(entries.into(), count, now, all_others(roster));
+        batches.next_at = now + PARTIAL_BATCH_INTERVAL;
+        batches.queue_batch(entries.into(), count, now, span_of_all_others(roster));
         batches.unsent.insert(batches.last_number, (since, batches.total_bytes));
         self.trim_batches(now);
     }
@@ -289,7 +290,7 @@ impl Relay {
     /// Queues a received batch of `count` entries for forwarding to the members in the ring range `span`.
     pub fn forward_batch(&mut self, now: Mono, entries: Arc<[u8]>, count: usize, span: Span) {
         if count > 0 {
-            self.batches.keep(entries, count, now, span);
+            self.batches.queue_batch(entries, count, now, span);
             self.trim_batches(now);
         }
     }
@@ -299,9 +300,9 @@ impl Relay {
     pub fn handle_batch_ack(&mut self, now: Mono, from: MemberId, stream: StreamId, is_refused: bool) {
         let Batches { links, to_route, by_datagram, .. } = &mut self.batches;
         let Some(link) = links.get_mut(&from) else { return };
-        let was_blocked = link.health == Health::Blocked;
+        let was_blocked = link.health == LinkHealth::Blocked;
         let Some(mut copy) = link.acknowledge(now, stream, is_refused) else { return };
-        if is_refused && let Some(delivery) = copy.take_span() {
+        if is_refused && let Some(delivery) = copy.take_forwarding() {
             self.metrics.spans_refused += 1;
             to_route.push_back(delivery);
         }
@@ -351,8 +352,9 @@ impl Relay {
             let is_live = roster.is_live(id);
             if !is_live || !link.connect(now, id, streams) {
                 for mut copy in link.block() {
-                    to_route.extend(copy.take_span());
-                    let own = Delivery { batch: copy.batch, span: only(id), may_bypass: false };
+                    to_route.extend(copy.take_forwarding());
+                    let own =
+                        BatchDelivery { batch: copy.batch, span: span_of_member(id), may_bypass: false };
                     by_datagram.extend(is_live.then_some(own));
                 }
                 if is_live && !by_datagram.is_empty() {
@@ -361,7 +363,7 @@ impl Relay {
                 }
                 return is_live;
             }
-            to_route.extend(link.bypass_if_late(now));
+            to_route.extend(link.reassign_if_late(now));
             if let Some(batch) = link.send(now, streams) {
                 unsent.remove(&batch.number);
                 self.metrics.records_sent += batch.count as u64;
@@ -373,8 +375,8 @@ impl Relay {
     /// Splits the batches that no stream can carry into single records, which are relayed by datagram. Pauses
     /// while too many records are queued.
     fn split_batches(&mut self, now: Mono, roster: &Roster) {
-        while self.peers.copies + self.forward_queue.len() < DATAGRAM_COPIES_MAX
-            && let Some(Delivery { batch, span, .. }) = self.batches.by_datagram.pop_front()
+        while self.peers.copies + self.forward_queue.len() < QUEUED_DATAGRAM_RECORDS_MAX
+            && let Some(BatchDelivery { batch, span, .. }) = self.batches.by_datagram.pop_front()
         {
             self.batches.unsent.remove(&batch.number);
             let is_silent = |id| self.peers.is_silent(now, id);
@@ -394,14 +396,18 @@ impl Relay {
     pub(super) fn batches_deadline(&self, own_records_from: Mono) -> Mono {
         let batches = &self.batches;
         let has_next = self.own_entries.is_for_batches && self.own_entries.queued_bytes() > 0;
-        let has_capacity = self.peers.copies + self.forward_queue.len() < DATAGRAM_COPIES_MAX;
+        let has_capacity = self.peers.copies + self.forward_queue.len() < QUEUED_DATAGRAM_RECORDS_MAX;
         let due = [
             has_next.then_some(batches.next_at),
             (!batches.to_route.is_empty()).then_some(own_records_from),
             (has_capacity && !batches.by_datagram.is_empty()).then_some(Mono(0)),
             batches.kept.front().map(|batch| batch.since + QUEUE_TTL),
         ];
-        due.into_iter().flatten().chain(batches.links.values().map(Link::deadline)).min().unwrap_or(Mono::FAR)
+        due.into_iter()
+            .flatten()
+            .chain(batches.links.values().map(BatchLink::deadline))
+            .min()
+            .unwrap_or(Mono::FAR)
     }
 }
 
@@ -420,13 +426,13 @@ mod tests {
             roster(&members)
         };
         for &writer in &members {
-            let (mut forwarders, mut copies) = (vec![(writer, all_others(&roster_of(writer)))], 0);
+            let (mut forwarders, mut copies) = (vec![(writer, span_of_all_others(&roster_of(writer)))], 0);
             while let Some((id, span)) = forwarders.pop() {
                 let (mut batches, batch) = (Batches::default(), Batch { count: 1, ..Batch::default() });
                 batches.route(
                     Mono(0),
                     &roster_of(id),
-                    &Delivery { batch: batch.into(), span, may_bypass: true },
+                    &BatchDelivery { batch: batch.into(), span, may_bypass: true },
                 );
                 for (to, link) in &mut batches.links {
                     for copy in link.block() {

@@ -15,11 +15,11 @@ pub(super) const IN_FLIGHT_MAX: usize = 4_096;
 /// If a datagram's timeout is noticed at least this late, the timeout is extended by the delay. The delay
 /// shows that this member is overloaded, so the acknowledgement may be unread in its socket, or the peer may
 /// be overloaded too.
-const EXTEND_IF_LATE_BY: Duration = Duration::from_millis(20);
+const OVERLOAD_LATENESS_MIN: Duration = Duration::from_millis(20);
 /// A datagram's timeout is never extended beyond this time after it was sent.
-const EXTEND_UNTIL_AGE: Duration = Duration::from_secs(1);
+const EXTENDED_TIMEOUT_MAX: Duration = Duration::from_secs(1);
 /// Maximum timed-out datagrams remembered, because a late acknowledgement is still an RTT sample.
-const TIMED_OUT_MAX: usize = 256;
+const TIMED_OUT_DATAGRAMS_MAX: usize = 256;
 /// An acknowledgement that arrives more than this long after its datagram was sent is ignored, because the
 /// datagram number may have been reused.
 const LATE_ACK_TIMEOUT: Duration = Duration::from_secs(4);
@@ -52,7 +52,7 @@ impl InFlight {
     }
 
     /// Returns an unused datagram number. One always exists, because at most [`IN_FLIGHT_MAX`] are in use.
-    pub fn free_number(&mut self) -> u16 {
+    pub fn next_unused_number(&mut self) -> u16 {
         loop {
             self.last_number = self.last_number.wrapping_add(1);
             if !self.by_number.contains(&self.last_number) {
@@ -77,13 +77,13 @@ impl InFlight {
         let (number, sent) = loop {
             let (number, due, sent) = self.by_number.take_due(now)?;
             let late = now.since(due);
-            if late < EXTEND_IF_LATE_BY || now.since(sent.sent_at) >= EXTEND_UNTIL_AGE {
+            if late < OVERLOAD_LATENESS_MIN || now.since(sent.sent_at) >= EXTENDED_TIMEOUT_MAX {
                 break (number, sent);
             }
-            let until = (now + late).min(sent.sent_at + EXTEND_UNTIL_AGE);
+            let until = (now + late).min(sent.sent_at + EXTENDED_TIMEOUT_MAX);
             self.by_number.insert(number, until, sent);
         };
-        if self.timed_out.len() >= TIMED_OUT_MAX {
+        if self.timed_out.len() >= TIMED_OUT_DATAGRAMS_MAX {
             self.timed_out.pop_front();
         }
         self.timed_out.push_back((number, sent.to, sent.sent_at));
@@ -153,6 +153,6 @@ mod tests {
             in_flight.insert(number, Duration::ZERO, sent());
             assert!(in_flight.take_expired(ms(1)).is_some());
         });
-        assert_eq!(in_flight.timed_out.len(), TIMED_OUT_MAX);
+        assert_eq!(in_flight.timed_out.len(), TIMED_OUT_DATAGRAMS_MAX);
     }
 }

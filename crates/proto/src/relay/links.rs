@@ -12,10 +12,10 @@ use crate::time::Mono;
 use crate::wire::{Message, Span};
 
 /// Maximum unacknowledged batches on the stream to one peer.
-const WINDOW: usize = 16;
+const BATCHES_IN_FLIGHT_MAX: usize = 16;
 /// A peer counts as slow if it takes this long to acknowledge a batch, and as unreachable if connecting takes
 /// this long.
-const LAG: Duration = Duration::from_millis(500);
+const SLOW_LINK_TIMEOUT: Duration = Duration::from_millis(500);
 /// While a peer is unreachable by stream, an empty batch is sent at most this often to test the stream again.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -33,7 +33,7 @@ pub(super) struct Batch {
 
 /// A batch, and the members that still need it.
 #[derive(Clone, Debug)]
-pub(super) struct Delivery {
+pub(super) struct BatchDelivery {
     pub batch: Arc<Batch>,
     pub span: Span,
     /// Whether another member may take over the forwarding if the chosen forwarder is slow. This is allowed
@@ -52,14 +52,14 @@ pub(super) struct BatchCopy {
 }
 
 impl BatchCopy {
-    pub fn take_span(&mut self) -> Option<Delivery> {
+    pub fn take_forwarding(&mut self) -> Option<BatchDelivery> {
         let span = self.span.take()?;
-        Some(Delivery { batch: self.batch.clone(), span, may_bypass: self.may_bypass })
+        Some(BatchDelivery { batch: self.batch.clone(), span, may_bypass: self.may_bypass })
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Health {
+pub(super) enum LinkHealth {
     #[default]
     Good,
     /// The peer is slow or still joining. It gets batches, but is asked to forward them only if no other peer
@@ -71,8 +71,8 @@ pub(super) enum Health {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Link {
-    pub health: Health,
+pub(super) struct BatchLink {
+    pub health: LinkHealth,
     stream: Option<StreamId>,
     /// When the stream started connecting, until it has connected.
     connecting_since: Option<Mono>,
@@ -82,7 +82,7 @@ pub(super) struct Link {
     probe_at: Mono,
 }
 
-impl Link {
+impl BatchLink {
     pub fn push(&mut self, copy: BatchCopy) {
         self.queue.push_back(copy);
     }
@@ -90,7 +90,7 @@ impl Link {
     /// If the peer is unreachable by stream and a retry is due, queues an empty batch to test the stream
     /// again.
     pub fn probe(&mut self, now: Mono) {
-        if self.health == Health::Blocked && self.is_idle() && self.probe_at <= now {
+        if self.health == LinkHealth::Blocked && self.is_idle() && self.probe_at <= now {
             self.probe_at = now + PROBE_INTERVAL;
             self.push(BatchCopy { batch: Arc::default(), span: None, may_bypass: false });
         }
@@ -102,11 +102,11 @@ impl Link {
 
     /// Whether the link can be dropped: it has no batches, no stream and no failure to remember.
     pub fn is_unused(&self) -> bool {
-        self.is_idle() && self.stream.is_none() && self.health != Health::Blocked
+        self.is_idle() && self.stream.is_none() && self.health != LinkHealth::Blocked
     }
 
     /// Opens the stream if a batch needs it. Returns `false` if the stream has failed; the caller must then
-    /// call [`Link::block`].
+    /// call [`BatchLink::block`].
     pub fn connect(&mut self, now: Mono, to: MemberId, streams: &mut dyn BulkStreams) -> bool {
         if self.stream.is_some_and(|stream| streams.state(stream) == StreamState::Closed) {
             self.stream = None;
@@ -121,13 +121,14 @@ impl Link {
         }
         let Some(stream) = self.stream else { return self.queue.is_empty() };
         self.connecting_since.take_if(|_| streams.state(stream) != StreamState::Connecting);
-        self.health == Health::Blocked || self.connecting_since.is_none_or(|since| now < since + LAG)
+        self.health == LinkHealth::Blocked
+            || self.connecting_since.is_none_or(|since| now < since + SLOW_LINK_TIMEOUT)
     }
 
     /// Marks the peer as unreachable by stream. Returns its queued and unacknowledged batches, which must be
     /// delivered another way.
     pub fn block(&mut self) -> Vec<BatchCopy> {
-        self.health = Health::Blocked;
+        self.health = LinkHealth::Blocked;
         let in_flight = self.in_flight.drain(..).map(|(_, copy)| copy);
         in_flight.chain(self.queue.drain(..)).filter(|copy| copy.batch.count > 0).collect()
     }
@@ -135,7 +136,8 @@ impl Link {
     /// Sends the next queued batch and returns it, unless the stream is busy or too many batches are
     /// unacknowledged.
     pub fn send(&mut self, now: Mono, streams: &mut dyn BulkStreams) -> Option<Arc<Batch>> {
-        let stream = self.stream.filter(|_| !self.queue.is_empty() && self.in_flight.len() < WINDOW)?;
+        let stream =
+            self.stream.filter(|_| !self.queue.is_empty() && self.in_flight.len() < BATCHES_IN_FLIGHT_MAX)?;
         if streams.state(stream) != StreamState::Ready {
             return None;
         }
@@ -150,22 +152,24 @@ impl Link {
     pub fn acknowledge(&mut self, now: Mono, stream: StreamId, is_refused: bool) -> Option<BatchCopy> {
         self.stream.filter(|own| *own == stream)?;
         let (sent_at, copy) = self.in_flight.pop_front()?;
-        let is_behind = self.health == Health::Lagging && self.queue.len() > WINDOW;
-        let lags = is_refused || is_behind || now >= sent_at + LAG;
-        self.health = if lags { Health::Lagging } else { Health::Good };
+        let is_behind = self.health == LinkHealth::Lagging && self.queue.len() > BATCHES_IN_FLIGHT_MAX;
+        let lags = is_refused || is_behind || now >= sent_at + SLOW_LINK_TIMEOUT;
+        self.health = if lags { LinkHealth::Lagging } else { LinkHealth::Good };
         Some(copy)
     }
 
     /// If an acknowledgement is overdue, marks the peer as slow. Returns the batches that it should have
     /// forwarded, so that other peers can forward them instead.
-    pub fn bypass_if_late(&mut self, now: Mono) -> Vec<Delivery> {
-        if self.health != Health::Good || self.in_flight.front().is_none_or(|(at, _)| now < *at + LAG) {
+    pub fn reassign_if_late(&mut self, now: Mono) -> Vec<BatchDelivery> {
+        if self.health != LinkHealth::Good
+            || self.in_flight.front().is_none_or(|(at, _)| now < *at + SLOW_LINK_TIMEOUT)
+        {
             return Vec::new();
         }
-        self.health = Health::Lagging;
+        self.health = LinkHealth::Lagging;
         let copies = self.in_flight.iter_mut().map(|(_, copy)| copy).chain(&mut self.queue);
-        let spans = copies.filter(|copy| copy.may_bypass).filter_map(BatchCopy::take_span);
-        spans.map(|delivery| Delivery { may_bypass: false, ..delivery }).collect()
+        let spans = copies.filter(|copy| copy.may_bypass).filter_map(BatchCopy::take_forwarding);
+        spans.map(|delivery| BatchDelivery { may_bypass: false, ..delivery }).collect()
     }
 
     /// Drops the queued batches whose number is at most `number`.
@@ -175,8 +179,8 @@ impl Link {
 
     /// When the peer will count as slow or unreachable, unless it connects or acknowledges a batch first.
     pub fn deadline(&self) -> Mono {
-        let connecting = self.connecting_since.filter(|_| self.health != Health::Blocked);
-        let sent = self.in_flight.front().map(|(at, _)| *at).filter(|_| self.health == Health::Good);
-        connecting.or(sent).map_or(Mono::FAR, |since| since + LAG)
+        let connecting = self.connecting_since.filter(|_| self.health != LinkHealth::Blocked);
+        let sent = self.in_flight.front().map(|(at, _)| *at).filter(|_| self.health == LinkHealth::Good);
+        connecting.or(sent).map_or(Mono::FAR, |since| since + SLOW_LINK_TIMEOUT)
     }
 }

@@ -41,9 +41,9 @@ use crate::wire::{HEADER_BYTES, HEADER_RELAYS, Message, RelayGroup, Span, record
 
 use batches::Batches;
 use in_flight::InFlight;
-use pace::Pace;
+use pace::Pacer;
 use peers::{PendingId, RelayPeers};
-use records::{Purpose, RecordCopy, RelayRecord, WriteQueue};
+use records::{ReceiverTask, RecordCopy, RelayRecord, WriteQueue};
 
 const RELAY_BYTES: usize = 5;
 const GROUP_BYTES: usize = 1;
@@ -55,17 +55,17 @@ const RELAY_BYTES_MAX: usize = RELAY_BYTES + GROUP_BYTES + SPAN_BYTES;
 const ID_DELAY_MAX: Duration = Duration::from_secs(1);
 /// A record that has been queued for longer than this is checked before sending, in case a newer version has
 /// replaced it.
-const RECHECK_FROM_AGE: Duration = Duration::from_millis(10);
+const REPLACED_CHECK_AGE_MIN: Duration = Duration::from_millis(10);
 /// The hop count that is sent with records on the relay tree. It is so high that a member that does not use
 /// the tree gossips only the record's ID, instead of the whole record (`T13`).
 pub const HOP_RELAYED: u8 = 199;
 
 /// How long a member remembers to which range of members it forwarded a record, so that it does not forward a
 /// duplicate (`T8`). Senders stop retransmitting within this time.
-const SPAN_TTL: Duration = Duration::from_secs(4);
+const DUPLICATE_DETECTION_TTL: Duration = Duration::from_secs(4);
 /// Maximum forwarded records remembered for duplicate detection. Beyond this, the oldest is forgotten, and
 /// would be forwarded again if it were retransmitted.
-const SPANS_MAX: usize = 16_384;
+const REMEMBERED_SPANS_MAX: usize = 16_384;
 /// Maximum record IDs queued for announcing to the next member on the ring. Beyond this, the oldest ID is
 /// dropped, and anti-entropy covers its record.
 const PENDING_IDS_MAX: usize = 16_384;
@@ -76,7 +76,7 @@ const FORWARD_QUEUE_MAX: usize = 16_384;
 const JOIN_ANNOUNCE_INTERVAL: Duration = Duration::from_millis(20);
 /// A writer that is short of bandwidth sends each record to just one random peer, which distributes it to the
 /// cluster. After this many bytes, about one datagram, the writer picks another peer (`T4`).
-const SPREADER_BYTES: usize = 1_300;
+const BYTES_PER_SPREADER: usize = 1_300;
 
 /// The messages of one datagram. They fit in [`Config::base_max_payload`], so any network path can carry
 /// them, and are already charged to the bandwidth budget.
@@ -122,7 +122,7 @@ pub struct Relay {
     members_max: usize,
     peers: RelayPeers,
     in_flight: InFlight,
-    pace: Pace,
+    pace: Pacer,
     own_entries: WriteQueue,
     batches: Batches,
     /// The records to forward, each with the range of members that must receive it. `None` marks this
@@ -167,7 +167,7 @@ impl Relay {
             max_payload: config.base_max_payload(),
             overhead,
             members_max: config.limits.members_max,
-            pace: Pace::new(config.datagram_rate()),
+            pace: Pacer::new(config.datagram_rate()),
             own_entries: WriteQueue::new(config.limits.unflushed_max, ahead),
             ..Relay::default()
         }
@@ -316,7 +316,7 @@ impl Relay {
         }
         self.spans_by_age.push_back((now, id));
         while let Some(&(at, old)) = self.spans_by_age.front()
-            && (at + SPAN_TTL < now || self.spans_by_age.len() > SPANS_MAX)
+            && (at + DUPLICATE_DETECTION_TTL < now || self.spans_by_age.len() > REMEMBERED_SPANS_MAX)
         {
             self.spans_by_age.pop_front();
             self.spans.remove(&old);
@@ -352,7 +352,7 @@ impl Relay {
             };
             if let Some(peer) = self.peers.get_mut(from) {
                 peer.record_round_trip(now.since(sent.sent_at));
-                if peer.has_ids() {
+                if peer.has_queued_ids() {
                     self.peers.schedule(from, now);
                 }
             }
@@ -409,22 +409,22 @@ impl Relay {
             for relayed in std::mem::take(&mut self.joining_members) {
                 // The joining member may have died or left meanwhile.
                 if context.roster.is_live(relayed.author()) {
-                    self.spread(now, context, &relayed, rng);
+                    self.send_own_record(now, context, &relayed, rng);
                 }
             }
         }
         while let Some((relayed, span)) = self.forward_queue.pop_front() {
             match span {
                 Some(span) => self.forward(now, context, &relayed, span),
-                None => self.spread(now, context, &relayed, rng),
+                None => self.send_own_record(now, context, &relayed, rng),
             }
         }
         self.own_entries.drop_sent();
         while let Some(relayed) = self.own_entries.take_next() {
             self.batches.written.count(now, relayed.bytes);
-            let is_fresh = now.since(relayed.since) <= RECHECK_FROM_AGE;
+            let is_fresh = now.since(relayed.since) <= REPLACED_CHECK_AGE_MIN;
             if is_fresh || !(context.is_replaced)(Tree::Entries, relayed.id, relayed.since) {
-                self.spread(now, context, &relayed, rng);
+                self.send_own_record(now, context, &relayed, rng);
             }
             drop(relayed);
             self.own_entries.drop_sent();
@@ -434,24 +434,31 @@ impl Relay {
     /// Starts replicating a local record by sending it to one member in each block (section) of the ring. If
     /// this member has used up its bandwidth allowance for that, it sends the record to a single peer, which
     /// distributes it instead (`T4`).
-    fn spread(&mut self, now: Mono, context: &RelayContext<'_>, relayed: &Arc<RelayRecord>, rng: &mut Rng) {
+    fn send_own_record(
+        &mut self,
+        now: Mono,
+        context: &RelayContext<'_>,
+        relayed: &Arc<RelayRecord>,
+        rng: &mut Rng,
+    ) {
         self.queue_id(now, relayed.record.tree(), relayed.id);
         let ring = tree::ring_after(ring_position(context.me));
         let blocks = tree::blocks(context.roster, context.me, ring, self.width);
-        if blocks.len() <= 2 || self.pace.take_allowance(now, (relayed.bytes + self.overhead) * blocks.len())
+        if blocks.len() <= 2
+            || self.pace.try_spend_direct_allowance(now, (relayed.bytes + self.overhead) * blocks.len())
         {
             self.send_to_blocks(now, context, relayed, &blocks);
             return;
         }
         let kept = self.spreader.filter(|spreader| {
             spreader.bytes_left >= relayed.bytes
-                && self.can_take_span(now, context, spreader.to)
+                && self.can_forward(now, context, spreader.to)
                 && spreader.to != relayed.author()
         });
         let spreader = kept.or_else(|| {
-            let fit = |id| id != context.me && id != relayed.author() && self.can_take_span(now, context, id);
+            let fit = |id| id != context.me && id != relayed.author() && self.can_forward(now, context, id);
             let to = context.roster.pick(rng, 1, fit).pop()?;
-            Some(Spreader { to, bytes_left: SPREADER_BYTES.max(relayed.bytes) })
+            Some(Spreader { to, bytes_left: BYTES_PER_SPREADER.max(relayed.bytes) })
         });
         match spreader {
             Some(Spreader { to, bytes_left }) => {
@@ -459,7 +466,7 @@ impl Relay {
                 self.send(
                     now,
                     to,
-                    RecordCopy::new(relayed, Purpose::Forward(tree::ring_after(ring_position(to)))),
+                    RecordCopy::new(relayed, ReceiverTask::Forward(tree::ring_after(ring_position(to)))),
                 );
             }
             None => self.send_to_blocks(now, context, relayed, &blocks),
@@ -480,7 +487,7 @@ impl Relay {
             // the member if it does not respond to this member either.
             .filter(|id| *id != context.me && !self.peers.is_silent(now, *id))
         {
-            self.send(now, id, RecordCopy::new(relayed, Purpose::StoreFromHelper));
+            self.send(now, id, RecordCopy::new(relayed, ReceiverTask::StoreFromHelper));
         }
     }
 
@@ -498,17 +505,21 @@ impl Relay {
             let mut fit = block.candidates(context.roster).filter(|id| *id != author && *id != context.me);
             let Some(first) = fit.next() else { continue };
             if block.members == 1 {
-                self.send(now, first, RecordCopy::new(relayed, Purpose::Store));
+                self.send(now, first, RecordCopy::new(relayed, ReceiverTask::Store));
                 continue;
             }
-            let head = std::iter::once(first).chain(fit).find(|id| self.can_take_span(now, context, *id));
-            self.send(now, head.unwrap_or(first), RecordCopy::new(relayed, Purpose::Forward(block.span)));
+            let head = std::iter::once(first).chain(fit).find(|id| self.can_forward(now, context, *id));
+            self.send(
+                now,
+                head.unwrap_or(first),
+                RecordCopy::new(relayed, ReceiverTask::Forward(block.span)),
+            );
         }
     }
 
     /// Whether a peer can be asked to forward records: it is live, uses the relay tree, and has been
     /// acknowledging datagrams.
-    fn can_take_span(&self, now: Mono, context: &RelayContext<'_>, id: MemberId) -> bool {
+    fn can_forward(&self, now: Mono, context: &RelayContext<'_>, id: MemberId) -> bool {
         context.roster.is_live(id)
             && !self.non_relaying_members.contains(&id)
             && !self.peers.is_silent(now, id)
@@ -548,9 +559,9 @@ impl Relay {
     pub fn audit(&self) -> Result<(), String> {
         let tables = [
             ("relay neighbours", self.peers.len(), peers::PEERS_MAX),
-            ("relay copies", self.peers.copies, peers::COPIES_MAX),
+            ("relay copies", self.peers.copies, peers::QUEUED_RECORDS_MAX),
             ("relay datagrams under way", self.in_flight.len(), in_flight::IN_FLIGHT_MAX),
-            ("relay spans", self.spans_by_age.len().max(self.spans.len()), SPANS_MAX),
+            ("relay spans", self.spans_by_age.len().max(self.spans.len()), REMEMBERED_SPANS_MAX),
             ("bytes of batches", self.batches.kept_bytes, batches::QUEUED_BYTES_MAX),
             ("links for batches", self.batches.links.len(), batches::LINKS_MAX),
             ("relay ids", self.pending_ids.len(), PENDING_IDS_MAX),

@@ -8,11 +8,11 @@ use std::time::Duration;
 use hearsay_base::Backoff;
 
 use super::in_flight::SentDatagram;
-use super::peers::{IDS_MAX, PendingId};
+use super::peers::{PendingId, QUEUED_IDS_MAX};
 use super::records::RecordCopy;
 use super::{
-    Datagram, GROUP_BYTES, HOP_RELAYED, ID_DELAY_MAX, RECHECK_FROM_AGE, RELAY_BYTES, Relay, RelayContext,
-    SPAN_BYTES,
+    Datagram, GROUP_BYTES, HOP_RELAYED, ID_DELAY_MAX, RELAY_BYTES, REPLACED_CHECK_AGE_MIN, Relay,
+    RelayContext, SPAN_BYTES,
 };
 use crate::budget::{Budget, Class};
 use crate::member::MemberId;
@@ -23,23 +23,23 @@ use crate::wire::{Message, RelayGroup, Span};
 
 /// The size of an acknowledgement (RELAYED) or an announcement (IHAVE) message, excluding the numbers or IDs
 /// that it lists.
-const LIST_BYTES: usize = 4;
-const NUMBER_BYTES: usize = 2;
+const LIST_HEADER_BYTES: usize = 4;
+const DATAGRAM_NUMBER_BYTES: usize = 2;
 const ID_BYTES: usize = 6;
 
 /// Maximum datagram numbers acknowledged by one RELAYED message.
-const NUMBERS_MAX: usize = 200;
+const ACKS_PER_MESSAGE_MAX: usize = 200;
 /// Maximum records that can share one forwarding instruction in a RELAY message.
-const RECORDS_MAX: usize = 127;
+const RECORDS_PER_GROUP_MAX: usize = 127;
 /// Bandwidth that relayed entries leave unused, in datagrams, so that peers' requests for missing records can
 /// always be answered.
-const RESERVED_FOR_RESPONSES: usize = 2;
+const RESPONSE_RESERVE_DATAGRAMS: usize = 2;
 /// Bandwidth that announcements of record IDs leave unused, in datagrams, so that they never delay the
 /// records themselves (`T14`).
-const RESERVED_BY_IDS: usize = 3;
+const RECORD_RESERVE_DATAGRAMS: usize = 3;
 /// A forwarded record is dropped after this long in a send queue. Peers then learn of it from ID
 /// announcements or from anti-entropy.
-const DROP_FROM_AGE: Duration = Duration::from_secs(2);
+const FORWARDED_RECORD_TTL: Duration = Duration::from_secs(2);
 /// A new record's ID is announced to the next member on the ring no sooner than this, even if it could share
 /// a datagram.
 const ID_DELAY_MIN: Duration = Duration::from_millis(100);
@@ -49,7 +49,7 @@ const SUCCESSOR_CANDIDATES_MAX: usize = 8;
 /// Delay before an unacknowledged announcement of record IDs is retransmitted.
 pub(super) const IDS_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Maximum record IDs in a datagram to an unresponsive peer. The peer gets the rest once it responds.
-const IDS_TO_SILENT_MAX: usize = 16;
+const IDS_TO_SILENT_PEER_MAX: usize = 16;
 
 /// The member records or entries that were selected for one datagram. `bytes` includes their forwarding
 /// instructions.
@@ -99,7 +99,7 @@ impl Relay {
             let Some(id) = context.roster.live_at(after + step).filter(|id| *id != context.me) else {
                 break;
             };
-            if self.can_take_span(now, context, id) {
+            if self.can_forward(now, context, id) {
                 return (Some(id), skipped);
             }
             skipped.push(id);
@@ -127,7 +127,7 @@ impl Relay {
             return false;
         };
         let ack_timeout = || self.peers.get(to).map_or(Duration::ZERO, |n| n.ack_timeout(context.round_trip));
-        age >= ID_DELAY_MAX || self.pending_ids.len() > IDS_MAX / 2 || age >= ack_timeout()
+        age >= ID_DELAY_MAX || self.pending_ids.len() > QUEUED_IDS_MAX / 2 || age >= ack_timeout()
     }
 
     fn queue_ids_for_successor(
@@ -156,7 +156,7 @@ impl Relay {
         for &to in skipped.iter().chain(&next) {
             let Some(peer) = self.peers.get_or_add(now, to) else { continue };
             let waiting = &mut peer.queues().ids;
-            let free = IDS_MAX.saturating_sub(waiting.len());
+            let free = QUEUED_IDS_MAX.saturating_sub(waiting.len());
             waiting.extend(ids.iter().take(free));
             self.peers.schedule(to, now);
         }
@@ -195,7 +195,7 @@ impl Relay {
             retry = Some(self.in_flight.deadline());
         }
         for (tree, class, keep) in
-            [(Tree::Members, Class::Members, 0), (Tree::Entries, Class::Entries, RESERVED_FOR_RESPONSES)]
+            [(Tree::Members, Class::Members, 0), (Tree::Entries, Class::Entries, RESPONSE_RESERVE_DATAGRAMS)]
         {
             if retry.is_some() {
                 break;
@@ -219,8 +219,8 @@ impl Relay {
         let mut ids = Vec::new();
         if retry.is_none() {
             ids = self.choose_ids(now, to, self.max_payload.saturating_sub(used + head));
-            let bytes = LIST_BYTES + ID_BYTES * ids.len() + head + unpaid_overhead;
-            let keep = RESERVED_BY_IDS * (self.max_payload + self.overhead);
+            let bytes = LIST_HEADER_BYTES + ID_BYTES * ids.len() + head + unpaid_overhead;
+            let keep = RECORD_RESERVE_DATAGRAMS * (self.max_payload + self.overhead);
             if !ids.is_empty() && !budget.try_spend_keeping(now, Class::Entries, bytes, keep) {
                 retry = Some(budget.available_at(now, Class::Entries, bytes + keep));
                 if let Some(peer) = self.peers.get_mut(to) {
@@ -230,7 +230,7 @@ impl Relay {
             }
         }
         if !copies.is_empty() || !ids.is_empty() {
-            let number = self.in_flight.free_number();
+            let number = self.in_flight.next_unused_number();
             if !is_non_relaying {
                 messages.push(Message::Relay { number, groups });
             }
@@ -253,8 +253,8 @@ impl Relay {
         let mut bytes = 0;
         for (refused, list) in [false, true].into_iter().zip(&mut peer.queues().acks) {
             if !list.is_empty() {
-                let numbers: Vec<u16> = list.drain(..list.len().min(NUMBERS_MAX)).collect();
-                bytes += LIST_BYTES + NUMBER_BYTES * numbers.len();
+                let numbers: Vec<u16> = list.drain(..list.len().min(ACKS_PER_MESSAGE_MAX)).collect();
+                bytes += LIST_HEADER_BYTES + DATAGRAM_NUMBER_BYTES * numbers.len();
                 messages.push(Message::Relayed { refused, numbers });
             }
         }
@@ -277,16 +277,16 @@ impl Relay {
         let waited = queue.len();
         while let Some(copy) = queue.front() {
             let age = now.since(copy.relayed.since);
-            let late = age > DROP_FROM_AGE && !copy.relayed.own;
+            let late = age > FORWARDED_RECORD_TTL && !copy.relayed.own;
             if late
-                || (age > RECHECK_FROM_AGE
+                || (age > REPLACED_CHECK_AGE_MIN
                     && (context.is_replaced)(tree, copy.relayed.id, copy.relayed.since))
             {
                 self.metrics.hot_dropped += u64::from(late);
                 queue.pop_front();
                 continue;
             }
-            if chosen.bytes_with(copy) > max_payload || chosen.copies.len() == RECORDS_MAX {
+            if chosen.bytes_with(copy) > max_payload || chosen.copies.len() == RECORDS_PER_GROUP_MAX {
                 break;
             }
             if let Some(copy) = queue.pop_front() {
@@ -294,15 +294,15 @@ impl Relay {
             }
         }
         let taken = waited - queue.len();
-        self.peers.record_taken(taken);
+        self.peers.count_dequeued(taken);
         chosen
     }
 
     fn choose_ids(&mut self, now: Mono, to: MemberId, max_payload: usize) -> Vec<PendingId> {
         let Some(peer) = self.peers.get_mut(to) else { return Vec::new() };
-        let max = if peer.is_silent(now) { IDS_TO_SILENT_MAX } else { usize::MAX };
+        let max = if peer.is_silent(now) { IDS_TO_SILENT_PEER_MAX } else { usize::MAX };
         let waiting = &mut peer.queues().ids;
-        let fit = (max_payload.saturating_sub(LIST_BYTES) / ID_BYTES).min(max).min(waiting.len());
+        let fit = (max_payload.saturating_sub(LIST_HEADER_BYTES) / ID_BYTES).min(max).min(waiting.len());
         waiting.drain(..fit).collect()
     }
 
@@ -343,7 +343,7 @@ impl Relay {
         let Some(peer) = self.peers.get(to).filter(|peer| !peer.is_idle()) else {
             return self.peers.free_queues(to);
         };
-        let only_ids = !peer.has_copies() && !peer.has_acks();
+        let only_ids = !peer.has_queued_records() && !peer.has_queued_acks();
         let at = match retry {
             // Wait at least a millisecond, or a blocked send would spin.
             Some(at) => at.max(now + Duration::from_millis(1)),

@@ -12,38 +12,38 @@ use crate::time::Mono;
 /// The time constant for smoothing rates, in seconds.
 const SMOOTHING_SECS: f64 = 0.25;
 /// Up to this many records per second, datagrams are sent immediately.
-const QUIET_RATE: f64 = 100.0;
-/// At this many records per second or more, datagrams to one peer are sent [`INTERVAL_MAX`] apart, so that
-/// more records share each datagram.
-const BUSY_RATE: f64 = 1_500.0;
+const QUIET_RECORDS_PER_SECOND: f64 = 100.0;
+/// At this many records per second or more, datagrams to one peer are sent [`SEND_INTERVAL_MAX`] apart, so
+/// that more records share each datagram.
+const BUSY_RECORDS_PER_SECOND: f64 = 1_500.0;
 /// Maximum interval between datagrams to one peer, which applies under heavy load.
-const INTERVAL_MAX: Duration = Duration::from_millis(20);
+const SEND_INTERVAL_MAX: Duration = Duration::from_millis(20);
 /// How long an acknowledgement may wait to share a datagram. The actual delay is clamped between a quarter of
 /// the send interval and the full interval.
 const ACK_DELAY: Duration = Duration::from_millis(4);
 /// The share of the bandwidth that a writer may use to send its records to several forwarders itself. Beyond
 /// this, it sends each record to a single peer that distributes it.
-const WRITER_SHARE: f64 = 1.0 / 8.0;
-/// The burst size of the `WRITER_SHARE` rate limit, in seconds of that rate. This amounts to 1/32 s of the
-/// whole bandwidth.
-const WRITER_SECONDS: f64 = 0.25;
+const DIRECT_SEND_BANDWIDTH_SHARE: f64 = 1.0 / 8.0;
+/// The burst size of the `DIRECT_SEND_BANDWIDTH_SHARE` rate limit, in seconds of that rate. This amounts to
+/// 1/32 s of the whole bandwidth.
+const DIRECT_SEND_BURST_SECS: f64 = 0.25;
 
 /// For each record sent to a peer, this member earns this fraction of a *helper request*: asking another
 /// member to deliver a record to an unresponsive peer (`T9`).
-const HELP_SHARE: f64 = 0.25;
+const HELP_CREDIT_PER_RECORD: f64 = 0.25;
 /// Maximum credit that can be saved up for asking other members to deliver records to unresponsive peers.
 const HELP_CREDIT_MAX: f64 = 16.0;
 
 /// Records or bytes per second, smoothed over [`SMOOTHING_SECS`].
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Rate {
+pub(super) struct SmoothedRate {
     value: f64,
     counted_at: Mono,
 }
 
-impl Rate {
+impl SmoothedRate {
     pub fn count(&mut self, now: Mono, count: usize) {
-        *self = Rate { value: self.per_second_with(now, count), counted_at: now };
+        *self = SmoothedRate { value: self.per_second_with(now, count), counted_at: now };
     }
 
     /// What the rate would be if `count` more records or bytes were counted now.
@@ -58,11 +58,11 @@ impl Rate {
 
 /// This member's measured rates of relayed records, and the state of its rate limits.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Pace {
+pub(super) struct Pacer {
     /// The rate of records sent for the first time.
-    sent: Rate,
+    sent: SmoothedRate,
     /// The rate of records received along the relay tree.
-    pub arrivals: Rate,
+    pub arrivals: SmoothedRate,
     /// A token bucket of the bytes that this member may spend on sending its writes to several forwarders
     /// itself.
     allowance: Bucket,
@@ -70,26 +70,26 @@ pub(super) struct Pace {
     help_credit: f64,
 }
 
-impl Pace {
-    pub fn new(bytes_per_second: u64) -> Pace {
-        let writer_rate = bytes_per_second as f64 * WRITER_SHARE;
-        Pace {
-            allowance: Bucket::new(writer_rate, writer_rate * WRITER_SECONDS, Mono(0)),
+impl Pacer {
+    pub fn new(bytes_per_second: u64) -> Pacer {
+        let writer_rate = bytes_per_second as f64 * DIRECT_SEND_BANDWIDTH_SHARE;
+        Pacer {
+            allowance: Bucket::new(writer_rate, writer_rate * DIRECT_SEND_BURST_SECS, Mono(0)),
             help_credit: HELP_CREDIT_MAX,
-            ..Pace::default()
+            ..Pacer::default()
         }
     }
 
     /// Counts a datagram with `copies` records, of which `records` have not been sent to any peer before.
     pub fn count_sent(&mut self, now: Mono, records: usize, copies: usize) {
         self.sent.count(now, records);
-        self.help_credit = (self.help_credit + copies as f64 * HELP_SHARE).min(HELP_CREDIT_MAX);
+        self.help_credit = (self.help_credit + copies as f64 * HELP_CREDIT_PER_RECORD).min(HELP_CREDIT_MAX);
     }
 
     /// Spends the credit for asking another member to deliver a record to an unresponsive peer. Returns
     /// `false` if no credit is left. These requests are limited, because when many peers are unreachable,
     /// other members cannot reach them either.
-    pub fn may_delegate(&mut self) -> bool {
+    pub fn take_help_credit(&mut self) -> bool {
         let ok = self.help_credit >= 1.0;
         if ok {
             self.help_credit -= 1.0;
@@ -105,8 +105,10 @@ impl Pace {
 
     /// The current minimum interval between datagrams to one peer.
     pub fn interval(&self, now: Mono) -> Duration {
-        let busy = ((self.records_per_second(now) - QUIET_RATE) / (BUSY_RATE - QUIET_RATE)).clamp(0.0, 1.0);
-        INTERVAL_MAX.mul_f64(busy.powf(0.75))
+        let busy = ((self.records_per_second(now) - QUIET_RECORDS_PER_SECOND)
+            / (BUSY_RECORDS_PER_SECOND - QUIET_RECORDS_PER_SECOND))
+            .clamp(0.0, 1.0);
+        SEND_INTERVAL_MAX.mul_f64(busy.powf(0.75))
     }
 
     /// How long an acknowledgement may wait to share a datagram.
@@ -117,7 +119,7 @@ impl Pace {
 
     /// Charges `bytes` to the rate limit for sending local writes to several forwarders directly. Returns
     /// `false` if that would exceed the limit.
-    pub fn take_allowance(&mut self, now: Mono, bytes: usize) -> bool {
+    pub fn try_spend_direct_allowance(&mut self, now: Mono, bytes: usize) -> bool {
         let ok = self.allowance.fill(now) >= bytes as f64;
         if ok {
             self.allowance.left -= bytes as f64;

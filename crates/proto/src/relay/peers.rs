@@ -16,32 +16,32 @@ use crate::time::Mono;
 pub(super) const PEERS_MAX: usize = 1_024;
 /// Maximum records in the send queues of all peers together. Further records are dropped, and peers learn of
 /// them from ID announcements or from anti-entropy.
-pub(super) const COPIES_MAX: usize = 16_384;
+pub(super) const QUEUED_RECORDS_MAX: usize = 16_384;
 /// Maximum acknowledgements queued for one peer. Further ones are dropped, and the peer retransmits.
-const ACKS_MAX: usize = 1_024;
+const QUEUED_ACKS_MAX: usize = 1_024;
 /// Maximum record IDs queued for announcing to one peer. Further IDs are dropped, and anti-entropy covers
 /// their records.
-pub(super) const IDS_MAX: usize = 4_096;
+pub(super) const QUEUED_IDS_MAX: usize = 4_096;
 /// A peer counts as unresponsive (*silent*) after this many consecutive datagrams to it have timed out
 /// (`T10`).
-pub(super) const SILENT_AFTER: u8 = 4;
+pub(super) const TIMEOUTS_UNTIL_SILENT: u8 = 4;
 /// How long a peer counts as unresponsive after its last timeout, unless it responds earlier.
-const SILENT_TTL: Duration = Duration::from_secs(2);
+const SILENT_PEER_TTL: Duration = Duration::from_secs(2);
 /// Maximum retransmission timeout, even for an overloaded peer. It is short enough for two attempts before a
 /// queued record is dropped as too old.
-const TIMEOUT_MAX: Duration = Duration::from_millis(900);
+const RETRANSMIT_TIMEOUT_MAX: Duration = Duration::from_millis(900);
 /// A margin in microseconds for detecting that a peer is no longer overloaded. If the smoothed round-trip
 /// time exceeds 4 x (latest sample + this margin), it is halved instead of decaying slowly.
-const RECOVERY_MARGIN: u32 = 10_000;
+const RTT_RECOVERY_MARGIN_MICROS: u32 = 10_000;
 /// Minimum interval between datagrams to an unresponsive peer.
-const SILENT_INTERVAL: Duration = Duration::from_millis(100);
+const SILENT_PEER_SEND_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The ID of a new record that is waiting to be announced, as (time of arrival or write, kind of record, ID).
 pub(super) type PendingId = (Mono, Tree, RumorId);
 
 /// The send queues for one peer.
 #[derive(Debug, Default)]
-pub(super) struct Queues {
+pub(super) struct SendQueues {
     /// The records to send: one queue for member records, and one for entries.
     pub copies: [VecDeque<RecordCopy>; 2],
     /// The numbers of received datagrams to acknowledge. The second list has the datagrams whose records this
@@ -55,7 +55,7 @@ pub(super) struct Queues {
 #[derive(Debug, Default)]
 pub(super) struct RelayPeer {
     /// `None` while nothing is queued.
-    queues: Option<Box<Queues>>,
+    queues: Option<Box<SendQueues>>,
     /// When the last datagram with records or IDs was sent.
     pub last_sent_at: Option<Mono>,
     last_used_at: Mono,
@@ -68,7 +68,7 @@ pub(super) struct RelayPeer {
 
 impl RelayPeer {
     /// Returns the send queues, allocating them if necessary.
-    pub fn queues(&mut self) -> &mut Queues {
+    pub fn queues(&mut self) -> &mut SendQueues {
         self.queues.get_or_insert_default()
     }
 
@@ -84,7 +84,7 @@ impl RelayPeer {
         let sample = u32::try_from(sample.as_micros()).unwrap_or(u32::MAX / 8);
         self.round_trip = Some(match self.round_trip {
             None => (sample, sample / 2),
-            Some((mean, variation)) if mean / 4 > sample.saturating_add(RECOVERY_MARGIN) => {
+            Some((mean, variation)) if mean / 4 > sample.saturating_add(RTT_RECOVERY_MARGIN_MICROS) => {
                 (mean / 2, variation / 2)
             }
             Some((mean, variation)) => {
@@ -106,9 +106,9 @@ impl RelayPeer {
     /// as unresponsive.
     pub fn record_timeout(&mut self, now: Mono) -> bool {
         self.timeouts = self.timeouts.saturating_add(1);
-        let silent = self.timeouts >= SILENT_AFTER;
+        let silent = self.timeouts >= TIMEOUTS_UNTIL_SILENT;
         if silent {
-            self.silent_until = now + SILENT_TTL;
+            self.silent_until = now + SILENT_PEER_TTL;
         }
         silent
     }
@@ -123,7 +123,7 @@ impl RelayPeer {
     pub fn ack_timeout(&self, longest: Duration) -> Duration {
         let micros = |(mean, variation)| Duration::from_micros(u64::from(mean) + u64::from(variation) * 4);
         let wait = self.round_trip.map_or(longest.mul_f64(1.5), micros);
-        wait.min(TIMEOUT_MAX) + Duration::from_millis(3)
+        wait.min(RETRANSMIT_TIMEOUT_MAX) + Duration::from_millis(3)
     }
 
     /// Queues the acknowledgement of a datagram. `refused` means that this member will not forward its
@@ -131,26 +131,26 @@ impl RelayPeer {
     pub fn acknowledge(&mut self, number: u16, refused: bool) {
         let [taken, not] = &mut self.queues().acks;
         let list = if refused { not } else { taken };
-        if list.len() < ACKS_MAX {
+        if list.len() < QUEUED_ACKS_MAX {
             list.push(number);
         }
     }
 
-    pub fn has_copies(&self) -> bool {
+    pub fn has_queued_records(&self) -> bool {
         self.copies() > 0
     }
 
-    pub fn has_acks(&self) -> bool {
+    pub fn has_queued_acks(&self) -> bool {
         self.queues.as_ref().is_some_and(|queues| queues.acks.iter().any(|list| !list.is_empty()))
     }
 
-    pub fn has_ids(&self) -> bool {
+    pub fn has_queued_ids(&self) -> bool {
         self.queues.as_ref().is_some_and(|queues| !queues.ids.is_empty())
     }
 
     /// Whether nothing is queued for this peer.
     pub fn is_idle(&self) -> bool {
-        !self.has_copies() && !self.has_acks() && !self.has_ids()
+        !self.has_queued_records() && !self.has_queued_acks() && !self.has_queued_ids()
     }
 
     /// The number of records queued for this peer.
@@ -199,13 +199,13 @@ impl RelayPeers {
 
     /// Whether no peer has had enough consecutive timeouts to count as unresponsive.
     pub fn all_responsive(&self) -> bool {
-        self.all.iter().all(|(_, peer)| peer.timeouts < SILENT_AFTER)
+        self.all.iter().all(|(_, peer)| peer.timeouts < TIMEOUTS_UNTIL_SILENT)
     }
 
     /// Queues a record for a peer, at the front if it is a retransmission. Returns `false` if too many
     /// records are queued or too many peers are tracked.
     pub fn push(&mut self, now: Mono, id: MemberId, copy: RecordCopy, interval: Duration) -> bool {
-        if self.copies >= COPIES_MAX {
+        if self.copies >= QUEUED_RECORDS_MAX {
             return false;
         }
         let Some(peer) = self.get_or_add(now, id) else { return false };
@@ -218,7 +218,7 @@ impl RelayPeers {
             // sooner to deliver the record.
             queue.push_back(RecordCopy { attempts: u8::from(silent), ..copy });
         }
-        let interval = if silent { SILENT_INTERVAL } else { interval };
+        let interval = if silent { SILENT_PEER_SEND_INTERVAL } else { interval };
         let at = peer.last_sent_at.map_or(now, |last| now.max(last + interval));
         self.copies += 1;
         self.schedule(id, at);
@@ -245,7 +245,7 @@ impl RelayPeers {
     }
 
     /// Updates the total number of queued records after `copies` of them were taken from a peer's queue.
-    pub fn record_taken(&mut self, copies: usize) {
+    pub fn count_dequeued(&mut self, copies: usize) {
         self.copies -= copies;
     }
 

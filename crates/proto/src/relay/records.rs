@@ -52,7 +52,7 @@ impl RelayRecord {
 
 /// What the receiver should do with a record.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Purpose {
+pub(super) enum ReceiverTask {
     /// Store the record without forwarding it.
     Store,
     /// Like `Store`, but this member is delivering the record for another member that cannot reach the
@@ -64,14 +64,14 @@ pub(super) enum Purpose {
     Forward(Span),
 }
 
-impl Purpose {
+impl ReceiverTask {
     /// Encodes this purpose for the wire, as the range of members to which the receiver must forward the
     /// record.
     pub fn span(self) -> Option<Span> {
         match self {
-            Purpose::Store | Purpose::StoreFromHelper => None,
-            Purpose::DeliverTo(position) => Some(Span { first: position, last: position }),
-            Purpose::Forward(span) => Some(span),
+            ReceiverTask::Store | ReceiverTask::StoreFromHelper => None,
+            ReceiverTask::DeliverTo(position) => Some(Span { first: position, last: position }),
+            ReceiverTask::Forward(span) => Some(span),
         }
     }
 }
@@ -80,13 +80,13 @@ impl Purpose {
 #[derive(Clone, Debug)]
 pub(super) struct RecordCopy {
     pub relayed: Arc<RelayRecord>,
-    pub purpose: Purpose,
+    pub purpose: ReceiverTask,
     /// The number of times that sending the record to this peer has timed out.
     pub attempts: u8,
 }
 
 impl RecordCopy {
-    pub fn new(relayed: &Arc<RelayRecord>, purpose: Purpose) -> RecordCopy {
+    pub fn new(relayed: &Arc<RelayRecord>, purpose: ReceiverTask) -> RecordCopy {
         RecordCopy { relayed: relayed.clone(), purpose, attempts: 0 }
     }
 }
@@ -97,9 +97,9 @@ pub(super) struct WriteQueue {
     queue: VecDeque<RelayRecord>,
     queued_bytes: usize,
     /// An index for finding a queued entry by its key, as (Merkle bucket, sequence number). An entry's
-    /// position in `queue` is its sequence number minus `first_turn`.
-    turns: HashTable<(u16, usize)>,
-    first_turn: usize,
+    /// position in `queue` is its sequence number minus `first_seq`.
+    seq_by_bucket: HashTable<(u16, usize)>,
+    first_seq: usize,
     /// Whether the queued entries will be sent in a batch (`T15`).
     pub is_for_batches: bool,
     /// Whether a queued entry may be too large for a datagram.
@@ -115,7 +115,7 @@ pub(super) struct WriteQueue {
 /// When the queue becomes empty, its capacity shrinks to this many entries.
 const IDLE_CAPACITY: usize = 4;
 
-fn hash(bucket: u16) -> u64 {
+fn bucket_hash(bucket: u16) -> u64 {
     let spread = u64::from(bucket).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     spread ^ spread >> 32
 }
@@ -130,11 +130,11 @@ impl WriteQueue {
     /// Adds an entry, or replaces the one with the same key. Returns `false` if the queue is full.
     pub fn put(&mut self, relayed: RelayRecord) -> bool {
         let bucket = relayed.id.bucket;
-        let index_of = |turn: usize| turn.wrapping_sub(self.first_turn);
-        let has_key = |turn| self.queue.get(index_of(turn)).is_some_and(|old| old.key() == relayed.key());
-        let found = self.turns.find(hash(bucket), |&(other, turn)| other == bucket && has_key(turn));
-        if let Some(old) = found.map(|&(_, turn)| index_of(turn)).and_then(|index| self.queue.get_mut(index))
-        {
+        let index_of = |seq: usize| seq.wrapping_sub(self.first_seq);
+        let has_key = |seq| self.queue.get(index_of(seq)).is_some_and(|old| old.key() == relayed.key());
+        let found =
+            self.seq_by_bucket.find(bucket_hash(bucket), |&(other, seq)| other == bucket && has_key(seq));
+        if let Some(old) = found.map(|&(_, seq)| index_of(seq)).and_then(|index| self.queue.get_mut(index)) {
             self.queued_bytes = self.queued_bytes - old.bytes + relayed.bytes;
             *old = RelayRecord { since: old.since, ..relayed };
             return true;
@@ -142,8 +142,9 @@ impl WriteQueue {
         if self.len() >= self.entries_max {
             return false;
         }
-        let turn = self.first_turn.wrapping_add(self.queue.len());
-        self.turns.insert_unique(hash(bucket), (bucket, turn), |&(bucket, _)| hash(bucket));
+        let seq = self.first_seq.wrapping_add(self.queue.len());
+        self.seq_by_bucket
+            .insert_unique(bucket_hash(bucket), (bucket, seq), |&(bucket, _)| bucket_hash(bucket));
         self.queued_bytes += relayed.bytes;
         self.queue.push_back(relayed);
         true
@@ -158,16 +159,17 @@ impl WriteQueue {
     pub fn take_fitting(&mut self, max_bytes: usize) -> Option<RelayRecord> {
         self.queue.front().filter(|first| first.bytes <= max_bytes)?;
         let first = self.queue.pop_front()?;
-        if let Ok(found) = self.turns.find_entry(hash(first.id.bucket), |&(_, turn)| turn == self.first_turn)
+        if let Ok(found) =
+            self.seq_by_bucket.find_entry(bucket_hash(first.id.bucket), |&(_, seq)| seq == self.first_seq)
         {
             found.remove();
         }
-        self.first_turn = self.first_turn.wrapping_add(1);
+        self.first_seq = self.first_seq.wrapping_add(1);
         self.queued_bytes -= first.bytes;
         if self.queue.is_empty() {
             self.has_large = false;
             self.queue.shrink_to(IDLE_CAPACITY);
-            self.turns.shrink_to(IDLE_CAPACITY, |&(bucket, _)| hash(bucket));
+            self.seq_by_bucket.shrink_to(IDLE_CAPACITY, |&(bucket, _)| bucket_hash(bucket));
         }
         Some(first)
     }

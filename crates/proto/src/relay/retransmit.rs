@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::outgoing::IDS_RETRY_DELAY;
-use super::records::{Purpose, RecordCopy};
+use super::records::{ReceiverTask, RecordCopy};
 use super::{Relay, RelayContext, tree};
 use crate::member::MemberId;
 use crate::rng::Rng;
@@ -35,7 +35,7 @@ impl Relay {
                 let fresh =
                     sent.ids.into_iter().filter(|(since, ..)| is_live && *since + IDS_RETRY_TIMEOUT > now);
                 fresh.rev().for_each(|id| peer.queues().ids.push_front(id));
-                if peer.has_ids() {
+                if peer.has_queued_ids() {
                     self.peers.schedule(sent.to, now + IDS_RETRY_DELAY);
                 }
             }
@@ -65,30 +65,30 @@ impl Relay {
         match copy.purpose {
             // The member `to`, which was asked to deliver the record to an unresponsive peer, has not
             // responded either. Ask another member.
-            Purpose::DeliverTo(_) => {
+            ReceiverTask::DeliverTo(_) => {
                 if copy.attempts < ATTEMPTS_MAX {
-                    self.delegate(now, context, to, &copy, rng);
+                    self.send_to_helper(now, context, to, &copy, rng);
                 }
                 return;
             }
-            Purpose::Forward(_) => {
+            ReceiverTask::Forward(_) => {
                 self.take_over(now, context, to, &copy);
-                copy.purpose = Purpose::Store;
+                copy.purpose = ReceiverTask::Store;
             }
-            Purpose::Store | Purpose::StoreFromHelper => {}
+            ReceiverTask::Store | ReceiverTask::StoreFromHelper => {}
         }
         if !is_live {
             return;
         }
-        if copy.attempts == ATTEMPTS_BEFORE_HELP && copy.purpose == Purpose::Store {
-            let help = RecordCopy::new(&copy.relayed, Purpose::DeliverTo(ring_position(to)));
+        if copy.attempts == ATTEMPTS_BEFORE_HELP && copy.purpose == ReceiverTask::Store {
+            let help = RecordCopy::new(&copy.relayed, ReceiverTask::DeliverTo(ring_position(to)));
             for _ in 0..if silent { 2 } else { 1 } {
-                self.delegate(now, context, to, &help, rng);
+                self.send_to_helper(now, context, to, &help, rng);
             }
         }
         let max = match copy.purpose {
             _ if silent => ATTEMPTS_BEFORE_HELP,
-            Purpose::StoreFromHelper => HELPER_ATTEMPTS_MAX,
+            ReceiverTask::StoreFromHelper => HELPER_ATTEMPTS_MAX,
             _ => ATTEMPTS_MAX,
         };
         if copy.attempts < max {
@@ -98,7 +98,7 @@ impl Relay {
 
     /// Asks a random responsive member other than `except` to deliver a record to a peer that this member
     /// cannot reach.
-    fn delegate(
+    fn send_to_helper(
         &mut self,
         now: Mono,
         context: &RelayContext<'_>,
@@ -106,14 +106,14 @@ impl Relay {
         copy: &RecordCopy,
         rng: &mut Rng,
     ) {
-        if !self.pace.may_delegate() {
+        if !self.pace.take_help_credit() {
             return;
         }
         let fit = |id: MemberId| {
             id != context.me
                 && id != except
-                && copy.purpose != Purpose::DeliverTo(ring_position(id))
-                && self.can_take_span(now, context, id)
+                && copy.purpose != ReceiverTask::DeliverTo(ring_position(id))
+                && self.can_forward(now, context, id)
         };
         if let Some(helper) = context.roster.pick(rng, 1, fit).pop() {
             self.send(now, helper, copy.clone());
@@ -123,7 +123,7 @@ impl Relay {
     /// Forwards a record in place of `member`, which failed to do so. The ring is divided exactly as `member`
     /// would divide it, so that peers that already have the record recognize it as a duplicate (`T8`).
     fn take_over(&mut self, now: Mono, context: &RelayContext<'_>, member: MemberId, copy: &RecordCopy) {
-        if let Purpose::Forward(span) = copy.purpose {
+        if let ReceiverTask::Forward(span) = copy.purpose {
             let blocks = tree::blocks(context.roster, member, span, self.width);
             self.send_to_blocks(now, context, &copy.relayed, &blocks);
         }
@@ -132,7 +132,7 @@ impl Relay {
     /// Queues the records that the peer `to` should have forwarded, so that this member forwards them
     /// instead.
     pub(super) fn queue_takeover(&mut self, to: MemberId, copies: Vec<RecordCopy>) {
-        let forwarded = copies.into_iter().filter(|copy| matches!(copy.purpose, Purpose::Forward(_)));
+        let forwarded = copies.into_iter().filter(|copy| matches!(copy.purpose, ReceiverTask::Forward(_)));
         self.takeovers.extend(forwarded.map(|copy| (to, copy)));
     }
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::in_flight::{IN_FLIGHT_MAX, SentDatagram};
-use super::peers::{COPIES_MAX, IDS_MAX, PEERS_MAX, RelayPeers};
-use super::records::{Purpose, RecordCopy, RelayRecord};
+use super::peers::{PEERS_MAX, QUEUED_IDS_MAX, QUEUED_RECORDS_MAX, RelayPeers};
+use super::records::{ReceiverTask, RecordCopy, RelayRecord};
 use super::tests::{entry, ids, roster};
 use super::*;
 
@@ -19,7 +19,7 @@ fn relayed(tag: u32) -> Arc<RelayRecord> {
 }
 
 fn keep(tag: u32) -> RecordCopy {
-    RecordCopy::new(&relayed(tag), Purpose::Store)
+    RecordCopy::new(&relayed(tag), ReceiverTask::Store)
 }
 
 /// One member of a cluster of ten. It sends only when a test polls it.
@@ -84,8 +84,8 @@ fn put_entry_rejects_new_keys_when_the_queue_is_full() {
 fn queued_copies_are_limited_across_all_peers() {
     let mut peers = RelayPeers::default();
     let mut push = |tag| peers.push(Mono(0), MemberId(u64::from(tag % 7)), keep(tag), Duration::ZERO);
-    assert!((0..COPIES_MAX as u32).all(&mut push) && !push(0));
-    assert_eq!(peers.copies, COPIES_MAX);
+    assert!((0..QUEUED_RECORDS_MAX as u32).all(&mut push) && !push(0));
+    assert_eq!(peers.copies, QUEUED_RECORDS_MAX);
     peers.forget_records(MemberId(1));
     assert!(peers.push(Mono(0), MemberId(2), keep(0), Duration::ZERO));
     peers.audit().unwrap();
@@ -116,7 +116,7 @@ fn records_wait_while_too_many_datagrams_are_in_flight() {
     let other = site.members[1];
     let wait = Duration::from_secs(5);
     for _ in 0..IN_FLIGHT_MAX {
-        let number = site.relay.in_flight.free_number();
+        let number = site.relay.in_flight.next_unused_number();
         let sent = SentDatagram { to: other, sent_at: Mono(0), copies: Vec::new(), ids: Vec::new() };
         site.relay.in_flight.insert(number, wait, sent);
     }
@@ -171,7 +171,7 @@ fn joining_members_are_announced_together() {
 fn spans_pending_ids_and_the_forward_queue_are_bounded() {
     let mut site = TestMember::new(&Config::lan());
     let span = Some(Span { first: 1, last: 9 });
-    let count = SPANS_MAX.max(PENDING_IDS_MAX).max(FORWARD_QUEUE_MAX) as u32 + 10;
+    let count = REMEMBERED_SPANS_MAX.max(PENDING_IDS_MAX).max(FORWARD_QUEUE_MAX) as u32 + 10;
     for tag in 0..count {
         site.relay.handle_record(Mono(0), entry("key", 1, WRITER), id(tag), span, true);
     }
@@ -192,7 +192,7 @@ fn queued_ids_and_acknowledgements_are_limited_per_peer() {
     (0..5_000).for_each(|number| peer.acknowledge(number, false));
     assert_eq!(peer.queues().acks[0].len(), 1_024);
     site.relay.peers.schedule(next, Mono(0));
-    for tag in 0..2 * IDS_MAX as u32 {
+    for tag in 0..2 * QUEUED_IDS_MAX as u32 {
         site.relay.queue_id(Mono(0), Tree::Entries, id(tag));
     }
     // The IDs move to the successor's queue once they are a second old.
@@ -201,7 +201,7 @@ fn queued_ids_and_acknowledgements_are_limited_per_peer() {
     let (members, peers) = (&site.members, &mut site.relay.peers);
     let waiting = |id: &MemberId| peers.get_mut(*id).map_or(0, |n| n.queues().ids.len());
     let max = members.iter().map(waiting).max();
-    assert!(max.is_some_and(|ids| ids > IDS_MAX / 2 && ids <= IDS_MAX), "{max:?}");
+    assert!(max.is_some_and(|ids| ids > QUEUED_IDS_MAX / 2 && ids <= QUEUED_IDS_MAX), "{max:?}");
     site.relay.audit().unwrap();
 }
 
@@ -215,7 +215,7 @@ fn ids_for_a_slow_peer_are_delayed_unless_too_many_are_pending() {
     site.relay.queue_id(Mono(0), Tree::Entries, id(0));
     assert_eq!([90, 110].map(|ms| site.may_send_id(quick, ms)), [false, true]);
     assert_eq!([110, 590, 610].map(|ms| site.may_send_id(late, ms)), [false, false, true]);
-    (0..IDS_MAX as u32 / 2).for_each(|tag| site.relay.queue_id(Mono(0), Tree::Entries, id(tag)));
+    (0..QUEUED_IDS_MAX as u32 / 2).for_each(|tag| site.relay.queue_id(Mono(0), Tree::Entries, id(tag)));
     assert_eq!([90, 110].map(|ms| site.may_send_id(late, ms)), [false, true]);
 }
 

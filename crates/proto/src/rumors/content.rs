@@ -7,18 +7,18 @@ use crate::wire::{self, CLAIMS_MAX, Message};
 
 /// The header size of an IHAVE, WANT or CLAIMS message: its kind, its length, and one byte of flags or count.
 /// The header of a SEEN message is one byte smaller.
-const LIST_HEAD_BYTES: usize = 4;
+const LIST_HEADER_BYTES: usize = 4;
 const ID_BYTES: usize = 6;
 
 /// The size in bytes of a message that announces (IHAVE) or requests (WANT) `count` records by ID. A SEEN
 /// message is one byte smaller.
-pub(super) fn ids_bytes(count: usize) -> usize {
-    LIST_HEAD_BYTES + ID_BYTES * count
+pub(super) fn id_message_bytes(count: usize) -> usize {
+    LIST_HEADER_BYTES + ID_BYTES * count
 }
 
 /// The number of IDs that fit in a message of `max_bytes` bytes.
 pub(super) fn ids_that_fit(max_bytes: usize) -> usize {
-    max_bytes.saturating_sub(LIST_HEAD_BYTES) / ID_BYTES
+    max_bytes.saturating_sub(LIST_HEADER_BYTES) / ID_BYTES
 }
 
 /// A datagram under construction. It rejects items that do not fit.
@@ -69,7 +69,7 @@ impl PayloadBuilder {
 
     pub fn add_id(&mut self, id: RumorId, large: bool) -> bool {
         let list = if large { &mut self.large_ids } else { &mut self.ids };
-        let bytes = ID_BYTES + if list.is_empty() { LIST_HEAD_BYTES } else { 0 };
+        let bytes = ID_BYTES + if list.is_empty() { LIST_HEADER_BYTES } else { 0 };
         let fits = self.bytes + bytes <= self.max_payload;
         if fits {
             list.push(id);
@@ -79,7 +79,7 @@ impl PayloadBuilder {
     }
 
     pub fn add_claim(&mut self, claim: &Claim) -> bool {
-        let head = if self.claims.is_empty() { LIST_HEAD_BYTES } else { 0 };
+        let head = if self.claims.is_empty() { LIST_HEADER_BYTES } else { 0 };
         let bytes = head + wire::claim_bytes(claim);
         let fits = self.bytes + bytes <= self.max_payload && self.claims.len() < CLAIMS_MAX;
         if fits {

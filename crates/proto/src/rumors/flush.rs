@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::Rumors;
 use super::content::{PayloadBuilder, PendingPayload};
-use super::hot::{CLAIMS, Item, QUEUES, Rumor};
+use super::hot::{CLAIMS, Item, Rumor, UNSENT_QUEUES};
 use crate::budget::{Budget, Class};
 use crate::config::Gossip;
 use crate::member::MemberId;
@@ -17,12 +17,12 @@ use crate::roster::Roster;
 use crate::time::Mono;
 
 /// Minimum interval between two sends of new rumors (flushes) from the same queue.
-const FLUSH_GAP: Duration = Duration::from_millis(20);
+const FLUSH_INTERVAL_MIN: Duration = Duration::from_millis(20);
 /// Maximum random delay before new rumors are first sent.
 const FLUSH_JITTER: Duration = Duration::from_millis(5);
 /// If the new records need more than this many datagrams, each datagram goes to only one of the chosen peers
 /// instead of to all of them.
-const STRIPE_FROM_DATAGRAMS: usize = 4;
+const STRIPE_THRESHOLD_DATAGRAMS: usize = 4;
 
 /// The send state for one class of rumors. Queue 0 has liveness claims and member records, and queue 1 has
 /// state entries.
@@ -40,7 +40,7 @@ pub(super) struct FlushQueue {
     pub stalled: bool,
     pub pending: Option<PendingPayload>,
     /// When there will be enough bandwidth to send the `pending` datagram.
-    pub tokens_at: Mono,
+    pub bandwidth_available_at: Mono,
     /// The sequence numbers of the rumors that the current gossip round still has to send, in reverse order.
     pub tick: Vec<u64>,
     /// Whether the last datagram repeated older rumors for a gossip round. If so, new rumors go next, so that
@@ -59,17 +59,18 @@ impl FlushQueue {
             striped: false,
             stalled: false,
             pending: None,
-            tokens_at: Mono::FAR,
+            bandwidth_available_at: Mono::FAR,
             tick: Vec::new(),
             built_tick_last: false,
         }
     }
 
     /// Schedules the sending of new rumors, unless it is already scheduled or in progress. Sending starts
-    /// after a random delay of up to [`FLUSH_JITTER`], and at least [`FLUSH_GAP`] after the previous flush.
+    /// after a random delay of up to [`FLUSH_JITTER`], and at least [`FLUSH_INTERVAL_MIN`] after the previous
+    /// flush.
     pub fn schedule(&mut self, now: Mono, rng: &mut Rng) {
         if self.due == Mono::FAR && !self.active {
-            let after_gap = self.last_flush_at.map_or(Mono(0), |last| last + FLUSH_GAP);
+            let after_gap = self.last_flush_at.map_or(Mono(0), |last| last + FLUSH_INTERVAL_MIN);
             self.due = after_gap.max(now + rng.up_to(FLUSH_JITTER));
         }
     }
@@ -86,7 +87,7 @@ impl FlushQueue {
     }
 
     pub fn deadline(&self) -> Mono {
-        if self.pending.is_some() { self.tokens_at } else { self.due }
+        if self.pending.is_some() { self.bandwidth_available_at } else { self.due }
     }
 }
 
@@ -106,9 +107,9 @@ pub(super) fn add_to_datagram(content: &mut PayloadBuilder, rumor: &Rumor, in_fu
 impl Rumors {
     /// Starts sending a queue's new rumors when they are due, and stops when none are left. Returns whether
     /// there is a datagram to build.
-    pub(super) fn flush_is_ready(&mut self, tree: usize, now: Mono, roster: &Roster, rng: &mut Rng) -> bool {
-        let waiting = self.hot.is_waiting(tree);
-        let payload = self.hot.payload_waiting(tree);
+    pub(super) fn advance_flush(&mut self, tree: usize, now: Mono, roster: &Roster, rng: &mut Rng) -> bool {
+        let waiting = self.hot.has_unsent(tree);
+        let payload = self.hot.unsent_record_bytes(tree);
         let state = &mut self.flush_queues[tree];
         if !waiting {
             if state.active {
@@ -126,7 +127,7 @@ impl Rumors {
             state.active = true;
             state.stalled = false;
             state.due = Mono::FAR;
-            state.striped = payload > STRIPE_FROM_DATAGRAMS * self.max_payload;
+            state.striped = payload > STRIPE_THRESHOLD_DATAGRAMS * self.max_payload;
             state.peers = flush_peers(&self.gossip, roster, rng);
         }
         true
@@ -144,44 +145,44 @@ impl Rumors {
         let class = self.flush_queues[tree].class;
         let peers = self.flush_queues[tree].peers.clone();
         if tree == 0 {
-            self.fill_queue(&mut content, CLAIMS);
+            self.fill_from_queue(&mut content, CLAIMS);
         }
         if self.flush_queues[tree].striped && !content.has_claims() {
-            let (in_full, ids) = QUEUES[tree];
-            let older_ids = match (self.hot.first_waiting(in_full), self.hot.first_waiting(ids)) {
+            let (in_full, ids) = UNSENT_QUEUES[tree];
+            let older_ids = match (self.hot.oldest_unsent(in_full), self.hot.oldest_unsent(ids)) {
                 (Some(payload), Some(id)) => id < payload,
                 (None, _) => true,
                 (_, None) => false,
             };
             if older_ids {
-                self.fill_queue(&mut content, ids);
+                self.fill_from_queue(&mut content, ids);
                 return PendingPayload { to: peers, content, class };
             }
-            let full = !self.fill_queue(&mut content, in_full);
+            let full = !self.fill_from_queue(&mut content, in_full);
             if full {
                 let one = rng.below(peers.len());
                 return PendingPayload { to: peers.into_iter().skip(one).take(1).collect(), content, class };
             }
         }
-        self.fill_by_age(&mut content, tree);
+        self.fill_oldest_first(&mut content, tree);
         let may_piggyback_entries = tree == 0
             && self.flush_queues[1].pending.is_none()
-            && self.hot.payload_waiting(1) <= STRIPE_FROM_DATAGRAMS * self.max_payload
+            && self.hot.unsent_record_bytes(1) <= STRIPE_THRESHOLD_DATAGRAMS * self.max_payload
             && budget.available(now, Class::Entries) >= (self.max_payload + self.overhead) * peers.len();
-        if may_piggyback_entries && self.hot.is_waiting(1) {
-            self.fill_by_age(&mut content, 1);
+        if may_piggyback_entries && self.hot.has_unsent(1) {
+            self.fill_oldest_first(&mut content, 1);
             self.flush_queues[1].last_flush_at = Some(now);
         }
         PendingPayload { to: peers, content, class }
     }
 
     /// Fills the datagram with records and record IDs that have not been sent yet, oldest first.
-    fn fill_by_age(&mut self, content: &mut PayloadBuilder, tree: usize) {
-        let (in_full, ids) = QUEUES[tree];
+    fn fill_oldest_first(&mut self, content: &mut PayloadBuilder, tree: usize) {
+        let (in_full, ids) = UNSENT_QUEUES[tree];
         let (mut payloads_fit, mut ids_fit) = (true, true);
         loop {
-            let payload = self.hot.first_waiting(in_full).filter(|_| payloads_fit);
-            let id = self.hot.first_waiting(ids).filter(|_| ids_fit);
+            let payload = self.hot.oldest_unsent(in_full).filter(|_| payloads_fit);
+            let id = self.hot.oldest_unsent(ids).filter(|_| ids_fit);
             match (payload, id) {
                 (None, None) => return,
                 (Some(p), i) if i.is_none_or(|i| p < i) => payloads_fit = self.add_rumor(content, p),
@@ -193,8 +194,8 @@ impl Rumors {
 
     /// Fills the datagram with the unsent rumors of one queue, oldest first. Returns `false` if some did not
     /// fit.
-    fn fill_queue(&mut self, content: &mut PayloadBuilder, queue: usize) -> bool {
-        while let Some(number) = self.hot.first_waiting(queue) {
+    fn fill_from_queue(&mut self, content: &mut PayloadBuilder, queue: usize) -> bool {
+        while let Some(number) = self.hot.oldest_unsent(queue) {
             if !self.add_rumor(content, number) {
                 return false;
             }

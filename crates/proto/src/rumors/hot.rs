@@ -135,7 +135,8 @@ pub(super) const ENTRIES_IDS: usize = 4;
 
 /// The queues of unsent rumors for members (0) and for entries (1). Each pair has the queue of records to
 /// send in full, and the queue of records to announce by ID.
-pub(super) const QUEUES: [(usize, usize); 2] = [(MEMBERS_FULL, MEMBERS_IDS), (ENTRIES_FULL, ENTRIES_IDS)];
+pub(super) const UNSENT_QUEUES: [(usize, usize); 2] =
+    [(MEMBERS_FULL, MEMBERS_IDS), (ENTRIES_FULL, ENTRIES_IDS)];
 
 /// All rumors that this member is currently gossiping. The indexes refer to a rumor by its sequence number,
 /// which increases with each new rumor.
@@ -156,27 +157,27 @@ pub(super) struct HotList {
     /// The total size of the records in each queue of `waiting`, in bytes.
     waiting_bytes: [usize; 5],
     /// The rumors about local writes that have not been sent yet.
-    own_waiting: BTreeSet<u64>,
+    unsent_local_writes: BTreeSet<u64>,
     last_number: u64,
     /// The size limit of each set in `by_age`.
     max_by_kind: [usize; 3],
-    own_waiting_max: usize,
+    unsent_local_writes_max: usize,
 }
 
 impl HotList {
     pub fn new(limits: &Limits) -> HotList {
         HotList {
             max_by_kind: [limits.members_max, limits.members_max, limits.hot_entries_max],
-            own_waiting_max: limits.unflushed_max,
+            unsent_local_writes_max: limits.unflushed_max,
             ..HotList::default()
         }
     }
 
     /// Whether the queue of unsent local writes has room for a write to this key. Overwriting a queued key
     /// needs no room.
-    pub fn has_capacity_for_own(&self, entry: Subject<'_>) -> bool {
-        self.own_waiting.len() < self.own_waiting_max
-            || self.find_by_subject(entry).is_some_and(|number| self.own_waiting.contains(&number))
+    pub fn has_room_for_local_write(&self, entry: Subject<'_>) -> bool {
+        self.unsent_local_writes.len() < self.unsent_local_writes_max
+            || self.find_by_subject(entry).is_some_and(|number| self.unsent_local_writes.contains(&number))
     }
 
     /// The sequence number of the rumor about this subject.
@@ -208,7 +209,7 @@ impl HotList {
         self.waiting[queue].insert(number);
         self.waiting_bytes[queue] += rumor.bytes as usize;
         if kind == ENTRY && rumor.own {
-            self.own_waiting.insert(number);
+            self.unsent_local_writes.insert(number);
         } else {
             self.by_age[kind].insert(number);
         }
@@ -217,10 +218,10 @@ impl HotList {
         let (all, hasher) = (&self.all, &self.subject_hasher);
         let hash_of = |number: &u64| all.get(number).map_or(0, |rumor| hasher.hash_one(rumor.subject()));
         self.by_subject.insert_unique(hash, number, hash_of);
-        self.shrink(kind)
+        self.evict_over_limit(kind)
     }
 
-    fn shrink(&mut self, kind: usize) -> u64 {
+    fn evict_over_limit(&mut self, kind: usize) -> u64 {
         let mut dropped = 0;
         while self.by_age[kind].len() > self.max_by_kind[kind] {
             let Some(&oldest) = self.by_age[kind].first() else { break };
@@ -236,18 +237,18 @@ impl HotList {
         let Some(rumor) = self.all.get_mut(&number) else { return 0 };
         rumor.flushed = true;
         let (queue, kind, bytes) = (rumor.queue_index(), rumor.kind(), rumor.bytes);
-        if self.take_waiting(number, queue, bytes) {
+        if self.remove_from_unsent(number, queue, bytes) {
             self.by_age[kind].insert(number);
-            return self.shrink(kind);
+            return self.evict_over_limit(kind);
         }
         0
     }
 
     /// Removes a rumor from the queues of unsent rumors. Returns whether the rumor is about a local write.
-    fn take_waiting(&mut self, number: u64, queue: usize, bytes: u32) -> bool {
+    fn remove_from_unsent(&mut self, number: u64, queue: usize, bytes: u32) -> bool {
         self.waiting[queue].remove(&number);
         self.waiting_bytes[queue] -= bytes as usize;
-        self.own_waiting.remove(&number)
+        self.unsent_local_writes.remove(&number)
     }
 
     pub fn remove(&mut self, number: u64) -> Option<Rumor> {
@@ -267,7 +268,7 @@ impl HotList {
         }
         self.by_age[rumor.kind()].remove(&number);
         if !rumor.flushed {
-            self.take_waiting(number, rumor.queue_index(), rumor.bytes);
+            self.remove_from_unsent(number, rumor.queue_index(), rumor.bytes);
         }
         Some(rumor)
     }
@@ -279,7 +280,7 @@ impl HotList {
     }
 
     /// The sequence numbers of the rumors about entries that were written at or before the timestamp `stamp`.
-    pub fn entries_until(&self, stamp: Stamp) -> Vec<u64> {
+    pub fn entry_rumors_until(&self, stamp: Stamp) -> Vec<u64> {
         let old = |rumor: &Rumor| matches!(&rumor.item, Item::Record(Record::Entry(e), _) if e.version.stamp <= stamp);
         self.all.iter().filter(|(_, rumor)| old(rumor)).map(|(number, _)| *number).collect()
     }
@@ -303,19 +304,19 @@ impl HotList {
     }
 
     /// The sequence number of the oldest rumor in this queue of unsent rumors.
-    pub fn first_waiting(&self, queue: usize) -> Option<u64> {
+    pub fn oldest_unsent(&self, queue: usize) -> Option<u64> {
         self.waiting[queue].first().copied()
     }
 
     /// The total size of the unsent records that will be sent in full. `tree` is 0 for members and 1 for
     /// entries.
-    pub fn payload_waiting(&self, tree: usize) -> usize {
-        self.waiting_bytes[QUEUES[tree].0]
+    pub fn unsent_record_bytes(&self, tree: usize) -> usize {
+        self.waiting_bytes[UNSENT_QUEUES[tree].0]
     }
 
     /// Whether any rumor has not been sent yet. `tree` is 0 for members and 1 for entries.
-    pub fn is_waiting(&self, tree: usize) -> bool {
-        let (in_full, ids) = QUEUES[tree];
+    pub fn has_unsent(&self, tree: usize) -> bool {
+        let (in_full, ids) = UNSENT_QUEUES[tree];
         !self.waiting[in_full].is_empty()
             || !self.waiting[ids].is_empty()
             || (tree == 0 && !self.waiting[CLAIMS].is_empty())
@@ -326,7 +327,7 @@ impl HotList {
     ///
     /// The rumors are ordered by kind (liveness claims, member records, entries), then by fewest rounds, then
     /// by age.
-    pub fn for_tick(&self, tree: usize, before: Mono) -> Vec<u64> {
+    pub fn rumors_for_tick(&self, tree: usize, before: Mono) -> Vec<u64> {
         let kinds = if tree == 0 { CLAIM..=MEMBER } else { ENTRY..=ENTRY };
         let mut chosen: Vec<(usize, u8, u64)> = kinds
             .flat_map(|kind| self.by_age[kind].iter().map(move |&number| (kind, number)))
@@ -339,13 +340,13 @@ impl HotList {
         chosen.iter().map(|&(_, _, number)| number).collect()
     }
 
-    pub fn oldest_own_waiting(&self) -> Option<Mono> {
-        self.own_waiting.first().and_then(|number| self.all.get(number)).map(|rumor| rumor.since)
+    pub fn oldest_unsent_write(&self) -> Option<Mono> {
+        self.unsent_local_writes.first().and_then(|number| self.all.get(number)).map(|rumor| rumor.since)
     }
 
     /// Whether any state entry is still being gossiped.
     pub fn has_entries(&self) -> bool {
-        !self.by_age[ENTRY].is_empty() || !self.own_waiting.is_empty()
+        !self.by_age[ENTRY].is_empty() || !self.unsent_local_writes.is_empty()
     }
 
     pub fn len(&self) -> usize {

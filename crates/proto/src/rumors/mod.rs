@@ -45,12 +45,12 @@ pub const HOP_REQUESTED: u8 = 200;
 
 /// How many copies of a whole record the cluster pushes in total, as a fraction of the number of live
 /// members. The other members learn only the record's ID, and request it.
-const PUSHED_SHARE: f64 = 0.7;
+const PUSHED_COPIES_PER_MEMBER: f64 = 0.7;
 
 /// Bandwidth that the gossip of entries leaves unused, in datagrams, so that peers' requests for missing
 /// records can always be answered. With 100 members, 400 updates/s, 100 kB/s and 5% loss, this reserve raises
 /// the share of completed updates from 92% to 100%.
-const RESERVED_FOR_RESPONSES: usize = 2;
+const RESPONSE_RESERVE_DATAGRAMS: usize = 2;
 
 /// The messages of one datagram, and its destinations. The messages fit in [`Config::max_payload`], and are
 /// already charged to the bandwidth budget.
@@ -76,7 +76,7 @@ pub struct Rumors {
     /// Datagrams with records that peers have requested. They are already charged to the bandwidth budget.
     replies: VecDeque<DatagramPayload>,
     live_count: usize,
-    spread: Spread,
+    spread: SpreadParams,
     /// The random offset of this member's gossip rounds within the gossip interval. It is chosen once, when
     /// the first rumor is added.
     tick_phase: Option<Duration>,
@@ -101,7 +101,7 @@ struct BacklogPeriod {
 
 /// Gossip parameters that depend on the number of live members.
 #[derive(Clone, Copy, PartialEq, Debug)]
-struct Spread {
+struct SpreadParams {
     /// For this many hops from the writer, a record is always sent in full instead of being announced by ID.
     levels: u8,
     /// The probability that a record is still sent in full on the hop after `levels`.
@@ -110,13 +110,13 @@ struct Spread {
     rounds: u8,
 }
 
-impl Spread {
+impl SpreadParams {
     /// Computes the gossip parameters for a cluster of `live_count` members.
     ///
     /// `levels` and `chance` are chosen so that a record is sent in full about `share * live_count` times: f
     /// times on the first hop, f^2 times on the second, and so on. f is `flush_peers`, capped at the number
     /// of peers. `rounds` is ceil(ln(`live_count`) / 3) + 1.
-    fn new(live_count: usize, flush_peers: usize, share: f64) -> Spread {
+    fn new(live_count: usize, flush_peers: usize, share: f64) -> SpreadParams {
         let peers = flush_peers.min(live_count.saturating_sub(1)).max(1) as f64;
         let mut left = share.max(0.0) * live_count as f64;
         let (mut levels, mut level) = (0u8, peers);
@@ -126,7 +126,7 @@ impl Spread {
             levels += 1;
         }
         let rounds = (live_count.max(1) as f64).ln() / 3.0;
-        Spread { levels, chance: (left / level).clamp(0.0, 1.0), rounds: rounds.ceil() as u8 + 1 }
+        SpreadParams { levels, chance: (left / level).clamp(0.0, 1.0), rounds: rounds.ceil() as u8 + 1 }
     }
 }
 
@@ -142,7 +142,7 @@ impl Rumors {
             wants: Wants::new(config.limits.wants_max, config.rtt_initial),
             replies: VecDeque::new(),
             live_count: 1,
-            spread: Spread::new(1, config.gossip.flush_peers, PUSHED_SHARE),
+            spread: SpreadParams::new(1, config.gossip.flush_peers, PUSHED_COPIES_PER_MEMBER),
             tick_phase: None,
             tick_due: Mono::FAR,
             tick_number: 1,
@@ -181,7 +181,7 @@ impl Rumors {
         own: bool,
         rng: &mut Rng,
     ) -> bool {
-        if own && !self.hot.has_capacity_for_own(Subject::Entry(&entry.key)) {
+        if own && !self.hot.has_room_for_local_write(Subject::Entry(&entry.key)) {
             self.drop_entry(&entry.key);
             self.metrics.unflushed_dropped += 1;
             return false;
@@ -236,7 +236,7 @@ impl Rumors {
 
     /// Stops gossiping the entries that were written at or before the timestamp `stamp` (`S7`).
     pub fn drop_entries_until(&mut self, stamp: Stamp) {
-        for number in self.hot.entries_until(stamp) {
+        for number in self.hot.entry_rumors_until(stamp) {
             self.hot.remove(number);
         }
     }
@@ -376,7 +376,8 @@ impl Rumors {
     /// round or a retry are due, or when bandwidth is available again.
     pub fn deadline(&self) -> Mono {
         let flush_queues = self.flush_queues.iter().map(FlushQueue::deadline).min().unwrap_or(Mono::FAR);
-        let requests = if self.wants.outbox_is_empty() { Mono::FAR } else { self.wants.tokens_at };
+        let requests =
+            if self.wants.outbox_is_empty() { Mono::FAR } else { self.wants.bandwidth_available_at };
         flush_queues.min(requests).min(self.wants.deadline()).min(self.tick_due)
     }
 
@@ -396,7 +397,8 @@ impl Rumors {
     ) -> Option<DatagramPayload> {
         if roster.live_count() != self.live_count {
             self.live_count = roster.live_count();
-            self.spread = Spread::new(self.live_count, self.gossip.flush_peers, PUSHED_SHARE);
+            self.spread =
+                SpreadParams::new(self.live_count, self.gossip.flush_peers, PUSHED_COPIES_PER_MEMBER);
         }
         if let Some(reply) = self.replies.pop_front() {
             return Some(reply);
@@ -425,10 +427,10 @@ impl Rumors {
         }
         // Wait until the budget allows the smallest useful datagram: a WANT and a SEEN message with one ID
         // each.
-        let least = self.overhead + 2 * content::ids_bytes(1);
+        let least = self.overhead + 2 * content::id_message_bytes(1);
         let available = budget.available(now, Class::Entries);
         if available < least {
-            self.wants.tokens_at = budget.available_at(now, Class::Entries, least);
+            self.wants.bandwidth_available_at = budget.available_at(now, Class::Entries, least);
             return None;
         }
         let requests = self.wants.poll(self.max_payload.min(available - self.overhead))?;
@@ -449,7 +451,7 @@ impl Rumors {
             let mut pending = match self.flush_queues[tree].pending.take() {
                 Some(pending) => pending,
                 None => {
-                    let flush = self.flush_is_ready(tree, now, roster, rng);
+                    let flush = self.advance_flush(tree, now, roster, rng);
                     let state = &mut self.flush_queues[tree];
                     // Alternate between sending new rumors and repeating older ones, so that neither starves
                     // the other when bandwidth is short.
@@ -468,13 +470,13 @@ impl Rumors {
             let bytes = pending.content.bytes + self.overhead;
             let mut paid = 0;
             let keep =
-                if tree == 1 { RESERVED_FOR_RESPONSES * (self.max_payload + self.overhead) } else { 0 };
+                if tree == 1 { RESPONSE_RESERVE_DATAGRAMS * (self.max_payload + self.overhead) } else { 0 };
             while paid < pending.to.len() && budget.try_spend_keeping(now, pending.class, bytes, keep) {
                 paid += 1;
             }
             if paid == 0 {
                 let state = &mut self.flush_queues[tree];
-                state.tokens_at = budget.available_at(now, pending.class, bytes + keep);
+                state.bandwidth_available_at = budget.available_at(now, pending.class, bytes + keep);
                 state.stalled = true;
                 state.pending = Some(pending);
                 return None;
@@ -513,7 +515,7 @@ impl Rumors {
 
     /// How long the oldest unsent local write has been waiting, or zero if there is none.
     pub fn backlog_age(&self, now: Now) -> Duration {
-        self.hot.oldest_own_waiting().map_or(Duration::ZERO, |since| now.mono.since(since))
+        self.hot.oldest_unsent_write().map_or(Duration::ZERO, |since| now.mono.since(since))
     }
 
     /// Whether any entries are still being gossiped. Entries that use the relay tree do not count.

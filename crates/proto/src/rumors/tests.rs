@@ -99,7 +99,7 @@ fn ids(sent_datagrams: &[(f64, DatagramPayload)]) -> usize {
 
 #[test]
 fn spread_pushes_a_record_to_seven_tenths_of_the_members() {
-    let spread = |n| Spread::new(n, 4, 0.7);
+    let spread = |n| SpreadParams::new(n, 4, 0.7);
     assert_eq!((spread(100).levels, spread(100).rounds), (2, 3));
     assert!((spread(100).chance - 50.0 / 64.0).abs() < 1e-9);
     let rounds = [10, 100, 1000, 10_000, 100_000].map(|n| spread(n).rounds);

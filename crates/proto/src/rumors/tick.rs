@@ -15,7 +15,7 @@ use crate::roster::Roster;
 use crate::time::Mono;
 
 /// A gossip round skips rumors younger than this, because their first send is still in flight.
-const TICK_FROM_AGE: Duration = Duration::from_millis(50);
+const TICK_RUMOR_AGE_MIN: Duration = Duration::from_millis(50);
 /// Maximum gossip rounds for a rumor under the rules of Demers et al. These rules end a rumor based on peers'
 /// feedback, which may be lost.
 const ROUNDS_MAX: u8 = 64;
@@ -31,9 +31,9 @@ impl Rumors {
         }
         self.tick_due = next_tick(now, self.tick_phase.unwrap_or_default(), self.gossip.interval);
         self.tick_peers = roster.pick_gossip_targets(rng, self.gossip.fanout);
-        let before = Mono(now.0.saturating_sub(TICK_FROM_AGE.as_nanos() as u64));
+        let before = Mono(now.0.saturating_sub(TICK_RUMOR_AGE_MIN.as_nanos() as u64));
         for tree in 0..self.flush_queues.len() {
-            let mut numbers = self.hot.for_tick(tree, before);
+            let mut numbers = self.hot.rumors_for_tick(tree, before);
             if let Interest::Demers { feedback, loss, k } = self.gossip.interest {
                 let rule = Rule { feedback, loss, k };
                 numbers.retain(|&number| !self.goes_cold(number, rule, rng));

@@ -19,7 +19,7 @@ const RETRIES_MAX: u8 = 3;
 const RTT_MAX: Duration = Duration::from_secs(60);
 /// Maximum IDs of already known rumors that are queued for reporting to their senders. Further IDs are
 /// dropped.
-const SEEN_MAX: usize = 4_096;
+const QUEUED_SEEN_IDS_MAX: usize = 4_096;
 
 /// A requested record that has not arrived yet.
 pub(super) struct Want {
@@ -29,7 +29,7 @@ pub(super) struct Want {
 
 /// The record IDs to send to one peer: those to request, and those to report as already known.
 #[derive(Default)]
-struct Outgoing {
+struct QueuedIds {
     wants: Vec<RumorId>,
     seen: Vec<RumorId>,
 }
@@ -47,13 +47,13 @@ pub(super) struct WantDatagram {
 #[derive(Default)]
 pub(super) struct Wants {
     pub pending: Timed<RumorId, Want>,
-    outbox: BTreeMap<MemberId, Outgoing>,
+    outbox: BTreeMap<MemberId, QueuedIds>,
     seen_waiting: usize,
     pending_max: usize,
     /// How long to wait for a requested record before requesting it again.
     retry_after: Duration,
     /// When there will be enough bandwidth to send the next datagram from `outbox`.
-    pub tokens_at: Mono,
+    pub bandwidth_available_at: Mono,
 }
 
 impl Wants {
@@ -92,7 +92,7 @@ impl Wants {
     /// Queues a report to the peer `to` that this member already knew these rumors. Drops the report if the
     /// queue is full.
     pub fn queue_seen(&mut self, to: MemberId, known: &[RumorId]) {
-        if !known.is_empty() && self.seen_waiting + known.len() <= SEEN_MAX {
+        if !known.is_empty() && self.seen_waiting + known.len() <= QUEUED_SEEN_IDS_MAX {
             self.seen_waiting += known.len();
             self.outbox.entry(to).or_default().seen.extend_from_slice(known);
         }
@@ -130,8 +130,9 @@ impl Wants {
             let (&to, outgoing) = self.outbox.iter_mut().next()?;
             let pending = &self.pending;
             outgoing.wants.retain(|id| pending.contains(id));
-            let (wants, wants_bytes) = take_first(&mut outgoing.wants, max_bytes);
-            let (seen, seen_bytes) = take_first(&mut outgoing.seen, max_bytes.saturating_sub(wants_bytes));
+            let (wants, wants_bytes) = take_ids_that_fit(&mut outgoing.wants, max_bytes);
+            let (seen, seen_bytes) =
+                take_ids_that_fit(&mut outgoing.seen, max_bytes.saturating_sub(wants_bytes));
             self.seen_waiting = self.seen_waiting.saturating_sub(seen.len());
             if outgoing.wants.is_empty() && outgoing.seen.is_empty() {
                 self.outbox.remove(&to);
@@ -158,8 +159,8 @@ impl Wants {
 
 /// Takes as many IDs from the front of `ids` as fit in a message of `max_bytes` bytes. Returns them with the
 /// size of that message.
-fn take_first(ids: &mut Vec<RumorId>, max_bytes: usize) -> (Vec<RumorId>, usize) {
+fn take_ids_that_fit(ids: &mut Vec<RumorId>, max_bytes: usize) -> (Vec<RumorId>, usize) {
     let taken: Vec<RumorId> = ids.drain(..content::ids_that_fit(max_bytes).min(ids.len())).collect();
-    let bytes = if taken.is_empty() { 0 } else { content::ids_bytes(taken.len()) };
+    let bytes = if taken.is_empty() { 0 } else { content::id_message_bytes(taken.len()) };
     (taken, bytes)
 }

@@ -20,7 +20,7 @@ impl Store {
         let mut from = None;
         for row in self.pages.range(0, u64::MAX) {
             let meta = EntryMeta::of_row(&row);
-            let state = self.state_of(&self.hasher.version(row.key_hash, row.key, row.version), meta);
+            let state = self.key_state_of(&self.hasher.version(row.key_hash, row.key, row.version), meta);
             if from.is_some_and(|before| before >= row.key_hash)
                 || self.hasher.key_hash(row.key) != row.key_hash
             {
@@ -34,10 +34,10 @@ impl Store {
             rows += 1;
             bytes += row.bytes();
             tombstones += usize::from(row.tombstone);
-            listed += usize::from(self.is_listed(meta, row.key_hash));
+            listed += usize::from(self.is_in_key_index(meta, row.key_hash));
             ephemeral += usize::from(meta.is_ephemeral());
-            hidden += usize::from(self.is_listed(meta, row.key_hash) && self.is_hidden(&row));
-            if let Some(end) = self.end_ms(meta) {
+            hidden += usize::from(self.is_in_key_index(meta, row.key_hash) && self.is_hidden(&row));
+            if let Some(end) = self.phase_end_ms(meta) {
                 ending += 1;
                 if !self.expiries.contains(&(end, row.key_hash)) {
                     return Err(format!("the entry at {:016x} would not end", row.key_hash));

@@ -10,12 +10,12 @@ use std::iter::successors;
 use super::timeline::KeyState;
 
 /// The slot number that marks the end of a hash chain.
-const NONE: u32 = u32::MAX;
+const NO_SLOT: u32 = u32::MAX;
 /// The number of changes in one allocated block of the queue. Small blocks let the log grow without copying.
 /// They also avoid large allocations, after which glibc holds on to more freed memory.
-const BLOCK: usize = if cfg!(test) { 8 } else { 64 };
+const SLOTS_PER_BLOCK: usize = if cfg!(test) { 8 } else { 64 };
 /// The hash table shrinks when it has over this many chains per logged change.
-const SPARSE_SHARE: usize = 16;
+const CHAINS_PER_SLOT_MAX: usize = 16;
 const CHAINS_MIN: usize = 8;
 
 /// How the state of a key changed within one second.
@@ -36,8 +36,8 @@ struct Slot {
     replaced_tag: u32,
     /// The number of the next older slot in the same hash chain.
     next: u32,
-    /// The position of the key's previous state in [`Block::befores`]. Previous states are stored separately
-    /// to save memory, because new keys have none.
+    /// The position of the key's previous state in [`Block::previous_states`]. Previous states are stored
+    /// separately to save memory, because new keys have none.
     before: Option<u8>,
     is_removed: bool,
 }
@@ -45,27 +45,28 @@ struct Slot {
 #[derive(Default)]
 struct Block {
     slots: Vec<Slot>,
-    befores: Vec<KeyState>,
+    previous_states: Vec<KeyState>,
     /// The latest second among the changes in this block.
     latest: u32,
 }
 
 /// A reference to one change in the log.
 #[derive(Clone, Copy)]
-pub(super) struct Logged<'a> {
+pub(super) struct LoggedChange<'a> {
     pub key_hash: u64,
     pub second: u32,
     slot: &'a Slot,
     block: &'a Block,
 }
 
-impl Logged<'_> {
+impl LoggedChange<'_> {
     pub fn after(&self) -> KeyState {
         self.slot.after
     }
 
     pub fn change(&self) -> Change {
-        let before = self.slot.before.and_then(|index| self.block.befores.get(usize::from(index))).copied();
+        let before =
+            self.slot.before.and_then(|index| self.block.previous_states.get(usize::from(index))).copied();
         Change { before, after: self.slot.after, replaced_tag: self.slot.replaced_tag }
     }
 }
@@ -81,7 +82,7 @@ pub(super) struct ChangeLog {
     dropped: usize,
     /// The number of slots in use. This includes slots whose change was removed or has expired.
     len: usize,
-    befores: usize,
+    previous_states: usize,
     /// The hash table: the number of the newest slot in each chain, indexed by the leading bits of the key
     /// hash. The length is zero or a power of two.
     chains: Vec<u32>,
@@ -97,27 +98,27 @@ impl ChangeLog {
 
     /// The approximate memory that the log uses, in bytes.
     pub fn heap_bytes(&self) -> usize {
-        self.len * size_of::<Slot>() + self.befores * size_of::<KeyState>()
+        self.len * size_of::<Slot>() + self.previous_states * size_of::<KeyState>()
     }
 
-    fn chain_of(&self, key_hash: u64) -> usize {
+    fn chain_index(&self, key_hash: u64) -> usize {
         ((u128::from(key_hash) * self.chains.len() as u128) >> 64) as usize
     }
 
     /// Reads the head of this key's hash chain, only to load it into the CPU cache.
     pub fn peek(&self, key_hash: u64) -> u32 {
-        self.chains.get(self.chain_of(key_hash)).copied().unwrap_or(NONE)
+        self.chains.get(self.chain_index(key_hash)).copied().unwrap_or(NO_SLOT)
     }
 
     /// Iterates over the slots of one hash chain, each with its offset from the start of the first block.
-    fn chain(&self, chain: usize) -> impl Iterator<Item = (usize, Logged<'_>)> {
+    fn chain(&self, chain: usize) -> impl Iterator<Item = (usize, LoggedChange<'_>)> {
         let at = |number: u32| {
             let offset = Some(number.checked_sub(self.base)? as usize).filter(|at| *at >= self.dropped)?;
             #[cfg(test)]
             super::READS.set(super::READS.get() + 1);
-            let block = self.blocks.get(offset / BLOCK)?;
-            let slot = block.slots.get(offset % BLOCK)?;
-            Some((offset, Logged { key_hash: slot.key_hash, second: slot.second, slot, block }))
+            let block = self.blocks.get(offset / SLOTS_PER_BLOCK)?;
+            let slot = block.slots.get(offset % SLOTS_PER_BLOCK)?;
+            Some((offset, LoggedChange { key_hash: slot.key_hash, second: slot.second, slot, block }))
         };
         successors(self.chains.get(chain).and_then(|first| at(*first)), move |(_, logged)| {
             at(logged.slot.next)
@@ -125,39 +126,39 @@ impl ChangeLog {
     }
 
     /// The changes of the keys whose hashes are from `first` to `last`, both included.
-    pub fn range(&self, first: u64, last: u64) -> impl Iterator<Item = Logged<'_>> {
-        let slots = (self.chain_of(first)..=self.chain_of(last)).flat_map(|chain| self.chain(chain));
+    pub fn range(&self, first: u64, last: u64) -> impl Iterator<Item = LoggedChange<'_>> {
+        let slots = (self.chain_index(first)..=self.chain_index(last)).flat_map(|chain| self.chain(chain));
         let in_range =
             slots.map(|(_, logged)| logged).filter(move |logged| (first..=last).contains(&logged.key_hash));
         in_range.filter(|logged| self.is_current(logged))
     }
 
     /// The changes of a key.
-    pub fn of(&self, key_hash: u64) -> impl Iterator<Item = Logged<'_>> {
-        let slots = self.chain(self.chain_of(key_hash)).map(|(_, logged)| logged);
+    pub fn of(&self, key_hash: u64) -> impl Iterator<Item = LoggedChange<'_>> {
+        let slots = self.chain(self.chain_index(key_hash)).map(|(_, logged)| logged);
         slots.filter(move |logged| logged.key_hash == key_hash && self.is_current(logged))
     }
 
-    fn is_current(&self, logged: &Logged<'_>) -> bool {
+    fn is_current(&self, logged: &LoggedChange<'_>) -> bool {
         !logged.slot.is_removed && logged.second > self.horizon
     }
 
     /// Adds a change. The log must not already have one for this key hash and second.
     pub fn push(&mut self, key_hash: u64, second: u32, change: Change) {
         let Change { before, after, replaced_tag } = change;
-        if self.len >= self.chains.len() || self.base > NONE / 2 {
-            self.rebuild_chains();
+        if self.len >= self.chains.len() || self.base > NO_SLOT / 2 {
+            self.rebuild_hash_table();
         }
-        if self.blocks.back().is_none_or(|block| block.slots.len() == BLOCK) {
+        if self.blocks.back().is_none_or(|block| block.slots.len() == SLOTS_PER_BLOCK) {
             // The first block grows gradually, because most logs stay small.
-            let slots = Vec::with_capacity(if self.blocks.is_empty() { 0 } else { BLOCK });
+            let slots = Vec::with_capacity(if self.blocks.is_empty() { 0 } else { SLOTS_PER_BLOCK });
             self.blocks.push_back(Block { slots, ..Block::default() });
         }
-        let (chain, number) = (self.chain_of(key_hash), self.base + (self.dropped + self.len) as u32);
+        let (chain, number) = (self.chain_index(key_hash), self.base + (self.dropped + self.len) as u32);
         let Some(block) = self.blocks.back_mut() else { return };
         let next = std::mem::replace(&mut self.chains[chain], number);
-        let index = before.map(|_| block.befores.len() as u8);
-        block.befores.extend(before);
+        let index = before.map(|_| block.previous_states.len() as u8);
+        block.previous_states.extend(before);
         block.slots.push(Slot {
             key_hash,
             second,
@@ -169,12 +170,12 @@ impl ChangeLog {
         });
         block.latest = block.latest.max(second);
         self.len += 1;
-        self.befores += usize::from(before.is_some());
+        self.previous_states += usize::from(before.is_some());
     }
 
     /// Resizes the hash table to between one and two chains per slot, and renumbers the slots from 0.
-    fn rebuild_chains(&mut self) {
-        self.chains = vec![NONE; (self.len + 1).next_power_of_two().max(CHAINS_MIN)];
+    fn rebuild_hash_table(&mut self) {
+        self.chains = vec![NO_SLOT; (self.len + 1).next_power_of_two().max(CHAINS_MIN)];
         self.base = 0;
         let shift = u64::BITS - self.chains.len().ilog2();
         let slots = self.blocks.iter_mut().flat_map(|block| &mut block.slots);
@@ -189,11 +190,11 @@ impl ChangeLog {
         second: u32,
         is_removed: bool,
     ) -> Option<(&mut Slot, &mut Vec<KeyState>)> {
-        let (offset, _) = self.chain(self.chain_of(key_hash)).find(|(_, logged)| {
+        let (offset, _) = self.chain(self.chain_index(key_hash)).find(|(_, logged)| {
             (logged.key_hash, logged.second, logged.slot.is_removed) == (key_hash, second, is_removed)
         })?;
-        let Block { slots, befores, .. } = self.blocks.get_mut(offset / BLOCK)?;
-        Some((slots.get_mut(offset % BLOCK)?, befores))
+        let Block { slots, previous_states, .. } = self.blocks.get_mut(offset / SLOTS_PER_BLOCK)?;
+        Some((slots.get_mut(offset % SLOTS_PER_BLOCK)?, previous_states))
     }
 
     /// Updates the change already logged for this key and second, so that it ends in the state `after`.
@@ -214,8 +215,8 @@ impl ChangeLog {
     /// Adds a change by reusing the slot of a removed change with the same key and second, so that rewriting
     /// a key's history does not fill the log. Returns `false` if no slot can be reused.
     pub fn restore(&mut self, key_hash: u64, second: u32, change: Change) -> bool {
-        let Some((slot, befores)) = self.find(key_hash, second, true) else { return false };
-        match (slot.before.and_then(|index| befores.get_mut(usize::from(index))), change.before) {
+        let Some((slot, previous_states)) = self.find(key_hash, second, true) else { return false };
+        match (slot.before.and_then(|index| previous_states.get_mut(usize::from(index))), change.before) {
             (Some(held), Some(before)) => *held = before,
             (_, None) => slot.before = None,
             (None, Some(_)) => return false,
@@ -232,7 +233,7 @@ impl ChangeLog {
     pub fn drop_oldest(&mut self) -> Option<u32> {
         let second = self.oldest().map(|slot| (!slot.is_removed).then_some(slot.second))?;
         (self.dropped, self.len) = (self.dropped + 1, self.len - 1);
-        if self.dropped == BLOCK {
+        if self.dropped == SLOTS_PER_BLOCK {
             self.drop_block();
         }
         second
@@ -241,7 +242,7 @@ impl ChangeLog {
     fn drop_block(&mut self) {
         let Some(block) = self.blocks.pop_front() else { return };
         self.len -= block.slots.len() - std::mem::take(&mut self.dropped);
-        self.befores -= block.befores.len();
+        self.previous_states -= block.previous_states.len();
         self.base += block.slots.len() as u32;
     }
 
@@ -264,8 +265,8 @@ impl ChangeLog {
         }
         if self.len == 0 {
             *self = ChangeLog { horizon, ..ChangeLog::default() };
-        } else if self.len * SPARSE_SHARE < self.chains.len() {
-            self.rebuild_chains();
+        } else if self.len * CHAINS_PER_SLOT_MAX < self.chains.len() {
+            self.rebuild_hash_table();
             self.blocks.shrink_to_fit();
         }
         has_lost
@@ -292,7 +293,7 @@ mod tests {
 
     type Model = BTreeMap<(u64, u32), Change>;
 
-    fn collect<'a>(found: impl Iterator<Item = Logged<'a>>) -> Model {
+    fn collect<'a>(found: impl Iterator<Item = LoggedChange<'a>>) -> Model {
         let mut all = Model::new();
         for logged in found {
             assert!(all.insert((logged.key_hash, logged.second), logged.change()).is_none());
@@ -313,7 +314,7 @@ mod tests {
                     horizon += if rng.u64().is_multiple_of(4) { 9 } else { 1 };
                     assert!(!log.expire(horizon, horizon + 10));
                     model.retain(|(_, second), _| *second > horizon);
-                    assert!(log.chains.len() <= SPARSE_SHARE * log.len());
+                    assert!(log.chains.len() <= CHAINS_PER_SLOT_MAX * log.len());
                     assert_eq!(model.is_empty(), log.heap_bytes() == 0);
                 }
                 (1..8, _) => {

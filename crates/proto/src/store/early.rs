@@ -7,21 +7,21 @@ use std::time::Duration;
 
 use super::lifecycle::EntryMeta;
 use super::table::Row;
-use super::{EXPIRED_BY_TIMER_MAX, EXPIRY_BATCH_INTERVAL, Store};
+use super::{EXPIRED_PER_TICK_MAX, EXPIRY_BATCH_INTERVAL, Store};
 use crate::entry::{Entry, Version};
 use crate::record::RecordHasher;
 use crate::time::{CLOCK_AHEAD_MAX, Mono, Now, millis};
 
 /// How long the wall clock is distrusted after startup or a forward jump. Within this time peers report their
 /// own clocks, which reveals whether the local clock is ahead.
-const CLOCK_SETTLE_DELAY: Duration = Duration::from_secs(30);
+const CLOCK_DISTRUST_DURATION: Duration = Duration::from_secs(30);
 
 /// Minimum time for which a copy of an expired value is kept, in case the clock turns out to be wrong.
-const RETAINED_TTL: Duration = Duration::from_secs(60);
+const EXPIRED_VALUE_KEEP_MIN: Duration = Duration::from_secs(60);
 
 /// How often to check whether the clock was corrected, while expired values are kept. A member without peers
 /// needs this timer, because nothing else would call its store.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Approximate memory that keeping one expired value takes, excluding its key and value.
 const RETAINED_OVERHEAD_BYTES: usize = 200;
@@ -42,7 +42,7 @@ impl ExpiredValue {
 /// Copies of the values that expired while the local clock may have been ahead. They are restored if the
 /// clock is set back.
 #[derive(Default)]
-pub(super) struct EarlyExpiries {
+pub(super) struct PrematureExpiries {
     /// The latest expired value of each key, by key hash. Earlier values cannot be revived.
     retained: BTreeMap<u64, ExpiredValue>,
     /// An index of `retained` in order of expiry, as (expiry time, key hash).
@@ -60,16 +60,16 @@ pub(super) struct EarlyExpiries {
     has_revived_ephemerals: bool,
 }
 
-impl EarlyExpiries {
+impl PrematureExpiries {
     fn distrusts_clock(&self, now: Mono) -> bool {
         self.ahead_ms > 0 || now < self.distrust_until
     }
 
     /// Distrusts the wall clock if it has jumped forward between the calls at `last` and `now`.
-    pub fn record_time(&mut self, last: Now, now: Now) {
+    pub fn detect_clock_jump(&mut self, last: Now, now: Now) {
         let expected = last.wall.0.saturating_add(millis(now.mono.since(last.mono)));
         if now.wall.0 > expected.saturating_add(millis(CLOCK_AHEAD_MAX)) {
-            self.distrust_until = now.mono + CLOCK_SETTLE_DELAY;
+            self.distrust_until = now.mono + CLOCK_DISTRUST_DURATION;
         }
     }
 
@@ -94,11 +94,11 @@ impl EarlyExpiries {
 
     /// Discards up to `max` values that have certainly expired, and schedules the next check.
     fn discard_expired(&mut self, now: Now, max: usize) {
-        self.check_at = now.mono + CHECK_INTERVAL;
+        self.check_at = now.mono + CLOCK_CHECK_INTERVAL;
         for _ in 0..max {
             let is_over = |expired: &ExpiredValue| {
                 expired.end.saturating_add(self.ahead_ms) <= now.wall.0
-                    && expired.at + RETAINED_TTL <= now.mono
+                    && expired.at + EXPIRED_VALUE_KEEP_MIN <= now.mono
             };
             let Some((key_hash, _)) = self.first().filter(|(_, first)| is_over(first)) else { return };
             self.take(key_hash);
@@ -112,7 +112,7 @@ impl EarlyExpiries {
     }
 
     /// Whether any of the kept values expired too early: by the current clock, its TTL is not over yet.
-    pub fn has_early(&self, now: Now) -> bool {
+    pub fn has_revivable_values(&self, now: Now) -> bool {
         self.expiries.last().is_some_and(|(end, _)| *end > now.wall.0)
     }
 }
@@ -142,9 +142,9 @@ impl Store {
     ///
     /// `is_long_expired` means that the value arrived from a peer or from disk long after its expiry, which
     /// suggests that the local clock is wrong.
-    pub(super) fn retain_expired(&mut self, key_hash: u64, entry: &Arc<Entry>, is_long_expired: bool) {
+    pub(super) fn keep_expired_value(&mut self, key_hash: u64, entry: &Arc<Entry>, is_long_expired: bool) {
         let at = self.last_now.mono;
-        let Some(end) = self.end_ms(EntryMeta::of(entry)) else { return };
+        let Some(end) = self.phase_end_ms(EntryMeta::of(entry)) else { return };
         let expired = ExpiredValue { at, end, entry: entry.clone() };
         let fits = self.bytes + self.early.bytes + expired.bytes() <= self.limits.store_bytes_max;
         if fits && (is_long_expired || self.early.distrusts_clock(at)) {
@@ -154,10 +154,10 @@ impl Store {
 
     /// Restores one batch of values that expired too early, because the local clock was ahead and has since
     /// been set back.
-    pub(super) fn revive(&mut self, now: Now) {
-        self.early.discard_expired(now, EXPIRED_BY_TIMER_MAX);
-        for _ in 0..EXPIRED_BY_TIMER_MAX {
-            if !self.early.has_early(now) {
+    pub(super) fn revive_expired_values(&mut self, now: Now) {
+        self.early.discard_expired(now, EXPIRED_PER_TICK_MAX);
+        for _ in 0..EXPIRED_PER_TICK_MAX {
+            if !self.early.has_revivable_values(now) {
                 return;
             }
             let Some(&(_, key_hash)) = self.early.expiries.last() else { return };
@@ -165,7 +165,7 @@ impl Store {
             if !self.undo_expiry(now, key_hash, entry.version) {
                 continue;
             }
-            self.accept(&self.hasher.version(key_hash, &entry.key, entry.version), &entry);
+            self.store_entry(&self.hasher.version(key_hash, &entry.key, entry.version), &entry);
             if entry.is_ephemeral() {
                 self.early.has_revived_ephemerals = true;
             } else {
@@ -188,12 +188,12 @@ impl Store {
             return false;
         };
         let (meta, bytes) = (EntryMeta::of_row(&row), row.bytes());
-        let is_early = meta.tombstone && meta.ttl_ms.is_some() && self.began_ms(meta) > now.wall.0;
+        let is_early = meta.tombstone && meta.ttl_ms.is_some() && self.phase_start_ms(meta) > now.wall.0;
         if !is_early || meta.version != version || self.lacks_revival {
             return false;
         }
-        let state = self.state_of(&self.hasher.version(key_hash, row.key, version), meta);
-        if let Some(end) = self.end_ms(meta) {
+        let state = self.key_state_of(&self.hasher.version(key_hash, row.key, version), meta);
+        if let Some(end) = self.phase_end_ms(meta) {
             self.expiries.remove(&(end, key_hash));
         }
         self.quotas.count(row.key, true, bytes, false);

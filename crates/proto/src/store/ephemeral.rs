@@ -18,7 +18,7 @@ use crate::time::{Mono, Now, Stamp};
 
 /// The key hashes of one writer's ephemeral values.
 #[derive(Default)]
-struct Writer {
+struct WriterValues {
     is_live: bool,
     /// The values that watchers have been told about. Their keys are in the sorted key index.
     visible: BTreeSet<u64>,
@@ -26,14 +26,14 @@ struct Writer {
     invisible: BTreeSet<u64>,
 }
 
-impl Writer {
+impl WriterValues {
     fn len(&self) -> usize {
         self.visible.len() + self.invisible.len()
     }
 
     /// Returns two sets: the values whose change of visibility watchers have yet to be told about, and the
     /// set to move each value to once they are told.
-    fn unannounced(&mut self) -> (&mut BTreeSet<u64>, &mut BTreeSet<u64>) {
+    fn unannounced_values(&mut self) -> (&mut BTreeSet<u64>, &mut BTreeSet<u64>) {
         if self.is_live {
             (&mut self.invisible, &mut self.visible)
         } else {
@@ -44,8 +44,8 @@ impl Writer {
 
 /// All unexpired ephemeral entries, by writer.
 #[derive(Default)]
-pub(super) struct Ephemerals {
-    writers: BTreeMap<MemberId, Writer>,
+pub(super) struct EphemeralIndex {
+    writers: BTreeMap<MemberId, WriterValues>,
     /// The writer of the next entry to be merged, and whether that writer is live.
     expected: Option<(MemberId, bool)>,
     /// The number of entries that reads already omit because their writer is not live, although watchers have
@@ -58,9 +58,9 @@ pub(super) struct Ephemerals {
     own: BTreeSet<(u64, u64)>,
 }
 
-impl Ephemerals {
+impl EphemeralIndex {
     pub fn len(&self) -> usize {
-        self.writers.values().map(Writer::len).sum()
+        self.writers.values().map(WriterValues::len).sum()
     }
 
     /// Whether reads return this entry: its writer is live, and it has been announced to watchers.
@@ -82,7 +82,7 @@ impl Ephemerals {
     /// immediately.
     fn insert(&mut self, writer: MemberId, key_hash: u64, end: u64) -> bool {
         let is_live = self.expected.is_some_and(|expected| expected == (writer, true));
-        let of = self.writers.entry(writer).or_insert(Writer { is_live, ..Writer::default() });
+        let of = self.writers.entry(writer).or_insert(WriterValues { is_live, ..WriterValues::default() });
         if of.is_live {
             of.visible.insert(key_hash);
         } else {
@@ -114,7 +114,7 @@ impl Ephemerals {
         } else {
             self.hidden += of.visible.len();
         }
-        if of.unannounced().0.is_empty() {
+        if of.unannounced_values().0.is_empty() {
             self.to_announce.remove(&writer);
         } else {
             self.to_announce.insert(writer);
@@ -132,7 +132,7 @@ impl Ephemerals {
                 continue;
             };
             let is_live = of.is_live;
-            let (from, to) = of.unannounced();
+            let (from, to) = of.unannounced_values();
             while changes.len() < max
                 && let Some(key_hash) = from.pop_first()
             {
@@ -220,7 +220,7 @@ impl Store {
     }
 
     /// Whether this entry's key is in the sorted key index.
-    pub(super) fn is_listed(&self, meta: EntryMeta, key_hash: u64) -> bool {
+    pub(super) fn is_in_key_index(&self, meta: EntryMeta, key_hash: u64) -> bool {
         let is_hidden = meta.is_ephemeral() && !self.ephemerals.is_visible(meta.version.writer, key_hash);
         !meta.tombstone && !is_hidden
     }
@@ -234,11 +234,11 @@ impl Store {
         meta: EntryMeta,
     ) -> bool {
         if let Some(held) = held.filter(|held| held.is_ephemeral())
-            && let Some(end) = self.end_ms(held)
+            && let Some(end) = self.phase_end_ms(held)
         {
             self.ephemerals.remove(held.version.writer, key_hash, end);
         }
-        match self.end_ms(meta).filter(|_| meta.is_ephemeral()) {
+        match self.phase_end_ms(meta).filter(|_| meta.is_ephemeral()) {
             Some(end) => self.ephemerals.insert(meta.version.writer, key_hash, end),
             None => !meta.tombstone,
         }
@@ -293,7 +293,7 @@ impl Store {
             let ttl_ms = Some(ephemeral_ttl_ms(age.saturating_add(self.tombstone_lifetime_ms)));
             let entry = Arc::new(Entry { version, ttl_ms, ..(*entry).clone() });
             self.expect_writer(writer, true);
-            self.accept(&self.hasher.version(key_hash, &entry.key, version), &entry);
+            self.store_entry(&self.hasher.version(key_hash, &entry.key, version), &entry);
             renewed.push(entry);
         }
         renewed

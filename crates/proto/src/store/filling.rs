@@ -16,7 +16,7 @@ const CLEAR_PERCENT: u128 = 75;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(300);
 /// The number of usage samples kept to forecast when the store will be full. The forecast uses the slowest
 /// growth between two samples, so that a burst of writes or an initial state transfer causes no warning.
-const SAMPLES: usize = 4;
+const FORECAST_SAMPLES: usize = 4;
 
 /// A limit that the store is about to reach.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -35,7 +35,7 @@ pub struct Filling {
 
 /// The store's usage in one unit: entries or bytes.
 #[derive(Clone, Copy)]
-struct Level {
+struct SpaceUsed {
     used: usize,
     by_tombstones: usize,
 }
@@ -46,7 +46,7 @@ pub(super) struct FillForecast {
     /// The space taken by tombstones that are kept for the whole tombstone lifetime. Short-lived tombstones
     /// are not counted, because their number levels off quickly.
     long_tombstones: [usize; 2],
-    samples: VecDeque<(Mono, [Level; 2])>,
+    samples: VecDeque<(Mono, [SpaceUsed; 2])>,
     next_sample_at: Mono,
     is_close: [Cell<bool>; 2],
 }
@@ -54,8 +54,8 @@ pub(super) struct FillForecast {
 impl FillForecast {
     /// How fast tombstones make the store grow, per millisecond: the slowest rate among the samples, and the
     /// latest rate. Deleting an existing key adds a tombstone, but does not count as growth.
-    fn growth(&self, now: Mono, unit: usize) -> (f64, f64) {
-        if self.samples.len() < SAMPLES || now > self.next_sample_at + SAMPLE_INTERVAL {
+    fn tombstone_growth_rates(&self, now: Mono, unit: usize) -> (f64, f64) {
+        if self.samples.len() < FORECAST_SAMPLES || now > self.next_sample_at + SAMPLE_INTERVAL {
             return (0.0, 0.0);
         }
         let rates = self.samples.iter().zip(self.samples.iter().skip(1)).map(|((from, old), (to, new))| {
@@ -77,24 +77,24 @@ impl Store {
         }
     }
 
-    fn levels(&self) -> [Level; 2] {
+    fn space_used(&self) -> [SpaceUsed; 2] {
         let [entries, bytes] = self.fill.long_tombstones;
         [
-            Level { used: self.pages.rows, by_tombstones: entries },
-            Level { used: self.bytes, by_tombstones: bytes },
+            SpaceUsed { used: self.pages.rows, by_tombstones: entries },
+            SpaceUsed { used: self.bytes, by_tombstones: bytes },
         ]
     }
 
     /// Records the store's current usage, if a sample is due. The samples are used to forecast when the store
     /// will be full.
-    pub(super) fn sample_levels(&mut self, now: Mono) {
+    pub(super) fn sample_usage(&mut self, now: Mono) {
         if now < self.fill.next_sample_at {
             return;
         }
-        if self.fill.samples.len() == SAMPLES {
+        if self.fill.samples.len() == FORECAST_SAMPLES {
             self.fill.samples.pop_front();
         }
-        self.fill.samples.push_back((now, self.levels()));
+        self.fill.samples.push_back((now, self.space_used()));
         self.fill.next_sample_at = now + SAMPLE_INTERVAL;
     }
 
@@ -105,12 +105,12 @@ impl Store {
             ("limits.entriesMax", self.limits.entries_max),
             ("limits.storeBytesMax", self.limits.store_bytes_max),
         ];
-        limits.into_iter().zip(self.levels()).enumerate().find_map(|(unit, ((limit, max), level))| {
-            let Level { used, by_tombstones } = level;
+        limits.into_iter().zip(self.space_used()).enumerate().find_map(|(unit, ((limit, max), level))| {
+            let SpaceUsed { used, by_tombstones } = level;
             let is_close = &self.fill.is_close[unit];
             let percent = if is_close.get() { CLEAR_PERCENT } else { WARN_PERCENT };
             is_close.set(used as u128 * 100 >= max as u128 * percent);
-            let (slowest, latest) = self.fill.growth(now, unit);
+            let (slowest, latest) = self.fill.tombstone_growth_rates(now, unit);
             let plateau = (used - by_tombstones) as f64 + slowest * self.tombstone_lifetime_ms as f64;
             let full_in = (slowest > 0.0 && plateau >= max as f64)
                 .then(|| Duration::from_millis((max.saturating_sub(used) as f64 / latest) as u64));

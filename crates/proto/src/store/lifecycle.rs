@@ -59,14 +59,14 @@ pub(super) fn tombstone_of(entry: &Entry) -> Arc<Entry> {
 impl Store {
     /// When the entry was written or, for the tombstone of an expired value, when the value expired. In
     /// wall-clock milliseconds.
-    pub(super) fn began_ms(&self, meta: EntryMeta) -> u64 {
+    pub(super) fn phase_start_ms(&self, meta: EntryMeta) -> u64 {
         let ttl = meta.ttl_ms.filter(|_| meta.tombstone).unwrap_or(0);
         meta.stamp_ms().saturating_add(ttl)
     }
 
     /// When the value expires or the tombstone is removed, in wall-clock milliseconds. `None` for a value
     /// without a TTL.
-    pub(super) fn end_ms(&self, meta: EntryMeta) -> Option<u64> {
+    pub(super) fn phase_end_ms(&self, meta: EntryMeta) -> Option<u64> {
         let (stamp, ttl) = (meta.stamp_ms(), meta.ttl_ms);
         if meta.tombstone {
             Some(stamp.saturating_add(self.retention_ms(meta).max(ttl.unwrap_or(0))))
@@ -77,7 +77,7 @@ impl Store {
 
     /// Summarizes an entry for the change log and the Merkle tree. `hash` must be the hash of the entry's
     /// version.
-    pub(super) fn state_of(&self, hash: &EntryHash, meta: EntryMeta) -> KeyState {
+    pub(super) fn key_state_of(&self, hash: &EntryHash, meta: EntryMeta) -> KeyState {
         let sum = self.hasher.entry_element(&hash.name, meta.version, meta.tombstone, meta.ttl_ms);
         KeyState::new(meta.version, meta.phase(), hash.tag, sum)
     }
@@ -88,15 +88,15 @@ impl Store {
         let mut phases = Vec::with_capacity(3);
         if meta.tombstone && meta.ttl_ms.is_some() {
             let live = EntryMeta { tombstone: false, ..meta };
-            phases.push((second_of(live.stamp_ms()), self.state_of(hash, live)));
+            phases.push((second_of(live.stamp_ms()), self.key_state_of(hash, live)));
         }
         let mut last = meta;
-        phases.push((second_of(self.began_ms(meta)), self.state_of(hash, meta)));
+        phases.push((second_of(self.phase_start_ms(meta)), self.key_state_of(hash, meta)));
         if all && !meta.tombstone && meta.ttl_ms.is_some() {
             last = EntryMeta { tombstone: true, ..meta };
-            phases.push((second_of(self.began_ms(last)), self.state_of(hash, last)));
+            phases.push((second_of(self.phase_start_ms(last)), self.key_state_of(hash, last)));
         }
-        if let Some(end) = self.end_ms(last).filter(|_| all) {
+        if let Some(end) = self.phase_end_ms(last).filter(|_| all) {
             let gone = KeyState::new(meta.version, Phase::Gone, hash.tag, 0);
             phases.push((second_of(end), gone));
         }
@@ -105,7 +105,7 @@ impl Store {
 
     /// Stores an entry that wins over the stored one, and updates the Merkle tree, key index, counters and
     /// change log.
-    pub(super) fn accept(&mut self, hash: &EntryHash, entry: &Arc<Entry>) {
+    pub(super) fn store_entry(&mut self, hash: &EntryHash, entry: &Arc<Entry>) {
         self.preserve_for_snapshots(&entry.key);
         let (key_hash, meta) = (hash.key_hash, EntryMeta::of(entry));
         let mut states = self.phases(hash, meta, false);
@@ -119,10 +119,10 @@ impl Store {
                 self.replaced_at = self.last_now.mono;
             }
             let of_held = EntryHash { tag, ..*hash };
-            let old = self.state_of(&of_held, held);
+            let old = self.key_state_of(&of_held, held);
             current = Some(old);
-            listed = self.is_listed(held, key_hash);
-            let over = self.end_ms(held).is_some_and(|end| second_of(end) <= began);
+            listed = self.is_in_key_index(held, key_hash);
+            let over = self.phase_end_ms(held).is_some_and(|end| second_of(end) <= began);
             if over && held.version < meta.version {
                 // The old entry was due to expire or be removed before the new entry was written, but the
                 // expiry timer has not processed it yet. Add its remaining phases to the key's history.
@@ -145,10 +145,10 @@ impl Store {
         let bytes = entry.key.len() + entry.value.len();
         self.count(meta, bytes, true);
         self.quotas.count(&entry.key, meta.tombstone, bytes, true);
-        if let Some(end) = held.and_then(|(held, ..)| self.end_ms(held)) {
+        if let Some(end) = held.and_then(|(held, ..)| self.phase_end_ms(held)) {
             self.expiries.remove(&(end, key_hash));
         }
-        if let Some(end) = self.end_ms(meta) {
+        if let Some(end) = self.phase_end_ms(meta) {
             self.expiries.insert((end, key_hash));
         }
         self.timeline.insert(key_hash, current, &states);
@@ -196,7 +196,7 @@ impl Store {
             let (meta, bytes) = (EntryMeta::of_row(&row), row.bytes());
             let hash = self.hasher.version(key_hash, row.key, meta.version);
             if meta.tombstone {
-                let state = self.state_of(&hash, meta);
+                let state = self.key_state_of(&hash, meta);
                 self.quotas.count(row.key, true, bytes, false);
                 self.pages.remove(key_hash);
                 self.tree.remove(RecordHasher::bucket(key_hash), state.sum());
@@ -206,10 +206,10 @@ impl Store {
             } else {
                 let entry = row.entry();
                 let tombstone = tombstone_of(&entry);
-                self.retain_expired(key_hash, &entry, false);
+                self.keep_expired_value(key_hash, &entry, false);
                 let is_visible =
                     !meta.is_ephemeral() || self.ephemerals.is_visible(meta.version.writer, key_hash);
-                self.accept(&hash, &tombstone);
+                self.store_entry(&hash, &tombstone);
                 if is_visible {
                     self.expired.push(tombstone);
                 }

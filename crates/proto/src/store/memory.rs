@@ -25,7 +25,7 @@ pub struct Intake {
 }
 
 #[derive(Default)]
-pub(super) struct MemoryState {
+pub(super) struct MemoryAccounting {
     /// Whether the host has no memory left for further entries.
     pub is_exhausted: bool,
     /// Whether an entry was rejected because memory is exhausted.

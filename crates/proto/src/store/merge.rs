@@ -79,7 +79,7 @@ impl Store {
             return MergedEntry::Refused(RefusedEntry::Size);
         }
         let meta = EntryMeta::of(entry);
-        let began = self.began_ms(meta);
+        let began = self.phase_start_ms(meta);
         // Reject the tombstone of a value that has not really expired yet: the sender's clock may be ahead,
         // and the value would be missing once that clock is corrected. If the local clock is known to be
         // ahead too, subtract its offset first.
@@ -97,13 +97,13 @@ impl Store {
         if !self.clock.observe(now.wall, entry.version.stamp) {
             return MergedEntry::Refused(RefusedEntry::Ahead);
         }
-        let merged = self.merge_checked(now, entry, hash, meta);
+        let merged = self.merge_validated(now, entry, hash, meta);
         self.expire_overdue(now);
         merged
     }
 
     /// Merges an entry whose size and timestamp need no further checks.
-    pub(super) fn merge_checked(
+    pub(super) fn merge_validated(
         &mut self,
         now: Now,
         entry: &Arc<Entry>,
@@ -111,7 +111,7 @@ impl Store {
         meta: EntryMeta,
     ) -> MergedEntry {
         let key_hash = hash.key_hash;
-        let end = self.end_ms(meta).filter(|_| !meta.tombstone);
+        let end = self.phase_end_ms(meta).filter(|_| !meta.tombstone);
         if end.is_some_and(|end| end <= now.wall.0) {
             let ended = tombstone_of(entry);
             let merged = self.merge_current(now, &ended, hash);
@@ -120,7 +120,7 @@ impl Store {
             if matches!(merged, MergedEntry::Accepted { .. } | MergedEntry::Known) {
                 let is_long_expired =
                     end.is_some_and(|end| end.saturating_add(millis(CLOCK_AHEAD_MAX)) <= now.wall.0);
-                self.retain_expired(key_hash, entry, is_long_expired);
+                self.keep_expired_value(key_hash, entry, is_long_expired);
             }
             return merged;
         }
@@ -133,7 +133,7 @@ impl Store {
     /// Merges an entry that the caller has already converted to a tombstone if it has expired.
     fn merge_current(&mut self, now: Now, entry: &Arc<Entry>, hash: &EntryHash) -> MergedEntry {
         let (entry, key_hash, meta) = (entry.clone(), hash.key_hash, EntryMeta::of(entry));
-        if self.end_ms(meta).is_some_and(|end| end <= now.wall.0) {
+        if self.phase_end_ms(meta).is_some_and(|end| end <= now.wall.0) {
             // The tombstone is past its removal time, but peers may have stored it until then. If the key is
             // unknown here, add the entry to the key's history, so that the Merkle roots of earlier seconds
             // match the peers' roots.
@@ -166,7 +166,7 @@ impl Store {
         }
         let newer = row.rumor();
         if self.timeline.has_changes_of(key_hash) {
-            let current = self.state_of(&EntryHash { tag: newer.tag, ..*hash }, held);
+            let current = self.key_state_of(&EntryHash { tag: newer.tag, ..*hash }, held);
             let states = self.phases(hash, meta, true);
             self.timeline.insert(key_hash, Some(current), &states);
         }
@@ -185,7 +185,7 @@ impl Store {
         }
         self.memory.intake.entries = self.memory.intake.entries.saturating_add(1);
         self.memory.intake.bytes = self.memory.intake.bytes.saturating_add(bytes);
-        self.accept(hash, &entry);
+        self.store_entry(hash, &entry);
         MergedEntry::Accepted { entry, before }
     }
 }

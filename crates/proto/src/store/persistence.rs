@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::lifecycle::EntryMeta;
-use super::unsaved::Unsaved;
+use super::unsaved::UnsavedQueue;
 use super::{MergedEntry, RefusedEntry, Store};
 use crate::entry::Entry;
 use crate::persistence::rows::Write;
@@ -11,12 +11,12 @@ use crate::record::EntryHash;
 use crate::time::Now;
 
 /// Bytes counted for each saved entry in addition to its key and value.
-const ROW_BYTES: usize = 32;
+const SAVED_ROW_OVERHEAD_BYTES: usize = 32;
 
 impl Store {
     /// Starts tracking changed keys for [`Store::take_unsaved`].
     pub fn track_unsaved(&mut self) {
-        self.pages.unsaved = Some(Unsaved::new(self.limits.entries_max));
+        self.pages.unsaved = Some(UnsavedQueue::new(self.limits.entries_max));
     }
 
     /// Merges an entry that was loaded from disk. `key_hash` is the hash under which it was saved, and `hash`
@@ -32,10 +32,10 @@ impl Store {
         let meta = EntryMeta::of(entry);
         // Older releases could save the tombstone of a value that expired too early because the clock was
         // ahead. Discard such tombstones.
-        let is_early = meta.tombstone && meta.ttl_ms.is_some() && self.began_ms(meta) > now.wall.0;
+        let is_early = meta.tombstone && meta.ttl_ms.is_some() && self.phase_start_ms(meta) > now.wall.0;
         // Also discard entries with reserved keys, which early releases saved.
         let merged = if hash.key_hash == key_hash && !is_early && !entry.is_reserved() {
-            self.merge_checked(now, entry, hash, meta)
+            self.merge_validated(now, entry, hash, meta)
         } else {
             MergedEntry::Refused(RefusedEntry::KeyHash)
         };
@@ -59,7 +59,7 @@ impl Store {
     /// Two running totals: the changes queued for saving, and the changes taken from that queue. Changes are
     /// taken in FIFO order.
     pub fn unsaved_counts(&self) -> (u64, u64) {
-        self.pages.unsaved.as_ref().map_or((0, 0), Unsaved::counts)
+        self.pages.unsaved.as_ref().map_or((0, 0), UnsavedQueue::counts)
     }
 
     /// Like [`Store::take_unsaved`], but skips the first `from` changes and leaves the queue unchanged.
@@ -79,14 +79,14 @@ impl Store {
             if bytes >= bytes_max {
                 return;
             }
-            let Some(key_hash) = self.pages.unsaved.as_mut().and_then(Unsaved::take) else { return };
+            let Some(key_hash) = self.pages.unsaved.as_mut().and_then(UnsavedQueue::take) else { return };
             writes.push(self.row_to_save(key_hash, &mut bytes));
         }
     }
 
     /// Builds the disk write that saves the current state of a key. Adds the size of the write to `bytes`.
     fn row_to_save(&self, key_hash: u64, bytes: &mut usize) -> Write {
-        *bytes += ROW_BYTES;
+        *bytes += SAVED_ROW_OVERHEAD_BYTES;
         let Some(row) = self.pages.get(key_hash) else { return Write::NoEntry { key_hash } };
         *bytes += row.bytes();
         Write::Entry { key_hash, entry: row.entry() }

@@ -14,13 +14,13 @@ use crate::output::CallError;
 const NAME_BYTES_MAX: usize = 64;
 /// The internal namespace that stores the entries of all `claim()` calls. Each key in it is the name of the
 /// calling namespace, a zero byte and the claimed key.
-const CLAIMS: &[u8] = b"hearsay/claims";
+const CLAIMS_NAMESPACE: &[u8] = b"hearsay/claims";
 /// Once a quota has rejected a write, it is reported as reached until usage falls below this percentage. The
 /// margin keeps the report from flapping as keys expire.
 const CLEAR_PERCENT: usize = 90;
 /// A namespace is reported as the cause of a full store if it takes at least this percentage of a store
 /// limit.
-const FILLING_PERCENT: usize = 25;
+const MAIN_CONSUMER_PERCENT: usize = 25;
 
 /// A namespace's limits, which apply to local writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,7 +46,7 @@ pub struct Usage {
 }
 
 #[derive(Default)]
-struct Account {
+struct NamespaceAccount {
     usage: Usage,
     quota: Option<Quota>,
     is_reached: bool,
@@ -55,36 +55,36 @@ struct Account {
 /// Usage and quota of each namespace that has entries or a quota.
 #[derive(Default)]
 pub(super) struct Quotas {
-    accounts: BTreeMap<Box<[u8]>, Account>,
+    accounts: BTreeMap<Box<[u8]>, NamespaceAccount>,
     pub are_waived: bool,
     /// The keys that are temporarily exempt from quotas, each with its number of nested exemptions.
     waived_keys: BTreeMap<Box<[u8]>, usize>,
 }
 
 pub(super) fn namespace_of(key: &[u8]) -> Option<&[u8]> {
-    leading_name(key.strip_prefix(NAMESPACED)?)
+    leading_namespace(key.strip_prefix(NAMESPACED)?)
 }
 
-fn leading_name(bytes: &[u8]) -> Option<&[u8]> {
+fn leading_namespace(bytes: &[u8]) -> Option<&[u8]> {
     bytes.get(..bytes.iter().take(NAME_BYTES_MAX + 1).position(|&byte| byte == 0)?)
 }
 
 /// The namespace whose quota a key counts toward.
-fn account_of(key: &[u8]) -> Option<&[u8]> {
+fn charged_namespace(key: &[u8]) -> Option<&[u8]> {
     let name = namespace_of(key)?;
-    let claim = key.get(NAMESPACED.len() + name.len() + 1..).filter(|_| name == CLAIMS);
-    Some(claim.and_then(leading_name).filter(|claimant| !claimant.is_empty()).unwrap_or(name))
+    let claim = key.get(NAMESPACED.len() + name.len() + 1..).filter(|_| name == CLAIMS_NAMESPACE);
+    Some(claim.and_then(leading_namespace).filter(|claimant| !claimant.is_empty()).unwrap_or(name))
 }
 
 fn percent(part: usize, whole: usize) -> usize {
     part.saturating_mul(100) / whole.max(1)
 }
 
-fn text(name: &[u8]) -> String {
+fn name_to_string(name: &[u8]) -> String {
     String::from_utf8_lossy(name).into_owned()
 }
 
-impl Account {
+impl NamespaceAccount {
     fn count(&mut self, tombstone: bool, bytes: usize, added: bool) {
         let usage = &mut self.usage;
         let rows = if tombstone { &mut usage.tombstones } else { &mut usage.entries };
@@ -124,7 +124,7 @@ impl Quotas {
 
     /// Counts an entry that is added to the store or removed from it.
     pub fn count(&mut self, key: &[u8], tombstone: bool, bytes: usize, added: bool) {
-        let Some(name) = account_of(key) else { return };
+        let Some(name) = charged_namespace(key) else { return };
         let Some(account) = self.accounts.get_mut(name) else {
             return self.accounts.entry(name.into()).or_default().count(tombstone, bytes, added);
         };
@@ -137,7 +137,7 @@ impl Quotas {
     /// Sets all usage to zero, and keeps the quotas.
     pub fn clear_usage(&mut self) {
         self.accounts.retain(|_, account| {
-            *account = Account { quota: account.quota, ..Account::default() };
+            *account = NamespaceAccount { quota: account.quota, ..NamespaceAccount::default() };
             account.quota.is_some()
         });
     }
@@ -151,8 +151,9 @@ impl Quotas {
         held: impl FnOnce() -> (bool, usize),
     ) -> Result<(), CallError> {
         let is_waived = self.are_waived || self.waived_keys.contains_key(key);
-        let Some(name) = account_of(key).filter(|_| !is_waived) else { return Ok(()) };
-        let Some(Account { usage, quota: Some(quota), is_reached }) = self.accounts.get_mut(name) else {
+        let Some(name) = charged_namespace(key).filter(|_| !is_waived) else { return Ok(()) };
+        let Some(NamespaceAccount { usage, quota: Some(quota), is_reached }) = self.accounts.get_mut(name)
+        else {
             return Ok(());
         };
         let (has_value, before) = held();
@@ -165,13 +166,15 @@ impl Quotas {
         };
         *is_reached = true;
         let is_due_to_tombstones = limit == "bytesMax" && usage.tombstone_bytes > max / 2;
-        Err(CallError::Quota { namespace: text(name), limit, max, is_due_to_tombstones })
+        Err(CallError::Quota { namespace: name_to_string(name), limit, max, is_due_to_tombstones })
     }
 
     /// The namespaces whose quotas reject writes.
     pub fn reached(&self) -> Vec<(String, Usage, Quota)> {
         let reached = self.accounts.iter().filter(|(_, account)| account.is_reached);
-        reached.filter_map(|(name, account)| Some((text(name), account.usage, account.quota?))).collect()
+        reached
+            .filter_map(|(name, account)| Some((name_to_string(name), account.usage, account.quota?)))
+            .collect()
     }
 
     /// The namespace that takes the largest share of one of the store's limits, if that share is substantial.
@@ -181,12 +184,12 @@ impl Quotas {
             rows.max(percent(usage.bytes, limits.store_bytes_max))
         };
         let (name, account) = self.accounts.iter().max_by_key(|(_, account)| share(account.usage))?;
-        (share(account.usage) >= FILLING_PERCENT).then(|| (text(name), account.usage))
+        (share(account.usage) >= MAIN_CONSUMER_PERCENT).then(|| (name_to_string(name), account.usage))
     }
 
     /// The usage of each namespace that has entries.
     pub fn usage(&self) -> Vec<(String, Usage)> {
         let used = self.accounts.iter().filter(|(_, account)| account.usage != Usage::default());
-        used.map(|(name, account)| (text(name), account.usage)).collect()
+        used.map(|(name, account)| (name_to_string(name), account.usage)).collect()
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::lifecycle::EntryMeta;
 use super::table::Row;
-use super::{RECORD_EXTRA_BYTES, Store};
+use super::{RECORD_OVERHEAD_BYTES, Store};
 use crate::entry::{Entry, NAMESPACED, NAMESPACED_END, Version};
 use crate::record::{Record, RumorId, Tree};
 use crate::replica::Known;
@@ -12,7 +12,7 @@ use crate::time::{Mono, Now, Second, Stamp};
 use crate::wire::Page;
 
 /// Maximum size of a PAGE message, excluding its entries.
-const PAGE_EXTRA_BYTES: usize = 5 + 1 + 8 + 8 + 1 + 3;
+const PAGE_OVERHEAD_BYTES: usize = 5 + 1 + 8 + 8 + 1 + 3;
 
 impl Store {
     pub(super) fn live_row(&self, now: Now, key: &[u8]) -> Option<Row<'_>> {
@@ -25,7 +25,7 @@ impl Store {
 
     /// Whether the row is a tombstone or has expired.
     pub(super) fn has_expired(&self, now: Now, row: &Row<'_>) -> bool {
-        row.tombstone || self.end_ms(EntryMeta::of_row(row)).is_some_and(|end| end <= now.wall.0)
+        row.tombstone || self.phase_end_ms(EntryMeta::of_row(row)).is_some_and(|end| end <= now.wall.0)
     }
 
     /// The version of the key with this hash, even if it is a tombstone.
@@ -116,7 +116,7 @@ impl Store {
     /// If several entries share the ID, returns the largest, because peers receive small entries without
     /// requesting them.
     pub fn find(&self, id: RumorId) -> Option<Arc<Entry>> {
-        let row = self.pages.find_all(id).max_by_key(Row::bytes).or_else(|| self.successor(id));
+        let row = self.pages.find_all(id).max_by_key(Row::bytes).or_else(|| self.replacement_row(id));
         row.map(|row| row.entry())
     }
 
@@ -128,10 +128,14 @@ impl Store {
     /// Like [`Store::find`], but returns all entries that share the ID.
     pub fn find_all(&self, id: RumorId) -> Vec<Arc<Entry>> {
         let held: Vec<Arc<Entry>> = self.pages.find_all(id).map(|row| row.entry()).collect();
-        if held.is_empty() { self.successor(id).map(|row| row.entry()).into_iter().collect() } else { held }
+        if held.is_empty() {
+            self.replacement_row(id).map(|row| row.entry()).into_iter().collect()
+        } else {
+            held
+        }
     }
 
-    fn successor(&self, id: RumorId) -> Option<Row<'_>> {
+    fn replacement_row(&self, id: RumorId) -> Option<Row<'_>> {
         self.timeline.find(id).and_then(|key_hash| self.pages.get(key_hash))
     }
 
@@ -141,7 +145,7 @@ impl Store {
         if held.peek().is_none() {
             return self.timeline.find(id).is_some();
         }
-        held.any(|row| row.bytes() > self.small_bytes_max)
+        held.any(|row| row.bytes() > self.datagram_entry_bytes_max)
     }
 
     /// Builds a PAGE message of up to `bytes_max` bytes, starting at the key hash `from`. The first entry is
@@ -149,9 +153,9 @@ impl Store {
     pub fn page(&self, from: u64, bytes_max: usize) -> Page {
         let (records, claims) = (Vec::new(), Vec::new());
         let mut page = Page { tree: Tree::Entries, from, next: from, last: true, records, claims };
-        let mut bytes_left = bytes_max.saturating_sub(PAGE_EXTRA_BYTES);
+        let mut bytes_left = bytes_max.saturating_sub(PAGE_OVERHEAD_BYTES);
         for row in self.pages.range(from, u64::MAX) {
-            let bytes = row.bytes() + RECORD_EXTRA_BYTES;
+            let bytes = row.bytes() + RECORD_OVERHEAD_BYTES;
             if !page.records.is_empty() && bytes > bytes_left {
                 page.last = false;
                 break;

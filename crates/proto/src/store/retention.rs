@@ -6,7 +6,7 @@
 //! and the file format stay the same.
 //!
 //! ```text
-//! writer of a short entry: low half of the member's id u32 | MARK u24 | retention u8
+//! writer of a short entry: low half of the member's id u32 | RETENTION_MARKER u24 | retention u8
 //! ```
 
 use std::collections::BTreeSet;
@@ -23,11 +23,11 @@ use crate::time::Now;
 /// The pattern in bits 8 to 31 of a version's writer field which shows that the field encodes a short
 /// tombstone retention. One member ID in 16 million has this pattern by chance, so new members avoid such
 /// IDs.
-const MARK: u64 = 0xb5_e7d3;
+const RETENTION_MARKER: u64 = 0xb5_e7d3;
 /// A short-lived tombstone outlasts the value's TTL by an eighth of the TTL plus this margin, to tolerate a
 /// clock that steps back.
-const MARGIN_MS: u64 = 2_000;
-const MARGIN_SHARE: u64 = 8;
+const RETENTION_MARGIN_MS: u64 = 2_000;
+const RETENTION_MARGIN_DIVISOR: u64 = 8;
 
 /// How long after a write the entry's tombstone is kept. The scale is logarithmic: 0 means 1 s, and the
 /// duration doubles every eight steps.
@@ -45,8 +45,8 @@ impl Retention {
     }
 
     /// How long this entry's tombstone is kept. Only entries in a namespace that have a TTL or are tombstones
-    /// can have a short retention (`S10`). On other entries [`MARK`] is ignored, because the ID of a member
-    /// on an older release can contain it by chance.
+    /// can have a short retention (`S10`). On other entries [`RETENTION_MARKER`] is ignored, because the ID
+    /// of a member on an older release can contain it by chance.
     pub(super) fn of_entry(key: &[u8], tombstone: bool, version: Version, ttl_ms: Option<u64>) -> Retention {
         let stated = Retention::of(version);
         let fits_ttl = |ttl| stated.ms() > ttl && !is_ephemeral_ttl(ttl_ms);
@@ -58,7 +58,7 @@ impl Retention {
     /// Whether this writer field of a version encodes a short tombstone retention, instead of being a plain
     /// member ID.
     pub fn is_marked(writer: MemberId) -> bool {
-        (writer.0 >> 8) & 0xff_ffff == MARK
+        (writer.0 >> 8) & 0xff_ffff == RETENTION_MARKER
     }
 
     /// The low 32 bits of the writer's member ID, which are all that a version with a short tombstone
@@ -78,8 +78,8 @@ impl Retention {
     }
 
     /// The shortest tombstone retention that is at least this TTL plus a safety margin.
-    fn covering(ttl_ms: u64) -> Retention {
-        let least_ms = ttl_ms.saturating_add(ttl_ms / MARGIN_SHARE + MARGIN_MS);
+    fn for_ttl(ttl_ms: u64) -> Retention {
+        let least_ms = ttl_ms.saturating_add(ttl_ms / RETENTION_MARGIN_DIVISOR + RETENTION_MARGIN_MS);
         let doublings = (least_ms / 1_000).ilog2().min(31) as u8;
         (doublings * 8..u8::MAX).map(Retention).find(|of| of.ms() >= least_ms).unwrap_or(Retention::FULL)
     }
@@ -123,34 +123,34 @@ impl Store {
 
     /// The writer field of the version for a value that the member `id` writes. This is `id` itself, unless
     /// the value gets a short-lived tombstone, whose retention is then encoded in the field.
-    pub(super) fn writer_of_value(&self, key: &[u8], ttl_ms: Option<u64>, id: MemberId) -> MemberId {
-        let Some(ttl_ms) = ttl_ms.filter(|_| self.is_shortened(key)) else { return id };
-        let held = self.held_retention(key).filter(|_| !self.short.lacks_inheritance);
-        let own = Retention::covering(ttl_ms);
-        self.writer_with(held.map_or(own, |held| held.max(own)), id)
+    pub(super) fn writer_field_for_value(&self, key: &[u8], ttl_ms: Option<u64>, id: MemberId) -> MemberId {
+        let Some(ttl_ms) = ttl_ms.filter(|_| self.has_short_tombstones(key)) else { return id };
+        let held = self.stored_retention(key).filter(|_| !self.short.lacks_inheritance);
+        let own = Retention::for_ttl(ttl_ms);
+        self.encode_writer_field(held.map_or(own, |held| held.max(own)), id)
     }
 
     /// The writer field of the version for a delete by the member `id`, which encodes how long the tombstone
     /// is kept. If the key is unknown, so are the TTLs of its values, and the tombstone is kept for the whole
     /// tombstone lifetime.
-    pub(super) fn writer_of_delete(&self, key: &[u8], id: MemberId) -> MemberId {
-        let held = if self.is_shortened(key) { self.held_retention(key) } else { None };
-        held.map_or(id, |held| self.writer_with(held, id))
+    pub(super) fn writer_field_for_delete(&self, key: &[u8], id: MemberId) -> MemberId {
+        let held = if self.has_short_tombstones(key) { self.stored_retention(key) } else { None };
+        held.map_or(id, |held| self.encode_writer_field(held, id))
     }
 
-    fn held_retention(&self, key: &[u8]) -> Option<Retention> {
+    fn stored_retention(&self, key: &[u8]) -> Option<Retention> {
         self.row_of(key).map(|row| EntryMeta::of_row(&row).retention)
     }
 
-    fn is_shortened(&self, key: &[u8]) -> bool {
+    fn has_short_tombstones(&self, key: &[u8]) -> bool {
         namespace_of(key).is_some_and(|name| self.short.namespaces.contains(name))
     }
 
-    fn writer_with(&self, retention: Retention, id: MemberId) -> MemberId {
+    fn encode_writer_field(&self, retention: Retention, id: MemberId) -> MemberId {
         if retention.ms() >= self.tombstone_lifetime_ms {
             return id;
         }
-        MemberId(id.0 << 32 | MARK << 8 | u64::from(retention.0))
+        MemberId(id.0 << 32 | RETENTION_MARKER << 8 | u64::from(retention.0))
     }
 
     /// Ensures that a key is remembered for as long as an overwritten version of it might still arrive.
@@ -168,7 +168,7 @@ impl Store {
         let writer = MemberId(held.version.writer.0 & !0xff | u64::from(wanted.0));
         let entry = Arc::new(Entry { version: Version { writer, ..held.version }, ..Entry::clone(&held) });
         self.advance_to(now);
-        self.accept(&self.hasher.entry(&entry), &entry);
+        self.store_entry(&self.hasher.entry(&entry), &entry);
         Some(entry)
     }
 
@@ -186,13 +186,13 @@ mod tests {
     #[test]
     fn a_retention_outlasts_its_ttl_by_at_most_two_sevenths_and_three_seconds() {
         for ttl_ms in (0..100_000_000).step_by(9_973).chain([1, 1_800_000, 31_536_000_000]) {
-            let ms = Retention::covering(ttl_ms).ms();
+            let ms = Retention::for_ttl(ttl_ms).ms();
             assert!(
                 ms >= ttl_ms + ttl_ms / 8 + 2_000 && ms <= ttl_ms + ttl_ms * 2 / 7 + 3_000,
                 "{ttl_ms}: {ms}"
             );
         }
-        assert_eq!(Retention::covering(u64::MAX), Retention::FULL);
+        assert_eq!(Retention::for_ttl(u64::MAX), Retention::FULL);
         assert!((1..=u8::MAX).all(|step| Retention(step - 1).ms() < Retention(step).ms()));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::timeline::SUMS_SECS;
+use super::timeline::ROOT_HISTORY_SECS;
 use super::view::View;
 use super::{EXPIRED_PER_CALL_MAX, Store};
 use crate::entry::Entry;
@@ -10,9 +10,9 @@ use crate::replica::Replica;
 use crate::time::{CLOCK_AHEAD_MAX, Now, Second};
 
 impl Store {
-    fn is_in_range(&self, now: Now, settled: Second) -> bool {
+    fn is_comparable_second(&self, now: Now, settled: Second) -> bool {
         let here = now.wall.second();
-        settled >= here.minus(SUMS_SECS) && settled.0 <= here.plus(CLOCK_AHEAD_MAX.as_secs() as u32).0
+        settled >= here.minus(ROOT_HISTORY_SECS) && settled.0 <= here.plus(CLOCK_AHEAD_MAX.as_secs() as u32).0
     }
 
     /// Expires the entries that are due by the end of the second `settled`. Returns `false` if some remain,
@@ -29,7 +29,7 @@ impl Store {
     /// yet.
     pub fn settled_root(&mut self, now: Now, settled: Second) -> Option<u32> {
         self.advance_to(now);
-        if !self.is_in_range(now, settled) || !self.expire_through(now, settled) {
+        if !self.is_comparable_second(now, settled) || !self.expire_through(now, settled) {
             return None;
         }
         let total = self.tree.total().wrapping_sub(self.timeline.sum_after(settled));
@@ -46,7 +46,7 @@ impl Store {
     /// peer then gets a BUSY response.
     pub fn view(&mut self, now: Now, settled: Second) -> Option<Box<dyn Replica + '_>> {
         self.advance_to(now);
-        let is_known = self.is_in_range(now, settled) && self.timeline.reaches_back_to(settled);
+        let is_known = self.is_comparable_second(now, settled) && self.timeline.reaches_back_to(settled);
         if !is_known || !self.expire_through(now, settled) {
             return None;
         }
@@ -56,7 +56,7 @@ impl Store {
             key: self.hasher.key(),
             timeline: &self.timeline,
             settled,
-            small_bytes_max: self.small_bytes_max,
+            datagram_entry_bytes_max: self.datagram_entry_bytes_max,
         }))
     }
 

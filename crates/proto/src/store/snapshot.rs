@@ -10,11 +10,11 @@ use crate::entry::{Entry, Key, is_ephemeral_ttl};
 use crate::time::Now;
 
 /// Maximum snapshots open concurrently.
-const OPEN_MAX: usize = 4;
+const OPEN_SNAPSHOTS_MAX: usize = 4;
 /// A snapshot is abandoned when its copies of overwritten entries exceed this size.
 const PRESERVED_BYTES_MAX: usize = if cfg!(test) { 1 << 20 } else { 256 << 20 };
 /// Approximate memory for a snapshot's copy of one overwritten entry, excluding its key and value.
-const PRESERVED_EXTRA_BYTES: usize = 160;
+const PRESERVED_OVERHEAD_BYTES: usize = 160;
 /// Maximum keys visited to build one page of a snapshot. Limits how long the engine's mutex is held.
 const PAGE_KEYS_MAX: usize = if cfg!(test) { 8 } else { 1_024 };
 /// A page of a snapshot is complete once its keys and values reach this size.
@@ -54,7 +54,7 @@ impl Snapshots {
 }
 
 fn preserved_bytes(key: &[u8], entry: Option<&Arc<Entry>>) -> usize {
-    PRESERVED_EXTRA_BYTES + key.len() + entry.map_or(0, |entry| entry.value.len())
+    PRESERVED_OVERHEAD_BYTES + key.len() + entry.map_or(0, |entry| entry.value.len())
 }
 
 impl Store {
@@ -62,7 +62,7 @@ impl Store {
     /// or None if too many are open.
     pub fn open_snapshot(&mut self, now: Now) -> Option<u32> {
         let Snapshots { open, last_id } = &mut self.snapshots;
-        if open.len() >= OPEN_MAX {
+        if open.len() >= OPEN_SNAPSHOTS_MAX {
             return None;
         }
         *last_id = last_id.wrapping_add(1);
@@ -221,7 +221,7 @@ mod tests {
             store.set(at(0), key, large.clone(), None, ME).unwrap();
         }
         let ids: Vec<u32> = std::iter::from_fn(|| store.open_snapshot(at(1))).collect();
-        assert_eq!(ids.len(), OPEN_MAX);
+        assert_eq!(ids.len(), OPEN_SNAPSHOTS_MAX);
         assert_eq!(store.read_snapshot(ids[0]).unwrap().entries.len(), 2);
         for key in [b"b", b"c"] {
             store.delete(at(2), key, ME).unwrap();

@@ -12,7 +12,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::changelog::{Change, ChangeLog};
-use super::view::span;
+use super::view::key_hash_range;
 use crate::entry::Version;
 use crate::merkle::{Delta, FANOUT};
 use crate::record::{RecordHasher, RumorId};
@@ -20,7 +20,7 @@ use crate::time::{CLOCK_AHEAD_MAX, Second};
 
 /// How many seconds back a past Merkle root can be computed. This is slightly more than the longest
 /// configurable settle time plus [`crate::time::CLOCK_AHEAD_MAX`].
-pub(super) const SUMS_SECS: u32 = 75;
+pub(super) const ROOT_HISTORY_SECS: u32 = 75;
 
 /// The phases of an entry's lifecycle, in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -55,7 +55,7 @@ impl KeyState {
         u128::from(self.sum[0]) | u128::from(self.sum[1]) << 64
     }
 
-    pub fn is_counted(&self) -> bool {
+    pub fn is_in_merkle_tree(&self) -> bool {
         self.phase != Phase::Gone
     }
 }
@@ -81,14 +81,14 @@ pub(super) struct Timeline {
     /// The log and `deltas` cover only the seconds after this one.
     horizon: u32,
     /// The latest second for which the log is incomplete, because a change was dropped before it expired.
-    last_lost: u32,
+    last_incomplete_second: u32,
     /// The latest second of a logged change that removed an entry.
     last_removal: u32,
 }
 
 impl Timeline {
     pub fn new(log_max: usize, settle_secs: u8) -> Timeline {
-        let log_secs = (u32::from(settle_secs) + 11).clamp(14, SUMS_SECS - 1);
+        let log_secs = (u32::from(settle_secs) + 11).clamp(14, ROOT_HISTORY_SECS - 1);
         Timeline { log_max, log_secs, ..Timeline::default() }
     }
 
@@ -96,20 +96,20 @@ impl Timeline {
     pub fn trim(&mut self, now: Second) {
         // If the wall clock was ahead and has been set back, resume logging from the corrected time.
         let newest = now.plus(CLOCK_AHEAD_MAX.as_secs() as u32).0;
-        self.last_lost = self.last_lost.min(newest);
+        self.last_incomplete_second = self.last_incomplete_second.min(newest);
         let horizon = self.horizon.min(newest).max(now.minus(self.log_secs).0);
         match std::mem::replace(&mut self.horizon, horizon).cmp(&horizon) {
             Ordering::Less => {
                 self.deltas.retain(|second, _| *second > horizon);
                 self.delta_bytes = self.deltas.values().map(Delta::heap_bytes).sum();
                 if self.log.expire(horizon, newest) {
-                    self.last_lost = newest;
+                    self.last_incomplete_second = newest;
                 }
             }
             Ordering::Equal => {}
             Ordering::Greater => self.log.rewind(horizon),
         }
-        let oldest = now.minus(SUMS_SECS).0;
+        let oldest = now.minus(ROOT_HISTORY_SECS).0;
         while self.sums.first_key_value().is_some_and(|(&s, _)| s < oldest) {
             self.sums.pop_first();
         }
@@ -138,13 +138,13 @@ impl Timeline {
 
     /// Whether the log may still have changes for keys that were removed from the store. An incomplete log
     /// counts too, because it may have lost the removal itself.
-    fn may_have_gone_keys(&self) -> bool {
-        self.last_removal.max(self.last_lost) > self.horizon
+    fn may_have_removed_keys(&self) -> bool {
+        self.last_removal.max(self.last_incomplete_second) > self.horizon
     }
 
     /// The last state of a key that the store no longer holds, if the log has it.
     pub fn last_state(&self, key_hash: u64) -> Option<KeyState> {
-        if self.may_have_gone_keys() { self.last_change(key_hash).map(|(_, after)| after) } else { None }
+        if self.may_have_removed_keys() { self.last_change(key_hash).map(|(_, after)| after) } else { None }
     }
 
     /// Erases a key's history, so that the key contributes to no past Merkle root. The key must already be
@@ -169,7 +169,7 @@ impl Timeline {
     /// Inserts `states` into a key's history, each with the second in which it begins. `current` is the key's
     /// state before this call.
     pub fn insert(&mut self, key_hash: u64, current: Option<KeyState>, states: &[(u32, KeyState)]) {
-        let may_have_changes = current.is_some() || self.may_have_gone_keys();
+        let may_have_changes = current.is_some() || self.may_have_removed_keys();
         if let [(second, state)] = *states {
             let last = if may_have_changes { self.last_change(key_hash) } else { None };
             let is_newest = current.is_none_or(|held| held.order() < state.order());
@@ -181,7 +181,8 @@ impl Timeline {
         }
         let old = if may_have_changes { self.take_changes(key_hash) } else { Vec::new() };
         let is_complete = old.last().is_none_or(|(_, c)| {
-            Some(c.after) == current || (!c.after.is_counted() && current.is_none_or(|f| !f.is_counted()))
+            Some(c.after) == current
+                || (!c.after.is_in_merkle_tree() && current.is_none_or(|f| !f.is_in_merkle_tree()))
         });
         let mut events: Vec<(u32, KeyState, u32)> =
             old.iter().map(|(s, c)| (*s, c.after, c.replaced_tag)).collect();
@@ -191,7 +192,7 @@ impl Timeline {
             // old changes back into the per-second sums, but not into the log.
             for (second, change) in &old {
                 self.add_to_sum(key_hash, *second, change.after.sum(), sum_of(change.before.as_ref()));
-                self.last_lost = self.last_lost.max(*second);
+                self.last_incomplete_second = self.last_incomplete_second.max(*second);
             }
             events.clear();
             base = current;
@@ -232,14 +233,15 @@ impl Timeline {
         }
         if self.log.len() >= self.log_max {
             // Evict the oldest change, because late versions and requests usually refer to recent ones.
-            self.last_lost = self.last_lost.max(self.log.drop_oldest().unwrap_or(0));
+            self.last_incomplete_second =
+                self.last_incomplete_second.max(self.log.drop_oldest().unwrap_or(0));
         }
         self.log.push(key_hash, second, change);
     }
 
     fn record_change(&mut self, key_hash: u64, second: u32, before: Option<KeyState>, after: KeyState) {
         self.add_to_sum(key_hash, second, after.sum(), sum_of(before.as_ref()));
-        if !after.is_counted() {
+        if !after.is_in_merkle_tree() {
             self.last_removal = self.last_removal.max(second);
         }
     }
@@ -280,20 +282,20 @@ impl Timeline {
     /// The keys with hashes in `first..=last` that changed after the second `settled`, sorted by hash. Each
     /// key comes with the hash (tag) of the version that it had at the end of that second, or `None` if it
     /// had no entry. Returns an empty list if the log has lost changes since then.
-    pub fn earlier_tags(&self, settled: Second, first: u64, last: u64) -> Vec<(u64, Option<u32>)> {
-        if settled.0 < self.last_lost {
+    pub fn version_tags_at(&self, settled: Second, first: u64, last: u64) -> Vec<(u64, Option<u32>)> {
+        if settled.0 < self.last_incomplete_second {
             return Vec::new();
         }
         let mut later: Vec<_> =
             self.log.range(first, last).filter(|logged| logged.second > settled.0).collect();
         later.sort_unstable_by_key(|logged| (logged.key_hash, logged.second));
         later.dedup_by_key(|logged| logged.key_hash);
-        let tag = |change: Change| change.before.filter(KeyState::is_counted).map(|state| state.tag);
+        let tag = |change: Change| change.before.filter(KeyState::is_in_merkle_tree).map(|state| state.tag);
         later.iter().map(|logged| (logged.key_hash, tag(logged.change()))).collect()
     }
 
     fn changes_in(&self, bucket: u16) -> impl Iterator<Item = (u64, Change)> {
-        let (first, last) = span(bucket, bucket);
+        let (first, last) = key_hash_range(bucket, bucket);
         self.log.range(first, last).map(|logged| (logged.key_hash, logged.change()))
     }
 

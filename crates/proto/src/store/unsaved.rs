@@ -3,11 +3,11 @@
 use std::collections::{BTreeSet, VecDeque};
 
 /// When the queue becomes empty, its capacity shrinks to this many items.
-const QUEUE_CAPACITY: usize = 1_024;
+const IDLE_QUEUE_CAPACITY: usize = 1_024;
 
 /// The queue of key hashes whose entries are to be saved.
 #[derive(Default)]
-pub(super) struct Unsaved {
+pub(super) struct UnsavedQueue {
     queue: VecDeque<u64>,
     waiting: BTreeSet<u64>,
     changes_made: u64,
@@ -17,9 +17,9 @@ pub(super) struct Unsaved {
     removals_max: usize,
 }
 
-impl Unsaved {
-    pub fn new(removals_max: usize) -> Unsaved {
-        Unsaved { removals_max, ..Unsaved::default() }
+impl UnsavedQueue {
+    pub fn new(removals_max: usize) -> UnsavedQueue {
+        UnsavedQueue { removals_max, ..UnsavedQueue::default() }
     }
 
     /// Records that the entry with this key hash has changed or, if `removed`, was removed.
@@ -44,7 +44,7 @@ impl Unsaved {
         self.waiting.remove(&key_hash);
         self.taken += 1;
         if self.queue.is_empty() {
-            self.queue.shrink_to(QUEUE_CAPACITY);
+            self.queue.shrink_to(IDLE_QUEUE_CAPACITY);
         }
         Some(key_hash)
     }

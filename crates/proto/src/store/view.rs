@@ -21,11 +21,11 @@ pub(super) struct View<'a> {
     pub key: &'a HashKey,
     pub settled: Second,
     /// Maximum size of key plus value for which a RECORD is certain to fit in a datagram.
-    pub small_bytes_max: usize,
+    pub datagram_entry_bytes_max: usize,
 }
 
 /// The first and last key hash of a range of buckets.
-pub(super) fn span(first: u16, last: u16) -> (u64, u64) {
+pub(super) fn key_hash_range(first: u16, last: u16) -> (u64, u64) {
     (u64::from(first) << 48, u64::from(last) << 48 | u64::MAX >> 16)
 }
 
@@ -47,8 +47,8 @@ impl Replica for View<'_> {
     }
 
     fn list(&self, first: u16, last: u16) -> Vec<ListTag> {
-        let (first, last) = span(first, last);
-        let earlier = self.timeline.earlier_tags(self.settled, first, last);
+        let (first, last) = key_hash_range(first, last);
+        let earlier = self.timeline.version_tags_at(self.settled, first, last);
         let mut tags: Vec<ListTag> =
             earlier.iter().filter_map(|&(key_hash, tag)| Some(ListTag::new(key_hash, tag?))).collect();
         for row in self.pages.range(first, last) {
@@ -73,12 +73,12 @@ impl Replica for View<'_> {
         let same = self.rows(tag.bucket, tag.tag).find(|row| row.tag == tag.version);
         // If the listed version was overwritten, offer its replacement: the peer may have missed both.
         let has_replaced = |row: &Row<'_>| {
-            let earlier = self.timeline.earlier_tags(self.settled, row.key_hash, row.key_hash);
+            let earlier = self.timeline.version_tags_at(self.settled, row.key_hash, row.key_hash);
             earlier == [(row.key_hash, Some(tag.version))]
         };
         let Some(row) = same.or_else(|| self.rows(tag.bucket, tag.tag).find(has_replaced)) else { return };
         let id = RumorId { bucket: tag.bucket, tag: row.tag };
         let written = Some(row.version.stamp.second());
-        take(Offer { id, large: row.bytes() > self.small_bytes_max, claim: None, written });
+        take(Offer { id, large: row.bytes() > self.datagram_entry_bytes_max, claim: None, written });
     }
 }

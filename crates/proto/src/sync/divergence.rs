@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::schedule::Plan;
-use super::session::Findings;
+use super::schedule::SessionPlan;
+use super::session::SessionFindings;
 use crate::member::MemberId;
 use crate::record::Tree;
 use crate::tables::{make_room, remove_and_shrink};
@@ -23,15 +23,15 @@ const DIFFERENCE_TTL: Duration = Duration::from_secs(60);
 const FULL_SESSION_DELAY: Duration = Duration::from_secs(5);
 /// If this many anti-entropy sessions transfer records but leave the Merkle roots different, the next session
 /// exchanges every record in the differing buckets.
-const SESSIONS_MAX: u32 = 5;
+const SESSIONS_BEFORE_FULL_EXCHANGE: u32 = 5;
 /// While concurrent writes seem to explain every difference between two replicas, the differing buckets are
 /// still exchanged in full at this interval. The writes could be masking a persistent difference.
-const BUSY_FULL_INTERVAL: Duration = Duration::from_secs(60);
+const FULL_EXCHANGE_INTERVAL_UNDER_LOAD: Duration = Duration::from_secs(60);
 /// Once a peer's heartbeats have shown a difference for this long, this member sends that peer heartbeats
-/// too, every [`COMPARE_INTERVAL`]. This member may be the one that lacks records, so it must be able to
-/// report the difference as well.
-const COMPARE_DELAY: Duration = Duration::from_secs(5);
-const COMPARE_INTERVAL: Duration = Duration::from_secs(2);
+/// too, every [`EXTRA_HEARTBEAT_INTERVAL`]. This member may be the one that lacks records, so it must be able
+/// to report the difference as well.
+const EXTRA_HEARTBEAT_DELAY: Duration = Duration::from_secs(5);
+const EXTRA_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// How long two replicas must differ before the user is told.
 const REPORT_DELAY: Duration = Duration::from_secs(60);
 
@@ -62,7 +62,7 @@ struct Difference {
     repaired_until: Option<Second>,
     /// When the differing buckets must next be exchanged in full. Set only while concurrent writes seem to
     /// explain the difference.
-    busy_full_at: Option<Mono>,
+    full_exchange_at: Option<Mono>,
 }
 
 impl Difference {
@@ -80,7 +80,7 @@ impl Differences {
     /// Records that a peer reported different Merkle roots in its response to this member's heartbeat.
     pub fn record_difference(&mut self, now: Mono, peer: MemberId, tree: Tree) {
         let known = self.observe(now, (peer, tree));
-        known.compare_at = known.compare_at.max(now + COMPARE_INTERVAL);
+        known.compare_at = known.compare_at.max(now + EXTRA_HEARTBEAT_INTERVAL);
     }
 
     /// Records that the Merkle root in a peer's heartbeat differs from the local one. Returns whether to send
@@ -89,7 +89,7 @@ impl Differences {
         let known = self.observe(now, (peer, tree));
         let is_due = known.compare_at <= now;
         if is_due {
-            known.compare_at = now + COMPARE_INTERVAL;
+            known.compare_at = now + EXTRA_HEARTBEAT_INTERVAL;
         }
         is_due
     }
@@ -97,7 +97,7 @@ impl Differences {
     fn observe(&mut self, now: Mono, key: (MemberId, Tree)) -> &mut Difference {
         self.all.retain(|_, known| known.seen_at + DIFFERENCE_TTL > now);
         make_room(&mut self.all, &key, PEERS_MAX, |known| known.seen_at);
-        let compare_at = now + COMPARE_DELAY;
+        let compare_at = now + EXTRA_HEARTBEAT_DELAY;
         let new = Difference {
             since: now,
             seen_at: now,
@@ -106,7 +106,7 @@ impl Differences {
             useless: 0,
             full_sessions: 0,
             repaired_until: None,
-            busy_full_at: None,
+            full_exchange_at: None,
         };
         let known = self.all.entry(key).or_insert(new);
         known.seen_at = now;
@@ -122,15 +122,21 @@ impl Differences {
     /// Records the result of an anti-entropy session that ran to its end. Returns whether the difference was
     /// transient, which means that ongoing writes caused it. Under load the Merkle roots may never be equal,
     /// even though each session repairs everything that it finds.
-    pub fn record_session(&mut self, now: Mono, plan: &Plan, transferred: u64, findings: &Findings) -> bool {
+    pub fn record_session(
+        &mut self,
+        now: Mono,
+        plan: &SessionPlan,
+        transferred: u64,
+        findings: &SessionFindings,
+    ) -> bool {
         let Some(known) = self.all.get_mut(&(plan.peer, plan.tree)) else {
             return findings.has_concurrent_writes;
         };
         if plan.full {
             (known.sessions, known.useless) = (0, 0);
             known.full_sessions += 1;
-            known.busy_full_at = known.busy_full_at.map(|_| now + BUSY_FULL_INTERVAL);
-            return known.busy_full_at.is_some();
+            known.full_exchange_at = known.full_exchange_at.map(|_| now + FULL_EXCHANGE_INTERVAL_UNDER_LOAD);
+            return known.full_exchange_at.is_some();
         }
         let previous = known.repaired_until.replace(plan.settled);
         let is_repeated = !findings.is_unsettled
@@ -140,9 +146,9 @@ impl Differences {
             plan.tree == Tree::Entries && is_explained && !is_repeated && !findings.has_rejected;
         if is_transient {
             known.restart();
-            known.busy_full_at.get_or_insert(now + BUSY_FULL_INTERVAL);
+            known.full_exchange_at.get_or_insert(now + FULL_EXCHANGE_INTERVAL_UNDER_LOAD);
         } else {
-            known.busy_full_at = None;
+            known.full_exchange_at = None;
             known.sessions += 1;
             known.useless += u32::from(transferred == 0);
         }
@@ -150,7 +156,7 @@ impl Differences {
     }
 
     /// Whether this peer's Merkle root has differed for so long that writes in flight cannot be the cause.
-    pub fn is_old(&self, now: Mono, peer: MemberId, tree: Tree) -> bool {
+    pub fn is_long_standing(&self, now: Mono, peer: MemberId, tree: Tree) -> bool {
         self.all.get(&(peer, tree)).is_some_and(|known| known.since + FULL_SESSION_DELAY <= now)
     }
 
@@ -164,11 +170,11 @@ impl Differences {
 
     /// Whether normal anti-entropy has failed with this peer, so that the next session should exchange every
     /// record in the differing buckets.
-    pub fn needs_full(&self, now: Mono, peer: MemberId, tree: Tree) -> bool {
+    pub fn needs_full_exchange(&self, now: Mono, peer: MemberId, tree: Tree) -> bool {
         self.all.get(&(peer, tree)).is_some_and(|known| {
-            let persists = known.useless > 0 || known.sessions >= SESSIONS_MAX;
+            let persists = known.useless > 0 || known.sessions >= SESSIONS_BEFORE_FULL_EXCHANGE;
             persists && known.since + FULL_SESSION_DELAY <= now
-                || known.busy_full_at.is_some_and(|at| at <= now)
+                || known.full_exchange_at.is_some_and(|at| at <= now)
         })
     }
 

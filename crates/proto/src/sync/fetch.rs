@@ -23,11 +23,11 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The number of concurrent record requests (the window) doubles if half of them are answered within this
 /// time.
-pub(super) const GROW_WITHIN: Duration = Duration::from_millis(50);
+pub(super) const FAST_RESPONSE_TIME: Duration = Duration::from_millis(50);
 /// The maximum number of concurrent record requests, as a multiple of the initial number.
 const WINDOW_GROWTH_MAX: usize = 8;
 
-struct Pending {
+struct PendingFetch {
     peer: MemberId,
     requested_at: Mono,
     retries: u32,
@@ -53,14 +53,14 @@ pub(super) struct FetchQueue {
     /// The current window: how many records may be requested concurrently.
     pending_max: usize,
     /// When records were last taken from the queue.
-    pumped_at: Mono,
+    refilled_at: Mono,
     progress: BTreeMap<MemberId, PeerProgress>,
     queue_max: usize,
     queue: VecDeque<(RumorId, u8)>,
     queued: BTreeMap<RumorId, MemberId>,
     /// The requested records, each with its retry deadline.
-    pending: Timed<RumorId, Pending>,
-    open: BTreeMap<MemberId, usize>,
+    pending: Timed<RumorId, PendingFetch>,
+    outstanding_by_peer: BTreeMap<MemberId, usize>,
     last_arrived_at: Mono,
     pub dropped: u64,
     /// The peer in the anti-entropy session that this member is running. Records expected from this peer are
@@ -78,19 +78,19 @@ impl FetchQueue {
     }
 
     /// The number of records that are requested from this peer, or queued to be.
-    pub fn open(&self, peer: MemberId) -> usize {
-        self.open.get(&peer).copied().unwrap_or(0)
+    pub fn outstanding_count(&self, peer: MemberId) -> usize {
+        self.outstanding_by_peer.get(&peer).copied().unwrap_or(0)
     }
 
     pub fn is_empty(&self) -> bool {
         self.pending.is_empty() && self.queued.is_empty()
     }
 
-    fn count(&mut self, peer: MemberId, more: bool) {
-        let open = self.open.entry(peer).or_default();
+    fn update_outstanding_count(&mut self, peer: MemberId, more: bool) {
+        let open = self.outstanding_by_peer.entry(peer).or_default();
         *open = if more { *open + 1 } else { open.saturating_sub(1) };
         if *open == 0 {
-            remove_and_shrink(&mut self.open, &peer);
+            remove_and_shrink(&mut self.outstanding_by_peer, &peer);
             remove_and_shrink(&mut self.progress, &peer);
         }
     }
@@ -102,7 +102,7 @@ impl FetchQueue {
 
     /// If the record is already requested or queued, makes `peer` the member to fetch it from and returns
     /// `true`.
-    fn retarget(&mut self, peer: MemberId, id: RumorId) -> bool {
+    fn reassign_record(&mut self, peer: MemberId, id: RumorId) -> bool {
         let target = match (self.pending.get_mut(&id), self.queued.get_mut(&id)) {
             (Some(pending), _) => &mut pending.peer,
             (None, Some(target)) => target,
@@ -110,8 +110,8 @@ impl FetchQueue {
         };
         if Some(*target) != self.session_peer {
             let old = std::mem::replace(target, peer);
-            self.count(old, false);
-            self.count(peer, true);
+            self.update_outstanding_count(old, false);
+            self.update_outstanding_count(peer, true);
         }
         true
     }
@@ -119,7 +119,7 @@ impl FetchQueue {
     /// Queues the records that are not already queued or requested.
     pub fn add(&mut self, peer: MemberId, ids: &[RumorId]) {
         for &id in ids {
-            if self.retarget(peer, id) {
+            if self.reassign_record(peer, id) {
                 continue;
             }
             if self.queued.len() >= self.queue_max {
@@ -128,7 +128,7 @@ impl FetchQueue {
             }
             self.queue.push_back((id, 0));
             self.queued.insert(id, peer);
-            self.count(peer, true);
+            self.update_outstanding_count(peer, true);
         }
     }
 
@@ -137,12 +137,15 @@ impl FetchQueue {
     pub fn admit(&mut self, now: Mono, wait: Duration, peer: MemberId, ids: &[RumorId]) -> Vec<RumorId> {
         let mut requested = Vec::new();
         for &id in ids {
-            if self.queue.is_empty() && self.pending.len() < self.pending_max && !self.retarget(peer, id) {
-                self.count(peer, true);
+            if self.queue.is_empty()
+                && self.pending.len() < self.pending_max
+                && !self.reassign_record(peer, id)
+            {
+                self.update_outstanding_count(peer, true);
                 self.pending.insert(
                     id,
                     now + wait,
-                    Pending { peer, requested_at: now, retries: 0, requeues: 0 },
+                    PendingFetch { peer, requested_at: now, retries: 0, requeues: 0 },
                 );
                 requested.push(id);
             } else {
@@ -154,16 +157,16 @@ impl FetchQueue {
 
     /// Takes queued records up to the limit on concurrent requests, and returns their IDs for the caller to
     /// request. Waits until half of the limit is free, so that each request message carries many IDs.
-    pub fn pump(&mut self, now: Mono, wait: impl Fn(MemberId) -> Duration) -> WantsByMember {
+    pub fn refill_window(&mut self, now: Mono, wait: impl Fn(MemberId) -> Duration) -> WantsByMember {
         let mut wants = WantsByMember::new();
         if self.pending.len() > self.pending_max / 2 {
             return wants;
         }
         if !self.queue.is_empty() {
-            if now.since(self.pumped_at) < GROW_WITHIN {
+            if now.since(self.refilled_at) < FAST_RESPONSE_TIME {
                 self.pending_max = (self.pending_max * 2).min(self.pending_min * WINDOW_GROWTH_MAX);
             }
-            self.pumped_at = now;
+            self.refilled_at = now;
         }
         while self.pending.len() < self.pending_max {
             let Some((id, requeues)) = self.queue.pop_front() else { break };
@@ -171,7 +174,7 @@ impl FetchQueue {
             self.pending.insert(
                 id,
                 now + wait(peer),
-                Pending { peer, requested_at: now, retries: 0, requeues },
+                PendingFetch { peer, requested_at: now, retries: 0, requeues },
             );
             wants.entry(peer).or_default().push(id);
         }
@@ -190,7 +193,7 @@ impl FetchQueue {
             None => remove_and_shrink(&mut self.queued, &id)?,
         };
         self.last_arrived_at = now;
-        self.count(peer, false);
+        self.update_outstanding_count(peer, false);
         Some(peer)
     }
 
@@ -230,7 +233,7 @@ impl FetchQueue {
                 self.queued.insert(id, pending.peer);
             } else {
                 self.abandoned += u64::from(Some(pending.peer) == self.session_peer);
-                self.count(pending.peer, false);
+                self.update_outstanding_count(pending.peer, false);
             }
         }
         wants
@@ -246,7 +249,7 @@ impl FetchQueue {
         self.queued.retain(|_, target| *target != peer);
         let queued = &self.queued;
         self.queue.retain(|(id, _)| queued.contains_key(id));
-        remove_and_shrink(&mut self.open, &peer);
+        remove_and_shrink(&mut self.outstanding_by_peer, &peer);
         remove_and_shrink(&mut self.progress, &peer);
     }
 }

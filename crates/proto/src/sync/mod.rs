@@ -24,12 +24,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use self::fetch::{FetchQueue, WantsByMember};
-use self::outgoing::Outgoing;
-use self::passes::Scope;
+use self::outgoing::SendQueue;
+use self::passes::ListScope;
 use self::reannounce::Reannouncements;
 pub use self::schedule::Comparison;
-use self::schedule::{Plan, Schedule};
-use self::session::{Findings, Session};
+use self::schedule::{Schedule, SessionPlan};
+use self::session::{Session, SessionFindings};
 use self::streams::{SyncStream, record_timeout};
 
 use crate::budget::Budget;
@@ -154,13 +154,13 @@ pub struct Arrived {
 }
 
 /// Maximum anti-entropy requests that this member serves for one peer per second.
-const SERVED_MAX: u32 = 2_048;
+const REQUESTS_PER_SECOND_MAX: u32 = 2_048;
 /// For this long after a peer's last anti-entropy request, the peer is assumed to be still running a session
 /// with this member.
 const PEER_SESSION_TTL: Duration = Duration::from_millis(200);
 /// Of the entries that one anti-entropy session receives, at most this many are gossiped on to other members
 /// (`S5`).
-const GOSSIPED_MAX: usize = 4_096;
+const GOSSIPED_ENTRIES_MAX: usize = 4_096;
 
 /// The anti-entropy state machine. It confirms that a peer's replica differs, runs a session to find the
 /// differences, and fetches the missing records. It runs at most one session of its own at a time, and
@@ -176,7 +176,7 @@ pub struct Sync {
     session: Option<Session>,
     fetches: FetchQueue,
     /// The send queue for peers without a stream.
-    outgoing: Outgoing,
+    outgoing: SendQueue,
     sync_streams: BTreeMap<MemberId, SyncStream>,
     failed_streams: Recent<MemberId>,
     gossiped: usize,
@@ -206,9 +206,9 @@ impl Sync {
             lag: Lag::default(),
             session: None,
             fetches: FetchQueue::new(config.limits.wants_max, config.limits.needs_max),
-            outgoing: Outgoing::new(config),
+            outgoing: SendQueue::new(config),
             sync_streams: BTreeMap::new(),
-            failed_streams: Recent::new(streams::FAILED_MAX, streams::FAILED_FOR),
+            failed_streams: Recent::new(streams::FAILED_PEERS_MAX, streams::STREAM_RETRY_DELAY),
             gossiped: 0,
             skips_missing: false,
             reannounced: Reannouncements::default(),
@@ -250,7 +250,7 @@ impl Sync {
         self.metrics.requests_dropped += u64::from(!self.outgoing_to(to).push(to, messages));
     }
 
-    fn request(&mut self, wants: WantsByMember) {
+    fn request_records(&mut self, wants: WantsByMember) {
         self.send_ids(wants, |ids| Message::Want { repair: true, large: false, ids });
     }
 
@@ -274,7 +274,7 @@ impl Sync {
         }
         let served = self.served.entry(from).or_default();
         *served += 1;
-        let ok = *served <= SERVED_MAX;
+        let ok = *served <= REQUESTS_PER_SECOND_MAX;
         self.metrics.requests_dropped += u64::from(!ok);
         ok
     }
@@ -292,7 +292,7 @@ impl Sync {
         synced: Option<Second>,
         replicas: &mut dyn Replicas,
     ) {
-        let mut scope = Scope::default();
+        let mut scope = ListScope::default();
         let (seq, tree, settled, is_list) = match *message {
             Message::Diff { seq, settled, ref items, .. } => {
                 return self.handle_diff(now, from, seq, settled, items, replicas);
@@ -300,7 +300,7 @@ impl Sync {
             Message::Walk { seq, tree, settled, .. } => (seq, tree, settled, false),
             Message::List { seq, tree, settled, .. } => (seq, tree, settled, true),
             Message::PartialList { skips_offers, skips_wants, seq, settled, .. } => {
-                scope = Scope { skips_offers, skips_wants };
+                scope = ListScope { skips_offers, skips_wants };
                 (seq, Tree::Entries, settled, true)
             }
             _ => return,
@@ -338,7 +338,7 @@ impl Sync {
         };
         payloads.into_iter().for_each(|payload| self.send(from, payload));
         if is_list {
-            self.pump_fetches(now);
+            self.request_queued_records(now);
         }
     }
 
@@ -351,8 +351,8 @@ impl Sync {
         items: &[DiffItem],
         replicas: &mut dyn Replicas,
     ) {
-        self.advance(now);
-        let (backlogged, wait) = (self.is_backlogged(), self.wait());
+        self.advance_session(now);
+        let (backlogged, wait) = (self.is_backlogged(), self.response_timeout());
         let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) else { return };
         // Ignore late responses to an earlier session before building a view of the replica, because they may
         // refer to any past second.
@@ -364,14 +364,16 @@ impl Sync {
             .view(now, tree, settled)
             .map(|view| session.handle_diff(now.mono, wait, seq, items, &*view));
         if handled.is_none() {
-            return self.end(now, false);
+            return self.end_session(now, false);
         }
         if !backlogged && !session.is_search_done() {
-            let Some(view) = replicas.view(now, tree, session.settled) else { return self.end(now, false) };
-            let requests = session.pump(now.mono, wait, &*view);
+            let Some(view) = replicas.view(now, tree, session.settled) else {
+                return self.end_session(now, false);
+            };
+            let requests = session.poll_requests(now.mono, wait, &*view);
             self.send_requests(requests);
         }
-        self.check_finished(now);
+        self.end_session_if_finished(now);
     }
 
     /// Queues the session's requests for sending. In a full exchange (`S8`), also queues the local records
@@ -400,7 +402,7 @@ impl Sync {
 
     pub fn handle_busy(&mut self, now: Now, from: MemberId, tree: Tree) {
         if self.session.as_ref().is_some_and(|s| s.plan.peer == from && s.plan.tree == tree) {
-            self.end(now, false);
+            self.end_session(now, false);
         }
     }
 
@@ -413,8 +415,8 @@ impl Sync {
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) {
             session.uninterrupted = false;
         }
-        self.pump_fetches(now);
-        self.check_finished(now);
+        self.request_queued_records(now);
+        self.end_session_if_finished(now);
     }
 
     /// Handles the record IDs that a peer announces during anti-entropy. Requests the unknown records, and
@@ -428,7 +430,7 @@ impl Sync {
         ids: &[RumorId],
         known: &mut dyn FnMut(RumorId) -> Known,
     ) {
-        self.handle_reply(now, from);
+        self.record_peer_activity(now, from);
         let mut unknown = Vec::new();
         let full = self.is_full_with(from);
         for &id in ids {
@@ -451,9 +453,9 @@ impl Sync {
             session.uninterrupted &= self.fetches.dropped == dropped;
             session.announced += unknown.len() as u64;
         }
-        self.pump_fetches(now);
+        self.request_queued_records(now);
         if large {
-            self.check_finished(now);
+            self.end_session_if_finished(now);
         }
     }
 
@@ -463,15 +465,16 @@ impl Sync {
         self.session.as_ref().is_some_and(|s| s.plan.full && s.plan.peer == peer)
     }
 
-    fn handle_reply(&mut self, now: Now, from: MemberId) {
+    fn record_peer_activity(&mut self, now: Now, from: MemberId) {
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) {
             session.received_at = now.mono;
         }
     }
 
-    fn pump_fetches(&mut self, now: Now) {
-        let wants = self.fetches.pump(now.mono, record_timeout(&self.sync_streams, self.datagram_timeout));
-        self.request(wants);
+    fn request_queued_records(&mut self, now: Now) {
+        let wants =
+            self.fetches.refill_window(now.mono, record_timeout(&self.sync_streams, self.datagram_timeout));
+        self.request_records(wants);
     }
 
     /// Updates the fetch queue and the session after a record has arrived. Called for every received record,
@@ -480,7 +483,7 @@ impl Sync {
         let Some(peer) = self.fetches.arrived(now.mono, id) else { return Arrived::default() };
         let is_new = outcome == MergeOutcome::Stored;
         self.metrics.records_received += 1;
-        self.handle_reply(now, peer);
+        self.record_peer_activity(now, peer);
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == peer) {
             session.transferred += u64::from(is_new);
             session.progressed_at = now.mono;
@@ -492,25 +495,25 @@ impl Sync {
                 matches!(outcome, MergeOutcome::Rejected | MergeOutcome::StoreFull);
             session.findings.is_store_full |= outcome == MergeOutcome::StoreFull;
         }
-        self.pump_fetches(now);
-        self.check_finished(now);
+        self.request_queued_records(now);
+        self.end_session_if_finished(now);
         if self.session.is_none() && self.fetches.is_empty() {
             self.gossiped = 0;
         }
         self.gossiped += usize::from(is_new);
-        Arrived { wanted: true, hot: is_new && self.gossiped <= GOSSIPED_MAX }
+        Arrived { wanted: true, hot: is_new && self.gossiped <= GOSSIPED_ENTRIES_MAX }
     }
 
     /// Announces the local version `newer` to `from`, which has sent or offered an older one.
     pub fn handle_stale(&mut self, now: Now, from: MemberId, newer: RumorId) {
-        self.handle_reply(now, from);
-        self.reannounced.add(now.mono, self.wait(), from, newer);
+        self.record_peer_activity(now, from);
+        self.reannounced.add(now.mono, self.response_timeout(), from, newer);
     }
 
     /// Counts a liveness claim from the session's peer as repair progress. Called only for claims that
     /// changed the member table or needed a correction (`S6`).
     pub fn handle_claim(&mut self, now: Now, from: MemberId) {
-        self.handle_reply(now, from);
+        self.record_peer_activity(now, from);
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) {
             session.transferred += 1;
         }
@@ -522,7 +525,7 @@ impl Sync {
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from && s.plan.tree == tree) {
             session.transferred += 1;
         }
-        self.schedule.release(tree);
+        self.schedule.cancel_hold_off(tree);
         self.schedule.differences.record_progress(tree);
     }
 
@@ -535,7 +538,7 @@ impl Sync {
         if let Some(session) = &mut self.session {
             (session.findings.has_rejected, session.findings.is_store_full) = (true, true);
         }
-        self.schedule.release(Tree::Entries);
+        self.schedule.cancel_hold_off(Tree::Entries);
         self.schedule.differences.record_progress(Tree::Entries);
     }
 
@@ -548,8 +551,8 @@ impl Sync {
     /// Cancels the backoff between anti-entropy sessions, because all peers that offered some missing large
     /// records are gone. The records can then be found on other peers immediately.
     pub fn handle_sources_gone(&mut self) {
-        self.schedule.release(Tree::Members);
-        self.schedule.release(Tree::Entries);
+        self.schedule.cancel_hold_off(Tree::Members);
+        self.schedule.cancel_hold_off(Tree::Entries);
     }
 
     /// Handles a peer that died, left or was retired: ends any session with it, and drops its queued
@@ -562,7 +565,7 @@ impl Sync {
         self.outgoing.forget(id);
         self.sync_streams.remove(&id);
         if self.session.as_ref().is_some_and(|s| s.plan.peer == id) {
-            self.end(now, false);
+            self.end_session(now, false);
         }
     }
 
@@ -574,7 +577,8 @@ impl Sync {
     /// When [`Sync::handle_timeout`] is due.
     pub fn deadline(&self) -> Mono {
         let backlogged = self.is_backlogged();
-        let session = self.session.as_ref().map_or(Mono::FAR, |s| s.deadline(backlogged).min(self.ends(s)));
+        let session =
+            self.session.as_ref().map_or(Mono::FAR, |s| s.deadline(backlogged).min(self.session_ends_at(s)));
         let sessions = session.min(self.schedule.deadline(self.session.is_some()));
         sessions.min(self.fetches.deadline()).min(self.reannounced.deadline()).min(self.outgoing.deadline())
     }
@@ -582,54 +586,54 @@ impl Sync {
     /// Runs the due timers: confirms differences, retries requests, finishes or abandons the session, and
     /// starts the next one.
     pub fn handle_timeout(&mut self, now: Now, replicas: &mut dyn Replicas, rng: &mut Rng) {
-        for to in self.schedule.due_beats(now.mono) {
+        for to in self.schedule.take_due_heartbeats(now.mono) {
             self.actions.push_back(SyncAction::ConfirmBeat { to });
         }
-        self.reannounced.handle_timeout(now.mono, self.wait());
+        self.reannounced.handle_timeout(now.mono, self.response_timeout());
         let abandoned = self.fetches.abandoned;
         let wants =
             self.fetches.handle_timeout(now.mono, record_timeout(&self.sync_streams, self.datagram_timeout));
         if let Some(session) = &mut self.session {
             session.uninterrupted &= self.fetches.abandoned == abandoned;
         }
-        self.request(wants);
-        self.pump_fetches(now);
+        self.request_records(wants);
+        self.request_queued_records(now);
         self.retry_requests(now, replicas);
-        self.check_finished(now);
-        self.start(now, replicas, rng);
+        self.end_session_if_finished(now);
+        self.start_due_session(now, replicas, rng);
     }
 
     /// Updates which keys the running session skips, and moves the second that it compares forward in time.
     ///
     /// If a repair of the member list is waiting, the second stays fixed. It then soon becomes too old to
     /// compare, which ends the running session.
-    fn advance(&mut self, now: Now) {
+    fn advance_session(&mut self, now: Now) {
         let Some(session) = &mut self.session else { return };
         session.update_scope(now.mono, self.skips_missing);
         if !self.schedule.has_plan(Tree::Members) {
-            session.advance(now.mono);
+            session.advance_compared_second(now.mono);
         }
     }
 
     fn retry_requests(&mut self, now: Now, replicas: &mut dyn Replicas) {
-        self.advance(now);
-        let (backlogged, wait) = (self.is_backlogged(), self.wait());
+        self.advance_session(now);
+        let (backlogged, wait) = (self.is_backlogged(), self.response_timeout());
         let Some(session) = self.session.as_mut() else { return };
         if session.deadline(backlogged) > now.mono || session.is_search_done() {
             return;
         }
         let Some(view) = replicas.view(now, session.plan.tree, session.settled) else {
-            return self.end(now, false);
+            return self.end_session(now, false);
         };
         let repeated = session.handle_timeout(now.mono, wait, &*view);
-        let Some(mut requests) = repeated else { return self.end(now, false) };
+        let Some(mut requests) = repeated else { return self.end_session(now, false) };
         if !backlogged {
-            requests.extend(session.pump(now.mono, wait, &*view));
+            requests.extend(session.poll_requests(now.mono, wait, &*view));
         }
         self.send_requests(requests);
     }
 
-    fn start(&mut self, now: Now, replicas: &mut dyn Replicas, rng: &mut Rng) {
+    fn start_due_session(&mut self, now: Now, replicas: &mut dyn Replicas, rng: &mut Rng) {
         while self.session.is_none() {
             let Some(plan) = self.schedule.take_due(now.mono) else { return };
             let requested = self.last_requester[plan.tree as usize];
@@ -646,18 +650,18 @@ impl Sync {
             let has_changed = replicas.root(now, plan.tree, plan.settled) != Some(plan.root);
             let is_overdue = plan.tree == Tree::Entries
                 && self.fetches.is_empty()
-                && self.schedule.differences.is_old(now.mono, plan.peer, plan.tree);
+                && self.schedule.differences.is_long_standing(now.mono, plan.peer, plan.tree);
             if has_changed && !is_overdue {
                 continue;
             }
             let Some(view) = replicas.view(now, plan.tree, plan.settled) else { continue };
             let mut session = Session::new(now.mono, plan, rng.u32(), self.seq, self.max_payload, &*view);
-            session.findings = Findings {
+            session.findings = SessionFindings {
                 has_concurrent_writes: has_changed,
                 is_unsettled: has_changed,
-                ..Findings::default()
+                ..SessionFindings::default()
             };
-            let requests = session.pump(now.mono, self.wait(), &*view);
+            let requests = session.poll_requests(now.mono, self.response_timeout(), &*view);
             self.schedule.last_start_at = Some(now.mono);
             self.metrics.sessions += 1;
             self.gossiped = 0;
@@ -667,32 +671,32 @@ impl Sync {
         }
     }
 
-    fn ends(&self, session: &Session) -> Mono {
-        session.ends(self.wait(), self.fetches.open(session.plan.peer))
+    fn session_ends_at(&self, session: &Session) -> Mono {
+        session.ends_at(self.response_timeout(), self.fetches.outstanding_count(session.plan.peer))
     }
 
-    fn check_finished(&mut self, now: Now) {
-        if let Some(session) = self.session.as_ref().filter(|s| self.ends(s) <= now.mono) {
-            self.end(now, session.uninterrupted);
+    fn end_session_if_finished(&mut self, now: Now) {
+        if let Some(session) = self.session.as_ref().filter(|s| self.session_ends_at(s) <= now.mono) {
+            self.end_session(now, session.uninterrupted);
         }
     }
 
-    fn end(&mut self, now: Now, uninterrupted: bool) {
+    fn end_session(&mut self, now: Now, uninterrupted: bool) {
         let Some(session) = self.session.take() else { return };
         self.fetches.session_peer = None;
-        let Findings { has_concurrent_writes, has_rejected, is_store_full, .. } = session.findings;
+        let SessionFindings { has_concurrent_writes, has_rejected, is_store_full, .. } = session.findings;
         let complete = uninterrupted
             && !is_store_full
             && session.is_search_done()
             && session.served >= session.wants_expected
-            && self.fetches.open(session.plan.peer) == 0;
+            && self.fetches.outstanding_count(session.plan.peer) == 0;
         let Session { plan, transferred, seq, findings, .. } = session;
         self.seq = seq;
         self.metrics.sessions_failed += u64::from(!uninterrupted);
         self.metrics.sessions_useless += u64::from(uninterrupted && transferred == 0);
-        self.schedule.ended(now.mono, &plan, transferred, uninterrupted, &findings);
+        self.schedule.handle_session_ended(now.mono, &plan, transferred, uninterrupted, &findings);
         let caught_up = complete && !plan.full && !has_rejected && (transferred > 0 || has_concurrent_writes);
-        let Plan { tree, peer, settled, .. } = plan;
+        let SessionPlan { tree, peer, settled, .. } = plan;
         self.actions.push_back(SyncAction::SessionEnded {
             tree,
             peer,

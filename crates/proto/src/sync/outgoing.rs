@@ -14,13 +14,13 @@ use crate::wire::{HEADER_BYTES, HOP_COLD, Message, message_bytes};
 
 /// The queue of anti-entropy requests and responses holds one second of bandwidth divided by this number.
 /// Further messages are dropped, and the requester retries.
-const QUEUE_SHARE: u64 = 8;
+const QUEUE_RATE_DIVISOR: u64 = 8;
 /// Maximum bytes of requests and responses queued for a stream.
 const STREAM_QUEUE_BYTES_MAX: usize = 2 << 20;
 /// Maximum records queued for sending, across all peers. Further requests are dropped, and the peer retries.
-const REQUESTED_MAX: usize = 16_384;
+const QUEUED_RECORDS_MAX: usize = 16_384;
 /// An anti-entropy session sends no new requests while at least this many datagrams are queued.
-const BACKLOG_THRESHOLD: usize = 4;
+const BACKLOG_DATAGRAMS: usize = 4;
 
 /// The messages of one queued datagram.
 struct DatagramPayload {
@@ -30,7 +30,7 @@ struct DatagramPayload {
 }
 
 #[derive(Default)]
-pub(super) struct Outgoing {
+pub(super) struct SendQueue {
     /// Maximum payload of a datagram.
     max_payload: usize,
     /// Bytes that each datagram adds to its payload.
@@ -46,22 +46,23 @@ pub(super) struct Outgoing {
     wake_at: Mono,
 }
 
-impl Outgoing {
-    pub fn new(config: &Config) -> Outgoing {
-        Outgoing {
+impl SendQueue {
+    pub fn new(config: &Config) -> SendQueue {
+        SendQueue {
             max_payload: config.base_max_payload(),
             overhead: HEADER_BYTES + config.seal_bytes + DATAGRAM_OVERHEAD,
-            queue_bytes_max: usize::try_from(config.datagram_rate() / QUEUE_SHARE).unwrap_or(usize::MAX),
-            ..Outgoing::default()
+            queue_bytes_max: usize::try_from(config.datagram_rate() / QUEUE_RATE_DIVISOR)
+                .unwrap_or(usize::MAX),
+            ..SendQueue::default()
         }
     }
 
     /// Creates the queue for a stream, which is drained as fast as the stream accepts frames.
-    pub fn for_stream() -> Outgoing {
-        Outgoing {
+    pub fn for_stream() -> SendQueue {
+        SendQueue {
             max_payload: FRAME_PAYLOAD_MAX,
             queue_bytes_max: STREAM_QUEUE_BYTES_MAX,
-            ..Outgoing::default()
+            ..SendQueue::default()
         }
     }
 
@@ -93,7 +94,7 @@ impl Outgoing {
     /// Queues a record that this peer has requested, unless it is already queued. Returns `false` if the
     /// queue is full.
     pub fn request(&mut self, to: MemberId, id: RumorId) -> bool {
-        if self.order.len() >= REQUESTED_MAX {
+        if self.order.len() >= QUEUED_RECORDS_MAX {
             return self.requested.contains(&(to, id));
         }
         if self.requested.insert((to, id)) {
@@ -104,7 +105,7 @@ impl Outgoing {
 
     /// Whether the send queue is so long that the anti-entropy session should pause.
     pub fn is_backlogged(&self) -> bool {
-        self.payloads.len() >= BACKLOG_THRESHOLD
+        self.payloads.len() >= BACKLOG_DATAGRAMS
     }
 
     /// Drops everything that is queued for this peer.
@@ -141,7 +142,7 @@ impl Outgoing {
 impl Sync {
     /// Queues the records that a peer has requested during anti-entropy.
     pub fn handle_want(&mut self, now: Now, from: MemberId, ids: &[RumorId]) {
-        self.handle_reply(now, from);
+        self.record_peer_activity(now, from);
         self.reannounced.record_requested(from, ids);
         // Respond by datagram until the peer has sent something on the stream. Until then the peer uses its
         // short datagram timeout, which would expire before a frame arrived.
@@ -192,11 +193,11 @@ impl Sync {
         let (mut messages, mut large) = (Vec::new(), Vec::new());
         let (mut bytes, mut transferred, mut gone) = (0, 0, 0);
         while let Some(&(_, id)) = outgoing.order.front().filter(|(peer, _)| *peer == to) {
-            let mut responses = responses(id, source).into_iter();
+            let mut responses = build_responses(id, source).into_iter();
             let Some(mut response) = responses.next() else { break };
             let more: usize = response.iter().map(message_bytes).sum();
             let is_large = more > self.max_payload;
-            let more = if is_large { LARGE_BYTES } else { more };
+            let more = if is_large { LARGE_OFFER_BYTES } else { more };
             if bytes + more > max_payload {
                 break;
             }
@@ -234,13 +235,13 @@ impl Sync {
             });
             session.findings.oldest_sent = written.chain(session.findings.oldest_sent).min();
         }
-        self.check_finished(now);
+        self.end_session_if_finished(now);
         messages
     }
 }
 
 /// Bytes needed to announce a large record: its ID, and its share of the IHAVE header.
-const LARGE_BYTES: usize = 10;
+const LARGE_OFFER_BYTES: usize = 10;
 
 fn large_offer(ids: Vec<RumorId>) -> Message {
     Message::IHave { repair: true, large: true, ids }
@@ -248,7 +249,7 @@ fn large_offer(ids: Vec<RumorId>) -> Message {
 
 /// Builds the responses to a request for `id`, one for each record with that ID. The caller replaces a
 /// response that is too large for a datagram with an announcement.
-fn responses(id: RumorId, source: &mut RepairSource<'_>) -> Vec<Vec<Message>> {
+fn build_responses(id: RumorId, source: &mut RepairSource<'_>) -> Vec<Vec<Message>> {
     let found = (source.find)(id);
     let busy = || Message::Busy { tree: None, id: Some(id) };
     if found.is_empty() {

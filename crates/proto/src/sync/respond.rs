@@ -10,7 +10,7 @@
 //! - `level` 1, then `level` 0: `bitmap` is the first and then the last bucket covered. These follow only if
 //!   the datagram covers part of the range.
 
-use super::passes::Scope;
+use super::passes::ListScope;
 use crate::config::{AntiEntropy, RepairRule};
 use crate::member::Claim;
 use crate::merkle::{BUCKETS, LEVEL_MAX, differing, list_level};
@@ -23,14 +23,14 @@ use crate::wire::{CLAIMS_MAX, DiffItem, ListRange, ListTag, Message, WalkItem, c
 pub(super) const RESPONSE_DATAGRAMS_MAX: usize = 8;
 /// Maximum Merkle nodes whose children's digests are included in one response. This limits the work for a
 /// large request on a stream. The requester asks about the remaining nodes later.
-const DIGESTED_MAX: usize = 256;
-const DIFF_HEAD: usize = 12;
-const DIFF_ITEM: usize = 6;
-const IDS_HEAD: usize = 4;
-const ID: usize = 6;
+const DIGESTED_NODES_MAX: usize = 256;
+const DIFF_HEADER_BYTES: usize = 12;
+const DIFF_ITEM_BYTES: usize = 6;
+const IDS_HEADER_BYTES: usize = 4;
+const ID_BYTES: usize = 6;
 /// Maximum local records compared with one list from a peer, to limit how long the engine's mutex is held.
 /// The peer sends the rest of its list again.
-const COMPARED_MAX: usize = 4_096;
+const COMPARED_RECORDS_MAX: usize = 4_096;
 /// A range of buckets is compared in slices of at most this many buckets and about `SLICE_RECORDS` records.
 /// This avoids wasted work, because the response may be full long before a wide range ends.
 const SLICE_BUCKETS: usize = 128;
@@ -42,7 +42,7 @@ pub(super) struct RequestContext {
     pub settled: Second,
     /// The second up to which the requester is believed to have all of this member's entries.
     pub synced: Option<Second>,
-    pub scope: Scope,
+    pub scope: ListScope,
     pub options: AntiEntropy,
 }
 
@@ -64,11 +64,11 @@ pub(super) fn walk(
 ) -> Vec<Vec<Message>> {
     let deepest = list_level(view.count()).min(LEVEL_MAX);
     let mut spare = (RESPONSE_DATAGRAMS_MAX * max_payload)
-        .saturating_sub(items.len() * (DIFF_ITEM + 80))
-        .min(64 * DIGESTED_MAX);
+        .saturating_sub(items.len() * (DIFF_ITEM_BYTES + 80))
+        .min(64 * DIGESTED_NODES_MAX);
     let mut payloads: Vec<Vec<Message>> = Vec::new();
     let mut items_now: Vec<DiffItem> = Vec::new();
-    let mut bytes = DIFF_HEAD;
+    let mut bytes = DIFF_HEADER_BYTES;
     for item in items {
         let Some(local) = view.digests(salt, item.level, item.index) else { continue };
         let bitmap = differing(&local, &item.children);
@@ -81,12 +81,12 @@ pub(super) fn walk(
             children.push(digests);
             spare -= 64;
         }
-        let more = DIFF_ITEM + 64 * children.len();
+        let more = DIFF_ITEM_BYTES + 64 * children.len();
         if bytes + more > max_payload && !items_now.is_empty() {
             payloads.push(vec![context.diff(std::mem::take(&mut items_now))]);
-            bytes = DIFF_HEAD;
+            bytes = DIFF_HEADER_BYTES;
         }
-        children.truncate(max_payload.saturating_sub(bytes + DIFF_ITEM) / 64);
+        children.truncate(max_payload.saturating_sub(bytes + DIFF_ITEM_BYTES) / 64);
         bytes += more;
         items_now.push(DiffItem { level: item.level, index: item.index, bitmap, children });
     }
@@ -109,25 +109,25 @@ struct DatagramPayload {
 
 impl DatagramPayload {
     fn bytes(&self) -> usize {
-        let ids = |n: usize| if n > 0 { IDS_HEAD + n * ID } else { 0 };
+        let ids = |n: usize| if n > 0 { IDS_HEADER_BYTES + n * ID_BYTES } else { 0 };
         let claims: usize = self.claims.iter().map(claim_bytes).sum();
         ids(self.have.len())
             + ids(self.large.len())
             + ids(self.wants.len())
-            + if claims > 0 { IDS_HEAD + claims } else { 0 }
-            + DIFF_HEAD
-            + self.acks.len() * DIFF_ITEM
+            + if claims > 0 { IDS_HEADER_BYTES + claims } else { 0 }
+            + DIFF_HEADER_BYTES
+            + self.acks.len() * DIFF_ITEM_BYTES
     }
 
     /// Acknowledges that the buckets `from..end` of the request's range number `k` have been compared. Does
     /// nothing if `from..end` is empty.
-    fn settle_part(&mut self, k: usize, wants: u16, from: u16, end: u16) {
+    fn acknowledge_buckets(&mut self, k: usize, wants: u16, from: u16, end: u16) {
         if from < end {
             self.acks.extend([ack(3, k, wants), ack(1, 0, from), ack(0, 0, end - 1)]);
         }
     }
 
-    fn messages(
+    fn into_messages(
         self,
         context: &RequestContext,
         admit: &mut dyn FnMut(&[RumorId]) -> Vec<RumorId>,
@@ -160,13 +160,13 @@ struct BucketDiff {
 impl BucketDiff {
     fn bytes(&self) -> usize {
         let offers: usize =
-            self.offers.iter().map(|o| ID + o.claim.as_ref().map_or(0, |c| claim_bytes(c) + 1)).sum();
-        offers + self.wants.len() * ID
+            self.offers.iter().map(|o| ID_BYTES + o.claim.as_ref().map_or(0, |c| claim_bytes(c) + 1)).sum();
+        offers + self.wants.len() * ID_BYTES
     }
 }
 
 /// Compares the local and remote lists of one bucket.
-fn compare(
+fn compare_bucket(
     context: &RequestContext,
     view: &dyn Replica,
     local: &[ListTag],
@@ -249,42 +249,46 @@ pub(super) fn list(
         // records of this range that the current datagram requests.
         let (mut from, mut wants) = (range.first, 0u16);
         for first in (range.first..=range.last).step_by(width) {
-            if compared >= COMPARED_MAX {
-                payload.settle_part(k, wants, from, first);
-                payloads.extend((!payload.acks.is_empty()).then(|| payload.messages(context, admit)));
+            if compared >= COMPARED_RECORDS_MAX {
+                payload.acknowledge_buckets(k, wants, from, first);
+                payloads.extend((!payload.acks.is_empty()).then(|| payload.into_messages(context, admit)));
                 return payloads;
             }
             let last = first.saturating_add(width as u16 - 1).min(range.last);
             let (local, remote) = (view.list(first, last), tags_within(range, first, last));
             compared += local.len().max(1);
-            for (bucket, found) in differences(context, view, &local, remote) {
-                if payload.bytes() + found.bytes() + 3 * DIFF_ITEM + 4 * IDS_HEAD > max_payload
+            for (bucket, found) in differing_buckets(context, view, &local, remote) {
+                if payload.bytes() + found.bytes() + 3 * DIFF_ITEM_BYTES + 4 * IDS_HEADER_BYTES > max_payload
                     && (from < bucket || !payload.acks.is_empty())
                 {
-                    payload.settle_part(k, wants, from, bucket);
-                    payloads.push(std::mem::take(&mut payload).messages(context, admit));
+                    payload.acknowledge_buckets(k, wants, from, bucket);
+                    payloads.push(std::mem::take(&mut payload).into_messages(context, admit));
                     if payloads.len() == responses_max {
                         return payloads;
                     }
                     (from, wants) = (bucket, 0);
                 }
                 wants = wants.saturating_add(found.wants.len() as u16);
-                put(&mut payload, found, max_payload.saturating_sub(3 * DIFF_ITEM + 4 * IDS_HEAD));
+                add_differences(
+                    &mut payload,
+                    found,
+                    max_payload.saturating_sub(3 * DIFF_ITEM_BYTES + 4 * IDS_HEADER_BYTES),
+                );
             }
         }
         payload.acks.push(ack(3, k, wants));
         if from > range.first {
             payload.acks.extend([ack(1, 0, from), ack(0, 0, range.last)]);
         }
-        if payload.bytes() + 3 * DIFF_ITEM + 4 * IDS_HEAD > max_payload {
-            payloads.push(std::mem::take(&mut payload).messages(context, admit));
+        if payload.bytes() + 3 * DIFF_ITEM_BYTES + 4 * IDS_HEADER_BYTES > max_payload {
+            payloads.push(std::mem::take(&mut payload).into_messages(context, admit));
             if payloads.len() == responses_max {
                 return payloads;
             }
         }
     }
     if !payload.acks.is_empty() {
-        payloads.push(payload.messages(context, admit));
+        payloads.push(payload.into_messages(context, admit));
     }
     payloads
 }
@@ -298,9 +302,9 @@ fn tags_within(range: &ListRange, first: u16, last: u16) -> &[ListTag] {
 
 /// Adds one bucket's differences to a datagram. Differences that do not fit even in an empty datagram are
 /// left for the next anti-entropy session.
-fn put(payload: &mut DatagramPayload, found: BucketDiff, max_payload: usize) {
+fn add_differences(payload: &mut DatagramPayload, found: BucketDiff, max_payload: usize) {
     for offer in found.offers {
-        let more = ID + offer.claim.as_ref().map_or(0, |c| claim_bytes(c) + 1);
+        let more = ID_BYTES + offer.claim.as_ref().map_or(0, |c| claim_bytes(c) + 1);
         if payload.bytes() + more > max_payload {
             return;
         }
@@ -312,7 +316,7 @@ fn put(payload: &mut DatagramPayload, found: BucketDiff, max_payload: usize) {
         payload.claims.extend(offer.claim);
     }
     for id in found.wants {
-        if payload.bytes() + ID > max_payload {
+        if payload.bytes() + ID_BYTES > max_payload {
             return;
         }
         payload.wants.push(id);
@@ -321,7 +325,7 @@ fn put(payload: &mut DatagramPayload, found: BucketDiff, max_payload: usize) {
 
 /// Compares two sorted lists of records, and returns the differences of each bucket that has any, in bucket
 /// order.
-fn differences(
+fn differing_buckets(
     context: &RequestContext,
     view: &dyn Replica,
     local: &[ListTag],
@@ -336,7 +340,7 @@ fn differences(
         let (there, others) = remote.split_at(b);
         (local, remote) = (rest, others);
         if here != there {
-            let found = compare(context, view, here, there);
+            let found = compare_bucket(context, view, here, there);
             if !found.offers.is_empty() || !found.wants.is_empty() {
                 all.push((bucket, found));
             }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use hearsay_base::Backoff;
 
 use super::divergence::Differences;
-use super::session::Findings;
+use super::session::SessionFindings;
 use crate::config::{AntiEntropy, RepairRule};
 use crate::member::MemberId;
 use crate::record::Tree;
@@ -17,19 +17,19 @@ use crate::tables::make_room;
 use crate::time::{Mono, Second};
 use crate::wire::{Compared, Roots};
 
-const CONFIRMS_MAX: usize = 64;
+const PENDING_CONFIRMATIONS_MAX: usize = 64;
 /// A difference between Merkle roots is discarded if no second comparison confirms it within this time.
-const CONFIRM_AGE_MAX: Duration = Duration::from_secs(60);
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// The backoff before the next anti-entropy session, after consecutive sessions that transferred nothing.
 const HOLD_OFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(60));
 /// Minimum interval between the starts of two anti-entropy sessions.
-const SESSION_GAP: Duration = Duration::from_secs(1);
+const SESSION_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Maximum random delay before an anti-entropy session starts.
 const SESSION_JITTER: Duration = Duration::from_millis(400);
-/// Replaces [`SESSION_GAP`] for an urgent repair, such as after a join or a partition. [`QUICK_JITTER`]
-/// likewise replaces [`SESSION_JITTER`].
-const QUICK_INTERVAL: Duration = Duration::from_millis(50);
-const QUICK_JITTER: Duration = Duration::from_millis(20);
+/// Replaces [`SESSION_INTERVAL_MIN`] for an urgent repair, such as after a join or a partition.
+/// [`QUICK_SESSION_JITTER`] likewise replaces [`SESSION_JITTER`].
+const QUICK_SESSION_INTERVAL_MIN: Duration = Duration::from_millis(50);
+const QUICK_SESSION_JITTER: Duration = Duration::from_millis(20);
 /// After an anti-entropy session has transferred records, an extra heartbeat is sent this much later to
 /// compare the Merkle roots again.
 const RECHECK_DELAY: Duration = Duration::from_secs(1);
@@ -58,7 +58,7 @@ pub struct Comparison {
 
 /// An anti-entropy session that is scheduled to start.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Plan {
+pub(super) struct SessionPlan {
     pub tree: Tree,
     pub peer: MemberId,
     pub settled: Second,
@@ -78,7 +78,7 @@ pub(super) struct Plan {
     pub at: Mono,
 }
 
-struct Confirm {
+struct PendingConfirmation {
     first: Mono,
     /// When to send the heartbeat that confirms the difference. [`Mono::FAR`] once it has been sent.
     due: Mono,
@@ -94,8 +94,8 @@ struct HoldOff {
 
 pub(super) struct Schedule {
     pub options: AntiEntropy,
-    confirms: BTreeMap<(MemberId, Tree), Confirm>,
-    plans: [Option<Plan>; 2],
+    confirms: BTreeMap<(MemberId, Tree), PendingConfirmation>,
+    plans: [Option<SessionPlan>; 2],
     holds: [HoldOff; 2],
     rechecks: Vec<(Mono, MemberId)>,
     pub last_start_at: Option<Mono>,
@@ -129,14 +129,14 @@ impl Schedule {
                         // no records. A backoff that this peer caused must not delay sessions with other
                         // peers.
                         if self.holds[tree as usize].peer == Some(c.peer) {
-                            self.release(tree);
+                            self.cancel_hold_off(tree);
                         }
                     }
                     continue;
                 }
                 Compared::Equal => {
                     if self.differences.record_equal(c.peer, tree) {
-                        self.release(tree);
+                        self.cancel_hold_off(tree);
                     }
                     self.confirms.remove(&key);
                     self.plans[tree as usize].take_if(|plan| plan.peer == c.peer);
@@ -150,10 +150,11 @@ impl Schedule {
                 continue;
             }
             self.confirms.remove(&key);
-            let jitter = if quick { QUICK_JITTER } else { SESSION_JITTER };
+            let jitter = if quick { QUICK_SESSION_JITTER } else { SESSION_JITTER };
             let at = now + rng.up_to(jitter);
             let Comparison { peer, reads_partial_lists, .. } = *c;
-            let plan = Plan { tree, peer, settled, root, quick, far, full: false, reads_partial_lists, at };
+            let plan =
+                SessionPlan { tree, peer, settled, root, quick, far, full: false, reads_partial_lists, at };
             let slot = &mut self.plans[tree as usize];
             if slot.is_none_or(|old| quick && !old.quick) {
                 *slot = Some(plan);
@@ -166,7 +167,7 @@ impl Schedule {
     pub fn handle_beat(&mut self, now: Mono, peer: MemberId, tree: Tree, result: Compared) -> bool {
         match result {
             Compared::Differ | Compared::Far => return self.differences.record_heartbeat(now, peer, tree),
-            Compared::Equal if self.differences.record_equal(peer, tree) => self.release(tree),
+            Compared::Equal if self.differences.record_equal(peer, tree) => self.cancel_hold_off(tree),
             _ => {}
         }
         false
@@ -175,44 +176,46 @@ impl Schedule {
     /// Whether the difference that the heartbeat sent at `sent_at` revealed was also seen by an earlier
     /// heartbeat. If this is the first sighting, schedules a second heartbeat to confirm it.
     fn is_confirmed(&mut self, now: Mono, key: (MemberId, Tree), sent_at: Mono) -> bool {
-        if self.is_held(now, key.1) {
+        if self.is_held_off(now, key.1) {
             return false;
         }
-        let known = self.confirms.get(&key).filter(|known| sent_at.since(known.first) <= CONFIRM_AGE_MAX);
+        let known =
+            self.confirms.get(&key).filter(|known| sent_at.since(known.first) <= CONFIRMATION_TIMEOUT);
         if let Some(known) = known {
             return sent_at >= known.first + self.options.confirm.mul_f64(0.9);
         }
-        make_room(&mut self.confirms, &key, CONFIRMS_MAX, |confirm| confirm.first);
-        self.confirms.insert(key, Confirm { first: sent_at, due: sent_at + self.options.confirm });
+        make_room(&mut self.confirms, &key, PENDING_CONFIRMATIONS_MAX, |confirm| confirm.first);
+        self.confirms
+            .insert(key, PendingConfirmation { first: sent_at, due: sent_at + self.options.confirm });
         false
     }
 
     /// Cancels the backoff that delays the next anti-entropy session for this tree.
-    pub fn release(&mut self, tree: Tree) {
+    pub fn cancel_hold_off(&mut self, tree: Tree) {
         self.holds[tree as usize] = HoldOff::default();
     }
 
-    pub fn is_held(&self, now: Mono, tree: Tree) -> bool {
+    pub fn is_held_off(&self, now: Mono, tree: Tree) -> bool {
         now < self.holds[tree as usize].until
     }
 
-    fn gap_over(&self, quick: bool) -> Mono {
-        let gap = if quick { QUICK_INTERVAL } else { SESSION_GAP };
+    fn earliest_start(&self, quick: bool) -> Mono {
+        let gap = if quick { QUICK_SESSION_INTERVAL_MIN } else { SESSION_INTERVAL_MIN };
         self.last_start_at.map_or(Mono(0), |at| at + gap)
     }
 
     /// Takes the next anti-entropy session that is due, preferring a repair of the member list. Call only
     /// while no session is running.
-    pub fn take_due(&mut self, now: Mono) -> Option<Plan> {
+    pub fn take_due(&mut self, now: Mono) -> Option<SessionPlan> {
         for tree in [Tree::Members, Tree::Entries] {
             let Some(plan) = self.plans[tree as usize] else { continue };
-            if plan.at.max(self.gap_over(plan.quick)) <= now {
+            if plan.at.max(self.earliest_start(plan.quick)) <= now {
                 self.plans[tree as usize] = None;
-                if plan.quick || !self.is_held(now, tree) {
+                if plan.quick || !self.is_held_off(now, tree) {
                     let lacks = |rule| self.options.lacks(rule);
                     let full = !lacks(RepairRule::Whole) && !lacks(RepairRule::Lists);
-                    let full = full && self.differences.needs_full(now, plan.peer, tree);
-                    return Some(Plan { full, ..plan });
+                    let full = full && self.differences.needs_full_exchange(now, plan.peer, tree);
+                    return Some(SessionPlan { full, ..plan });
                 }
             }
         }
@@ -224,21 +227,21 @@ impl Schedule {
     }
 
     /// Reschedules a session for `at`.
-    pub fn postpone(&mut self, plan: Plan, at: Mono) {
-        self.plans[plan.tree as usize] = Some(Plan { at, ..plan });
+    pub fn postpone(&mut self, plan: SessionPlan, at: Mono) {
+        self.plans[plan.tree as usize] = Some(SessionPlan { at, ..plan });
     }
 
     /// Updates the backoff after an anti-entropy session has ended, and schedules another comparison with its
     /// peer.
-    pub fn ended(
+    pub fn handle_session_ended(
         &mut self,
         now: Mono,
-        plan: &Plan,
+        plan: &SessionPlan,
         transferred: u64,
         uninterrupted: bool,
-        findings: &Findings,
+        findings: &SessionFindings,
     ) {
-        let Plan { tree, peer, quick, full, .. } = *plan;
+        let SessionPlan { tree, peer, quick, full, .. } = *plan;
         // If this member's store is full, the engine itself paces anti-entropy and reports the difference.
         if findings.is_store_full {
             return;
@@ -264,7 +267,7 @@ impl Schedule {
 
     /// Takes the peers that are due an extra heartbeat, to confirm a difference or to check that a repair
     /// worked.
-    pub fn due_beats(&mut self, now: Mono) -> Vec<MemberId> {
+    pub fn take_due_heartbeats(&mut self, now: Mono) -> Vec<MemberId> {
         let mut peers: Vec<MemberId> =
             self.confirms.iter().filter(|(_, c)| c.due <= now).map(|((peer, _), _)| *peer).collect();
         peers.extend(self.rechecks.extract_if(.., |(at, _)| *at <= now).map(|(_, peer)| peer));
@@ -291,7 +294,7 @@ impl Schedule {
         let confirms = self.confirms.values().map(|c| c.due);
         let rechecks = self.rechecks.iter().map(|(at, _)| *at);
         let starts = self.plans.iter().flatten().filter(|_| !running);
-        let starts = starts.map(|plan| plan.at.max(self.gap_over(plan.quick)));
+        let starts = starts.map(|plan| plan.at.max(self.earliest_start(plan.quick)));
         confirms.chain(rechecks).chain(starts).min().unwrap_or(Mono::FAR)
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::outgoing::Outgoing;
+use super::outgoing::SendQueue;
 use super::{RepairSource, Sync};
 use crate::bulk::{BulkStreams, StreamState};
 use crate::member::{MemberId, REPAIRS_BY_STREAM};
@@ -20,25 +20,25 @@ pub(super) const FRAME_PAYLOAD_MAX: usize = 24_000;
 const STREAMS_MAX: usize = 16;
 /// Anti-entropy stops using a stream after this much silence, unless this member's own session needs it or
 /// records are outstanding.
-const IDLE: Duration = Duration::from_secs(1);
+const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Minimum response timeout while a stream is open, because frames are never lost but can queue behind each
 /// other.
-const WAIT_MIN: Duration = Duration::from_millis(250);
+const STREAM_RESPONSE_TIMEOUT_MIN: Duration = Duration::from_millis(250);
 /// Minimum timeout for a record requested on a stream. Such a record is late rather than lost, so a retry
 /// would deliver it twice.
-const RECORD_WAIT_MIN: Duration = Duration::from_secs(4);
+const STREAM_RECORD_TIMEOUT_MIN: Duration = Duration::from_secs(4);
 /// An anti-entropy session switches from datagrams to a stream once this many records are waiting to be
 /// fetched.
 const FETCH_STREAM_THRESHOLD: usize = 1_024;
 /// Maximum peers remembered as having a failed stream.
-pub(super) const FAILED_MAX: usize = 64;
+pub(super) const FAILED_PEERS_MAX: usize = 64;
 /// After the stream to a peer has failed, anti-entropy with that peer uses datagrams for this long.
-pub(super) const FAILED_FOR: Duration = Duration::from_secs(30);
+pub(super) const STREAM_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// A stream that carries all anti-entropy messages to one peer.
 pub(super) struct SyncStream {
     stream: StreamId,
-    pub outgoing: Outgoing,
+    pub outgoing: SendQueue,
     active_at: Mono,
     /// Whether a frame has arrived, which shows that the peer uses the stream too.
     pub has_received: bool,
@@ -63,7 +63,7 @@ pub(super) fn record_timeout(
 ) -> impl Fn(MemberId) -> Duration {
     move |peer| {
         if sync_streams.contains_key(&peer) {
-            datagram_timeout.max(RECORD_WAIT_MIN)
+            datagram_timeout.max(STREAM_RECORD_TIMEOUT_MIN)
         } else {
             datagram_timeout
         }
@@ -82,19 +82,23 @@ impl Sync {
             return None;
         }
         let new =
-            || SyncStream { stream, outgoing: Outgoing::for_stream(), active_at: now, has_received: false };
+            || SyncStream { stream, outgoing: SendQueue::for_stream(), active_at: now, has_received: false };
         let sync_stream = self.sync_streams.entry(peer).or_insert_with(new);
         sync_stream.active_at = now;
         Some(sync_stream)
     }
 
     /// How long to wait for the response to an anti-entropy request.
-    pub(super) fn wait(&self) -> Duration {
-        if self.sync_streams.is_empty() { self.datagram_timeout } else { self.datagram_timeout.max(WAIT_MIN) }
+    pub(super) fn response_timeout(&self) -> Duration {
+        if self.sync_streams.is_empty() {
+            self.datagram_timeout
+        } else {
+            self.datagram_timeout.max(STREAM_RESPONSE_TIMEOUT_MIN)
+        }
     }
 
     /// The queue of messages for this peer.
-    pub(super) fn outgoing_to(&mut self, peer: MemberId) -> &mut Outgoing {
+    pub(super) fn outgoing_to(&mut self, peer: MemberId) -> &mut SendQueue {
         self.sync_streams.get_mut(&peer).map_or(&mut self.outgoing, |sync_stream| &mut sync_stream.outgoing)
     }
 
@@ -118,15 +122,18 @@ impl Sync {
                 self.session.as_ref().is_some_and(|s| s.plan.peer == peer && s.route == Route::Stream);
             let Some(sync_stream) = self.sync_streams.get_mut(&peer) else { continue };
             let (stream, state) = (sync_stream.stream, streams.state(sync_stream.stream));
-            let is_needed = is_used || !sync_stream.outgoing.is_empty() || self.fetches.open(peer) > 0;
-            if state == StreamState::Closed || !is_needed && sync_stream.active_at + IDLE <= now.mono {
+            let is_needed =
+                is_used || !sync_stream.outgoing.is_empty() || self.fetches.outstanding_count(peer) > 0;
+            if state == StreamState::Closed
+                || !is_needed && sync_stream.active_at + STREAM_IDLE_TIMEOUT <= now.mono
+            {
                 if remove_and_shrink(&mut self.sync_streams, &peer)
                     .is_some_and(|sync_stream| !sync_stream.has_received)
                 {
                     self.failed_streams.insert(now.mono, peer, ());
                 }
                 if is_used {
-                    self.end(now, false);
+                    self.end_session(now, false);
                     has_acted = true;
                 }
             } else if state == StreamState::Ready && !sync_stream.outgoing.is_empty() {
@@ -147,7 +154,9 @@ impl Sync {
         let Some(session) = &self.session else { return };
         let peer = session.plan.peer;
         let route = match session.route {
-            Route::Datagrams if session.is_large() || self.fetches.open(peer) >= FETCH_STREAM_THRESHOLD => {
+            Route::Datagrams
+                if session.is_large() || self.fetches.outstanding_count(peer) >= FETCH_STREAM_THRESHOLD =>
+            {
                 let has_failed = self.failed_streams.contains(now, &peer);
                 let stream = if has_failed { None } else { streams.open(peer, REPAIRS_BY_STREAM) };
                 stream.map_or(Route::DatagramsOnly, Route::Connecting)

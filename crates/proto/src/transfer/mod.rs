@@ -7,7 +7,7 @@ mod stream;
 mod wants;
 
 pub use receive::Delivered;
-use wants::{STRIKES_BROKEN, Want};
+use wants::{STRIKES_PER_BROKEN_STREAM, Want};
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -26,8 +26,8 @@ use crate::tables::remove_and_shrink;
 use crate::time::{Mono, Now};
 use crate::wire::{Message, Page};
 
-use serve::{LargeRate, PAGE_BYTES, pull_rate};
-use stream::{Forwarding, QueuedItem, Sending, Stream};
+use serve::{LargeRecordLimiter, PAGE_BYTES, pull_rate};
+use stream::{OutgoingMessage, QueuedItem, Stream, UpstreamState};
 
 /// Looks up the records that peers request over streams. The engine implements it.
 pub trait StreamSource {
@@ -73,18 +73,18 @@ pub enum TransferAction {
 }
 
 /// Maximum outgoing streams.
-const OPENED_MAX: usize = 64;
+const OUTGOING_STREAMS_MAX: usize = 64;
 /// Maximum incoming streams.
-const ACCEPTED_MAX: usize = 256;
+const INCOMING_STREAMS_MAX: usize = 256;
 /// Maximum large records fetched concurrently, and also served concurrently (`R6`).
-const RECORDS_MAX: usize = 4;
+const CONCURRENT_RECORDS_MAX: usize = 4;
 /// Large records no longer count as backlogged once no send has waited for bandwidth for this long. Waiting
 /// sends retry at least every 50 ms, so by then all of them have completed.
 const BACKLOG_TTL: Duration = Duration::from_millis(200);
 /// Maximum joining members that may download the state from this member concurrently.
 const PULLS_SERVED_MAX: usize = 16;
 /// Maximum messages queued on one stream.
-const QUEUE_MAX: usize = 32;
+const QUEUED_MESSAGES_MAX: usize = 32;
 /// Idle timeout of outgoing streams.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Idle timeout of incoming streams. It exceeds [`IDLE_TIMEOUT`], so that the two ends do not close
@@ -95,8 +95,8 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// A stream is considered broken if an expected frame takes this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Replaces [`STALL_TIMEOUT`] if only large records are expected on the stream, because other peers can
-/// supply them too. It is long enough for a sender with only its guaranteed bandwidth (`LARGE_SHARE`) to send
-/// one part to each of four receivers.
+/// supply them too. It is long enough for a sender with only its guaranteed bandwidth
+/// (`LARGE_RECORD_BANDWIDTH_SHARE`) to send one part to each of four receivers.
 const RECORD_STALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The state machine for all of the engine's streams.
@@ -122,12 +122,12 @@ pub struct Transfer {
     blocked: BTreeSet<StreamId>,
     wake_at: Mono,
     pull_rate: Bucket,
-    large_rate: LargeRate,
+    large_record_limiter: LargeRecordLimiter,
     /// The first and the latest time that a send had to wait for bandwidth. A gap longer than [`BACKLOG_TTL`]
     /// starts a new period.
     backlog: Option<(Mono, Mono)>,
     /// Counts the frames sent for large records and messages, to schedule the streams fairly.
-    turns: u64,
+    frames_sent: u64,
     /// If set, large records are served only to this peer, so that a leaving member can hand them over
     /// quickly.
     reserved: Option<MemberId>,
@@ -145,7 +145,7 @@ impl Transfer {
             next_stream: 2,
             wake_at: Mono::FAR,
             pull_rate: pull_rate(now.mono),
-            large_rate: LargeRate::new(config.datagram_rate(), now.mono),
+            large_record_limiter: LargeRecordLimiter::new(config.datagram_rate(), now.mono),
             value_bytes_max: config.limits.value_bytes_max,
             parts_bytes_max: config.frame_bytes_max(),
             ..Transfer::default()
@@ -197,8 +197,8 @@ impl Transfer {
         let address = roster.profile(to).map(|p| p.address);
         let stream = address.and_then(|a| self.stream_to(now.mono, a));
         match stream.and_then(|id| Some((id, self.streams.get(&id)?))) {
-            Some((_, s)) if s.queue.len() < QUEUE_MAX && s.has(&message) => {}
-            Some((id, s)) if s.queue.len() < QUEUE_MAX => {
+            Some((_, s)) if s.queue.len() < QUEUED_MESSAGES_MAX && s.has_queued_duplicate(&message) => {}
+            Some((id, s)) if s.queue.len() < QUEUED_MESSAGES_MAX => {
                 self.queue(now.mono, id, QueuedItem::Push { to, message });
             }
             _ => self.actions.push_back(TransferAction::SendFailed { to, message }),
@@ -211,7 +211,7 @@ impl Transfer {
     /// Responses wait for bandwidth too, because all members may send a request at the same time. A broken
     /// stream is not reported, because the peer retries.
     pub fn answer(&mut self, now: Now, to: MemberId, message: Message, roster: &Roster) {
-        let theirs = |s: &Stream| !s.opened_here && s.peer == Some(to) && s.queue.len() < QUEUE_MAX;
+        let theirs = |s: &Stream| !s.opened_here && s.peer == Some(to) && s.queue.len() < QUEUED_MESSAGES_MAX;
         let requested = self.streams.iter().filter(|(_, s)| theirs(s)).max_by_key(|(_, s)| s.active_at);
         match requested.map(|(stream, _)| *stream) {
             Some(stream) => self.queue(now.mono, stream, QueuedItem::Answer(message)),
@@ -247,7 +247,7 @@ impl Transfer {
     /// Sends a short response without waiting for bandwidth. Closes the stream if the peer is not reading its
     /// responses.
     pub fn reply(&mut self, now: Now, stream: StreamId, message: Message, roster: &Roster) {
-        if self.streams.get(&stream).is_some_and(|s| s.queue.len() >= 2 * QUEUE_MAX) {
+        if self.streams.get(&stream).is_some_and(|s| s.queue.len() >= 2 * QUEUED_MESSAGES_MAX) {
             return self.refuse(now, stream, roster);
         }
         self.queue(now.mono, stream, QueuedItem::Control(message));
@@ -259,7 +259,7 @@ impl Transfer {
         if let Some(&stream) = self.by_address.get(&address) {
             return Some(stream);
         }
-        if self.by_address.len() >= OPENED_MAX {
+        if self.by_address.len() >= OUTGOING_STREAMS_MAX {
             let pulls = &self.pulls;
             let idle = self
                 .streams
@@ -300,7 +300,7 @@ impl Transfer {
     /// Handles an incoming stream that the runtime has accepted.
     pub fn handle_accepted(&mut self, now: Now, stream: StreamId, from: SocketAddr) {
         let accepted = self.streams.values().filter(|s| !s.opened_here).count();
-        if accepted >= ACCEPTED_MAX || self.streams.contains_key(&stream) {
+        if accepted >= INCOMING_STREAMS_MAX || self.streams.contains_key(&stream) {
             self.metrics.streams_refused += 1;
             self.actions.push_back(TransferAction::Close { stream });
             return;
@@ -322,16 +322,16 @@ impl Transfer {
     /// Handles a closed or broken stream, and fails or reschedules the work that was on it.
     pub fn handle_closed(&mut self, now: Now, stream: StreamId, roster: &Roster) {
         let Some(s) = self.remove(stream) else { return };
-        self.forward(stream, &[], Some(Forwarding::Broken));
+        self.forward(stream, &[], Some(UpstreamState::Broken));
         for &id in &s.requested {
-            self.strike(now.mono, id, STRIKES_BROKEN);
+            self.record_failed_fetch(now.mono, id, STRIKES_PER_BROKEN_STREAM);
         }
         let failed: Vec<Tree> = self.pulls.iter().filter(|(_, p)| **p == stream).map(|(t, _)| *t).collect();
         for tree in failed {
             remove_and_shrink(&mut self.pulls, &tree);
             self.actions.push_back(TransferAction::PullFailed { tree, busy: false });
         }
-        if let Some(Sending { message, to: Some(to), .. }) = s.sending {
+        if let Some(OutgoingMessage { message, to: Some(to), .. }) = s.sending {
             self.actions.push_back(TransferAction::SendFailed { to, message });
         }
         for out in s.queue {
@@ -339,7 +339,7 @@ impl Transfer {
                 self.actions.push_back(TransferAction::SendFailed { to, message });
             }
         }
-        self.start_wants(now.mono, roster);
+        self.start_due_fetches(now.mono, roster);
     }
 
     fn close(&mut self, now: Now, stream: StreamId, roster: &Roster) {
@@ -369,7 +369,7 @@ impl Transfer {
         }
     }
 
-    fn due_at(&self, id: StreamId, s: &Stream) -> Mono {
+    fn stream_timeout_at(&self, id: StreamId, s: &Stream) -> Mono {
         let wait = if !s.open {
             OPEN_TIMEOUT
         } else if s.in_flight || self.pulls.values().any(|p| *p == id) {
@@ -388,9 +388,10 @@ impl Transfer {
 
     /// When [`Transfer::handle_timeout`] is due.
     pub fn deadline(&self) -> Mono {
-        let streams = self.streams.iter().map(|(id, s)| self.due_at(*id, s)).min().unwrap_or(Mono::FAR);
+        let streams =
+            self.streams.iter().map(|(id, s)| self.stream_timeout_at(*id, s)).min().unwrap_or(Mono::FAR);
         let wake = if self.blocked.is_empty() { Mono::FAR } else { self.wake_at };
-        streams.min(self.next_want()).min(wake)
+        streams.min(self.next_fetch_at()).min(wake)
     }
 
     /// Closes idle and stalled streams, retries missing records, and resumes the streams that were waiting
@@ -401,10 +402,12 @@ impl Transfer {
             self.ready.append(&mut self.blocked);
         }
         let streams = self.streams.iter();
-        let due: Vec<StreamId> =
-            streams.filter(|(id, s)| self.due_at(**id, s) <= now.mono).map(|(id, _)| *id).collect();
+        let due: Vec<StreamId> = streams
+            .filter(|(id, s)| self.stream_timeout_at(**id, s) <= now.mono)
+            .map(|(id, _)| *id)
+            .collect();
         due.into_iter().for_each(|stream| self.close(now, stream, roster));
-        self.start_wants(now.mono, roster);
+        self.start_due_fetches(now.mono, roster);
     }
 }
 

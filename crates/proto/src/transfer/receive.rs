@@ -1,7 +1,7 @@
 //! Handles the messages that arrive on streams, and reassembles those that arrive in parts.
 
-use super::stream::{Forwarding, QueuedItem};
-use super::{PULLS_SERVED_MAX, QUEUE_MAX, RECORDS_MAX, Transfer, TransferAction};
+use super::stream::{QueuedItem, UpstreamState};
+use super::{CONCURRENT_RECORDS_MAX, PULLS_SERVED_MAX, QUEUED_MESSAGES_MAX, Transfer, TransferAction};
 use crate::member::MemberId;
 use crate::output::StreamId;
 use crate::record::Record;
@@ -10,7 +10,7 @@ use crate::time::Now;
 use crate::wire::{self, Framing, Message, Page};
 
 /// Maximum bytes of incomplete messages across all streams, as a multiple of the maximum message size.
-const INCOMPLETE_MAX: usize = 64;
+const INCOMPLETE_MESSAGES_MAX: usize = 64;
 
 /// What the engine must do with a message that arrived on a stream.
 #[derive(Clone, PartialEq, Debug)]
@@ -46,7 +46,7 @@ impl Transfer {
     ) -> Delivered {
         let is_served = |peer| self.reserved.is_none() || self.reserved == peer;
         let served = self.streams.values().filter(|s| is_served(s.peer)).map(|s| s.records_served());
-        let records_served: usize = if is_served(Some(from)) { served.sum() } else { RECORDS_MAX };
+        let records_served: usize = if is_served(Some(from)) { served.sum() } else { CONCURRENT_RECORDS_MAX };
         let pulls_served = self.streams.values().filter(|s| s.pull_served.is_some()).count();
         let Some(s) = self.streams.get_mut(&stream) else {
             self.metrics.dropped += 1;
@@ -59,9 +59,9 @@ impl Transfer {
         s.active_at = now.mono;
         match message {
             Message::Want { repair, ids, .. } => {
-                let mut free_slots = RECORDS_MAX.saturating_sub(records_served);
+                let mut free_slots = CONCURRENT_RECORDS_MAX.saturating_sub(records_served);
                 for id in ids {
-                    if s.queue.len() >= QUEUE_MAX {
+                    if s.queue.len() >= QUEUED_MESSAGES_MAX {
                         self.metrics.dropped += 1;
                     } else if free_slots > 0 {
                         free_slots -= 1;
@@ -76,7 +76,7 @@ impl Transfer {
             Message::Pull { tree, cursor } => {
                 if pulls_served < PULLS_SERVED_MAX || s.pull_served.is_some() {
                     s.pull_served = Some((tree, cursor));
-                } else if s.queue.len() < QUEUE_MAX {
+                } else if s.queue.len() < QUEUED_MESSAGES_MAX {
                     s.queue.push_back(QueuedItem::Control(Message::Busy { tree: Some(tree), id: None }));
                     self.metrics.busy_sent += 1;
                 }
@@ -90,7 +90,7 @@ impl Transfer {
                         self.metrics.repair_records_received += 1;
                         self.metrics.repair_bytes_received += wire::record_message_bytes(&record) as u64;
                     }
-                    self.start_wants(now.mono, roster);
+                    self.start_due_fetches(now.mono, roster);
                     return Delivered::Record { hop, record, repair };
                 }
                 self.metrics.dropped += 1;
@@ -107,8 +107,8 @@ impl Transfer {
                 self.actions.push_back(TransferAction::PullFailed { tree, busy: true });
             }
             Message::Busy { id: Some(id), .. } if s.requested.remove(&id) => {
-                self.strike(now.mono, id, 1);
-                self.start_wants(now.mono, roster);
+                self.record_failed_fetch(now.mono, id, 1);
+                self.start_due_fetches(now.mono, roster);
             }
             Message::Part { last, bytes } => match self.reassemble(stream, last, &bytes, roster) {
                 Ok(Some(message)) => return self.handle_message(now, stream, from, message, roster),
@@ -141,7 +141,7 @@ impl Transfer {
         let kept: usize = self.streams.values().map(|s| s.parts.len()).sum();
         let Some(s) = self.streams.get_mut(&stream) else { return Ok(None) };
         let long = s.parts.len() + bytes.len() > self.parts_bytes_max;
-        if long || kept + bytes.len() > INCOMPLETE_MAX * self.parts_bytes_max {
+        if long || kept + bytes.len() > INCOMPLETE_MESSAGES_MAX * self.parts_bytes_max {
             return Err(TooLong);
         }
         if s.parts.is_empty() && !last && s.requested.len() == 1 {
@@ -150,7 +150,7 @@ impl Transfer {
         }
         s.parts.extend_from_slice(bytes);
         if !last {
-            self.forward(stream, bytes, Some(Forwarding::From(stream)));
+            self.forward(stream, bytes, Some(UpstreamState::From(stream)));
             return Ok(None);
         }
         let (whole, coming) = (std::mem::take(&mut s.parts), s.arriving_record.take());
@@ -161,7 +161,7 @@ impl Transfer {
             Some(Message::Record { record, .. }) if coming == Some(roster.hasher().rumor(record)) => {
                 self.forward(stream, bytes, None);
             }
-            _ => self.forward(stream, &[], Some(Forwarding::Broken)),
+            _ => self.forward(stream, &[], Some(UpstreamState::Broken)),
         }
         self.metrics.dropped += u64::from(message.is_none());
         Ok(message)

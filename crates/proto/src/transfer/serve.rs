@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use super::stream::{Forwarding, QueuedItem, Sending, Stream};
+use super::stream::{OutgoingMessage, QueuedItem, Stream, UpstreamState};
 use super::wants::{BUSY_RETRY_DELAY, RETRY_DELAY};
-use super::{BACKLOG_TTL, QUEUE_MAX, StreamSource, Transfer, TransferAction};
+use super::{BACKLOG_TTL, QUEUED_MESSAGES_MAX, StreamSource, Transfer, TransferAction};
 use crate::bucket::Bucket;
 use crate::budget::{Budget, Class};
 use crate::output::StreamId;
@@ -32,11 +32,11 @@ const PART_BYTES_MIN: usize = 1_024;
 const PART_BYTES_MAX: usize = 16 * 1024;
 
 /// The share of the bandwidth that is guaranteed to large records and messages.
-const LARGE_SHARE: f64 = 1.0 / 8.0;
+const LARGE_RECORD_BANDWIDTH_SHARE: f64 = 1.0 / 8.0;
 
 /// Once large records have used up their guaranteed bandwidth, they must leave this share of the budget's
 /// burst size for other traffic.
-const RESERVED_SHARE: f64 = 1.0 / 4.0;
+const OTHER_TRAFFIC_BURST_SHARE: f64 = 1.0 / 4.0;
 
 /// Overhead of a frame that fits in one TCP segment: header, encryption, length, and the TCP and IP headers.
 const FRAME_OVERHEAD: usize = 96;
@@ -49,13 +49,13 @@ const SEGMENT_OVERHEAD: usize = 52;
 
 /// Maximum time before a stream that is waiting for bandwidth checks the budget again, because other traffic
 /// may use less than expected.
-const TOKEN_WAIT_MAX: Duration = Duration::from_millis(50);
+const BANDWIDTH_WAIT_MAX: Duration = Duration::from_millis(50);
 
-const TOKEN_WAIT_MIN: Duration = Duration::from_millis(1);
+const BANDWIDTH_WAIT_MIN: Duration = Duration::from_millis(1);
 
 /// The stream with the fewest remaining bytes normally sends next. To prevent starvation, one in this many
 /// parts goes to the stream that has waited longest instead.
-const TURN_EVERY: u64 = 16;
+const PARTS_PER_FAIR_PICK: u64 = 16;
 
 /// Creates the rate limiter that all state downloads from this member share.
 pub(super) fn pull_rate(now: Mono) -> Bucket {
@@ -64,7 +64,7 @@ pub(super) fn pull_rate(now: Mono) -> Bucket {
 
 /// The rate limiter for the parts of large records and messages.
 #[derive(Default)]
-pub(super) struct LargeRate {
+pub(super) struct LargeRecordLimiter {
     bytes_per_second: f64,
     /// Maximum size of a part: what the bandwidth can send in 1/32 s. With larger parts, the traffic within a
     /// single second could far exceed the limit.
@@ -73,13 +73,13 @@ pub(super) struct LargeRate {
     share: Bucket,
 }
 
-impl LargeRate {
-    pub(super) fn new(bytes_per_second_max: u64, now: Mono) -> LargeRate {
+impl LargeRecordLimiter {
+    pub(super) fn new(bytes_per_second_max: u64, now: Mono) -> LargeRecordLimiter {
         let bytes_per_second = bytes_per_second_max as f64;
         let part_bytes = ((bytes_per_second / 32.0) as usize).clamp(PART_BYTES_MIN, PART_BYTES_MAX);
-        let mut share = Bucket::new(bytes_per_second * LARGE_SHARE, part_bytes as f64, now);
+        let mut share = Bucket::new(bytes_per_second * LARGE_RECORD_BANDWIDTH_SHARE, part_bytes as f64, now);
         share.left = 0.0;
-        LargeRate { bytes_per_second, part_bytes, share }
+        LargeRecordLimiter { bytes_per_second, part_bytes, share }
     }
 
     /// The number of bytes that this member can send in the time that a rejected requester waits before
@@ -91,7 +91,7 @@ impl LargeRate {
     /// Pays for sending one part of a large record or message. Uses spare bandwidth if there is enough, and
     /// otherwise the share that is guaranteed to large records. If neither suffices, returns how long to
     /// wait.
-    fn try_pay(
+    fn try_spend(
         &mut self,
         now: Mono,
         budget: &mut Budget,
@@ -99,7 +99,7 @@ impl LargeRate {
         bytes: usize,
     ) -> Result<(), Duration> {
         self.share.fill(now);
-        let kept = (budget.burst_bytes() * RESERVED_SHARE) as usize;
+        let kept = (budget.burst_bytes() * OTHER_TRAFFIC_BURST_SHARE) as usize;
         let cost = wire_bytes(bytes);
         if budget.bulk_wait(now) == Some(Duration::ZERO) {
             budget.spend_bulk(now, cost);
@@ -117,10 +117,10 @@ impl LargeRate {
             return Ok(());
         }
         let lack = (bytes as f64 - self.share.left).max(0.0);
-        let own = Duration::from_secs_f64(lack / (self.bytes_per_second * LARGE_SHARE));
+        let own = Duration::from_secs_f64(lack / (self.bytes_per_second * LARGE_RECORD_BANDWIDTH_SHARE));
         let free = budget.available_at(now, class, cost + kept).since(now);
-        let bulk = budget.bulk_wait(now).unwrap_or(TOKEN_WAIT_MAX);
-        Err(own.min(free).min(bulk).clamp(TOKEN_WAIT_MIN, TOKEN_WAIT_MAX))
+        let bulk = budget.bulk_wait(now).unwrap_or(BANDWIDTH_WAIT_MAX);
+        Err(own.min(free).min(bulk).clamp(BANDWIDTH_WAIT_MIN, BANDWIDTH_WAIT_MAX))
     }
 }
 
@@ -139,7 +139,7 @@ enum NextStep {
 
 /// Sends a short request or rejection immediately. The message never waits for bandwidth, but it is charged
 /// to the budget, which delays other traffic.
-fn control(now: Mono, budget: &mut Budget, message: Message) -> NextStep {
+fn send_control_message(now: Mono, budget: &mut Budget, message: Message) -> NextStep {
     budget.spend(now, Class::Repair, wire_bytes(message_bytes(&message)));
     NextStep::Frame(message)
 }
@@ -157,14 +157,14 @@ impl Transfer {
         if let Some(action) = self.actions.pop_front() {
             return Some(action);
         }
-        while let Some(stream) = self.next_ready() {
+        while let Some(stream) = self.take_next_ready_stream() {
             let Some(mut s) = self.streams.remove(&stream) else { continue };
             let next = if s.open && !s.in_flight {
-                self.next(now, &mut s, budget, source)
+                self.next_step(now, &mut s, budget, source)
             } else {
                 NextStep::Nothing
             };
-            let action = self.act(now, stream, &mut s, next);
+            let action = self.apply_step(now, stream, &mut s, next);
             self.streams.insert(stream, s);
             if action.is_some() {
                 return action;
@@ -174,7 +174,13 @@ impl Transfer {
     }
 
     /// Applies a stream's next step to its state, and returns the resulting action.
-    fn act(&mut self, now: Now, stream: StreamId, s: &mut Stream, next: NextStep) -> Option<TransferAction> {
+    fn apply_step(
+        &mut self,
+        now: Now,
+        stream: StreamId,
+        s: &mut Stream,
+        next: NextStep,
+    ) -> Option<TransferAction> {
         match next {
             NextStep::Frame(message) => {
                 s.in_flight = true;
@@ -196,7 +202,7 @@ impl Transfer {
         }
     }
 
-    fn next(
+    fn next_step(
         &mut self,
         now: Now,
         s: &mut Stream,
@@ -206,7 +212,7 @@ impl Transfer {
         if let Some(at) = s.queue.iter().position(|o| matches!(o, QueuedItem::Control(_)))
             && let Some(QueuedItem::Control(message)) = s.queue.remove(at)
         {
-            return control(now.mono, budget, message);
+            return send_control_message(now.mono, budget, message);
         }
         let mut wait: Option<Duration> = None;
         for is_bulk in [!s.was_bulk, s.was_bulk] {
@@ -230,13 +236,13 @@ impl Transfer {
     fn next_bulk(&mut self, now: Mono, s: &mut Stream, budget: &mut Budget) -> NextStep {
         if let Some(wait) = s.bulk.as_ref().and_then(|_| budget.bulk_wait(now)).filter(|wait| !wait.is_zero())
         {
-            return NextStep::Wait(wait.max(TOKEN_WAIT_MIN));
+            return NextStep::Wait(wait.max(BANDWIDTH_WAIT_MIN));
         }
         let Some(messages) = s.bulk.take() else { return NextStep::Nothing };
         // A message takes two more bytes in a frame than in a datagram.
         budget.spend_bulk(now, wire_bytes(messages.iter().map(|m| message_bytes(m) + 2).sum()));
-        self.turns += 1;
-        s.turn = self.turns;
+        self.frames_sent += 1;
+        s.last_sent_frame = self.frames_sent;
         NextStep::Bulk(messages)
     }
 
@@ -249,9 +255,9 @@ impl Transfer {
     ) -> NextStep {
         let mut wait = None;
         if s.sending.is_none()
-            && let Some(refused) = self.begin_next(now, s, source)
+            && let Some(refused) = self.start_next_item(now, s, source)
         {
-            return control(now.mono, budget, refused);
+            return send_control_message(now.mono, budget, refused);
         }
         if s.sending.is_some() {
             match self.send_part(now, s, budget) {
@@ -263,10 +269,10 @@ impl Transfer {
         let Some((tree, from)) = s.pull_served else { return wait.map_or(NextStep::Nothing, NextStep::Wait) };
         let left = self.pull_rate.fill(now.mono);
         if left <= 0.0 && budget.bulk_wait(now.mono) != Some(Duration::ZERO) {
-            let pull_wait = Duration::from_secs_f64(-left / PULL_BYTES_PER_SECOND) + TOKEN_WAIT_MIN;
+            let pull_wait = Duration::from_secs_f64(-left / PULL_BYTES_PER_SECOND) + BANDWIDTH_WAIT_MIN;
             return NextStep::Wait(wait.map_or(pull_wait, |w| w.min(pull_wait)));
         }
-        let page = self.page(s, tree, from, source);
+        let page = self.next_page(s, tree, from, source);
         let bytes = message_bytes(&page);
         if left > 0.0 {
             self.pull_rate.left -= bytes as f64;
@@ -281,7 +287,12 @@ impl Transfer {
     /// Returns a rejection (BUSY) if this member lacks the record, or still has much of it to send to another
     /// peer. The requester then asks a different member that announced the record. That may be the other
     /// peer, which can forward the record while it is still arriving.
-    fn begin_next(&mut self, now: Now, s: &mut Stream, source: &mut dyn StreamSource) -> Option<Message> {
+    fn start_next_item(
+        &mut self,
+        now: Now,
+        s: &mut Stream,
+        source: &mut dyn StreamSource,
+    ) -> Option<Message> {
         let (message, record, to, class) = match s.queue.pop_front()? {
             QueuedItem::Control(message) => return Some(message),
             QueuedItem::Push { to, message } => (message, None, Some(to), Class::Entries),
@@ -299,7 +310,7 @@ impl Transfer {
                 };
                 // Send all entries with this ID, because the requester cannot specify which one it lacks.
                 for record in source.id_collisions(id, &record) {
-                    if let Some(to) = s.peer.filter(|_| s.queue.len() < QUEUE_MAX) {
+                    if let Some(to) = s.peer.filter(|_| s.queue.len() < QUEUED_MESSAGES_MAX) {
                         s.queue.push_front(QueuedItem::Push { to, message: Message::Record { hop, record } });
                     }
                 }
@@ -314,19 +325,19 @@ impl Transfer {
             }
         };
         let mut bytes = Vec::new();
-        if message_bytes(&message) > self.large_rate.part_bytes
+        if message_bytes(&message) > self.large_record_limiter.part_bytes
             && !wire::encode_message(&message, &mut bytes, Framing::Frame)
         {
             self.metrics.dropped += 1;
             return None;
         }
-        s.sending = Some(Sending { message, record, upstream: None, to, class, bytes, sent: 0 });
+        s.sending = Some(OutgoingMessage { message, record, upstream: None, to, class, bytes, sent: 0 });
         None
     }
 
     /// Whether much of this record remains to be sent to another peer that is actively reading it.
     fn is_busy_sending(&self, now: Mono, id: RumorId) -> bool {
-        let threshold = self.large_rate.bytes_until_retry();
+        let threshold = self.large_record_limiter.bytes_until_retry();
         let taking = self.streams.values().filter(|s| now < s.active_at + BUSY_RETRY_DELAY);
         let mut sent = taking.filter_map(|s| s.sending.as_ref());
         sent.any(|s| s.record == Some(id) && (s.upstream.is_some() || s.remaining() > threshold))
@@ -334,12 +345,12 @@ impl Transfer {
 
     /// Starts forwarding a record that is still arriving: first the buffered parts, then the rest as they
     /// come. The rejection `busy` is sent if the record fails to arrive completely.
-    fn start_forwarding(&self, id: RumorId, busy: &Message) -> Option<Sending> {
+    fn start_forwarding(&self, id: RumorId, busy: &Message) -> Option<OutgoingMessage> {
         let (&stream, from) = self.streams.iter().find(|(_, s)| s.arriving_record == Some(id))?;
-        Some(Sending {
+        Some(OutgoingMessage {
             message: busy.clone(),
             record: Some(id),
-            upstream: Some(Forwarding::From(stream)),
+            upstream: Some(UpstreamState::From(stream)),
             to: None,
             class: Class::Entries,
             bytes: from.parts.clone(),
@@ -350,10 +361,12 @@ impl Transfer {
     /// Forwards bytes that arrived on the stream `from` to the peers that are fetching the same record from
     /// this member. `upstream` says whether more bytes will follow or the transfer has failed, and is `None`
     /// if these are the last bytes.
-    pub(super) fn forward(&mut self, from: StreamId, bytes: &[u8], upstream: Option<Forwarding>) {
+    pub(super) fn forward(&mut self, from: StreamId, bytes: &[u8], upstream: Option<UpstreamState>) {
         let ready = &mut self.ready;
         for (&stream, s) in &mut self.streams {
-            if let Some(sending) = s.sending.as_mut().filter(|s| s.upstream == Some(Forwarding::From(from))) {
+            if let Some(sending) =
+                s.sending.as_mut().filter(|s| s.upstream == Some(UpstreamState::From(from)))
+            {
                 sending.bytes.extend_from_slice(bytes);
                 sending.upstream.clone_from(&upstream);
                 ready.insert(stream);
@@ -365,7 +378,7 @@ impl Transfer {
     /// wait if there is not enough bandwidth.
     fn send_part(&mut self, now: Now, s: &mut Stream, budget: &mut Budget) -> NextStep {
         let Some(mut sending) = s.sending.take() else { return NextStep::Nothing };
-        if sending.upstream == Some(Forwarding::Broken) {
+        if sending.upstream == Some(UpstreamState::Broken) {
             s.queue.push_front(QueuedItem::Control(sending.message));
             return NextStep::Frame(Message::Part { last: true, bytes: Vec::new().into() });
         }
@@ -375,16 +388,19 @@ impl Transfer {
             s.sending = Some(sending);
             return NextStep::Nothing;
         }
-        let bytes =
-            if whole { message_bytes(&sending.message) } else { left.min(self.large_rate.part_bytes) };
-        if let Err(wait) = self.large_rate.try_pay(now.mono, budget, sending.class, bytes) {
+        let bytes = if whole {
+            message_bytes(&sending.message)
+        } else {
+            left.min(self.large_record_limiter.part_bytes)
+        };
+        if let Err(wait) = self.large_record_limiter.try_spend(now.mono, budget, sending.class, bytes) {
             let lasting = self.backlog.filter(|(_, latest)| now.mono.since(*latest) <= BACKLOG_TTL);
             self.backlog = Some((lasting.map_or(now.mono, |(since, _)| since), now.mono));
             s.sending = Some(sending);
             return NextStep::Wait(wait);
         }
-        self.turns += 1;
-        s.turn = self.turns;
+        self.frames_sent += 1;
+        s.last_sent_frame = self.frames_sent;
         let last = whole || (bytes == left && sending.upstream.is_none());
         if last && sending.record.is_some() {
             self.metrics.records_sent += 1;
@@ -405,17 +421,19 @@ impl Transfer {
     ///
     /// Occasionally picks the stream that has waited longest instead, so that small records cannot starve a
     /// large one.
-    fn next_ready(&mut self) -> Option<StreamId> {
-        let by_turn = self.turns.is_multiple_of(TURN_EVERY);
+    fn take_next_ready_stream(&mut self) -> Option<StreamId> {
+        let by_turn = self.frames_sent.is_multiple_of(PARTS_PER_FAIR_PICK);
         let key = |id: &StreamId| {
-            self.streams.get(id).map_or((0, 0), |s| (if by_turn { 0 } else { s.remaining() }, s.turn))
+            self.streams
+                .get(id)
+                .map_or((0, 0), |s| (if by_turn { 0 } else { s.remaining() }, s.last_sent_frame))
         };
         let next = self.ready.iter().copied().min_by_key(|id| (key(id), *id))?;
         self.ready.remove(&next);
         Some(next)
     }
 
-    fn page(&mut self, s: &mut Stream, tree: Tree, from: u64, source: &mut dyn StreamSource) -> Message {
+    fn next_page(&mut self, s: &mut Stream, tree: Tree, from: u64, source: &mut dyn StreamSource) -> Message {
         let page: Page = source.page(tree, from, self.page_bytes_max);
         s.pull_served = (!page.last && page.next > from).then_some((tree, page.next));
         self.metrics.pages_sent += 1;

@@ -27,11 +27,11 @@ pub(super) enum QueuedItem {
 }
 
 /// The record or message that is being sent, in one frame or in parts.
-pub(super) struct Sending {
+pub(super) struct OutgoingMessage {
     pub(super) message: Message,
     pub(super) record: Option<RumorId>,
     /// Set if the record is being forwarded while it is still arriving.
-    pub(super) upstream: Option<Forwarding>,
+    pub(super) upstream: Option<UpstreamState>,
     /// The recipient, if this is a message from `Transfer::send`.
     pub(super) to: Option<MemberId>,
     pub(super) class: Class,
@@ -41,7 +41,7 @@ pub(super) struct Sending {
     pub(super) sent: usize,
 }
 
-impl Sending {
+impl OutgoingMessage {
     /// The number of bytes still to send, or 0 if the message is not split into parts.
     pub(super) fn remaining(&self) -> usize {
         self.bytes.len().saturating_sub(self.sent)
@@ -50,7 +50,7 @@ impl Sending {
 
 /// The state of the incoming transfer of a record that this member forwards while it is still arriving.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Forwarding {
+pub(super) enum UpstreamState {
     /// More parts will arrive on this stream.
     From(StreamId),
     /// The incoming transfer has failed, so the rest of the record will not arrive.
@@ -70,7 +70,7 @@ pub(super) struct Stream {
     /// Whether the frame that is being written completes a large record.
     pub(super) sending_record: bool,
     pub(super) queue: VecDeque<QueuedItem>,
-    pub(super) sending: Option<Sending>,
+    pub(super) sending: Option<OutgoingMessage>,
     /// The next frame of a bulk transfer, which is a batch of entries or anti-entropy traffic.
     pub(super) bulk: Option<Vec<Message>>,
     /// Whether the last frame belonged to a bulk transfer. Bulk frames alternate with large records and pages
@@ -86,7 +86,7 @@ pub(super) struct Stream {
     last_entry: Option<(RumorId, Arc<[u8]>)>,
     /// The value of the frame counter that all streams share, when this stream last sent a part. The stream
     /// with the smallest value has waited longest.
-    pub(super) turn: u64,
+    pub(super) last_sent_frame: u64,
     /// The state download that is being served on this stream: whether it is for members or entries, and the
     /// key hash at which the next page starts.
     pub(super) pull_served: Option<(Tree, u64)>,
@@ -127,7 +127,7 @@ impl Stream {
             parts: Vec::new(),
             arriving_record: None,
             last_entry: None,
-            turn: 0,
+            last_sent_frame: 0,
             pull_served: None,
             requested: BTreeSet::new(),
             active_at: now,
@@ -151,7 +151,7 @@ impl Stream {
 
     /// Whether this direct message or query answer is already queued or being sent. Both kinds are retried
     /// until acknowledged, so duplicates are common.
-    pub(super) fn has(&self, message: &Message) -> bool {
+    pub(super) fn has_queued_duplicate(&self, message: &Message) -> bool {
         let same = |other: &Message| match (message, other) {
             (Message::DirectTo { seq: a, .. }, Message::DirectTo { seq: b, .. }) => a == b,
             (Message::Answer { query: a, .. }, Message::Answer { query: b, .. }) => a == b,
@@ -163,7 +163,7 @@ impl Stream {
 
     /// The unsent bytes of the message that is being sent in parts.
     pub(super) fn remaining(&self) -> usize {
-        self.sending.as_ref().map_or(0, Sending::remaining)
+        self.sending.as_ref().map_or(0, OutgoingMessage::remaining)
     }
 
     /// Whether there is nothing to send and no outstanding request.

@@ -731,10 +731,10 @@ fn streams_queues_and_wants_are_bounded() {
     for n in 0..300u64 {
         a.transfer.handle_accepted(at(0), StreamId(1 + 2 * n), address(2));
     }
-    assert_eq!(a.polled(0).len(), 300 - ACCEPTED_MAX);
+    assert_eq!(a.polled(0).len(), 300 - INCOMING_STREAMS_MAX);
     let ids: Vec<RumorId> = (0..10_000).map(|n| RumorId { bucket: 2, tag: n }).collect();
     a.message(0, StreamId(1), 2, Message::Want { repair: false, large: true, ids: ids.clone() });
-    assert!(a.transfer.streams.get(&StreamId(1)).unwrap().queue.len() <= QUEUE_MAX);
+    assert!(a.transfer.streams.get(&StreamId(1)).unwrap().queue.len() <= QUEUED_MESSAGES_MAX);
     ids.iter().for_each(|&id| a.announced(0, 2, id));
     assert_eq!(a.transfer.wants.len(), Config::lan().limits.wants_max);
     // With 64 busy streams, opening another fails. Once they are idle, one is evicted instead.
@@ -745,7 +745,7 @@ fn streams_queues_and_wants_are_bounded() {
         a.transfer.send(at(n), MemberId(n), mail, &a.roster);
     }
     let actions = a.polled(100);
-    assert_eq!(opened(&actions).len(), OPENED_MAX);
+    assert_eq!(opened(&actions).len(), OUTGOING_STREAMS_MAX);
     assert_eq!(actions.iter().filter(|x| matches!(x, TransferAction::SendFailed { .. })).count(), 1);
     for (stream, _) in opened(&actions) {
         a.transfer.handle_opened(at(101), stream);

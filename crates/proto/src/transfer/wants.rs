@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::stream::QueuedItem;
-use super::{RECORDS_MAX, Transfer, TransferAction};
+use super::{CONCURRENT_RECORDS_MAX, Transfer, TransferAction};
 use crate::member::{Liveness, MemberId};
 use crate::output::StreamId;
 use crate::record::RumorId;
@@ -21,11 +21,11 @@ pub(super) const BUSY_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The penalty points (strikes) that a record's fetch gets when its stream breaks. The fetch is abandoned at
 /// [`STRIKES_MAX`].
-pub(super) const STRIKES_BROKEN: u32 = 100;
+pub(super) const STRIKES_PER_BROKEN_STREAM: u32 = 100;
 
 /// The penalty points (strikes) per second of rejected requests, if a newer version has probably replaced the
 /// record. At this rate the fetch is abandoned after 30 s.
-const STRIKES_REPLACED: u32 = 20;
+const STRIKES_PER_SECOND_IF_REPLACED: u32 = 20;
 
 /// Failed fetches earn a record penalty points (strikes), and it is abandoned at this total. A broken stream
 /// counts 100. A BUSY response counts only 1, because it is normal: a member that sends a megabyte to four
@@ -102,7 +102,7 @@ impl Transfer {
         if roster.liveness(from) == Some(Liveness::Left) {
             want.leaver = Some(from);
         }
-        self.start_wants(now.mono, roster);
+        self.start_due_fetches(now.mono, roster);
     }
 
     /// Stops requesting a record that has arrived by any route.
@@ -112,7 +112,7 @@ impl Transfer {
             if let Some(s) = want.stream.and_then(|s| self.streams.get_mut(&s)) {
                 s.requested.remove(&id);
             }
-            self.start_wants(now.mono, roster);
+            self.start_due_fetches(now.mono, roster);
         }
         for (_, want) in self.wants.range_mut(ids_of_bucket(id.bucket)) {
             want.replaced = true;
@@ -128,14 +128,15 @@ impl Transfer {
     }
 
     /// When the next record should be requested.
-    pub(super) fn next_want(&self) -> Mono {
+    pub(super) fn next_fetch_at(&self) -> Mono {
         let in_flight = self.wants.values().filter(|w| w.stream.is_some()).count();
-        let waiting = self.wants.values().filter(|w| w.stream.is_none() && in_flight < RECORDS_MAX);
+        let waiting =
+            self.wants.values().filter(|w| w.stream.is_none() && in_flight < CONCURRENT_RECORDS_MAX);
         waiting.map(|w| w.request_at).min().unwrap_or(Mono::FAR)
     }
 
-    /// Requests the records that are due, with at most [`RECORDS_MAX`] in flight.
-    pub(super) fn start_wants(&mut self, now: Mono, roster: &Roster) {
+    /// Requests the records that are due, with at most [`CONCURRENT_RECORDS_MAX`] in flight.
+    pub(super) fn start_due_fetches(&mut self, now: Mono, roster: &Roster) {
         let mut orphans = 0;
         while self.wants.len() < self.wants_max
             && let Some((id, from)) = self.waiting.pop_first()
@@ -156,7 +157,7 @@ impl Transfer {
     /// returns the number abandoned.
     fn request_due(&mut self, now: Mono, roster: &Roster) -> usize {
         let mut in_flight = self.wants.values().filter(|w| w.stream.is_some()).count();
-        if in_flight >= RECORDS_MAX {
+        if in_flight >= CONCURRENT_RECORDS_MAX {
             return 0;
         }
         let mut due: Vec<(Mono, RumorId)> = self
@@ -168,7 +169,7 @@ impl Transfer {
         due.sort_unstable();
         let mut orphans = 0;
         for (_, id) in due {
-            if in_flight >= RECORDS_MAX {
+            if in_flight >= CONCURRENT_RECORDS_MAX {
                 break;
             }
             let Some(want) = self.wants.get_mut(&id) else { continue };
@@ -177,7 +178,7 @@ impl Transfer {
                 self.abandon(id);
                 orphans += 1;
             } else {
-                in_flight += usize::from(self.start_want(now, id, roster));
+                in_flight += usize::from(self.start_fetch(now, id, roster));
             }
         }
         orphans
@@ -185,7 +186,7 @@ impl Transfer {
 
     /// Requests a record from one of the peers that announced it. Returns whether the request is now in
     /// flight.
-    fn start_want(&mut self, now: Mono, id: RumorId, roster: &Roster) -> bool {
+    fn start_fetch(&mut self, now: Mono, id: RumorId, roster: &Roster) -> bool {
         let Some(want) = self.wants.get_mut(&id) else { return false };
         let other = want.announcers.iter().rev().find(|a| want.last_source != Some(**a));
         let Some(&from) = other.or(want.announcers.last()) else { return false };
@@ -194,7 +195,7 @@ impl Transfer {
         let Some(want) = self.wants.get_mut(&id) else { return false };
         want.last_source = Some(from);
         let Some(stream) = stream else {
-            self.strike(now, id, STRIKES_BROKEN);
+            self.record_failed_fetch(now, id, STRIKES_PER_BROKEN_STREAM);
             return false;
         };
         want.stream = Some(stream);
@@ -208,17 +209,17 @@ impl Transfer {
 
     /// Records a failed fetch by adding penalty points (`strikes`) to the record, and schedules a retry, with
     /// another peer if possible. Abandons the record once it has too many points.
-    pub(super) fn strike(&mut self, now: Mono, id: RumorId, strikes: u32) {
+    pub(super) fn record_failed_fetch(&mut self, now: Mono, id: RumorId, strikes: u32) {
         let Some(want) = self.wants.get_mut(&id) else { return };
-        let busy_alone = strikes < STRIKES_BROKEN && want.announcers.len() < 2;
+        let busy_alone = strikes < STRIKES_PER_BROKEN_STREAM && want.announcers.len() < 2;
         want.stream = None;
-        if strikes >= STRIKES_BROKEN && want.leaver == want.last_source {
+        if strikes >= STRIKES_PER_BROKEN_STREAM && want.leaver == want.last_source {
             want.leaver = None;
         }
         let (pause, cost) = if busy_alone {
-            (BUSY_RETRY_DELAY, STRIKES_REPLACED)
+            (BUSY_RETRY_DELAY, STRIKES_PER_SECOND_IF_REPLACED)
         } else {
-            (RETRY_DELAY, STRIKES_REPLACED / 4)
+            (RETRY_DELAY, STRIKES_PER_SECOND_IF_REPLACED / 4)
         };
         want.request_at = now + pause;
         want.strikes += if want.replaced { strikes.max(cost) } else { strikes };

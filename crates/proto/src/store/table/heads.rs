@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 /// When a list runs out of capacity, it grows by this many items.
-pub(super) const GROWTH: usize = 16;
+pub(super) const GROWTH_STEP: usize = 16;
 
 /// Four bytes of each key in a sorted list, by which most comparisons are decided without reading the keys.
 #[derive(Default)]
@@ -15,7 +15,7 @@ pub(super) struct Heads {
     heads: Vec<u32>,
 }
 
-fn shared_bytes(a: &[u8], b: &[u8]) -> usize {
+fn common_prefix_len(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
 
@@ -27,8 +27,8 @@ fn head(key: &[u8], common: usize) -> u32 {
 impl Heads {
     /// Narrows a search for `key` to the keys that have the same four-byte head. Keys before the returned
     /// index range are less than `key`, and keys after it are greater.
-    pub fn ties(&self, key: &[u8]) -> Range<usize> {
-        if shared_bytes(&self.common, key) < self.common.len() {
+    pub fn tied_range(&self, key: &[u8]) -> Range<usize> {
+        if common_prefix_len(&self.common, key) < self.common.len() {
             let at = if *key < *self.common { 0 } else { self.heads.len() };
             return at..at;
         }
@@ -41,7 +41,7 @@ impl Heads {
     }
 
     pub fn insert(&mut self, at: usize, key: &[u8]) {
-        let shared = shared_bytes(&self.common, key);
+        let shared = common_prefix_len(&self.common, key);
         if self.heads.is_empty() {
             self.common = key.into();
         } else if shared < self.common.len() {
@@ -66,8 +66,8 @@ impl Heads {
     pub fn part<'a>(&self, range: Range<usize>, key_at: impl Fn(usize) -> &'a [u8]) -> Heads {
         let Some(last) = range.len().checked_sub(1) else { return Heads::default() };
         let first = key_at(0);
-        let shared = shared_bytes(first, key_at(last));
-        let mut heads = Vec::with_capacity(range.len() + GROWTH);
+        let shared = common_prefix_len(first, key_at(last));
+        let mut heads = Vec::with_capacity(range.len() + GROWTH_STEP);
         if shared > self.common.len() {
             heads.extend((0..=last).map(|at| head(key_at(at), shared)));
         } else {
@@ -77,10 +77,10 @@ impl Heads {
     }
 }
 
-/// As `Vec::insert`, but grows by [`GROWTH`] items instead of doubling.
+/// As `Vec::insert`, but grows by [`GROWTH_STEP`] items instead of doubling.
 pub(super) fn insert_at<T>(list: &mut Vec<T>, at: usize, item: T) {
     if list.len() == list.capacity() {
-        list.reserve_exact(GROWTH.min(list.len() + 1));
+        list.reserve_exact(GROWTH_STEP.min(list.len() + 1));
     }
     list.insert(at, item);
 }
@@ -88,7 +88,7 @@ pub(super) fn insert_at<T>(list: &mut Vec<T>, at: usize, item: T) {
 /// As `Vec::remove`, and frees memory once half of it is unused.
 pub(super) fn remove_at<T>(list: &mut Vec<T>, at: usize) {
     list.remove(at);
-    if list.capacity() > 2 * list.len() + GROWTH {
-        list.shrink_to(list.len() + GROWTH / 2);
+    if list.capacity() > 2 * list.len() + GROWTH_STEP {
+        list.shrink_to(list.len() + GROWTH_STEP / 2);
     }
 }

@@ -1,13 +1,13 @@
 //! The sorted index of the keys that have a value: a three-level B+ tree. Its leaves hold only key hashes,
 //! and the keys themselves are read from the pages.
 
-use super::heads::{GROWTH, Heads, insert_at, remove_at};
+use super::heads::{GROWTH_STEP, Heads, insert_at, remove_at};
 use super::pages::{Pages, Row};
 use crate::entry::NAMESPACED;
 
 /// Maximum keys per leaf, and leaves per branch. The root is unbounded: 16 million keys need at most a
 /// thousand branches.
-const NODE_MAX: usize = if cfg!(test) { 8 } else { 256 };
+const NODE_ITEMS_MAX: usize = if cfg!(test) { 8 } else { 256 };
 
 /// A sorted index of the keys that have a value. It stores only key hashes, and reads the keys from
 /// [`Pages`].
@@ -44,7 +44,7 @@ fn key_of(pages: &Pages, key_hash: u64) -> &[u8] {
 impl Leaf {
     /// The number of keys in this leaf that are less than `key`.
     fn count_below(&self, key: &[u8], pages: &Pages) -> usize {
-        let ties = self.heads.ties(key);
+        let ties = self.heads.tied_range(key);
         let tied = &self.key_hashes[ties.clone()];
         // Fast path for keys that are inserted in ascending order.
         if tied.last().is_none_or(|&last| key_of(pages, last) < key) {
@@ -61,7 +61,7 @@ impl Leaf {
     /// Moves the keys from index `at` onward to a new leaf, and returns it with its separator key.
     fn split(&mut self, at: usize, pages: &Pages) -> (Box<[u8]>, Leaf) {
         let key_hashes = self.key_hashes.split_off(at);
-        self.key_hashes.shrink_to(at + GROWTH);
+        self.key_hashes.shrink_to(at + GROWTH_STEP);
         let heads = self.heads.part(at..at + key_hashes.len(), |i| key_of(pages, key_hashes[i]));
         self.heads = self.heads.part(0..at, |i| key_of(pages, self.key_hashes[i]));
         (key_of(pages, key_hashes[0]).into(), Leaf { heads, key_hashes })
@@ -71,7 +71,7 @@ impl Leaf {
 impl<T: Default> Branch<T> {
     /// The index of the child to which a key belongs.
     fn index_of(&self, key: &[u8]) -> usize {
-        let ties = self.heads.ties(key);
+        let ties = self.heads.tied_range(key);
         ties.start + self.bounds[ties].partition_point(|bound| **bound <= *key)
     }
 
@@ -123,14 +123,14 @@ impl Keys {
         self.len += 1;
         self.namespaced += usize::from(key.starts_with(NAMESPACED));
         leaf.insert(at, key, key_hash);
-        if leaf.key_hashes.len() <= NODE_MAX {
+        if leaf.key_hashes.len() <= NODE_ITEMS_MAX {
             return;
         }
         // Split at the end when appending, so that ascending inserts leave full leaves.
-        let is_appended = is_last_branch && is_last_leaf && at == NODE_MAX;
-        let upper = leaf.split(if is_appended { NODE_MAX } else { NODE_MAX / 2 }, pages);
+        let is_appended = is_last_branch && is_last_leaf && at == NODE_ITEMS_MAX;
+        let upper = leaf.split(if is_appended { NODE_ITEMS_MAX } else { NODE_ITEMS_MAX / 2 }, pages);
         branch.insert_after(leaf_at, upper);
-        if branch.children.len() > NODE_MAX {
+        if branch.children.len() > NODE_ITEMS_MAX {
             let upper = branch.split();
             self.root.insert_after(branch_at, upper);
         }
@@ -140,7 +140,7 @@ impl Keys {
     pub fn remove(&mut self, key: &[u8], key_hash: u64) {
         let (branch_at, _, branch) = self.root.child_mut(key);
         let (leaf_at, _, leaf) = branch.child_mut(key);
-        if let Some(at) = leaf.heads.ties(key).find(|&at| leaf.key_hashes[at] == key_hash) {
+        if let Some(at) = leaf.heads.tied_range(key).find(|&at| leaf.key_hashes[at] == key_hash) {
             leaf.heads.remove(at);
             remove_at(&mut leaf.key_hashes, at);
             self.len -= 1;

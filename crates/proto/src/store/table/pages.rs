@@ -17,26 +17,26 @@ use super::slots::Slots;
 use crate::entry::{Entry, Version};
 use crate::member::MemberId;
 use crate::record::{RecordHasher, RumorId};
-use crate::store::unsaved::Unsaved;
+use crate::store::unsaved::UnsavedQueue;
 use crate::time::Stamp;
 
 /// A page is split when its current rows exceed this size, so that rewriting a page takes well under a
 /// millisecond. Unit tests use a small size so that pages split after a few rows.
 const PAGE_BYTES: usize = if cfg!(test) { 4 << 10 } else { 256 << 10 };
 /// A page is compacted when over a quarter of its bytes belong to replaced or removed rows.
-const OUTDATED_SHARE: usize = 4;
+const OUTDATED_DIVISOR: usize = 4;
 /// Values of at least this size are stored outside the pages, and shared with readers instead of copied.
-const LARGE_BYTES: usize = 1024;
+const LARGE_VALUE_BYTES: usize = 1024;
 /// The number of bits in an index slot that hold the row's offset in its page. The remaining bits hold part
 /// of the row's rumor ID, so that a search by rumor ID rarely reads a row that does not match.
 const OFFSET_BITS: u32 = 20;
 const OFFSET_MASK: u32 = (1 << OFFSET_BITS) - 1;
-const HEAD_BYTES: usize = 23;
-const KEY_MASK: u32 = 0x3ff;
-const TOMBSTONE: u32 = 0x400;
-const TTL: u32 = 0x800;
-const LARGE: u32 = 0x1000;
-const VALUE_SHIFT: u32 = 13;
+const ROW_HEADER_BYTES: usize = 23;
+const KEY_LEN_MASK: u32 = 0x3ff;
+const FLAG_TOMBSTONE: u32 = 0x400;
+const FLAG_TTL: u32 = 0x800;
+const FLAG_LARGE_VALUE: u32 = 0x1000;
+const VALUE_LEN_SHIFT: u32 = 13;
 
 /// An entry, borrowed from its page.
 #[derive(Clone, Copy)]
@@ -119,8 +119,8 @@ impl Page {
     fn row_at(&self, slot: u32) -> Option<&[u8]> {
         let row = self.bytes.from((slot & OFFSET_MASK) as usize)?;
         let meta = meta_of(row)?;
-        let ttl = if meta & TTL != 0 { 8 } else { 0 };
-        row.get(..HEAD_BYTES + ttl + ((meta & KEY_MASK) + (meta >> VALUE_SHIFT)) as usize)
+        let ttl = if meta & FLAG_TTL != 0 { 8 } else { 0 };
+        row.get(..ROW_HEADER_BYTES + ttl + ((meta & KEY_LEN_MASK) + (meta >> VALUE_LEN_SHIFT)) as usize)
     }
 
     fn rows_from(&self, first: u64) -> impl Iterator<Item = (u64, &[u8])> {
@@ -154,37 +154,40 @@ pub(in crate::store) struct Pages {
     /// The pages in the order of their ranges, which cover all key hashes.
     pages: Vec<Page>,
     /// The first key hash of each page. Stored separately so that a search stays in the CPU cache.
-    firsts: Vec<u64>,
+    first_key_hashes: Vec<u64>,
     /// The values that are stored outside the pages, by key hash.
     large_values: BTreeMap<u64, Arc<[u8]>>,
     pub rows: usize,
     /// Key hashes of the entries that have changed since they were saved. `None` if storage is disabled.
-    pub unsaved: Option<Unsaved>,
+    pub unsaved: Option<UnsavedQueue>,
 }
 
 impl Pages {
-    fn parse<'a>(&'a self, key_hash: u64, bytes: &'a [u8]) -> Option<Row<'a>> {
+    fn parse_row<'a>(&'a self, key_hash: u64, bytes: &'a [u8]) -> Option<Row<'a>> {
         #[cfg(test)]
         crate::store::READS.set(crate::store::READS.get() + 1);
         let number_at = |at| bytes_at(bytes, at).map(u64::from_le_bytes);
         let meta = meta_of(bytes)?;
-        let (ttl_ms, at) =
-            if meta & TTL != 0 { (number_at(HEAD_BYTES), HEAD_BYTES + 8) } else { (None, HEAD_BYTES) };
-        let (key, value) = bytes.get(at..)?.split_at_checked((meta & KEY_MASK) as usize)?;
+        let (ttl_ms, at) = if meta & FLAG_TTL != 0 {
+            (number_at(ROW_HEADER_BYTES), ROW_HEADER_BYTES + 8)
+        } else {
+            (None, ROW_HEADER_BYTES)
+        };
+        let (key, value) = bytes.get(at..)?.split_at_checked((meta & KEY_LEN_MASK) as usize)?;
         Some(Row {
             key_hash,
             tag: u32::from_le_bytes(bytes_at(bytes, 0)?),
             version: Version { stamp: Stamp(number_at(4)?), writer: MemberId(number_at(12)?) },
-            tombstone: meta & TOMBSTONE != 0,
+            tombstone: meta & FLAG_TOMBSTONE != 0,
             ttl_ms,
             key,
             value,
-            large_value: if meta & LARGE != 0 { self.large_values.get(&key_hash) } else { None },
+            large_value: if meta & FLAG_LARGE_VALUE != 0 { self.large_values.get(&key_hash) } else { None },
         })
     }
 
     fn index_of(&self, key_hash: u64) -> usize {
-        self.firsts.partition_point(|first| *first <= key_hash).saturating_sub(1)
+        self.first_key_hashes.partition_point(|first| *first <= key_hash).saturating_sub(1)
     }
 
     /// Loads the index slot of this key hash into the CPU cache. The returned value has no meaning.
@@ -194,7 +197,7 @@ impl Pages {
 
     pub fn get(&self, key_hash: u64) -> Option<Row<'_>> {
         let page = self.pages.get(self.index_of(key_hash))?;
-        self.parse(key_hash, page.row_at(page.slots.get(key_hash)?)?)
+        self.parse_row(key_hash, page.row_at(page.slots.get(key_hash)?)?)
     }
 
     /// The first row whose version has this rumor ID.
@@ -206,19 +209,19 @@ impl Pages {
     /// three has two entries with the same ID.
     pub fn find_all(&self, id: RumorId) -> impl Iterator<Item = Row<'_>> {
         let first = u64::from(id.bucket) << 48;
-        let in_bucket = self.offsets(first, first | u64::MAX >> 16);
+        let in_bucket = self.slots_in_range(first, first | u64::MAX >> 16);
         let likely = in_bucket.filter(move |(.., slot)| slot & !OFFSET_MASK == id.tag << OFFSET_BITS);
-        let rows = likely.filter_map(|(page, key_hash, slot)| self.parse(key_hash, page.row_at(slot)?));
+        let rows = likely.filter_map(|(page, key_hash, slot)| self.parse_row(key_hash, page.row_at(slot)?));
         rows.filter(move |row| row.tag == id.tag)
     }
 
     /// Rows from the first key hash to the last, inclusive, in order of key hash.
     pub fn range(&self, first: u64, last: u64) -> impl Iterator<Item = Row<'_>> {
-        self.offsets(first, last)
-            .filter_map(|(page, key_hash, offset)| self.parse(key_hash, page.row_at(offset)?))
+        self.slots_in_range(first, last)
+            .filter_map(|(page, key_hash, offset)| self.parse_row(key_hash, page.row_at(offset)?))
     }
 
-    fn offsets(&self, first: u64, last: u64) -> impl Iterator<Item = (&Page, u64, u32)> {
+    fn slots_in_range(&self, first: u64, last: u64) -> impl Iterator<Item = (&Page, u64, u32)> {
         let pages = self.pages.get(self.index_of(first)..).unwrap_or_default();
         let all = pages.iter().flat_map(move |page| {
             page.slots.from(first).map(move |(key_hash, offset)| (page, key_hash, offset))
@@ -231,7 +234,7 @@ impl Pages {
         if let Some(unsaved) = &mut self.unsaved {
             unsaved.record(key_hash, false);
         }
-        let large = entry.value.len() >= LARGE_BYTES;
+        let large = entry.value.len() >= LARGE_VALUE_BYTES;
         if large {
             self.large_values.insert(key_hash, entry.value.clone());
         } else {
@@ -239,19 +242,19 @@ impl Pages {
         }
         let value: &[u8] = if large { &[] } else { &entry.value };
         let flag = |on: bool, bit: u32| if on { bit } else { 0 };
-        let meta = (entry.key.len() as u32 & KEY_MASK)
-            | flag(entry.tombstone, TOMBSTONE)
-            | flag(entry.ttl_ms.is_some(), TTL)
-            | flag(large, LARGE)
-            | (value.len() as u32) << VALUE_SHIFT;
-        let mut head = [0; HEAD_BYTES];
+        let meta = (entry.key.len() as u32 & KEY_LEN_MASK)
+            | flag(entry.tombstone, FLAG_TOMBSTONE)
+            | flag(entry.ttl_ms.is_some(), FLAG_TTL)
+            | flag(large, FLAG_LARGE_VALUE)
+            | (value.len() as u32) << VALUE_LEN_SHIFT;
+        let mut head = [0; ROW_HEADER_BYTES];
         head[..4].copy_from_slice(&tag.to_le_bytes());
         head[4..12].copy_from_slice(&entry.version.stamp.0.to_le_bytes());
         head[12..20].copy_from_slice(&entry.version.writer.0.to_le_bytes());
         head[20..].copy_from_slice(&meta.to_le_bytes()[..3]);
         let ttl = entry.ttl_ms.map(u64::to_le_bytes);
         if self.pages.is_empty() {
-            (self.pages, self.firsts) = (vec![Page::of(0..=u64::MAX, &[])], vec![0]);
+            (self.pages, self.first_key_hashes) = (vec![Page::of(0..=u64::MAX, &[])], vec![0]);
         }
         let index = self.index_of(key_hash);
         let is_new =
@@ -293,12 +296,12 @@ impl Pages {
     fn split_or_compact(&mut self, index: usize) {
         let page = &self.pages[index];
         let is_full = page.valid_bytes() > PAGE_BYTES && page.slots.len() > 1;
-        if !is_full && page.outdated <= page.bytes.len / OUTDATED_SHARE {
+        if !is_full && page.outdated <= page.bytes.len / OUTDATED_DIVISOR {
             return;
         }
         let joins = |before: &usize| self.pages[*before].valid_bytes() + page.valid_bytes() <= PAGE_BYTES / 2;
         let from = index.checked_sub(1).filter(joins).unwrap_or(index);
-        let (first, last) = (self.firsts[from], *page.slots.range().end());
+        let (first, last) = (self.first_key_hashes[from], *page.slots.range().end());
         let rows: Vec<(u64, &[u8])> =
             self.pages[from..=index].iter().flat_map(|page| page.rows_from(0)).collect();
         let (lower, upper) = rows.split_at(if is_full { rows.len() / 2 } else { rows.len() });
@@ -306,7 +309,7 @@ impl Pages {
             Some(&(middle, _)) => vec![Page::of(first..=middle - 1, lower), Page::of(middle..=last, upper)],
             None => vec![Page::of(first..=last, lower)],
         };
-        self.firsts.splice(from..=index, pages.iter().map(|page| *page.slots.range().start()));
+        self.first_key_hashes.splice(from..=index, pages.iter().map(|page| *page.slots.range().start()));
         self.pages.splice(from..=index, pages);
     }
 }

@@ -7,9 +7,9 @@ use std::ops::RangeInclusive;
 
 /// The table grows when more than 7 of 8 slots are used, and then has 4 slots for every 3 key hashes.
 const LOAD_MAX: (usize, usize) = (7, 8);
-const LOAD_NEW: (usize, usize) = (3, 4);
+const LOAD_AFTER_GROWTH: (usize, usize) = (3, 4);
 /// Spare slots at the end of the table, for key hashes that collisions push past the last regular slot.
-const OVERFLOW: usize = 8;
+const OVERFLOW_SLOTS: usize = 8;
 /// Maximum linear probes before a lookup falls back to binary search.
 const PROBES_MAX: usize = 16;
 
@@ -48,13 +48,13 @@ pub(super) struct Slots {
 impl Slots {
     /// Builds a table for `range` with capacity for `len` key hashes, and fills it from `sorted`.
     pub fn of(range: RangeInclusive<u64>, len: usize, sorted: impl Iterator<Item = (u64, u32)>) -> Slots {
-        let homes = len * LOAD_NEW.1 / LOAD_NEW.0 + 2;
+        let homes = len * LOAD_AFTER_GROWTH.1 / LOAD_AFTER_GROWTH.0 + 2;
         let scale = ((homes as u128) << 64) / (u128::from(range.end() - range.start()) + 1);
-        let mut slots = Vec::with_capacity(homes + OVERFLOW);
+        let mut slots = Vec::with_capacity(homes + OVERFLOW_SLOTS);
         slots.resize(homes, EMPTY);
         let (mut table, mut next) = (Slots { slots, range, homes, scale, len: 0 }, 0);
         sorted.for_each(|(key_hash, offset)| {
-            let at = table.home(key_hash).max(next);
+            let at = table.home_slot(key_hash).max(next);
             match table.slots.get_mut(at) {
                 Some(slot) => *slot = Slot { key_hash, offset },
                 None => table.push(Slot { key_hash, offset }),
@@ -72,18 +72,18 @@ impl Slots {
         self.range.clone()
     }
 
-    fn home(&self, key_hash: u64) -> usize {
+    fn home_slot(&self, key_hash: u64) -> usize {
         ((u128::from(key_hash.saturating_sub(*self.range.start())) * self.scale) >> 64) as usize
     }
 
     /// Loads the preferred slot of this key hash into the CPU cache. The returned value has no meaning.
     pub fn peek(&self, key_hash: u64) -> u32 {
-        self.slots.get(self.home(key_hash)).map_or(0, |slot| slot.offset)
+        self.slots.get(self.home_slot(key_hash)).map_or(0, |slot| slot.offset)
     }
 
     /// The index of the slot that holds this key hash, or where it would be inserted.
     fn seek(&self, key_hash: u64) -> usize {
-        let home = self.home(key_hash);
+        let home = self.home_slot(key_hash);
         let tail = self.slots.get(home..).unwrap_or_default();
         let is_before = |slot: &Slot| key_hash > { slot.key_hash };
         // Fall back to binary search if the probe sequence is long. That happens on a joining member: it
@@ -132,7 +132,7 @@ impl Slots {
 
     fn push(&mut self, slot: Slot) {
         if self.slots.len() == self.slots.capacity() {
-            self.slots.reserve_exact(OVERFLOW.max(self.slots.len() - self.homes));
+            self.slots.reserve_exact(OVERFLOW_SLOTS.max(self.slots.len() - self.homes));
         }
         self.slots.push(slot);
     }
@@ -141,7 +141,7 @@ impl Slots {
     pub fn remove(&mut self, key_hash: u64) -> Option<u32> {
         let (mut gap, offset) = self.find(key_hash)?;
         while let Some(&next) =
-            self.slots.get(gap + 1).filter(|next| next.is_used() && self.home(next.key_hash) <= gap)
+            self.slots.get(gap + 1).filter(|next| next.is_used() && self.home_slot(next.key_hash) <= gap)
         {
             self.slots[gap] = next;
             gap += 1;

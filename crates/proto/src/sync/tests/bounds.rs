@@ -1,7 +1,7 @@
 //! Tests the limits of anti-entropy, and that a responder keeps no state.
 
 use super::*;
-use crate::sync::fetch::{FetchQueue, GROW_WITHIN};
+use crate::sync::fetch::{FAST_RESPONSE_TIME, FetchQueue};
 
 fn ids(count: u32) -> Vec<RumorId> {
     (0..count).map(|tag| RumorId { bucket: (tag % 7) as u16, tag }).collect()
@@ -13,19 +13,19 @@ fn fetch_window_and_queue_are_bounded() {
     let now = Mono(1_000_000_000);
     let mut fetches = FetchQueue::new(512, 1_000);
     fetches.add(peer, &ids(2_000));
-    assert_eq!((fetches.open(peer), fetches.dropped), (1_000, 1_000), "the newest are dropped");
-    let requested = fetches.pump(now, |_| wait).remove(&peer).unwrap();
+    assert_eq!((fetches.outstanding_count(peer), fetches.dropped), (1_000, 1_000), "the newest are dropped");
+    let requested = fetches.refill_window(now, |_| wait).remove(&peer).unwrap();
     assert_eq!(requested, ids(512));
-    assert!(fetches.pump(now, |_| wait).is_empty());
+    assert!(fetches.refill_window(now, |_| wait).is_empty());
     for id in &requested[..256] {
         assert_eq!(fetches.arrived(now, *id), Some(peer));
     }
-    let more = fetches.pump(now + GROW_WITHIN, |_| wait).remove(&peer).unwrap();
+    let more = fetches.refill_window(now + FAST_RESPONSE_TIME, |_| wait).remove(&peer).unwrap();
     assert_eq!(more, ids(768)[512..], "the window is refilled once half has arrived");
     // A record that another peer announces later is reassigned to that peer, not requested twice.
     fetches.add(MemberId(6), &requested[256..]);
-    assert_eq!((fetches.open(peer), fetches.open(MemberId(6))), (1_000 - 512, 256));
-    let late = now + GROW_WITHIN + wait;
+    assert_eq!((fetches.outstanding_count(peer), fetches.outstanding_count(MemberId(6))), (1_000 - 512, 256));
+    let late = now + FAST_RESPONSE_TIME + wait;
     let again = fetches.handle_timeout(late, |_| wait);
     assert_eq!((again.get(&peer).unwrap().len(), again.get(&MemberId(6)).unwrap().len()), (256, 256));
 }

@@ -85,7 +85,7 @@ fn hold_off_doubles_after_each_session_without_a_transfer() {
     let mut rng = Rng::from_number(1);
     let mut at = Mono(1_000_000_000_000);
     let (tree, peer, settled) = (Tree::Entries, MemberId(1), Second(9));
-    let session = Plan {
+    let session = SessionPlan {
         tree,
         peer,
         settled,
@@ -99,7 +99,7 @@ fn hold_off_doubles_after_each_session_without_a_transfer() {
     let mut gaps = Vec::new();
     for _ in 0..6 {
         let ended = at;
-        holds.ended(at, &session, 0, true, &Findings::default());
+        holds.handle_session_ended(at, &session, 0, true, &SessionFindings::default());
         let plan = loop {
             at = at + Duration::from_millis(100);
             let roots = Roots { members: 0, entries: 1, live_count: 2 };
@@ -124,12 +124,16 @@ fn hold_off_doubles_after_each_session_without_a_transfer() {
     for (gap, hold) in gaps.iter().zip([10, 20, 40, 60, 60, 60]) {
         assert!((hold..=hold + 2).contains(gap), "{gaps:?}");
     }
-    holds.ended(at, &session, 0, true, &Findings::default());
-    assert!(holds.is_held(at, Tree::Entries));
-    holds.release(Tree::Entries);
-    assert!(!holds.is_held(at, Tree::Entries), "a streamed record ends the hold-off");
-    holds.ended(at, &session, 3, true, &Findings::default());
-    assert_eq!(holds.due_beats(at + Duration::from_secs(1)), [MemberId(1)], "useful: a BEAT 1 s later");
+    holds.handle_session_ended(at, &session, 0, true, &SessionFindings::default());
+    assert!(holds.is_held_off(at, Tree::Entries));
+    holds.cancel_hold_off(Tree::Entries);
+    assert!(!holds.is_held_off(at, Tree::Entries), "a streamed record ends the hold-off");
+    holds.handle_session_ended(at, &session, 3, true, &SessionFindings::default());
+    assert_eq!(
+        holds.take_due_heartbeats(at + Duration::from_secs(1)),
+        [MemberId(1)],
+        "useful: a BEAT 1 s later"
+    );
 }
 
 #[test]
@@ -332,7 +336,7 @@ fn session_waiting_only_for_wants_ends_after_eight_timeouts() {
         net.run(Duration::from_millis(1));
     }
     net.peers[0].sync.session.as_mut().unwrap().wants_expected += 10;
-    let last = 8 * net.peers[0].sync.wait();
+    let last = 8 * net.peers[0].sync.response_timeout();
     net.run(last - Duration::from_millis(10));
     assert!(net.is_equal() && net.peers[0].sync.session.is_some());
     net.run(Duration::from_millis(30));
@@ -362,7 +366,7 @@ fn await_records(net: &mut Net) -> Vec<RumorId> {
     let missing: Vec<_> = (400..410).map(|key| entry(key, 0)).collect();
     missing.iter().for_each(|entry| net.put(1, entry));
     net.compare(0, 1, true);
-    while net.peers[0].sync.fetches.open(net.peers[1].id) < missing.len() {
+    while net.peers[0].sync.fetches.outstanding_count(net.peers[1].id) < missing.len() {
         net.run(Duration::from_micros(50));
     }
     missing.iter().map(|entry| net.hasher.entry_rumor(entry)).collect()
@@ -402,13 +406,13 @@ fn a_hold_off_ends_when_its_peer_turns_out_to_be_full() {
     let schedule = &mut net.peers[0].sync.schedule;
     let (tree, at) = (Tree::Entries, now.mono);
     let (quick, far, full, reads_partial_lists) = (false, false, false, true);
-    let plan = Plan { tree, peer, settled, root: 0, quick, far, full, reads_partial_lists, at };
-    schedule.ended(at, &plan, 0, true, &Findings::default());
-    assert!(schedule.is_held(at, tree));
+    let plan = SessionPlan { tree, peer, settled, root: 0, quick, far, full, reads_partial_lists, at };
+    schedule.handle_session_ended(at, &plan, 0, true, &SessionFindings::default());
+    assert!(schedule.is_held_off(at, tree));
     let roots = Roots { members: 0, entries: 0, live_count: 2 };
     let (members, entries) = (Compared::Equal, Compared::Not);
     let comparison =
         Comparison { peer, sent_at: at, roots, settled, members, entries, quick, reads_partial_lists };
     schedule.handle_comparison(at, &comparison, None, &mut net.rng);
-    assert!(!schedule.is_held(at, tree));
+    assert!(!schedule.is_held_off(at, tree));
 }
