@@ -30,7 +30,7 @@ pub const HELLO_BYTES: usize = 96;
 /// Maximum number of liveness claims in one CLAIMS message.
 pub const CLAIMS_MAX: usize = 255;
 /// Maximum number of peers that a WELCOME message suggests to a joining member for downloading the state.
-pub const PEERS_MAX: usize = 6;
+pub const WELCOME_PEERS_MAX: usize = 6;
 /// Maximum number of queries that a leaving member can list in its LEAVING message, to say that it will still
 /// answer them.
 pub const LEAVING_MAX: usize = 64;
@@ -388,7 +388,7 @@ messages! {
             /// The sender's own record.
             member: Member,
             /// Other live members, from which the joining member may pull the state.
-            peers: Vec<(MemberId, SocketAddr)> as Rest<PEERS_MAX>,
+            peers: Vec<(MemberId, SocketAddr)> as Rest<WELCOME_PEERS_MAX>,
         },
         /// Requests all members or entries, starting at a key hash; answered by PAGEs. 12 B.
         13 "pull" Pull {

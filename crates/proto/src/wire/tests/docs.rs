@@ -32,7 +32,7 @@ fn fields(row: &Row) -> String {
         ("{ HELLO_BYTES - 12 }", HELLO_BYTES - 12),
         ("BATCH_BYTES_MAX", BATCH_BYTES_MAX),
         ("CLAIMS_MAX", CLAIMS_MAX),
-        ("PEERS_MAX", PEERS_MAX),
+        ("WELCOME_PEERS_MAX", WELCOME_PEERS_MAX),
         ("POLLED_KEYS_MAX", POLLED_KEYS_MAX),
         ("LEAVING_MAX", LEAVING_MAX),
         ("TOPIC_BYTES_MAX", TOPIC_BYTES_MAX),
