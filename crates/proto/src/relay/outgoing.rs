@@ -1,5 +1,5 @@
-//! Builds the outgoing datagrams from acknowledgements, records with their RELAY, and IDs (`T5`, `T6`, `T11`,
-//! `T14`).
+//! Builds the relay tree's outgoing datagrams from acknowledgements, records with their forwarding
+//! instructions, and record IDs (`T5`, `T6`, `T11`, `T14`).
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -8,11 +8,11 @@ use std::time::Duration;
 use hearsay_base::Backoff;
 
 use super::in_flight::SentDatagram;
-use super::peers::{IDS_MAX, PendingId};
+use super::peers::{PendingId, QUEUED_IDS_MAX};
 use super::records::RecordCopy;
 use super::{
-    Datagram, GROUP_BYTES, HOP_RELAYED, ID_DELAY_MAX, RECHECK_FROM_AGE, RELAY_BYTES, Relay, RelayContext,
-    SPAN_BYTES,
+    Datagram, GROUP_BYTES, HOP_RELAYED, ID_DELAY_MAX, RELAY_BYTES, REPLACED_CHECK_AGE_MIN, Relay,
+    RelayContext, SPAN_BYTES,
 };
 use crate::budget::{Budget, Class};
 use crate::member::MemberId;
@@ -21,33 +21,38 @@ use crate::roster::ring_position;
 use crate::time::Mono;
 use crate::wire::{Message, RelayGroup, Span};
 
-/// Bytes of a RELAYED without its numbers, or of an IHAVE without its ids.
-const LIST_BYTES: usize = 4;
-const NUMBER_BYTES: usize = 2;
+/// The size of an acknowledgement (RELAYED) or an announcement (IHAVE) message, excluding the numbers or IDs
+/// that it lists.
+const LIST_HEADER_BYTES: usize = 4;
+const DATAGRAM_NUMBER_BYTES: usize = 2;
 const ID_BYTES: usize = 6;
 
 /// Maximum datagram numbers acknowledged by one RELAYED message.
-const NUMBERS_MAX: usize = 200;
-/// Maximum records in one group of a RELAY.
-const RECORDS_MAX: usize = 127;
-/// Datagrams' worth of budget that entries leave for responses to WANTs, whose records are known to be
-/// missing.
-const RESERVED_FOR_RESPONSES: usize = 2;
-/// Datagrams' worth of budget that IDs leave for records and for responses to WANTs (`T14`).
-const RESERVED_BY_IDS: usize = 3;
-/// Forwarded records are dropped after this long in a queue, and left to the ring's IDs and anti-entropy.
-const DROP_FROM_AGE: Duration = Duration::from_secs(2);
-/// Minimum age at which an ID is piggybacked on a datagram to the ring successor.
+const ACKS_PER_MESSAGE_MAX: usize = 200;
+/// Maximum records that can share one forwarding instruction in a RELAY message.
+const RECORDS_PER_GROUP_MAX: usize = 127;
+/// Bandwidth that relayed entries leave unused, in datagrams, so that peers' requests for missing records can
+/// always be answered.
+const RESPONSE_RESERVE_DATAGRAMS: usize = 2;
+/// Bandwidth that announcements of record IDs leave unused, in datagrams, so that they never delay the
+/// records themselves (`T14`).
+const RECORD_RESERVE_DATAGRAMS: usize = 3;
+/// A forwarded record is dropped after this long in a send queue. Peers then learn of it from ID
+/// announcements or from anti-entropy.
+const FORWARDED_RECORD_TTL: Duration = Duration::from_secs(2);
+/// A new record's ID is announced to the next member on the ring no sooner than this, even if it could share
+/// a datagram.
 const ID_DELAY_MIN: Duration = Duration::from_millis(100);
-/// How many members along the ring are tried to find a responsive successor. The skipped members get the IDs
-/// too.
+/// Record IDs are announced to the next responsive member on the ring. At most this many members are checked
+/// to find it. The unresponsive members before it are sent the IDs too.
 const SUCCESSOR_CANDIDATES_MAX: usize = 8;
-/// Delay before unacknowledged IDs are retransmitted.
+/// Delay before an unacknowledged announcement of record IDs is retransmitted.
 pub(super) const IDS_RETRY_DELAY: Duration = Duration::from_millis(500);
-/// Maximum IDs in a datagram to a silent peer. It gets the rest once it responds.
-const IDS_TO_SILENT_MAX: usize = 16;
+/// Maximum record IDs in a datagram to an unresponsive peer. The peer gets the rest once it responds.
+const IDS_TO_SILENT_PEER_MAX: usize = 16;
 
-/// The records of one tree that were selected for a datagram. `bytes` includes their RELAY groups.
+/// The member records or entries that were selected for one datagram. `bytes` includes their forwarding
+/// instructions.
 #[derive(Default)]
 struct ChosenRecords {
     copies: Vec<RecordCopy>,
@@ -74,7 +79,8 @@ impl ChosenRecords {
         self.copies.push(copy);
     }
 
-    /// Builds one RELAY group for each span, and sorts the copies into the same order.
+    /// Groups the records by the range of members that they must be forwarded to, and returns one forwarding
+    /// instruction for each group, in the same order.
     fn make_groups(&mut self) -> Vec<RelayGroup> {
         let spans = &self.spans;
         self.copies.sort_by_key(|copy| spans.iter().position(|span| *span == copy.purpose.span()));
@@ -93,7 +99,7 @@ impl Relay {
             let Some(id) = context.roster.live_at(after + step).filter(|id| *id != context.me) else {
                 break;
             };
-            if self.can_take_span(now, context, id) {
+            if self.can_forward(now, context, id) {
                 return (Some(id), skipped);
             }
             skipped.push(id);
@@ -101,7 +107,8 @@ impl Relay {
         (None, skipped)
     }
 
-    /// Queues the pending IDs for the ring successor, if the oldest cannot wait any longer (`T11`).
+    /// Queues the IDs of new records for sending to the next member on the ring, if the oldest ID cannot wait
+    /// any longer (`T11`).
     pub(super) fn send_ids(&mut self, now: Mono, context: &RelayContext<'_>) {
         if self.pending_ids.front().is_some_and(|&(at, ..)| at + ID_DELAY_MAX <= now) {
             let (next, skipped) = self.next_on_ring(now, context);
@@ -109,10 +116,10 @@ impl Relay {
         }
     }
 
-    /// Whether the oldest pending ID may be sent to this peer now.
+    /// Whether the oldest unannounced record ID may be sent to this peer now.
     ///
-    /// A slow peer would request records that are still in flight to it. IDs therefore wait for its
-    /// retransmission timeout, unless too many are pending.
+    /// If IDs were sent too early, a slow peer would request records that are still in flight to it. An ID
+    /// therefore waits for the peer's retransmission timeout, unless too many IDs are waiting.
     pub(super) fn may_send_oldest_id(&self, now: Mono, context: &RelayContext<'_>, to: MemberId) -> bool {
         let Some(age) =
             self.pending_ids.front().map(|&(at, ..)| now.since(at)).filter(|age| *age >= ID_DELAY_MIN)
@@ -120,7 +127,7 @@ impl Relay {
             return false;
         };
         let ack_timeout = || self.peers.get(to).map_or(Duration::ZERO, |n| n.ack_timeout(context.round_trip));
-        age >= ID_DELAY_MAX || self.pending_ids.len() > IDS_MAX / 2 || age >= ack_timeout()
+        age >= ID_DELAY_MAX || self.pending_ids.len() > QUEUED_IDS_MAX / 2 || age >= ack_timeout()
     }
 
     fn queue_ids_for_successor(
@@ -149,7 +156,7 @@ impl Relay {
         for &to in skipped.iter().chain(&next) {
             let Some(peer) = self.peers.get_or_add(now, to) else { continue };
             let waiting = &mut peer.queues().ids;
-            let free = IDS_MAX.saturating_sub(waiting.len());
+            let free = QUEUED_IDS_MAX.saturating_sub(waiting.len());
             waiting.extend(ids.iter().take(free));
             self.peers.schedule(to, now);
         }
@@ -174,7 +181,7 @@ impl Relay {
             }
         }
         let mut messages = Vec::new();
-        // Acknowledgements are charged to the budget, but never delayed by it.
+        // Acknowledgements are charged to the bandwidth budget, but never delayed by it.
         let mut used = self.add_acknowledgements(to, &mut messages);
         let mut unpaid_overhead = self.overhead;
         if used > 0 {
@@ -188,7 +195,7 @@ impl Relay {
             retry = Some(self.in_flight.deadline());
         }
         for (tree, class, keep) in
-            [(Tree::Members, Class::Members, 0), (Tree::Entries, Class::Entries, RESERVED_FOR_RESPONSES)]
+            [(Tree::Members, Class::Members, 0), (Tree::Entries, Class::Entries, RESPONSE_RESERVE_DATAGRAMS)]
         {
             if retry.is_some() {
                 break;
@@ -212,8 +219,8 @@ impl Relay {
         let mut ids = Vec::new();
         if retry.is_none() {
             ids = self.choose_ids(now, to, self.max_payload.saturating_sub(used + head));
-            let bytes = LIST_BYTES + ID_BYTES * ids.len() + head + unpaid_overhead;
-            let keep = RESERVED_BY_IDS * (self.max_payload + self.overhead);
+            let bytes = LIST_HEADER_BYTES + ID_BYTES * ids.len() + head + unpaid_overhead;
+            let keep = RECORD_RESERVE_DATAGRAMS * (self.max_payload + self.overhead);
             if !ids.is_empty() && !budget.try_spend_keeping(now, Class::Entries, bytes, keep) {
                 retry = Some(budget.available_at(now, Class::Entries, bytes + keep));
                 if let Some(peer) = self.peers.get_mut(to) {
@@ -223,7 +230,7 @@ impl Relay {
             }
         }
         if !copies.is_empty() || !ids.is_empty() {
-            let number = self.in_flight.free_number();
+            let number = self.in_flight.next_unused_number();
             if !is_non_relaying {
                 messages.push(Message::Relay { number, groups });
             }
@@ -240,21 +247,22 @@ impl Relay {
         (!messages.is_empty()).then_some(Datagram { to, messages })
     }
 
-    /// Appends the RELAYED messages for `to`, and returns their size.
+    /// Appends the queued acknowledgements for the peer `to` to `messages`, and returns their size in bytes.
     fn add_acknowledgements(&mut self, to: MemberId, messages: &mut Vec<Message>) -> usize {
         let Some(peer) = self.peers.get_mut(to) else { return 0 };
         let mut bytes = 0;
         for (refused, list) in [false, true].into_iter().zip(&mut peer.queues().acks) {
             if !list.is_empty() {
-                let numbers: Vec<u16> = list.drain(..list.len().min(NUMBERS_MAX)).collect();
-                bytes += LIST_BYTES + NUMBER_BYTES * numbers.len();
+                let numbers: Vec<u16> = list.drain(..list.len().min(ACKS_PER_MESSAGE_MAX)).collect();
+                bytes += LIST_HEADER_BYTES + DATAGRAM_NUMBER_BYTES * numbers.len();
                 messages.push(Message::Relayed { refused, numbers });
             }
         }
         bytes
     }
 
-    /// Dequeues the oldest records for `to` that fit. Drops those that are too old or have been replaced.
+    /// Dequeues the oldest records for the peer `to` that fit in `max_payload` bytes. Drops records that have
+    /// waited too long or have been overwritten.
     fn choose_records(
         &mut self,
         now: Mono,
@@ -269,16 +277,16 @@ impl Relay {
         let waited = queue.len();
         while let Some(copy) = queue.front() {
             let age = now.since(copy.relayed.since);
-            let late = age > DROP_FROM_AGE && !copy.relayed.own;
+            let late = age > FORWARDED_RECORD_TTL && !copy.relayed.own;
             if late
-                || (age > RECHECK_FROM_AGE
+                || (age > REPLACED_CHECK_AGE_MIN
                     && (context.is_replaced)(tree, copy.relayed.id, copy.relayed.since))
             {
                 self.metrics.hot_dropped += u64::from(late);
                 queue.pop_front();
                 continue;
             }
-            if chosen.bytes_with(copy) > max_payload || chosen.copies.len() == RECORDS_MAX {
+            if chosen.bytes_with(copy) > max_payload || chosen.copies.len() == RECORDS_PER_GROUP_MAX {
                 break;
             }
             if let Some(copy) = queue.pop_front() {
@@ -286,20 +294,20 @@ impl Relay {
             }
         }
         let taken = waited - queue.len();
-        self.peers.record_taken(taken);
+        self.peers.count_dequeued(taken);
         chosen
     }
 
     fn choose_ids(&mut self, now: Mono, to: MemberId, max_payload: usize) -> Vec<PendingId> {
         let Some(peer) = self.peers.get_mut(to) else { return Vec::new() };
-        let max = if peer.is_silent(now) { IDS_TO_SILENT_MAX } else { usize::MAX };
+        let max = if peer.is_silent(now) { IDS_TO_SILENT_PEER_MAX } else { usize::MAX };
         let waiting = &mut peer.queues().ids;
-        let fit = (max_payload.saturating_sub(LIST_BYTES) / ID_BYTES).min(max).min(waiting.len());
+        let fit = (max_payload.saturating_sub(LIST_HEADER_BYTES) / ID_BYTES).min(max).min(waiting.len());
         waiting.drain(..fit).collect()
     }
 
-    /// Tracks a sent datagram for retransmission. Peers without the tree never acknowledge, so their
-    /// datagrams are not tracked.
+    /// Tracks a sent datagram for retransmission. Peers that do not use the relay tree never acknowledge, so
+    /// datagrams to them are not tracked.
     fn record_sent(
         &mut self,
         now: Mono,
@@ -309,7 +317,8 @@ impl Relay {
         ids: Vec<PendingId>,
         round_trip: Duration,
     ) {
-        // The copies of a record share `relayed`, so only its first copy counts.
+        // Count each record only the first time that it is sent to any peer. All its copies share the
+        // `is_sent` flag.
         let records =
             copies.iter().filter(|copy| !copy.relayed.is_sent.swap(true, Ordering::Relaxed)).count();
         self.pace.count_sent(now, records, copies.len());
@@ -334,7 +343,7 @@ impl Relay {
         let Some(peer) = self.peers.get(to).filter(|peer| !peer.is_idle()) else {
             return self.peers.free_queues(to);
         };
-        let only_ids = !peer.has_copies() && !peer.has_acks();
+        let only_ids = !peer.has_queued_records() && !peer.has_queued_acks();
         let at = match retry {
             // Wait at least a millisecond, or a blocked send would spin.
             Some(at) => at.max(now + Duration::from_millis(1)),

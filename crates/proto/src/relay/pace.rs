@@ -1,5 +1,8 @@
-//! Rate limits of the relay tree: the send interval for each peer (`T5`), the writer's allowance for sending
-//! to all blocks itself (`T4`), and the use of helpers (`T9`).
+//! The rate limits of the relay tree:
+//!
+//! - how often a datagram is sent to each peer (`T5`),
+//! - how much a writer may send to several forwarders itself, instead of through a single peer (`T4`),
+//! - how often other members are asked to deliver a record to an unresponsive peer (`T9`).
 
 use std::time::Duration;
 
@@ -9,37 +12,41 @@ use crate::time::Mono;
 /// The time constant for smoothing rates, in seconds.
 const SMOOTHING_SECS: f64 = 0.25;
 /// Up to this many records per second, datagrams are sent immediately.
-const QUIET_RATE: f64 = 100.0;
-/// From this many records per second, the send interval is [`INTERVAL_MAX`].
-const BUSY_RATE: f64 = 1_500.0;
-/// Maximum send interval for one peer.
-const INTERVAL_MAX: Duration = Duration::from_millis(20);
+const QUIET_RECORDS_PER_SECOND: f64 = 100.0;
+/// At this many records per second or more, datagrams to one peer are sent [`SEND_INTERVAL_MAX`] apart, so
+/// that more records share each datagram.
+const BUSY_RECORDS_PER_SECOND: f64 = 1_500.0;
+/// Maximum interval between datagrams to one peer, which applies under heavy load.
+const SEND_INTERVAL_MAX: Duration = Duration::from_millis(20);
 /// How long an acknowledgement may wait to share a datagram. The actual delay is clamped between a quarter of
 /// the send interval and the full interval.
 const ACK_DELAY: Duration = Duration::from_millis(4);
-/// The share of the bandwidth with which a writer's allowance refills.
-const WRITER_SHARE: f64 = 1.0 / 8.0;
-/// The capacity of a writer's allowance, in seconds of refill. This amounts to 1/32 s of the whole bandwidth.
-const WRITER_SECONDS: f64 = 0.25;
+/// The share of the bandwidth that a writer may use to send its records to several forwarders itself. Beyond
+/// this, it sends each record to a single peer that distributes it.
+const DIRECT_SEND_BANDWIDTH_SHARE: f64 = 1.0 / 8.0;
+/// The burst size of the `DIRECT_SEND_BANDWIDTH_SHARE` rate limit, in seconds of that rate. This amounts to
+/// 1/32 s of the whole bandwidth.
+const DIRECT_SEND_BURST_SECS: f64 = 0.25;
 
-/// Helper requests earned for each copy sent (`T9`).
-const HELP_SHARE: f64 = 0.25;
-/// Maximum helper requests that can be saved up.
+/// For each record sent to a peer, this member earns this fraction of a *helper request*: asking another
+/// member to deliver a record to an unresponsive peer (`T9`).
+const HELP_CREDIT_PER_RECORD: f64 = 0.25;
+/// Maximum credit that can be saved up for asking other members to deliver records to unresponsive peers.
 const HELP_CREDIT_MAX: f64 = 16.0;
 
 /// Records or bytes per second, smoothed over [`SMOOTHING_SECS`].
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Rate {
+pub(super) struct SmoothedRate {
     value: f64,
     counted_at: Mono,
 }
 
-impl Rate {
+impl SmoothedRate {
     pub fn count(&mut self, now: Mono, count: usize) {
-        *self = Rate { value: self.per_second_with(now, count), counted_at: now };
+        *self = SmoothedRate { value: self.per_second_with(now, count), counted_at: now };
     }
 
-    /// The rate if `count` more were counted now.
+    /// What the rate would be if `count` more records or bytes were counted now.
     pub fn per_second_with(&self, now: Mono, count: usize) -> f64 {
         self.per_second(now) + count as f64 / SMOOTHING_SECS
     }
@@ -49,38 +56,40 @@ impl Rate {
     }
 }
 
-/// This member's measured rates and remaining allowances.
+/// This member's measured rates of relayed records, and the state of its rate limits.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Pace {
+pub(super) struct Pacer {
     /// The rate of records sent for the first time.
-    sent: Rate,
-    /// The rate of records received along the tree.
-    pub arrivals: Rate,
-    /// Bytes that this member may spend on sending its writes to all blocks itself.
+    sent: SmoothedRate,
+    /// The rate of records received along the relay tree.
+    pub arrivals: SmoothedRate,
+    /// A token bucket of the bytes that this member may spend on sending its writes to several forwarders
+    /// itself.
     allowance: Bucket,
-    /// The number of helper requests currently allowed.
+    /// How many more times this member may ask another member to deliver a record to an unresponsive peer.
     help_credit: f64,
 }
 
-impl Pace {
-    pub fn new(bytes_per_second: u64) -> Pace {
-        let writer_rate = bytes_per_second as f64 * WRITER_SHARE;
-        Pace {
-            allowance: Bucket::new(writer_rate, writer_rate * WRITER_SECONDS, Mono(0)),
+impl Pacer {
+    pub fn new(bytes_per_second: u64) -> Pacer {
+        let writer_rate = bytes_per_second as f64 * DIRECT_SEND_BANDWIDTH_SHARE;
+        Pacer {
+            allowance: Bucket::new(writer_rate, writer_rate * DIRECT_SEND_BURST_SECS, Mono(0)),
             help_credit: HELP_CREDIT_MAX,
-            ..Pace::default()
+            ..Pacer::default()
         }
     }
 
-    /// Counts a send of `copies` record copies, of which `records` are sent for the first time.
+    /// Counts a datagram with `copies` records, of which `records` have not been sent to any peer before.
     pub fn count_sent(&mut self, now: Mono, records: usize, copies: usize) {
         self.sent.count(now, records);
-        self.help_credit = (self.help_credit + copies as f64 * HELP_SHARE).min(HELP_CREDIT_MAX);
+        self.help_credit = (self.help_credit + copies as f64 * HELP_CREDIT_PER_RECORD).min(HELP_CREDIT_MAX);
     }
 
-    /// Uses up one helper request, or returns `false` if none is left. Requests are limited because when many
-    /// peers are unreachable, helpers cannot reach them either.
-    pub fn may_delegate(&mut self) -> bool {
+    /// Spends the credit for asking another member to deliver a record to an unresponsive peer. Returns
+    /// `false` if no credit is left. These requests are limited, because when many peers are unreachable,
+    /// other members cannot reach them either.
+    pub fn take_help_credit(&mut self) -> bool {
         let ok = self.help_credit >= 1.0;
         if ok {
             self.help_credit -= 1.0;
@@ -96,8 +105,10 @@ impl Pace {
 
     /// The current minimum interval between datagrams to one peer.
     pub fn interval(&self, now: Mono) -> Duration {
-        let busy = ((self.records_per_second(now) - QUIET_RATE) / (BUSY_RATE - QUIET_RATE)).clamp(0.0, 1.0);
-        INTERVAL_MAX.mul_f64(busy.powf(0.75))
+        let busy = ((self.records_per_second(now) - QUIET_RECORDS_PER_SECOND)
+            / (BUSY_RECORDS_PER_SECOND - QUIET_RECORDS_PER_SECOND))
+            .clamp(0.0, 1.0);
+        SEND_INTERVAL_MAX.mul_f64(busy.powf(0.75))
     }
 
     /// How long an acknowledgement may wait to share a datagram.
@@ -106,8 +117,9 @@ impl Pace {
         interval.min(ACK_DELAY).max(interval / 4)
     }
 
-    /// Takes `bytes` from the writer's allowance. Returns `false` if not enough is left.
-    pub fn take_allowance(&mut self, now: Mono, bytes: usize) -> bool {
+    /// Charges `bytes` to the rate limit for sending local writes to several forwarders directly. Returns
+    /// `false` if that would exceed the limit.
+    pub fn try_spend_direct_allowance(&mut self, now: Mono, bytes: usize) -> bool {
         let ok = self.allowance.fill(now) >= bytes as f64;
         if ok {
             self.allowance.left -= bytes as f64;

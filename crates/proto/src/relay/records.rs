@@ -11,19 +11,19 @@ use crate::record::{Record, RumorId};
 use crate::time::Mono;
 use crate::wire::{Span, record_message_bytes};
 
-/// A record that is being replicated, shared by all its copies.
+/// A record that is being replicated. The send queues of all peers share one instance.
 #[derive(Debug)]
 pub(super) struct RelayRecord {
     pub record: Record,
     pub id: RumorId,
-    /// Bytes of its RECORD message.
+    /// The size of the message that carries the record, in bytes.
     pub bytes: usize,
-    /// Whether the record originates here: a local write, or a member that joined through this one. Such a
-    /// record is never dropped for waiting too long.
+    /// Whether the record originates here: it is a local write, or describes a member that joined through
+    /// this member. Such a record is never dropped for waiting too long.
     pub own: bool,
-    /// When it was written here or arrived.
+    /// When the record was written here or arrived.
     pub since: Mono,
-    /// Whether a copy has been sent.
+    /// Whether the record has been sent to at least one peer.
     pub is_sent: AtomicBool,
 }
 
@@ -40,7 +40,8 @@ impl RelayRecord {
         }
     }
 
-    /// The member that wrote the record or is described by it. That member is never sent a copy.
+    /// The member that wrote the entry, or that the member record describes. That member already has the
+    /// record, so it is never sent there.
     pub fn author(&self) -> MemberId {
         match &self.record {
             Record::Member(member) => member.id(),
@@ -51,25 +52,26 @@ impl RelayRecord {
 
 /// What the receiver should do with a record.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Purpose {
-    /// Store it without forwarding.
+pub(super) enum ReceiverTask {
+    /// Store the record without forwarding it.
     Store,
-    /// Like `Store`, but sent on another member's behalf, so a timeout does not involve further helpers
-    /// (`T9`).
+    /// Like `Store`, but this member is delivering the record for another member that cannot reach the
+    /// receiver. If that fails too, no further member is asked (`T9`).
     StoreFromHelper,
-    /// Deliver it to the member at this place on the ring, which the sender cannot reach.
+    /// Deliver the record to the member at this ring position, which the sender cannot reach.
     DeliverTo(u32),
-    /// Forward it to all members in this span.
+    /// Forward the record to all members in this range of the ring.
     Forward(Span),
 }
 
-impl Purpose {
-    /// The span that encodes this purpose in a RELAY.
+impl ReceiverTask {
+    /// Encodes this purpose for the wire, as the range of members to which the receiver must forward the
+    /// record.
     pub fn span(self) -> Option<Span> {
         match self {
-            Purpose::Store | Purpose::StoreFromHelper => None,
-            Purpose::DeliverTo(position) => Some(Span { first: position, last: position }),
-            Purpose::Forward(span) => Some(span),
+            ReceiverTask::Store | ReceiverTask::StoreFromHelper => None,
+            ReceiverTask::DeliverTo(position) => Some(Span { first: position, last: position }),
+            ReceiverTask::Forward(span) => Some(span),
         }
     }
 }
@@ -78,13 +80,13 @@ impl Purpose {
 #[derive(Clone, Debug)]
 pub(super) struct RecordCopy {
     pub relayed: Arc<RelayRecord>,
-    pub purpose: Purpose,
-    /// The number of attempts that have timed out.
+    pub purpose: ReceiverTask,
+    /// The number of times that sending the record to this peer has timed out.
     pub attempts: u8,
 }
 
 impl RecordCopy {
-    pub fn new(relayed: &Arc<RelayRecord>, purpose: Purpose) -> RecordCopy {
+    pub fn new(relayed: &Arc<RelayRecord>, purpose: ReceiverTask) -> RecordCopy {
         RecordCopy { relayed: relayed.clone(), purpose, attempts: 0 }
     }
 }
@@ -94,33 +96,33 @@ impl RecordCopy {
 pub(super) struct WriteQueue {
     queue: VecDeque<RelayRecord>,
     queued_bytes: usize,
-    /// An index of the queued entries, as (bucket, turn). An entry's position in `queue` is its turn minus
-    /// `first_turn`.
-    turns: HashTable<(u16, usize)>,
-    first_turn: usize,
+    /// An index for finding a queued entry by its key, as (Merkle bucket, sequence number). An entry's
+    /// position in `queue` is its sequence number minus `first_seq`.
+    seq_by_bucket: HashTable<(u16, usize)>,
+    first_seq: usize,
     /// Whether the queued entries will be sent in a batch (`T15`).
     pub is_for_batches: bool,
     /// Whether a queued entry may be too large for a datagram.
     pub has_large: bool,
-    /// The entries that have moved on to the peers' send queues, in order. Each is dropped once a copy has
-    /// been sent.
+    /// The entries that have moved on to the peers' send queues, in order. Each is dropped from this list
+    /// once it has been sent to a peer.
     released: VecDeque<Arc<RelayRecord>>,
     released_bytes: usize,
     released_max: usize,
     entries_max: usize,
 }
 
-/// Capacity that the queue keeps while it is empty.
+/// When the queue becomes empty, its capacity shrinks to this many entries.
 const IDLE_CAPACITY: usize = 4;
 
-fn hash(bucket: u16) -> u64 {
+fn bucket_hash(bucket: u16) -> u64 {
     let spread = u64::from(bucket).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     spread ^ spread >> 32
 }
 
 impl WriteQueue {
-    /// Creates a queue for up to `entries_max` entries. It releases entries to the peers' send queues while
-    /// fewer than `released_max` released bytes are unsent.
+    /// Creates a queue for up to `entries_max` entries. Entries move on to the peers' send queues only while
+    /// fewer than `released_max` bytes of them are waiting there unsent.
     pub fn new(entries_max: usize, released_max: usize) -> WriteQueue {
         WriteQueue { released_max, entries_max, ..WriteQueue::default() }
     }
@@ -128,11 +130,11 @@ impl WriteQueue {
     /// Adds an entry, or replaces the one with the same key. Returns `false` if the queue is full.
     pub fn put(&mut self, relayed: RelayRecord) -> bool {
         let bucket = relayed.id.bucket;
-        let index_of = |turn: usize| turn.wrapping_sub(self.first_turn);
-        let has_key = |turn| self.queue.get(index_of(turn)).is_some_and(|old| old.key() == relayed.key());
-        let found = self.turns.find(hash(bucket), |&(other, turn)| other == bucket && has_key(turn));
-        if let Some(old) = found.map(|&(_, turn)| index_of(turn)).and_then(|index| self.queue.get_mut(index))
-        {
+        let index_of = |seq: usize| seq.wrapping_sub(self.first_seq);
+        let has_key = |seq| self.queue.get(index_of(seq)).is_some_and(|old| old.key() == relayed.key());
+        let found =
+            self.seq_by_bucket.find(bucket_hash(bucket), |&(other, seq)| other == bucket && has_key(seq));
+        if let Some(old) = found.map(|&(_, seq)| index_of(seq)).and_then(|index| self.queue.get_mut(index)) {
             self.queued_bytes = self.queued_bytes - old.bytes + relayed.bytes;
             *old = RelayRecord { since: old.since, ..relayed };
             return true;
@@ -140,14 +142,15 @@ impl WriteQueue {
         if self.len() >= self.entries_max {
             return false;
         }
-        let turn = self.first_turn.wrapping_add(self.queue.len());
-        self.turns.insert_unique(hash(bucket), (bucket, turn), |&(bucket, _)| hash(bucket));
+        let seq = self.first_seq.wrapping_add(self.queue.len());
+        self.seq_by_bucket
+            .insert_unique(bucket_hash(bucket), (bucket, seq), |&(bucket, _)| bucket_hash(bucket));
         self.queued_bytes += relayed.bytes;
         self.queue.push_back(relayed);
         true
     }
 
-    /// The size of the entries that have not been released to the peers' send queues.
+    /// The total size of the entries that have not yet moved on to the peers' send queues.
     pub fn queued_bytes(&self) -> usize {
         self.queued_bytes
     }
@@ -156,21 +159,23 @@ impl WriteQueue {
     pub fn take_fitting(&mut self, max_bytes: usize) -> Option<RelayRecord> {
         self.queue.front().filter(|first| first.bytes <= max_bytes)?;
         let first = self.queue.pop_front()?;
-        if let Ok(found) = self.turns.find_entry(hash(first.id.bucket), |&(_, turn)| turn == self.first_turn)
+        if let Ok(found) =
+            self.seq_by_bucket.find_entry(bucket_hash(first.id.bucket), |&(_, seq)| seq == self.first_seq)
         {
             found.remove();
         }
-        self.first_turn = self.first_turn.wrapping_add(1);
+        self.first_seq = self.first_seq.wrapping_add(1);
         self.queued_bytes -= first.bytes;
         if self.queue.is_empty() {
             self.has_large = false;
             self.queue.shrink_to(IDLE_CAPACITY);
-            self.turns.shrink_to(IDLE_CAPACITY, |&(bucket, _)| hash(bucket));
+            self.seq_by_bucket.shrink_to(IDLE_CAPACITY, |&(bucket, _)| bucket_hash(bucket));
         }
         Some(first)
     }
 
-    /// Drops the leading entries of `released` that have been sent, or that have no queued copies left.
+    /// Stops tracking the oldest entries that moved on to the peers' send queues, once they have been sent or
+    /// dropped from those queues.
     pub fn drop_sent(&mut self) {
         while let Some(first) = self.released.front()
             && (first.is_sent.load(Ordering::Relaxed) || Arc::strong_count(first) == 1)
@@ -180,7 +185,7 @@ impl WriteQueue {
         }
     }
 
-    /// Whether the next entry may be released to the peers' send queues.
+    /// Whether the next entry may move on to the peers' send queues.
     pub fn is_ready(&self) -> bool {
         !self.queue.is_empty()
             && !self.is_for_batches
@@ -188,7 +193,8 @@ impl WriteQueue {
             && self.released_bytes < self.released_max
     }
 
-    /// Releases the next entry, if that is allowed now.
+    /// Takes the next entry for the peers' send queues, unless it must wait for a batch or for those queues
+    /// to drain.
     pub fn take_next(&mut self) -> Option<Arc<RelayRecord>> {
         if !self.is_ready() {
             return None;

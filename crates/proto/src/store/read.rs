@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::lifecycle::EntryMeta;
 use super::table::Row;
-use super::{RECORD_EXTRA_BYTES, Store};
+use super::{RECORD_OVERHEAD_BYTES, Store};
 use crate::entry::{Entry, NAMESPACED, NAMESPACED_END, Version};
 use crate::record::{Record, RumorId, Tree};
 use crate::replica::Known;
@@ -12,7 +12,7 @@ use crate::time::{Mono, Now, Second, Stamp};
 use crate::wire::Page;
 
 /// Maximum size of a PAGE message, excluding its entries.
-const PAGE_EXTRA_BYTES: usize = 5 + 1 + 8 + 8 + 1 + 3;
+const PAGE_OVERHEAD_BYTES: usize = 5 + 1 + 8 + 8 + 1 + 3;
 
 impl Store {
     pub(super) fn live_row(&self, now: Now, key: &[u8]) -> Option<Row<'_>> {
@@ -25,7 +25,7 @@ impl Store {
 
     /// Whether the row is a tombstone or has expired.
     pub(super) fn has_expired(&self, now: Now, row: &Row<'_>) -> bool {
-        row.tombstone || self.end_ms(EntryMeta::of_row(row)).is_some_and(|end| end <= now.wall.0)
+        row.tombstone || self.phase_end_ms(EntryMeta::of_row(row)).is_some_and(|end| end <= now.wall.0)
     }
 
     /// The version of the key with this hash, even if it is a tombstone.
@@ -38,18 +38,19 @@ impl Store {
         self.pages.get(key_hash).map(|row| row.entry())
     }
 
-    /// The live entry of a key.
+    /// The entry of a key, unless it is deleted, expired or hidden.
     pub fn get(&self, now: Now, key: &[u8]) -> Option<Arc<Entry>> {
         self.live_row(now, key).map(|row| row.entry())
     }
 
-    /// The live value of a key, without a copy.
+    /// Borrows the value of a key, unless it is deleted, expired or hidden.
     pub fn value(&self, now: Now, key: &[u8]) -> Option<&[u8]> {
         self.live_row(now, key).map(|row| row.value())
     }
 
-    /// The rumor ID of an entry. This normally takes three hashes, but only one for a stored version, and
-    /// none for the last local write.
+    /// Returns the rumor ID of an entry. Reuses the stored ID where possible, because computing it takes
+    /// three hashes. Looking up a stored version takes one hash, and looking up the last local write takes
+    /// none.
     pub fn rumor_of(&self, entry: &Entry) -> RumorId {
         let last = self.pages.get(self.last_written_hash).filter(|row| row.key == &*entry.key);
         let held = last.or_else(|| self.row_of(&entry.key)).filter(|row| row.version == entry.version);
@@ -99,8 +100,9 @@ impl Store {
         }
     }
 
-    /// Whether this version, which was stored at `since`, has been replaced. The change log misses versions
-    /// of keys that are written many times a second, so any version that is not stored counts as replaced.
+    /// Whether the version `id`, which was stored at the time `since`, has been overwritten. Any version that
+    /// is no longer stored counts as overwritten, because the change log misses versions of keys that are
+    /// written many times a second.
     pub fn is_replaced(&self, id: RumorId, since: Mono) -> bool {
         self.replaced_at >= since && self.known(id) != Known::Yes
     }
@@ -110,11 +112,11 @@ impl Store {
         self.known(id) != Known::No
     }
 
-    /// The entry with this version, or its replacement if the change log still records the version. If
-    /// several entries share the ID, returns the largest, because small entries are pushed to peers without a
-    /// request.
+    /// Returns the entry with this rumor ID or, if it was overwritten recently, the entry that replaced it.
+    /// If several entries share the ID, returns the largest, because peers receive small entries without
+    /// requesting them.
     pub fn find(&self, id: RumorId) -> Option<Arc<Entry>> {
-        let row = self.pages.find_all(id).max_by_key(Row::bytes).or_else(|| self.successor(id));
+        let row = self.pages.find_all(id).max_by_key(Row::bytes).or_else(|| self.replacement_row(id));
         row.map(|row| row.entry())
     }
 
@@ -126,10 +128,14 @@ impl Store {
     /// Like [`Store::find`], but returns all entries that share the ID.
     pub fn find_all(&self, id: RumorId) -> Vec<Arc<Entry>> {
         let held: Vec<Arc<Entry>> = self.pages.find_all(id).map(|row| row.entry()).collect();
-        if held.is_empty() { self.successor(id).map(|row| row.entry()).into_iter().collect() } else { held }
+        if held.is_empty() {
+            self.replacement_row(id).map(|row| row.entry()).into_iter().collect()
+        } else {
+            held
+        }
     }
 
-    fn successor(&self, id: RumorId) -> Option<Row<'_>> {
+    fn replacement_row(&self, id: RumorId) -> Option<Row<'_>> {
         self.timeline.find(id).and_then(|key_hash| self.pages.get(key_hash))
     }
 
@@ -139,7 +145,7 @@ impl Store {
         if held.peek().is_none() {
             return self.timeline.find(id).is_some();
         }
-        held.any(|row| row.bytes() > self.small_bytes_max)
+        held.any(|row| row.bytes() > self.datagram_entry_bytes_max)
     }
 
     /// Builds a PAGE message of up to `bytes_max` bytes, starting at the key hash `from`. The first entry is
@@ -147,9 +153,9 @@ impl Store {
     pub fn page(&self, from: u64, bytes_max: usize) -> Page {
         let (records, claims) = (Vec::new(), Vec::new());
         let mut page = Page { tree: Tree::Entries, from, next: from, last: true, records, claims };
-        let mut bytes_left = bytes_max.saturating_sub(PAGE_EXTRA_BYTES);
+        let mut bytes_left = bytes_max.saturating_sub(PAGE_OVERHEAD_BYTES);
         for row in self.pages.range(from, u64::MAX) {
-            let bytes = row.bytes() + RECORD_EXTRA_BYTES;
+            let bytes = row.bytes() + RECORD_OVERHEAD_BYTES;
             if !page.records.is_empty() && bytes > bytes_left {
                 page.last = false;
                 break;
@@ -161,8 +167,9 @@ impl Store {
         page
     }
 
-    /// The IDs of the entries that match `versions` and were written in or after the second `from`. Defaults
-    /// count as recent, because their stamps are not write times. Scans the whole store.
+    /// The rumor IDs of the entries that were written in or after the second `from`, and whose version passes
+    /// the filter `versions`. Values from `setDefault` count as recent, because their timestamps are not
+    /// write times. Scans the whole store.
     pub fn ids_from(
         &self,
         from: Second,
@@ -173,8 +180,8 @@ impl Store {
         rows.filter(move |row| is_new(row.version.stamp) && versions(row.version)).map(|row| row.rumor())
     }
 
-    /// Whether any entry is stamped at or before `stamp`. Defaults are ignored, because their stamps are not
-    /// write times. May scan the whole store.
+    /// Whether any entry was written at or before the timestamp `stamp`. Values from `setDefault` are
+    /// ignored, because their timestamps are not write times. May scan the whole store.
     pub fn has_entry_until(&self, stamp: Stamp) -> bool {
         let mut stamps = self.pages.range(0, u64::MAX).map(|row| row.version.stamp);
         stamps.any(|of| of <= stamp && !of.is_default())

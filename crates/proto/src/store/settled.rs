@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::timeline::SUMS_SECS;
+use super::timeline::ROOT_HISTORY_SECS;
 use super::view::View;
 use super::{EXPIRED_PER_CALL_MAX, Store};
 use crate::entry::Entry;
@@ -10,9 +10,9 @@ use crate::replica::Replica;
 use crate::time::{CLOCK_AHEAD_MAX, Now, Second};
 
 impl Store {
-    fn is_in_range(&self, now: Now, settled: Second) -> bool {
+    fn is_comparable_second(&self, now: Now, settled: Second) -> bool {
         let here = now.wall.second();
-        settled >= here.minus(SUMS_SECS) && settled.0 <= here.plus(CLOCK_AHEAD_MAX.as_secs() as u32).0
+        settled >= here.minus(ROOT_HISTORY_SECS) && settled.0 <= here.plus(CLOCK_AHEAD_MAX.as_secs() as u32).0
     }
 
     /// Expires the entries that are due by the end of the second `settled`. Returns `false` if some remain,
@@ -24,11 +24,12 @@ impl Store {
         self.next_expiry_ms().is_none_or(|end| end >= limit)
     }
 
-    /// The Merkle root at the end of the second `settled`. Returns `None` if that second is over 75 s in the
-    /// past or over 10 s in the future, or if it has unprocessed expiries.
+    /// The store's Merkle root as of the end of the second `settled`. Returns `None` if that second is over
+    /// 75 s in the past or over 10 s in the future, or if entries that were due by then have not been expired
+    /// yet.
     pub fn settled_root(&mut self, now: Now, settled: Second) -> Option<u32> {
         self.advance_to(now);
-        if !self.is_in_range(now, settled) || !self.expire_through(now, settled) {
+        if !self.is_comparable_second(now, settled) || !self.expire_through(now, settled) {
             return None;
         }
         let total = self.tree.total().wrapping_sub(self.timeline.sum_after(settled));
@@ -40,11 +41,12 @@ impl Store {
         self.tree.total()
     }
 
-    /// The entries at the end of the second `settled`, for an anti-entropy session. Returns `None` if that
-    /// second is too old or has unprocessed expiries. The peer then gets BUSY.
+    /// A view of the entries as of the end of the second `settled`, for an anti-entropy session. Returns
+    /// `None` if that second is too old, or if entries that were due by then have not been expired yet. The
+    /// peer then gets a BUSY response.
     pub fn view(&mut self, now: Now, settled: Second) -> Option<Box<dyn Replica + '_>> {
         self.advance_to(now);
-        let is_known = self.is_in_range(now, settled) && self.timeline.reaches_back_to(settled);
+        let is_known = self.is_comparable_second(now, settled) && self.timeline.reaches_back_to(settled);
         if !is_known || !self.expire_through(now, settled) {
             return None;
         }
@@ -54,12 +56,13 @@ impl Store {
             key: self.hasher.key(),
             timeline: &self.timeline,
             settled,
-            small_bytes_max: self.small_bytes_max,
+            datagram_entry_bytes_max: self.datagram_entry_bytes_max,
         }))
     }
 
-    /// The entries in `bucket` whose keys are written several times a second. A version that
-    /// [`Store::find_all`] has forgotten probably belonged to one of them.
+    /// The entries in a Merkle bucket whose keys were recently written several times within one second. The
+    /// change log misses some versions of these keys, so a version that [`Store::find_all`] cannot find
+    /// probably belonged to one of them.
     pub fn rewritten_in(&self, bucket: u16) -> Vec<Arc<Entry>> {
         self.timeline
             .rewritten_in(bucket)

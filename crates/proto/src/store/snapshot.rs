@@ -10,20 +10,20 @@ use crate::entry::{Entry, Key, is_ephemeral_ttl};
 use crate::time::Now;
 
 /// Maximum snapshots open concurrently.
-const OPEN_MAX: usize = 4;
-/// A snapshot is abandoned when its preserved entries exceed this size.
+const OPEN_SNAPSHOTS_MAX: usize = 4;
+/// A snapshot is abandoned when its copies of overwritten entries exceed this size.
 const PRESERVED_BYTES_MAX: usize = if cfg!(test) { 1 << 20 } else { 256 << 20 };
-/// Approximate memory of a preserved entry, excluding its key and value.
-const PRESERVED_EXTRA_BYTES: usize = 160;
-/// Maximum keys visited for one page, because the engine's mutex is held meanwhile.
+/// Approximate memory for a snapshot's copy of one overwritten entry, excluding its key and value.
+const PRESERVED_OVERHEAD_BYTES: usize = 160;
+/// Maximum keys visited to build one page of a snapshot. Limits how long the engine's mutex is held.
 const PAGE_KEYS_MAX: usize = if cfg!(test) { 8 } else { 1_024 };
-/// A page ends after the entry that takes it to this size.
+/// A page of a snapshot is complete once its keys and values reach this size.
 const PAGE_BYTES: usize = 1 << 20;
 
 /// Consecutive entries of a snapshot, in key order.
 #[derive(Debug)]
 pub struct SnapshotPage {
-    /// May be empty although more pages follow.
+    /// The entries of this page. The list may be empty even though more pages follow.
     pub entries: Vec<Arc<Entry>>,
     pub is_last: bool,
 }
@@ -40,7 +40,8 @@ struct Snapshot {
     at: Now,
     /// The last key that the reader has passed.
     after: Option<Key>,
-    /// The old entries of unread keys that have changed. None if the key was not part of the snapshot.
+    /// For each key that changed before the reader reached it, the entry that the key had when the snapshot
+    /// was opened. `None` if the key was not part of the snapshot.
     preserved: BTreeMap<Key, Option<Arc<Entry>>>,
     preserved_bytes: usize,
 }
@@ -53,7 +54,7 @@ impl Snapshots {
 }
 
 fn preserved_bytes(key: &[u8], entry: Option<&Arc<Entry>>) -> usize {
-    PRESERVED_EXTRA_BYTES + key.len() + entry.map_or(0, |entry| entry.value.len())
+    PRESERVED_OVERHEAD_BYTES + key.len() + entry.map_or(0, |entry| entry.value.len())
 }
 
 impl Store {
@@ -61,7 +62,7 @@ impl Store {
     /// or None if too many are open.
     pub fn open_snapshot(&mut self, now: Now) -> Option<u32> {
         let Snapshots { open, last_id } = &mut self.snapshots;
-        if open.len() >= OPEN_MAX {
+        if open.len() >= OPEN_SNAPSHOTS_MAX {
             return None;
         }
         *last_id = last_id.wrapping_add(1);
@@ -89,7 +90,8 @@ impl Store {
         Some(page)
     }
 
-    /// Merges the current keys with the preserved ones.
+    /// Builds the snapshot's next page from the current entries. For keys that have changed since the
+    /// snapshot was opened, it uses the saved copies instead.
     fn next_page(&self, snapshot: &mut Snapshot) -> SnapshotPage {
         let from = snapshot.after.clone();
         let mut rows = self.keys.scan(&self.pages, b"", from.as_deref()).peekable();
@@ -123,7 +125,8 @@ impl Store {
         (!self.has_expired(at, row) && !is_ephemeral_ttl(row.ttl_ms)).then(|| row.entry())
     }
 
-    /// Must be called before the entry of a key is added or replaced.
+    /// Copies the key's current entry into each open snapshot that has not read the key yet. Must be called
+    /// before the entry is added or replaced.
     pub(super) fn preserve_for_snapshots(&mut self, key: &Key) {
         if self.snapshots.open.is_empty() {
             return;
@@ -218,7 +221,7 @@ mod tests {
             store.set(at(0), key, large.clone(), None, ME).unwrap();
         }
         let ids: Vec<u32> = std::iter::from_fn(|| store.open_snapshot(at(1))).collect();
-        assert_eq!(ids.len(), OPEN_MAX);
+        assert_eq!(ids.len(), OPEN_SNAPSHOTS_MAX);
         assert_eq!(store.read_snapshot(ids[0]).unwrap().entries.len(), 2);
         for key in [b"b", b"c"] {
             store.delete(at(2), key, ME).unwrap();

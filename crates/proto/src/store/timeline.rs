@@ -1,25 +1,26 @@
 //! Tracks the state of each key at the end of each recent second (`S1`).
 //!
-//! Settled roots and view digests are computed from per-second sums of changes, which are complete at any
-//! write rate. The change log also keeps the latest individual changes, up to its size limit.
+//! Anti-entropy needs the Merkle root and node digests of a past second. They are computed by subtracting the
+//! later changes, which are summed per second and therefore complete at any write rate. The change log also
+//! keeps the latest individual changes, up to its size limit.
 //!
-//! At the end of a second, a key has the greatest state that began by then. An older version that arrives
-//! late is therefore inserted into the key's history, so that members with the same entries have the same
-//! roots regardless of arrival order.
+//! A key's state at the end of a second is the greatest version written by then. If an older version arrives
+//! late, it is therefore inserted into the key's history. Members with the same entries then have the same
+//! roots, regardless of arrival order.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::changelog::{Change, ChangeLog};
-use super::view::span;
+use super::view::key_hash_range;
 use crate::entry::Version;
 use crate::merkle::{Delta, FANOUT};
 use crate::record::{RecordHasher, RumorId};
 use crate::time::{CLOCK_AHEAD_MAX, Second};
 
-/// Seconds for which sums are kept: slightly more than the longest settle time plus
-/// [`crate::time::CLOCK_AHEAD_MAX`].
-pub(super) const SUMS_SECS: u32 = 75;
+/// How many seconds back a past Merkle root can be computed. This is slightly more than the longest
+/// configurable settle time plus [`crate::time::CLOCK_AHEAD_MAX`].
+pub(super) const ROOT_HISTORY_SECS: u32 = 75;
 
 /// The phases of an entry's lifecycle, in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -54,7 +55,7 @@ impl KeyState {
         u128::from(self.sum[0]) | u128::from(self.sum[1]) << 64
     }
 
-    pub fn is_counted(&self) -> bool {
+    pub fn is_in_merkle_tree(&self) -> bool {
         self.phase != Phase::Gone
     }
 }
@@ -63,12 +64,13 @@ fn sum_of(state: Option<&KeyState>) -> u128 {
     state.map_or(0, KeyState::sum)
 }
 
-/// The sums of changes per second, and the change log.
+/// The store's recent history, from which anti-entropy reconstructs the state at the end of a past second.
 #[derive(Default)]
 pub(super) struct Timeline {
-    /// For each second, the hashes that its changes added minus those that they removed.
+    /// For each second, the net change to the Merkle tree's total: the hashes of added entries minus those of
+    /// removed entries.
     sums: BTreeMap<u32, u128>,
-    /// The same sums by node of the Merkle tree, for the seconds after `horizon`.
+    /// For each second after `horizon`, the net change to each node of the Merkle tree.
     deltas: BTreeMap<u32, Delta>,
     delta_bytes: usize,
     /// The changes by key hash and second.
@@ -78,15 +80,15 @@ pub(super) struct Timeline {
     log_secs: u32,
     /// The log and `deltas` cover only the seconds after this one.
     horizon: u32,
-    /// The latest second for which the log is missing a change, because it was dropped early.
-    last_lost: u32,
+    /// The latest second for which the log is incomplete, because a change was dropped before it expired.
+    last_incomplete_second: u32,
     /// The latest second of a logged change that removed an entry.
     last_removal: u32,
 }
 
 impl Timeline {
     pub fn new(log_max: usize, settle_secs: u8) -> Timeline {
-        let log_secs = (u32::from(settle_secs) + 11).clamp(14, SUMS_SECS - 1);
+        let log_secs = (u32::from(settle_secs) + 11).clamp(14, ROOT_HISTORY_SECS - 1);
         Timeline { log_max, log_secs, ..Timeline::default() }
     }
 
@@ -94,64 +96,65 @@ impl Timeline {
     pub fn trim(&mut self, now: Second) {
         // If the wall clock was ahead and has been set back, resume logging from the corrected time.
         let newest = now.plus(CLOCK_AHEAD_MAX.as_secs() as u32).0;
-        self.last_lost = self.last_lost.min(newest);
+        self.last_incomplete_second = self.last_incomplete_second.min(newest);
         let horizon = self.horizon.min(newest).max(now.minus(self.log_secs).0);
         match std::mem::replace(&mut self.horizon, horizon).cmp(&horizon) {
             Ordering::Less => {
                 self.deltas.retain(|second, _| *second > horizon);
                 self.delta_bytes = self.deltas.values().map(Delta::heap_bytes).sum();
                 if self.log.expire(horizon, newest) {
-                    self.last_lost = newest;
+                    self.last_incomplete_second = newest;
                 }
             }
             Ordering::Equal => {}
             Ordering::Greater => self.log.rewind(horizon),
         }
-        let oldest = now.minus(SUMS_SECS).0;
+        let oldest = now.minus(ROOT_HISTORY_SECS).0;
         while self.sums.first_key_value().is_some_and(|(&s, _)| s < oldest) {
             self.sums.pop_first();
         }
     }
 
-    /// Approximate bytes of memory.
+    /// The approximate memory that the history uses, in bytes.
     pub fn heap_bytes(&self) -> usize {
         self.log.heap_bytes() + self.delta_bytes
     }
 
-    /// Prefetches the key's chain. See [`ChangeLog::peek`].
+    /// Loads the change log's index for this key into the CPU cache. The returned value has no meaning.
     pub fn peek(&self, key_hash: u64) -> u32 {
         self.log.peek(key_hash)
     }
 
-    /// The second and the result of a key's last logged change.
+    /// The second of a key's last logged change, and the key's state after that change.
     fn last_change(&self, key_hash: u64) -> Option<(u32, KeyState)> {
         self.log.of(key_hash).max_by_key(|logged| logged.second).map(|logged| (logged.second, logged.after()))
     }
 
-    /// Whether the log has a change for this key. If not, the key's current state predates the log, so older
-    /// versions do not affect any root.
+    /// Whether the log has a change for this key. If not, the key's current state predates the log, so an
+    /// older version that arrives late affects no past Merkle root.
     pub fn has_changes_of(&self, key_hash: u64) -> bool {
         self.log.of(key_hash).next().is_some()
     }
 
-    /// Whether the log may have changes of keys that the store no longer holds. The removal itself may have
-    /// been dropped from the log.
-    fn may_have_gone_keys(&self) -> bool {
-        self.last_removal.max(self.last_lost) > self.horizon
+    /// Whether the log may still have changes for keys that were removed from the store. An incomplete log
+    /// counts too, because it may have lost the removal itself.
+    fn may_have_removed_keys(&self) -> bool {
+        self.last_removal.max(self.last_incomplete_second) > self.horizon
     }
 
     /// The last state of a key that the store no longer holds, if the log has it.
     pub fn last_state(&self, key_hash: u64) -> Option<KeyState> {
-        if self.may_have_gone_keys() { self.last_change(key_hash).map(|(_, after)| after) } else { None }
+        if self.may_have_removed_keys() { self.last_change(key_hash).map(|(_, after)| after) } else { None }
     }
 
-    /// Erases a key's history, so that it contributes to no second's root. The key must already be removed
-    /// from the store.
+    /// Erases a key's history, so that the key contributes to no past Merkle root. The key must already be
+    /// removed from the store.
     pub fn forget(&mut self, key_hash: u64) {
         self.take_changes(key_hash);
     }
 
-    /// Removes a key's changes from the log and the sums, and returns them.
+    /// Removes a key's changes from the log and from the per-second sums, and returns them in chronological
+    /// order.
     fn take_changes(&mut self, key_hash: u64) -> Vec<(u32, Change)> {
         let mut changes: Vec<(u32, Change)> =
             self.log.of(key_hash).map(|logged| (logged.second, logged.change())).collect();
@@ -166,7 +169,7 @@ impl Timeline {
     /// Inserts `states` into a key's history, each with the second in which it begins. `current` is the key's
     /// state before this call.
     pub fn insert(&mut self, key_hash: u64, current: Option<KeyState>, states: &[(u32, KeyState)]) {
-        let may_have_changes = current.is_some() || self.may_have_gone_keys();
+        let may_have_changes = current.is_some() || self.may_have_removed_keys();
         if let [(second, state)] = *states {
             let last = if may_have_changes { self.last_change(key_hash) } else { None };
             let is_newest = current.is_none_or(|held| held.order() < state.order());
@@ -178,17 +181,18 @@ impl Timeline {
         }
         let old = if may_have_changes { self.take_changes(key_hash) } else { Vec::new() };
         let is_complete = old.last().is_none_or(|(_, c)| {
-            Some(c.after) == current || (!c.after.is_counted() && current.is_none_or(|f| !f.is_counted()))
+            Some(c.after) == current
+                || (!c.after.is_in_merkle_tree() && current.is_none_or(|f| !f.is_in_merkle_tree()))
         });
         let mut events: Vec<(u32, KeyState, u32)> =
             old.iter().map(|(s, c)| (*s, c.after, c.replaced_tag)).collect();
         let mut base = old.first().map_or(current, |(_, c)| c.before);
         if !is_complete {
-            // The log has dropped one of this key's changes, so its history cannot be rebuilt. Keep the old
-            // changes in the sums, but not in the log.
+            // The log has dropped one of this key's changes, so the key's history cannot be rebuilt. Put the
+            // old changes back into the per-second sums, but not into the log.
             for (second, change) in &old {
                 self.add_to_sum(key_hash, *second, change.after.sum(), sum_of(change.before.as_ref()));
-                self.last_lost = self.last_lost.max(*second);
+                self.last_incomplete_second = self.last_incomplete_second.max(*second);
             }
             events.clear();
             base = current;
@@ -229,14 +233,15 @@ impl Timeline {
         }
         if self.log.len() >= self.log_max {
             // Evict the oldest change, because late versions and requests usually refer to recent ones.
-            self.last_lost = self.last_lost.max(self.log.drop_oldest().unwrap_or(0));
+            self.last_incomplete_second =
+                self.last_incomplete_second.max(self.log.drop_oldest().unwrap_or(0));
         }
         self.log.push(key_hash, second, change);
     }
 
     fn record_change(&mut self, key_hash: u64, second: u32, before: Option<KeyState>, after: KeyState) {
         self.add_to_sum(key_hash, second, after.sum(), sum_of(before.as_ref()));
-        if !after.is_counted() {
+        if !after.is_in_merkle_tree() {
             self.last_removal = self.last_removal.max(second);
         }
     }
@@ -255,12 +260,12 @@ impl Timeline {
         *sum = sum.wrapping_add(after).wrapping_sub(before);
     }
 
-    /// The sum of all changes after the second `settled`.
+    /// The net change to the Merkle tree's total since the end of the second `settled`.
     pub fn sum_after(&self, settled: Second) -> u128 {
         self.sums.range(settled.0.saturating_add(1)..).fold(0, |sum, (_, s)| sum.wrapping_add(*s))
     }
 
-    /// Whether [`Timeline::added_to_children`] knows every change after the second `settled`.
+    /// Whether the history is long enough to reconstruct the Merkle nodes as of the second `settled`.
     pub fn reaches_back_to(&self, settled: Second) -> bool {
         settled.0 >= self.horizon
     }
@@ -275,22 +280,22 @@ impl Timeline {
     }
 
     /// The keys with hashes in `first..=last` that changed after the second `settled`, sorted by hash. Each
-    /// comes with the tag of its version in that second, or `None` if it had no entry. Returns nothing if the
-    /// log is missing changes since then.
-    pub fn earlier_tags(&self, settled: Second, first: u64, last: u64) -> Vec<(u64, Option<u32>)> {
-        if settled.0 < self.last_lost {
+    /// key comes with the hash (tag) of the version that it had at the end of that second, or `None` if it
+    /// had no entry. Returns an empty list if the log has lost changes since then.
+    pub fn version_tags_at(&self, settled: Second, first: u64, last: u64) -> Vec<(u64, Option<u32>)> {
+        if settled.0 < self.last_incomplete_second {
             return Vec::new();
         }
         let mut later: Vec<_> =
             self.log.range(first, last).filter(|logged| logged.second > settled.0).collect();
         later.sort_unstable_by_key(|logged| (logged.key_hash, logged.second));
         later.dedup_by_key(|logged| logged.key_hash);
-        let tag = |change: Change| change.before.filter(KeyState::is_counted).map(|state| state.tag);
+        let tag = |change: Change| change.before.filter(KeyState::is_in_merkle_tree).map(|state| state.tag);
         later.iter().map(|logged| (logged.key_hash, tag(logged.change()))).collect()
     }
 
     fn changes_in(&self, bucket: u16) -> impl Iterator<Item = (u64, Change)> {
-        let (first, last) = span(bucket, bucket);
+        let (first, last) = key_hash_range(bucket, bucket);
         self.log.range(first, last).map(|logged| (logged.key_hash, logged.change()))
     }
 

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-/// Capacity that the queue keeps while it is empty.
-const QUEUE_CAPACITY: usize = 1_024;
+/// When the queue becomes empty, its capacity shrinks to this many items.
+const IDLE_QUEUE_CAPACITY: usize = 1_024;
 
 /// The queue of key hashes whose entries are to be saved.
 #[derive(Default)]
-pub(super) struct Unsaved {
+pub(super) struct UnsavedQueue {
     queue: VecDeque<u64>,
     waiting: BTreeSet<u64>,
     changes_made: u64,
@@ -17,9 +17,9 @@ pub(super) struct Unsaved {
     removals_max: usize,
 }
 
-impl Unsaved {
-    pub fn new(removals_max: usize) -> Unsaved {
-        Unsaved { removals_max, ..Unsaved::default() }
+impl UnsavedQueue {
+    pub fn new(removals_max: usize) -> UnsavedQueue {
+        UnsavedQueue { removals_max, ..UnsavedQueue::default() }
     }
 
     /// Records that the entry with this key hash has changed or, if `removed`, was removed.
@@ -44,13 +44,13 @@ impl Unsaved {
         self.waiting.remove(&key_hash);
         self.taken += 1;
         if self.queue.is_empty() {
-            self.queue.shrink_to(QUEUE_CAPACITY);
+            self.queue.shrink_to(IDLE_QUEUE_CAPACITY);
         }
         Some(key_hash)
     }
 
-    /// The total numbers of key hashes recorded and taken. Everything recorded so far has been taken once the
-    /// second count reaches the current value of the first.
+    /// Two running totals: the key hashes queued, and the key hashes taken. Everything that is queued now has
+    /// been taken once the second total reaches the current value of the first.
     pub fn counts(&self) -> (u64, u64) {
         (self.changes_made, self.taken)
     }

@@ -14,26 +14,27 @@ use crate::record::RumorId;
 use crate::tables::{Timed, remove_and_shrink};
 use crate::time::Mono;
 
-/// Maximum retries of a WANT before its record moves to the back of the queue.
+/// Maximum retries of the request for a record, before the record moves to the back of the fetch queue.
 const RETRIES_MAX: u32 = 3;
 /// A record is abandoned once it has been requeued this many times, and no record at all has arrived for
 /// [`IDLE_TIMEOUT`].
 const REQUEUES_MAX: u8 = 2;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The fetch window doubles if half of it is answered within this time.
-pub(super) const GROW_WITHIN: Duration = Duration::from_millis(50);
-/// The maximum window, as a multiple of the minimum.
+/// The number of concurrent record requests (the window) doubles if half of them are answered within this
+/// time.
+pub(super) const FAST_RESPONSE_TIME: Duration = Duration::from_millis(50);
+/// The maximum number of concurrent record requests, as a multiple of the initial number.
 const WINDOW_GROWTH_MAX: usize = 8;
 
-struct Pending {
+struct PendingFetch {
     peer: MemberId,
     requested_at: Mono,
     retries: u32,
     requeues: u8,
 }
 
-/// The IDs to request with WANT, grouped by peer.
+/// The IDs of the records to request, grouped by the peer to ask.
 pub(super) type WantsByMember = BTreeMap<MemberId, Vec<RumorId>>;
 
 /// A peer's progress in sending the requested records.
@@ -52,20 +53,21 @@ pub(super) struct FetchQueue {
     /// The current window: how many records may be requested concurrently.
     pending_max: usize,
     /// When records were last taken from the queue.
-    pumped_at: Mono,
+    refilled_at: Mono,
     progress: BTreeMap<MemberId, PeerProgress>,
     queue_max: usize,
     queue: VecDeque<(RumorId, u8)>,
     queued: BTreeMap<RumorId, MemberId>,
     /// The requested records, each with its retry deadline.
-    pending: Timed<RumorId, Pending>,
-    open: BTreeMap<MemberId, usize>,
+    pending: Timed<RumorId, PendingFetch>,
+    outstanding_by_peer: BTreeMap<MemberId, usize>,
     last_arrived_at: Mono,
     pub dropped: u64,
-    /// The peer of the local session. Its records are never reassigned to another peer, or the session would
-    /// end before they arrive.
+    /// The peer in the anti-entropy session that this member is running. Records expected from this peer are
+    /// never reassigned to another, or the session would end before they arrive.
     pub session_peer: Option<MemberId>,
-    /// The number of records abandoned while their peer was the session's.
+    /// The number of records that were expected from `session_peer` and were abandoned after too many
+    /// retries.
     pub abandoned: u64,
 }
 
@@ -75,31 +77,32 @@ impl FetchQueue {
         FetchQueue { pending_min, pending_max: pending_min, queue_max, ..FetchQueue::default() }
     }
 
-    /// How many records of this peer are outstanding.
-    pub fn open(&self, peer: MemberId) -> usize {
-        self.open.get(&peer).copied().unwrap_or(0)
+    /// The number of records that are requested from this peer, or queued to be.
+    pub fn outstanding_count(&self, peer: MemberId) -> usize {
+        self.outstanding_by_peer.get(&peer).copied().unwrap_or(0)
     }
 
     pub fn is_empty(&self) -> bool {
         self.pending.is_empty() && self.queued.is_empty()
     }
 
-    fn count(&mut self, peer: MemberId, more: bool) {
-        let open = self.open.entry(peer).or_default();
+    fn update_outstanding_count(&mut self, peer: MemberId, more: bool) {
+        let open = self.outstanding_by_peer.entry(peer).or_default();
         *open = if more { *open + 1 } else { open.saturating_sub(1) };
         if *open == 0 {
-            remove_and_shrink(&mut self.open, &peer);
+            remove_and_shrink(&mut self.outstanding_by_peer, &peer);
             remove_and_shrink(&mut self.progress, &peer);
         }
     }
 
-    /// Whether the queue is so long that sessions should stop looking for more records.
+    /// Whether the fetch queue is so long that anti-entropy should stop looking for more missing records.
     pub fn is_backlogged(&self) -> bool {
         self.queued.len() > self.queue_max / 2
     }
 
-    /// Reassigns an already requested or queued record to `peer`. Returns `false` if the record is neither.
-    fn retarget(&mut self, peer: MemberId, id: RumorId) -> bool {
+    /// If the record is already requested or queued, makes `peer` the member to fetch it from and returns
+    /// `true`.
+    fn reassign_record(&mut self, peer: MemberId, id: RumorId) -> bool {
         let target = match (self.pending.get_mut(&id), self.queued.get_mut(&id)) {
             (Some(pending), _) => &mut pending.peer,
             (None, Some(target)) => target,
@@ -107,8 +110,8 @@ impl FetchQueue {
         };
         if Some(*target) != self.session_peer {
             let old = std::mem::replace(target, peer);
-            self.count(old, false);
-            self.count(peer, true);
+            self.update_outstanding_count(old, false);
+            self.update_outstanding_count(peer, true);
         }
         true
     }
@@ -116,7 +119,7 @@ impl FetchQueue {
     /// Queues the records that are not already queued or requested.
     pub fn add(&mut self, peer: MemberId, ids: &[RumorId]) {
         for &id in ids {
-            if self.retarget(peer, id) {
+            if self.reassign_record(peer, id) {
                 continue;
             }
             if self.queued.len() >= self.queue_max {
@@ -125,21 +128,24 @@ impl FetchQueue {
             }
             self.queue.push_back((id, 0));
             self.queued.insert(id, peer);
-            self.count(peer, true);
+            self.update_outstanding_count(peer, true);
         }
     }
 
-    /// Marks as many of `ids` as the window allows as requested, and returns them for the caller's WANT.
-    /// Queues the rest.
+    /// Starts fetching these records from `peer`. Returns the IDs that the caller must request now, as many
+    /// as the limit on concurrent requests allows. Queues the rest.
     pub fn admit(&mut self, now: Mono, wait: Duration, peer: MemberId, ids: &[RumorId]) -> Vec<RumorId> {
         let mut requested = Vec::new();
         for &id in ids {
-            if self.queue.is_empty() && self.pending.len() < self.pending_max && !self.retarget(peer, id) {
-                self.count(peer, true);
+            if self.queue.is_empty()
+                && self.pending.len() < self.pending_max
+                && !self.reassign_record(peer, id)
+            {
+                self.update_outstanding_count(peer, true);
                 self.pending.insert(
                     id,
                     now + wait,
-                    Pending { peer, requested_at: now, retries: 0, requeues: 0 },
+                    PendingFetch { peer, requested_at: now, retries: 0, requeues: 0 },
                 );
                 requested.push(id);
             } else {
@@ -149,18 +155,18 @@ impl FetchQueue {
         requested
     }
 
-    /// Refills the window from the queue. Waits until half of the window is free, so that each WANT carries
-    /// many IDs.
-    pub fn pump(&mut self, now: Mono, wait: impl Fn(MemberId) -> Duration) -> WantsByMember {
+    /// Takes queued records up to the limit on concurrent requests, and returns their IDs for the caller to
+    /// request. Waits until half of the limit is free, so that each request message carries many IDs.
+    pub fn refill_window(&mut self, now: Mono, wait: impl Fn(MemberId) -> Duration) -> WantsByMember {
         let mut wants = WantsByMember::new();
         if self.pending.len() > self.pending_max / 2 {
             return wants;
         }
         if !self.queue.is_empty() {
-            if now.since(self.pumped_at) < GROW_WITHIN {
+            if now.since(self.refilled_at) < FAST_RESPONSE_TIME {
                 self.pending_max = (self.pending_max * 2).min(self.pending_min * WINDOW_GROWTH_MAX);
             }
-            self.pumped_at = now;
+            self.refilled_at = now;
         }
         while self.pending.len() < self.pending_max {
             let Some((id, requeues)) = self.queue.pop_front() else { break };
@@ -168,7 +174,7 @@ impl FetchQueue {
             self.pending.insert(
                 id,
                 now + wait(peer),
-                Pending { peer, requested_at: now, retries: 0, requeues },
+                PendingFetch { peer, requested_at: now, retries: 0, requeues },
             );
             wants.entry(peer).or_default().push(id);
         }
@@ -187,12 +193,12 @@ impl FetchQueue {
             None => remove_and_shrink(&mut self.queued, &id)?,
         };
         self.last_arrived_at = now;
-        self.count(peer, false);
+        self.update_outstanding_count(peer, false);
         Some(peer)
     }
 
-    /// Handles a peer's response that it lacks the record. Drops the record and returns `true` if it is still
-    /// assigned to that peer.
+    /// Handles a peer's response that it lacks a requested record. If the record was still expected from that
+    /// peer, stops fetching it and returns `true`.
     pub fn handle_missing(&mut self, now: Mono, peer: MemberId, id: RumorId) -> bool {
         let requested = self.pending.get(&id).map(|p| p.peer).or(self.queued.get(&id).copied());
         requested == Some(peer) && self.arrived(now, id).is_some()
@@ -210,7 +216,8 @@ impl FetchQueue {
             if let Some(progress) =
                 progress.filter(|a| a.up_to <= pending.requested_at && now < a.last + wait)
             {
-                // The peer is still sending records from earlier requests.
+                // Wait longer instead of retrying, because the peer is still sending records from earlier
+                // requests.
                 self.pending.insert(id, progress.last + wait, pending);
                 continue;
             }
@@ -226,13 +233,13 @@ impl FetchQueue {
                 self.queued.insert(id, pending.peer);
             } else {
                 self.abandoned += u64::from(Some(pending.peer) == self.session_peer);
-                self.count(pending.peer, false);
+                self.update_outstanding_count(pending.peer, false);
             }
         }
         wants
     }
 
-    /// Drops the records that are assigned to this peer.
+    /// Stops fetching the records that are expected from this peer.
     pub fn forget(&mut self, peer: MemberId) {
         let gone: Vec<RumorId> =
             self.pending.iter().filter(|(_, p)| p.peer == peer).map(|(id, _)| *id).collect();
@@ -242,7 +249,7 @@ impl FetchQueue {
         self.queued.retain(|_, target| *target != peer);
         let queued = &self.queued;
         self.queue.retain(|(id, _)| queued.contains_key(id));
-        remove_and_shrink(&mut self.open, &peer);
+        remove_and_shrink(&mut self.outstanding_by_peer, &peer);
         remove_and_shrink(&mut self.progress, &peer);
     }
 }

@@ -1,5 +1,5 @@
 //! Anti-entropy (`S1` to `S6`, `S9`): compares the Merkle roots of two members, finds the records that
-//! differ, and transfers them.
+//! differ, and transfers them. One such repair between two members is a *session*.
 
 mod divergence;
 mod fetch;
@@ -24,12 +24,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use self::fetch::{FetchQueue, WantsByMember};
-use self::outgoing::Outgoing;
-use self::passes::Scope;
+use self::outgoing::SendQueue;
+use self::passes::ListScope;
 use self::reannounce::Reannouncements;
 pub use self::schedule::Comparison;
-use self::schedule::{Plan, Schedule};
-use self::session::{Findings, Session};
+use self::schedule::{Schedule, SessionPlan};
+use self::session::{Session, SessionFindings};
 use self::streams::{SyncStream, record_timeout};
 
 use crate::budget::Budget;
@@ -46,43 +46,46 @@ use crate::wire::{Compared, DiffItem, Message, Roots};
 /// An action that anti-entropy needs the engine to execute.
 #[derive(Clone, PartialEq, Debug)]
 pub enum SyncAction {
-    /// Send these messages in order, in one datagram. They are known to fit, and to be within the budget of
-    /// [`Class::Repair`](crate::budget::Class).
+    /// Send these messages in order, in one datagram. They fit in the datagram, and within the bandwidth
+    /// budget of [`Class::Repair`](crate::budget::Class).
     Send { to: MemberId, messages: Vec<Message> },
-    /// Send this peer an extra BEAT (with `once`), to confirm a difference (`S2`) or to recheck after a
-    /// session that transferred records (`S3`).
+    /// Send this peer a one-off heartbeat, so that it compares Merkle roots again. This confirms a difference
+    /// (`S2`), or checks whether a repair has removed it (`S3`).
     ConfirmBeat { to: MemberId },
-    /// A session that this member started has ended.
+    /// An anti-entropy session that this member started has ended.
     SessionEnded {
         tree: Tree,
         peer: MemberId,
-        /// The number of records and claims exchanged, in both directions.
+        /// The number of records and liveness claims exchanged, in both directions.
         transferred: u64,
-        /// `false` if the session, or part of it, was abandoned after a BUSY or a timeout.
+        /// `false` if all or part of the session was abandoned, because the peer rejected a request or timed
+        /// out.
         uninterrupted: bool,
         /// The second as of which entries were compared.
         settled: Second,
-        /// Every difference found was exchanged, so the two members count as synchronized (`S7`).
+        /// Whether every difference that was found has been exchanged, so that the two members count as
+        /// synchronized (`S7`).
         complete: bool,
-        /// The session explains why the roots differed, and this member accepted everything that it requested
-        /// (`S11`).
+        /// Whether this member has caught up with the peer (`S11`): the session found why the Merkle roots
+        /// differed, and this member accepted every record that it requested.
         caught_up: bool,
     },
 }
 
-/// The local values that are compared with the roots in a BEAT (`S1`).
+/// The local Merkle roots, to compare with those in a peer's heartbeat (`S1`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LocalRoots {
     /// Merkle root of the live members.
     pub members: u32,
     /// The number of live members, including this one.
     pub live_count: usize,
-    /// Merkle root of the entries at the second that the BEAT names, if it can be computed.
+    /// Merkle root of the entries as of the second that the heartbeat refers to. `None` if it cannot be
+    /// computed.
     pub entries: Option<u32>,
 }
 
-/// Compares a BEAT's roots with the local ones (`S1`), and returns the results for (members, entries). A
-/// member that is still joining has no roots.
+/// Compares the Merkle roots in a peer's heartbeat with the local ones (`S1`). Returns the results for
+/// (members, entries). A member that is still joining has no roots, so nothing is compared.
 pub fn compare(remote: Option<&Roots>, local: Option<&LocalRoots>) -> (Compared, Compared) {
     let (Some(remote), Some(local)) = (remote, local) else { return (Compared::Not, Compared::Not) };
     let (a, b) = (usize::from(remote.live_count), local.live_count.min(usize::from(u16::MAX)));
@@ -101,21 +104,21 @@ pub fn compare(remote: Option<&Roots>, local: Option<&LocalRoots>) -> (Compared,
     (members, entries)
 }
 
-/// The result of looking up an ID that a peer requested with a repair WANT.
+/// The result of looking up a record ID that a peer requested during anti-entropy.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Found {
-    /// The record, to be sent with hop 255.
+    /// The requested record.
     Record(Record),
     /// The entry that has replaced, or has probably replaced, the requested version.
     Successor(Record),
-    /// The ID and liveness claim of a member that was requested by its version in a LIST (`S6`).
+    /// The record ID and liveness of a member that the peer requested by its version hash. The peer requests
+    /// the record itself only if it needs it (`S6`).
     Offer(Offer),
 }
 
 /// Callbacks through which anti-entropy reads the records that peers request.
 pub struct RepairSource<'a> {
-    /// Looks up an ID in the store and the roster ([`members::MemberIndex::find`]). Multiple matches are
-    /// rare.
+    /// Looks up a record ID in the store and in the member table. Several records rarely match.
     pub find: &'a mut dyn FnMut(RumorId) -> Vec<Found>,
     /// Returns the maximum payload of a datagram to this peer.
     pub max_payload: &'a mut dyn FnMut(MemberId) -> usize,
@@ -124,13 +127,13 @@ pub struct RepairSource<'a> {
 /// The outcome of merging a received record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MergeOutcome {
-    /// It changed the member list or the store.
+    /// The record changed the member list or the store.
     Stored,
-    /// This member already had it, or does not need it.
+    /// This member already had the record, or does not need it.
     Known,
-    /// This member lacks it, but rejected it.
+    /// This member lacks the record, but rejected it.
     Rejected,
-    /// This member lacks it, but is too full to store it.
+    /// This member lacks the record, but its store is full.
     StoreFull,
 }
 
@@ -141,49 +144,53 @@ impl MergeOutcome {
     }
 }
 
-/// The result of [`Sync::handle_arrived`].
+/// Tells the engine how a received record relates to anti-entropy. Returned by [`Sync::handle_arrived`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Arrived {
-    /// Whether a session had requested the record.
+    /// Whether anti-entropy had requested the record.
     pub wanted: bool,
-    /// Whether the entry is new, and should be gossiped to other members with hop 255 (`S5`).
+    /// Whether the entry is new and its ID should be gossiped, because other members may lack it too (`S5`).
     pub hot: bool,
 }
 
-/// Maximum requests served per peer per second.
-const SERVED_MAX: u32 = 2_048;
-/// A peer is assumed to be running a session with this member for this long after its last request.
+/// Maximum anti-entropy requests that this member serves for one peer per second.
+const REQUESTS_PER_SECOND_MAX: u32 = 2_048;
+/// For this long after a peer's last anti-entropy request, the peer is assumed to be still running a session
+/// with this member.
 const PEER_SESSION_TTL: Duration = Duration::from_millis(200);
-/// Maximum entries received in one session that are gossiped to other members (`S5`).
-const GOSSIPED_MAX: usize = 4_096;
+/// Of the entries that one anti-entropy session receives, at most this many are gossiped on to other members
+/// (`S5`).
+const GOSSIPED_ENTRIES_MAX: usize = 4_096;
 
-/// The anti-entropy state machine. It confirms differences, runs at most one session as requester, and
-/// fetches the missing records. It serves peers' sessions without keeping state for them.
+/// The anti-entropy state machine. It confirms that a peer's replica differs, runs a session to find the
+/// differences, and fetches the missing records. It runs at most one session of its own at a time, and
+/// answers peers' sessions without keeping state for them.
 pub struct Sync {
     max_payload: usize,
     /// The response timeout for requests sent by datagram.
     datagram_timeout: Duration,
     schedule: Schedule,
-    /// Tracks how long this member has been behind. The engine records comparisons and matches in it.
+    /// Tracks how long this member's entries have been behind its peers'. The engine records the results of
+    /// comparisons here.
     pub lag: Lag,
     session: Option<Session>,
     fetches: FetchQueue,
     /// The send queue for peers without a stream.
-    outgoing: Outgoing,
+    outgoing: SendQueue,
     sync_streams: BTreeMap<MemberId, SyncStream>,
     failed_streams: Recent<MemberId>,
     gossiped: usize,
-    /// Whether this member is too full to accept new keys.
+    /// Whether this member's store is full, so that anti-entropy skips the keys that it lacks.
     skips_missing: bool,
-    /// Local versions that turned out newer than the records fetched from a peer, to be announced to that
-    /// peer.
+    /// The local versions to announce to peers that turned out to have older ones.
     reannounced: Reannouncements,
     /// Sequence number for the first request of the next session.
     seq: u32,
-    /// Requests served during `served_second`, by peer.
+    /// The number of requests served for each peer during `served_second`, for rate limiting.
     served: BTreeMap<MemberId, u32>,
     served_second: u64,
-    /// For each tree, the peer that last queried it, and when.
+    /// For each Merkle tree (members, entries), the peer that last sent an anti-entropy request for it, and
+    /// when.
     last_requester: [Option<(MemberId, Mono)>; 2],
     actions: VecDeque<SyncAction>,
     metrics: SyncMetrics,
@@ -199,9 +206,9 @@ impl Sync {
             lag: Lag::default(),
             session: None,
             fetches: FetchQueue::new(config.limits.wants_max, config.limits.needs_max),
-            outgoing: Outgoing::new(config),
+            outgoing: SendQueue::new(config),
             sync_streams: BTreeMap::new(),
-            failed_streams: Recent::new(streams::FAILED_MAX, streams::FAILED_FOR),
+            failed_streams: Recent::new(streams::FAILED_PEERS_MAX, streams::STREAM_RETRY_DELAY),
             gossiped: 0,
             skips_missing: false,
             reannounced: Reannouncements::default(),
@@ -219,18 +226,19 @@ impl Sync {
         self.datagram_timeout = answer_wait(rtt_max);
     }
 
-    /// Sets whether sessions skip the keys that this member lacks, because it is full (`S12`).
+    /// Sets whether anti-entropy skips the keys that this member lacks, because its store is full (`S12`).
     pub fn set_skips_missing(&mut self, skips_missing: bool) {
         self.skips_missing = skips_missing;
     }
 
-    /// Handles the comparison result in an ACK, and schedules a session if needed (`S2`).
+    /// Handles a peer's report of whether its Merkle roots match those in this member's heartbeat. Schedules
+    /// an anti-entropy session if needed (`S2`).
     pub fn handle_comparison(&mut self, now: Now, comparison: &Comparison, rng: &mut Rng) {
         let running = self.session.as_ref().map(|s| s.plan.tree);
         self.schedule.handle_comparison(now.mono, comparison, running, rng);
     }
 
-    /// Records the result of comparing a peer's BEAT with the local roots.
+    /// Records whether the Merkle roots in a peer's heartbeat match the local ones.
     pub fn handle_beat(&mut self, now: Now, from: MemberId, members: Compared, entries: Compared) {
         let of_members = self.schedule.handle_beat(now.mono, from, Tree::Members, members);
         if self.schedule.handle_beat(now.mono, from, Tree::Entries, entries) || of_members {
@@ -242,7 +250,7 @@ impl Sync {
         self.metrics.requests_dropped += u64::from(!self.outgoing_to(to).push(to, messages));
     }
 
-    fn request(&mut self, wants: WantsByMember) {
+    fn request_records(&mut self, wants: WantsByMember) {
         self.send_ids(wants, |ids| Message::Want { repair: true, large: false, ids });
     }
 
@@ -266,13 +274,14 @@ impl Sync {
         }
         let served = self.served.entry(from).or_default();
         *served += 1;
-        let ok = *served <= SERVED_MAX;
+        let ok = *served <= REQUESTS_PER_SECOND_MAX;
         self.metrics.requests_dropped += u64::from(!ok);
         ok
     }
 
-    /// Serves a known peer's WALK or LIST, or handles the DIFF that responds to a local request. The caller
-    /// must first handle the other messages in a DIFF's datagram, in order.
+    /// Handles a message that searches for differences. A known peer's request (WALK or LIST) is answered,
+    /// and a response (DIFF) advances this member's own session. The caller must first handle the other
+    /// messages in a DIFF's datagram, in order.
     ///
     /// `synced` is the second up to which `from` probably has all of this member's entries.
     pub fn handle_message(
@@ -283,7 +292,7 @@ impl Sync {
         synced: Option<Second>,
         replicas: &mut dyn Replicas,
     ) {
-        let mut scope = Scope::default();
+        let mut scope = ListScope::default();
         let (seq, tree, settled, is_list) = match *message {
             Message::Diff { seq, settled, ref items, .. } => {
                 return self.handle_diff(now, from, seq, settled, items, replicas);
@@ -291,7 +300,7 @@ impl Sync {
             Message::Walk { seq, tree, settled, .. } => (seq, tree, settled, false),
             Message::List { seq, tree, settled, .. } => (seq, tree, settled, true),
             Message::PartialList { skips_offers, skips_wants, seq, settled, .. } => {
-                scope = Scope { skips_offers, skips_wants };
+                scope = ListScope { skips_offers, skips_wants };
                 (seq, Tree::Entries, settled, true)
             }
             _ => return,
@@ -301,7 +310,8 @@ impl Sync {
             return;
         }
         if is_list && self.fetches.is_backlogged() {
-            // The fetch queue might overflow with this list's records. Drop the request; the peer retries.
+            // Comparing the peer's list could find more missing records than the fetch queue can hold. Drop
+            // the request; the peer retries.
             self.metrics.requests_dropped += 1;
             return;
         }
@@ -328,7 +338,7 @@ impl Sync {
         };
         payloads.into_iter().for_each(|payload| self.send(from, payload));
         if is_list {
-            self.pump_fetches(now);
+            self.request_queued_records(now);
         }
     }
 
@@ -341,11 +351,11 @@ impl Sync {
         items: &[DiffItem],
         replicas: &mut dyn Replicas,
     ) {
-        self.advance(now);
-        let (backlogged, wait) = (self.is_backlogged(), self.wait());
+        self.advance_session(now);
+        let (backlogged, wait) = (self.is_backlogged(), self.response_timeout());
         let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) else { return };
-        // Ignore late responses to an earlier session before building a view, because they can name any
-        // second.
+        // Ignore late responses to an earlier session before building a view of the replica, because they may
+        // refer to any past second.
         if !session.awaits(seq) {
             return;
         }
@@ -354,17 +364,20 @@ impl Sync {
             .view(now, tree, settled)
             .map(|view| session.handle_diff(now.mono, wait, seq, items, &*view));
         if handled.is_none() {
-            return self.end(now, false);
+            return self.end_session(now, false);
         }
         if !backlogged && !session.is_search_done() {
-            let Some(view) = replicas.view(now, tree, session.settled) else { return self.end(now, false) };
-            let requests = session.pump(now.mono, wait, &*view);
+            let Some(view) = replicas.view(now, tree, session.settled) else {
+                return self.end_session(now, false);
+            };
+            let requests = session.poll_requests(now.mono, wait, &*view);
             self.send_requests(requests);
         }
-        self.check_finished(now);
+        self.end_session_if_finished(now);
     }
 
-    /// Queues the session's requests, and the unsolicited records that a full session pushes to the peer.
+    /// Queues the session's requests for sending. In a full exchange (`S8`), also queues the local records
+    /// that are pushed to the peer unrequested.
     fn send_requests(&mut self, requests: Vec<Message>) {
         let Some(session) = &mut self.session else { return };
         let (peer, unsolicited) = (session.plan.peer, std::mem::take(&mut session.unsolicited));
@@ -380,7 +393,7 @@ impl Sync {
         self.schedule.differences.lasting(now.mono)
     }
 
-    /// Whether the send or fetch queue is so long that the session should pause.
+    /// Whether the send queue or the fetch queue is so long that the anti-entropy session should pause.
     fn is_backlogged(&self) -> bool {
         let sync_stream = self.session.as_ref().and_then(|session| self.sync_streams.get(&session.plan.peer));
         sync_stream.map_or(&self.outgoing, |sync_stream| &sync_stream.outgoing).is_backlogged()
@@ -389,12 +402,12 @@ impl Sync {
 
     pub fn handle_busy(&mut self, now: Now, from: MemberId, tree: Tree) {
         if self.session.as_ref().is_some_and(|s| s.plan.peer == from && s.plan.tree == tree) {
-            self.end(now, false);
+            self.end_session(now, false);
         }
     }
 
-    /// Handles a BUSY that names a record, which means that the peer has replaced it. The next comparison
-    /// finds the replacement.
+    /// Handles a peer's response that it no longer has a requested record, because a newer version has
+    /// replaced it. The next comparison of Merkle roots finds the newer version.
     pub fn handle_missing(&mut self, now: Now, from: MemberId, id: RumorId) {
         if !self.fetches.handle_missing(now.mono, from, id) {
             return;
@@ -402,12 +415,13 @@ impl Sync {
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) {
             session.uninterrupted = false;
         }
-        self.pump_fetches(now);
-        self.check_finished(now);
+        self.request_queued_records(now);
+        self.end_session_if_finished(now);
     }
 
-    /// Handles a repair IHAVE: requests the unknown records, and announces any newer local versions. Records
-    /// marked `large` are transferred over a stream, so they leave the fetch queue.
+    /// Handles the record IDs that a peer announces during anti-entropy. Requests the unknown records, and
+    /// announces any newer local versions in return. Records marked `large` are transferred over a stream, so
+    /// they leave the fetch queue.
     pub fn handle_ihave(
         &mut self,
         now: Now,
@@ -416,7 +430,7 @@ impl Sync {
         ids: &[RumorId],
         known: &mut dyn FnMut(RumorId) -> Known,
     ) {
-        self.handle_reply(now, from);
+        self.record_peer_activity(now, from);
         let mut unknown = Vec::new();
         let full = self.is_full_with(from);
         for &id in ids {
@@ -424,8 +438,8 @@ impl Sync {
                 self.fetches.arrived(now.mono, id);
             }
             match known(id) {
-                // A full session does not trust IDs: the local record may be a different one with the same
-                // ID.
+                // A full exchange (`S8`) requests even the known IDs, because the local record with that ID
+                // may be a different record.
                 _ if full && !large => unknown.push(id),
                 Known::No if large => {}
                 Known::No => unknown.push(id),
@@ -439,99 +453,106 @@ impl Sync {
             session.uninterrupted &= self.fetches.dropped == dropped;
             session.announced += unknown.len() as u64;
         }
-        self.pump_fetches(now);
+        self.request_queued_records(now);
         if large {
-            self.check_finished(now);
+            self.end_session_if_finished(now);
         }
     }
 
-    /// Whether a full session with this peer is running (`S8`).
+    /// Whether this member is running an anti-entropy session with `peer` that exchanges every record in the
+    /// differing buckets (`S8`).
     pub fn is_full_with(&self, peer: MemberId) -> bool {
         self.session.as_ref().is_some_and(|s| s.plan.full && s.plan.peer == peer)
     }
 
-    fn handle_reply(&mut self, now: Now, from: MemberId) {
+    fn record_peer_activity(&mut self, now: Now, from: MemberId) {
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) {
             session.received_at = now.mono;
         }
     }
 
-    fn pump_fetches(&mut self, now: Now) {
-        let wants = self.fetches.pump(now.mono, record_timeout(&self.sync_streams, self.datagram_timeout));
-        self.request(wants);
+    fn request_queued_records(&mut self, now: Now) {
+        let wants =
+            self.fetches.refill_window(now.mono, record_timeout(&self.sync_streams, self.datagram_timeout));
+        self.request_records(wants);
     }
 
-    /// Handles any received RECORD, whether or not anti-entropy requested it.
+    /// Updates the fetch queue and the session after a record has arrived. Called for every received record,
+    /// whether or not anti-entropy requested it.
     pub fn handle_arrived(&mut self, now: Now, id: RumorId, outcome: MergeOutcome) -> Arrived {
         let Some(peer) = self.fetches.arrived(now.mono, id) else { return Arrived::default() };
         let is_new = outcome == MergeOutcome::Stored;
         self.metrics.records_received += 1;
-        self.handle_reply(now, peer);
+        self.record_peer_activity(now, peer);
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == peer) {
             session.transferred += u64::from(is_new);
             session.progressed_at = now.mono;
         }
-        // The request may have gone to another peer that announced the record too.
+        // Record a rejection regardless of who sent the record. The session may have found the record, and
+        // then requested it from another peer that announced it too.
         if let Some(session) = &mut self.session {
             session.findings.has_rejected |=
                 matches!(outcome, MergeOutcome::Rejected | MergeOutcome::StoreFull);
             session.findings.is_store_full |= outcome == MergeOutcome::StoreFull;
         }
-        self.pump_fetches(now);
-        self.check_finished(now);
+        self.request_queued_records(now);
+        self.end_session_if_finished(now);
         if self.session.is_none() && self.fetches.is_empty() {
             self.gossiped = 0;
         }
         self.gossiped += usize::from(is_new);
-        Arrived { wanted: true, hot: is_new && self.gossiped <= GOSSIPED_MAX }
+        Arrived { wanted: true, hot: is_new && self.gossiped <= GOSSIPED_ENTRIES_MAX }
     }
 
     /// Announces the local version `newer` to `from`, which has sent or offered an older one.
     pub fn handle_stale(&mut self, now: Now, from: MemberId, newer: RumorId) {
-        self.handle_reply(now, from);
-        self.reannounced.add(now.mono, self.wait(), from, newer);
+        self.record_peer_activity(now, from);
+        self.reannounced.add(now.mono, self.response_timeout(), from, newer);
     }
 
-    /// Counts a claim from the session's peer as progress, because it changed the roster or needed a response
-    /// (`S6`).
+    /// Counts a liveness claim from the session's peer as repair progress. Called only for claims that
+    /// changed the member table or needed a correction (`S6`).
     pub fn handle_claim(&mut self, now: Now, from: MemberId) {
-        self.handle_reply(now, from);
+        self.record_peer_activity(now, from);
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) {
             session.transferred += 1;
         }
     }
 
-    /// Counts a new large record that a session found and a stream delivered as progress, even if that
-    /// session has ended.
+    /// Counts a new large record as repair progress, if anti-entropy found it and a stream delivered it. The
+    /// session that found the record may already have ended.
     pub fn handle_streamed(&mut self, from: MemberId, tree: Tree) {
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from && s.plan.tree == tree) {
             session.transferred += 1;
         }
-        self.schedule.release(tree);
+        self.schedule.cancel_hold_off(tree);
         self.schedule.differences.record_progress(tree);
     }
 
-    /// Records that an entry found by a session was rejected because this member is full. That explains the
-    /// difference, so no full session follows, and no hold-off delays the repair once space is freed.
+    /// Records that the store was too full for an entry that anti-entropy found.
+    ///
+    /// A full store explains why the replicas differ. Anti-entropy therefore neither escalates to a full
+    /// exchange nor backs off, so repair resumes as soon as space is freed.
     pub fn handle_store_full(&mut self) {
         // Large records arrive by stream, so `handle_arrived` does not see them.
         if let Some(session) = &mut self.session {
             (session.findings.has_rejected, session.findings.is_store_full) = (true, true);
         }
-        self.schedule.release(Tree::Entries);
+        self.schedule.cancel_hold_off(Tree::Entries);
         self.schedule.differences.record_progress(Tree::Entries);
     }
 
-    /// Records that a large record found by a session is still being fetched, which counts as progress.
+    /// Records that a peer is still fetching large records that anti-entropy found, which counts as repair
+    /// progress.
     pub fn handle_fetched(&mut self) {
         self.schedule.differences.record_progress(Tree::Entries);
     }
 
-    /// Cancels the hold-offs, because all peers that offered a session's large records are gone. Other peers
-    /// can then be compared immediately.
+    /// Cancels the backoff between anti-entropy sessions, because all peers that offered some missing large
+    /// records are gone. The records can then be found on other peers immediately.
     pub fn handle_sources_gone(&mut self) {
-        self.schedule.release(Tree::Members);
-        self.schedule.release(Tree::Entries);
+        self.schedule.cancel_hold_off(Tree::Members);
+        self.schedule.cancel_hold_off(Tree::Entries);
     }
 
     /// Handles a peer that died, left or was retired: ends any session with it, and drops its queued
@@ -544,7 +565,7 @@ impl Sync {
         self.outgoing.forget(id);
         self.sync_streams.remove(&id);
         if self.session.as_ref().is_some_and(|s| s.plan.peer == id) {
-            self.end(now, false);
+            self.end_session(now, false);
         }
     }
 
@@ -556,7 +577,8 @@ impl Sync {
     /// When [`Sync::handle_timeout`] is due.
     pub fn deadline(&self) -> Mono {
         let backlogged = self.is_backlogged();
-        let session = self.session.as_ref().map_or(Mono::FAR, |s| s.deadline(backlogged).min(self.ends(s)));
+        let session =
+            self.session.as_ref().map_or(Mono::FAR, |s| s.deadline(backlogged).min(self.session_ends_at(s)));
         let sessions = session.min(self.schedule.deadline(self.session.is_some()));
         sessions.min(self.fetches.deadline()).min(self.reannounced.deadline()).min(self.outgoing.deadline())
     }
@@ -564,52 +586,54 @@ impl Sync {
     /// Runs the due timers: confirms differences, retries requests, finishes or abandons the session, and
     /// starts the next one.
     pub fn handle_timeout(&mut self, now: Now, replicas: &mut dyn Replicas, rng: &mut Rng) {
-        for to in self.schedule.due_beats(now.mono) {
+        for to in self.schedule.take_due_heartbeats(now.mono) {
             self.actions.push_back(SyncAction::ConfirmBeat { to });
         }
-        self.reannounced.handle_timeout(now.mono, self.wait());
+        self.reannounced.handle_timeout(now.mono, self.response_timeout());
         let abandoned = self.fetches.abandoned;
         let wants =
             self.fetches.handle_timeout(now.mono, record_timeout(&self.sync_streams, self.datagram_timeout));
         if let Some(session) = &mut self.session {
             session.uninterrupted &= self.fetches.abandoned == abandoned;
         }
-        self.request(wants);
-        self.pump_fetches(now);
+        self.request_records(wants);
+        self.request_queued_records(now);
         self.retry_requests(now, replicas);
-        self.check_finished(now);
-        self.start(now, replicas, rng);
+        self.end_session_if_finished(now);
+        self.start_due_session(now, replicas, rng);
     }
 
-    /// Updates the session's scope, and advances the second that it compares. If a session for the member
-    /// list is waiting, the second is not advanced, so the running session ends within seconds.
-    fn advance(&mut self, now: Now) {
+    /// Updates which keys the running session skips, and moves the second that it compares forward in time.
+    ///
+    /// If a repair of the member list is waiting, the second stays fixed. It then soon becomes too old to
+    /// compare, which ends the running session.
+    fn advance_session(&mut self, now: Now) {
         let Some(session) = &mut self.session else { return };
         session.update_scope(now.mono, self.skips_missing);
         if !self.schedule.has_plan(Tree::Members) {
-            session.advance(now.mono);
+            session.advance_compared_second(now.mono);
         }
     }
 
     fn retry_requests(&mut self, now: Now, replicas: &mut dyn Replicas) {
-        self.advance(now);
-        let (backlogged, wait) = (self.is_backlogged(), self.wait());
+        self.advance_session(now);
+        let (backlogged, wait) = (self.is_backlogged(), self.response_timeout());
         let Some(session) = self.session.as_mut() else { return };
         if session.deadline(backlogged) > now.mono || session.is_search_done() {
             return;
         }
         let Some(view) = replicas.view(now, session.plan.tree, session.settled) else {
-            return self.end(now, false);
+            return self.end_session(now, false);
         };
         let repeated = session.handle_timeout(now.mono, wait, &*view);
-        let Some(mut requests) = repeated else { return self.end(now, false) };
+        let Some(mut requests) = repeated else { return self.end_session(now, false) };
         if !backlogged {
-            requests.extend(session.pump(now.mono, wait, &*view));
+            requests.extend(session.poll_requests(now.mono, wait, &*view));
         }
         self.send_requests(requests);
     }
 
-    fn start(&mut self, now: Now, replicas: &mut dyn Replicas, rng: &mut Rng) {
+    fn start_due_session(&mut self, now: Now, replicas: &mut dyn Replicas, rng: &mut Rng) {
         while self.session.is_none() {
             let Some(plan) = self.schedule.take_due(now.mono) else { return };
             let requested = self.last_requester[plan.tree as usize];
@@ -620,23 +644,24 @@ impl Sync {
                 self.schedule.postpone(plan, at + PEER_SESSION_TTL);
                 continue;
             }
-            // Defaults and renewals have old stamps, so a steady stream of them changes every root. That must
-            // not postpone repair forever.
+            // Cancel the session if the local root has changed since the comparison, unless the difference is
+            // old. Default values and renewals have old timestamps, so a steady stream of them changes every
+            // past root, and would otherwise postpone repair forever.
             let has_changed = replicas.root(now, plan.tree, plan.settled) != Some(plan.root);
             let is_overdue = plan.tree == Tree::Entries
                 && self.fetches.is_empty()
-                && self.schedule.differences.is_old(now.mono, plan.peer, plan.tree);
+                && self.schedule.differences.is_long_standing(now.mono, plan.peer, plan.tree);
             if has_changed && !is_overdue {
                 continue;
             }
             let Some(view) = replicas.view(now, plan.tree, plan.settled) else { continue };
             let mut session = Session::new(now.mono, plan, rng.u32(), self.seq, self.max_payload, &*view);
-            session.findings = Findings {
+            session.findings = SessionFindings {
                 has_concurrent_writes: has_changed,
                 is_unsettled: has_changed,
-                ..Findings::default()
+                ..SessionFindings::default()
             };
-            let requests = session.pump(now.mono, self.wait(), &*view);
+            let requests = session.poll_requests(now.mono, self.response_timeout(), &*view);
             self.schedule.last_start_at = Some(now.mono);
             self.metrics.sessions += 1;
             self.gossiped = 0;
@@ -646,32 +671,32 @@ impl Sync {
         }
     }
 
-    fn ends(&self, session: &Session) -> Mono {
-        session.ends(self.wait(), self.fetches.open(session.plan.peer))
+    fn session_ends_at(&self, session: &Session) -> Mono {
+        session.ends_at(self.response_timeout(), self.fetches.outstanding_count(session.plan.peer))
     }
 
-    fn check_finished(&mut self, now: Now) {
-        if let Some(session) = self.session.as_ref().filter(|s| self.ends(s) <= now.mono) {
-            self.end(now, session.uninterrupted);
+    fn end_session_if_finished(&mut self, now: Now) {
+        if let Some(session) = self.session.as_ref().filter(|s| self.session_ends_at(s) <= now.mono) {
+            self.end_session(now, session.uninterrupted);
         }
     }
 
-    fn end(&mut self, now: Now, uninterrupted: bool) {
+    fn end_session(&mut self, now: Now, uninterrupted: bool) {
         let Some(session) = self.session.take() else { return };
         self.fetches.session_peer = None;
-        let Findings { has_concurrent_writes, has_rejected, is_store_full, .. } = session.findings;
+        let SessionFindings { has_concurrent_writes, has_rejected, is_store_full, .. } = session.findings;
         let complete = uninterrupted
             && !is_store_full
             && session.is_search_done()
             && session.served >= session.wants_expected
-            && self.fetches.open(session.plan.peer) == 0;
+            && self.fetches.outstanding_count(session.plan.peer) == 0;
         let Session { plan, transferred, seq, findings, .. } = session;
         self.seq = seq;
         self.metrics.sessions_failed += u64::from(!uninterrupted);
         self.metrics.sessions_useless += u64::from(uninterrupted && transferred == 0);
-        self.schedule.ended(now.mono, &plan, transferred, uninterrupted, &findings);
+        self.schedule.handle_session_ended(now.mono, &plan, transferred, uninterrupted, &findings);
         let caught_up = complete && !plan.full && !has_rejected && (transferred > 0 || has_concurrent_writes);
-        let Plan { tree, peer, settled, .. } = plan;
+        let SessionPlan { tree, peer, settled, .. } = plan;
         self.actions.push_back(SyncAction::SessionEnded {
             tree,
             peer,
@@ -683,8 +708,9 @@ impl Sync {
         });
     }
 
-    /// Returns the next action for the engine, which charges `budget` for each datagram that it sends. Call
-    /// this once per received datagram instead of once per message, so that responses can share datagrams.
+    /// Returns the next action for the engine, which must charge `budget` for each datagram that it sends.
+    /// Call this once per received datagram instead of once per message, so that responses can share
+    /// datagrams.
     pub fn poll_action(
         &mut self,
         now: Now,

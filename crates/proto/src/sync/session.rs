@@ -1,13 +1,13 @@
-//! The requester's side of a session (`S4`). It descends the Merkle tree where digests differ, and lists the
-//! records under those nodes, until every request has a response.
+//! The requester's side of an anti-entropy session (`S4`). The requester descends the Merkle tree where
+//! digests differ, and then lists the records under the differing nodes, until every request has a response.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use hearsay_base::Backoff;
 
-use super::passes::{Pass, Scope};
-use super::schedule::Plan;
+use super::passes::{ListScope, Pass};
+use super::schedule::SessionPlan;
 use super::streams::Route;
 use crate::merkle::{BUCKETS, LEVEL_MAX, bucket_range, differing, list_level};
 use crate::record::{RumorId, Tree};
@@ -15,56 +15,60 @@ use crate::replica::{Replica, WRITTEN_SINCE};
 use crate::time::{Mono, Second};
 use crate::wire::{DiffItem, ListRange, Message, WalkItem, message_bytes};
 
-/// Maximum requests in flight by datagram.
-const WINDOW: usize = 32;
-/// Maximum requests in flight on a stream. Each response announces up to 4,000 records, which must all fit in
-/// the fetch queue.
-const STREAM_WINDOW: usize = 8;
-/// Maximum request size and burst size on a stream. Both limit how long repair holds the engine's mutex.
+/// Maximum unanswered requests of an anti-entropy session that uses datagrams.
+const REQUESTS_IN_FLIGHT_MAX: usize = 32;
+/// Maximum unanswered requests of an anti-entropy session that uses a stream. Each response announces up to
+/// 4,000 records, which must all fit in the fetch queue.
+const STREAM_REQUESTS_IN_FLIGHT_MAX: usize = 8;
+/// Maximum size of one request on a stream. Together with `STREAM_REQUEST_BURST`, the maximum requests sent
+/// back to back, this limits how long anti-entropy holds the engine's mutex.
 const STREAM_REQUEST_BYTES_MAX: usize = 12_000;
-const STREAM_BURST: u32 = 2;
-/// A session switches to a stream once the nodes to compare and the records that the peer will request add up
-/// to this number.
-const STREAM_THRESHOLD: usize = 1_024;
-/// Requests are paced so that the peer can serve them all: a burst of `BURST`, then one every
-/// `BURST_INTERVAL`.
-const BURST: u32 = 16;
-const BURST_INTERVAL: Duration = Duration::from_micros(500);
+const STREAM_REQUEST_BURST: u32 = 2;
+/// An anti-entropy session switches from datagrams to a stream once it has this much work left. Work is the
+/// number of Merkle nodes to compare plus the number of records that the peer will request.
+const STREAM_WORK_THRESHOLD: usize = 1_024;
+/// Requests are paced so that the peer can serve them all: a burst of `REQUEST_BURST`, then one every
+/// `REQUEST_INTERVAL`.
+const REQUEST_BURST: u32 = 16;
+const REQUEST_INTERVAL: Duration = Duration::from_micros(500);
 /// Maximum retries of a request, with exponential backoff.
 const RETRIES_MAX: u32 = 3;
-/// How often a request's retries start over while the peer is responsive but the session makes no progress.
-const ROUNDS_MAX: u32 = 4;
-const WALK_HEAD: usize = 16;
-const WALK_ITEM: usize = 67;
-const LIST_HEAD: usize = 12;
-const RANGE_HEAD: usize = 6;
-/// Approximate maximum of records listed at a time. A range can hold many more if the store has grown since
-/// the session began.
-const LISTED_MAX: usize = 2_048;
-/// Maximum buckets that a full session exchanges.
-const FULL_BUCKETS_MAX: usize = 64;
-/// A session that is waiting for records ends after this much silence.
+/// How many times a request may use up all its retries and start over, while the peer still responds but the
+/// session makes no progress.
+const RETRY_ROUNDS_MAX: u32 = 4;
+const WALK_HEADER_BYTES: usize = 16;
+const WALK_ITEM_BYTES: usize = 67;
+const LIST_HEADER_BYTES: usize = 12;
+const RANGE_HEADER_BYTES: usize = 6;
+/// Approximate maximum of records that are read at a time to list a range of buckets. A range can hold many
+/// more if the store has grown since the session began.
+const LISTED_RECORDS_MAX: usize = 2_048;
+/// Maximum buckets whose records are all exchanged in one session, after normal sessions have failed to
+/// repair a difference (`S8`).
+const FULL_EXCHANGE_BUCKETS_MAX: usize = 64;
+/// An anti-entropy session that is only waiting for records ends if the peer sends nothing for this long.
 const QUIET_TIMEOUT: Duration = Duration::from_secs(2);
-/// A session that is waiting only for the peer's WANTs ends after this many response timeouts (W). The peer
-/// retries a WANT after 1, 2 and 4 W, so by then it has the records from other members.
-const WANT_WAITS: u32 = 8;
+/// A session that is only waiting for the peer to request records ends after this many response timeouts. The
+/// peer retries a request after 1, 2 and 4 timeouts, so if none has arrived by then, the peer got the records
+/// from other members.
+const PEER_REQUEST_TIMEOUTS_MAX: u32 = 8;
 
-/// After this many seconds, a session advances the second that it compares, because members can reconstruct
-/// only recent trees.
+/// A session compares the replicas as of a past second. After running for this many seconds, it starts moving
+/// that second forward, because members can reconstruct only recent Merkle trees.
 const ADVANCE_AFTER_SECS: u64 = 3;
 
-/// What a session has learned about the cause of the difference.
+/// What an anti-entropy session has learned about why the two replicas differ.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Findings {
-    /// The differing ranges are being written to. Members skip versions of such keys, so the roots can differ
-    /// although nothing is missing.
+pub(super) struct SessionFindings {
+    /// Whether keys in the differing buckets are being written. Anti-entropy skips recently written keys, so
+    /// the Merkle roots can differ although nothing is missing.
     pub has_concurrent_writes: bool,
-    /// Entries with old stamps, such as defaults, were in flight, so the age of a record does not show that
-    /// it was missed.
+    /// Whether entries with old timestamps, such as default values, were still in flight. If so, an old
+    /// timestamp does not prove that an earlier session missed the record.
     pub is_unsettled: bool,
-    /// This member rejected a record that it had requested.
+    /// Whether this member rejected a record that it had requested.
     pub has_rejected: bool,
-    /// A record was rejected because this member is full.
+    /// Whether this member rejected or skipped a record because its store is full.
     pub is_store_full: bool,
     /// The write time of the oldest entry that the peer requested.
     pub oldest_sent: Option<Second>,
@@ -72,7 +76,7 @@ pub(super) struct Findings {
 
 enum RequestKind {
     Walk(Vec<(u8, u16)>),
-    /// The unanswered parts of each range, in the order of the LIST.
+    /// For each bucket range in the list that was sent, the parts that the peer has not acknowledged yet.
     List(Vec<Vec<(u16, u16)>>),
 }
 
@@ -85,18 +89,19 @@ struct Request {
 }
 
 pub(super) struct Session {
-    pub plan: Plan,
+    pub plan: SessionPlan,
     pub route: Route,
-    pub findings: Findings,
-    /// The second that new requests compare. A peer's entries of a later second include or replace those of
-    /// `plan.settled`.
+    pub findings: SessionFindings,
+    /// The second as of which new requests compare the replicas. It may be later than `plan.settled`, which
+    /// is safe: the entries of a later second include or replace those of an earlier one.
     pub settled: Second,
     started_at: Mono,
-    /// Records that a full session pushes to the peer without a request.
+    /// The local records to push to the peer without a request, during a full exchange of the differing
+    /// buckets (`S8`).
     pub unsolicited: Vec<RumorId>,
-    /// How many buckets may still be exchanged in a full session.
+    /// How many more buckets this session may exchange in full (`S8`).
     buckets_left: usize,
-    /// Number of records and claims that were exchanged, in both directions.
+    /// The number of records and liveness claims exchanged, in both directions.
     pub transferred: u64,
     /// `false` once any request has been abandoned.
     pub uninterrupted: bool,
@@ -109,7 +114,7 @@ pub(super) struct Session {
     walks: VecDeque<(u8, u16)>,
     lists: VecDeque<(u16, u16)>,
     requests: BTreeMap<u32, Request>,
-    /// When another burst may be sent.
+    /// When the rate limit allows another full burst of requests.
     next_burst_at: Mono,
     /// The number of records that the peer has said it will request.
     pub wants_expected: u64,
@@ -122,32 +127,32 @@ pub(super) struct Session {
     /// Number of records that the peer has announced and this member lacks.
     pub announced: u64,
     pass: Pass,
-    /// Whether this member is too full to accept new keys.
+    /// Whether this member's store is full, so that the session skips the keys that it lacks.
     skips_missing: bool,
 }
 
 impl Session {
     pub fn new(
         now: Mono,
-        plan: Plan,
+        plan: SessionPlan,
         salt: u32,
         seq: u32,
         max_payload: usize,
         view: &dyn Replica,
     ) -> Session {
         let list_level = match plan {
-            Plan { full: true, .. } => LEVEL_MAX,
-            Plan { far: true, .. } => 0,
+            SessionPlan { full: true, .. } => LEVEL_MAX,
+            SessionPlan { far: true, .. } => 0,
             _ => list_level(view.count()),
         };
         let mut session = Session {
             plan,
             route: Route::Datagrams,
-            findings: Findings::default(),
+            findings: SessionFindings::default(),
             settled: plan.settled,
             started_at: now,
             unsolicited: Vec::new(),
-            buckets_left: FULL_BUCKETS_MAX,
+            buckets_left: FULL_EXCHANGE_BUCKETS_MAX,
             transferred: 0,
             uninterrupted: true,
             salt,
@@ -170,16 +175,17 @@ impl Session {
         session
     }
 
-    /// Advances the compared second, so that members can still reconstruct its tree during a long session.
-    pub fn advance(&mut self, now: Mono) {
+    /// Moves the second as of which the replicas are compared forward. A long session needs this, because
+    /// members can reconstruct only recent Merkle trees.
+    pub fn advance_compared_second(&mut self, now: Mono) {
         if self.plan.tree == Tree::Entries {
             let passed = now.since(self.started_at).as_secs().saturating_sub(ADVANCE_AFTER_SECS);
             self.settled = self.plan.settled.plus(passed as u32);
         }
     }
 
-    /// Decides which keys the next lists skip (`S13`). `skips_missing` means that this member is too full for
-    /// new keys.
+    /// Decides which keys the next list comparisons ignore (`S13`). `skips_missing` means that this member's
+    /// store is too full for new keys.
     pub fn update_scope(&mut self, now: Mono, skips_missing: bool) {
         if self.plan.tree != Tree::Entries || self.plan.full || !self.plan.reads_partial_lists {
             return;
@@ -199,7 +205,7 @@ impl Session {
     pub fn is_large(&self) -> bool {
         let open =
             self.walks.len() + self.lists.len() + self.wants_expected.saturating_sub(self.served) as usize;
-        self.plan.tree == Tree::Entries && !self.plan.full && open >= STREAM_THRESHOLD
+        self.plan.tree == Tree::Entries && !self.plan.full && open >= STREAM_WORK_THRESHOLD
     }
 
     fn max_payload(&self) -> usize {
@@ -207,40 +213,41 @@ impl Session {
     }
 
     fn window(&self) -> usize {
-        if self.route == Route::Stream { STREAM_WINDOW } else { WINDOW }
+        if self.route == Route::Stream { STREAM_REQUESTS_IN_FLIGHT_MAX } else { REQUESTS_IN_FLIGHT_MAX }
     }
 
     /// Whether the search is finished: every request has a response, and nothing is left to compare.
     pub fn is_search_done(&self) -> bool {
-        self.is_pass_done() && !self.pass.has_later()
+        self.is_pass_done() && !self.pass.has_deferred_ranges()
     }
 
     fn is_pass_done(&self) -> bool {
         self.walks.is_empty() && self.lists.is_empty() && self.requests.is_empty()
     }
 
-    /// When the session ends if nothing more arrives, or [`Mono::FAR`] while it is still searching. `open` is
-    /// the number of records still expected from the peer.
-    pub fn ends(&self, wait: Duration, open: usize) -> Mono {
+    /// When the session ends if nothing more arrives, or [`Mono::FAR`] while it is still searching for
+    /// differences. `open` is the number of records still expected from the peer.
+    pub fn ends_at(&self, wait: Duration, open: usize) -> Mono {
         if !self.is_search_done() {
             Mono::FAR
         } else if open > 0 {
             self.received_at + QUIET_TIMEOUT
         } else if self.served < self.wants_expected {
-            self.received_at + QUIET_TIMEOUT.min(wait * WANT_WAITS)
+            self.received_at + QUIET_TIMEOUT.min(wait * PEER_REQUEST_TIMEOUTS_MAX)
         } else {
             self.received_at
         }
     }
 
-    /// Returns the new requests that the window and pacing allow now.
-    pub fn pump(&mut self, now: Mono, wait: Duration, view: &dyn Replica) -> Vec<Message> {
+    /// Returns the new requests that may be sent now, within the limits on request rate and on unanswered
+    /// requests.
+    pub fn poll_requests(&mut self, now: Mono, wait: Duration, view: &dyn Replica) -> Vec<Message> {
         if self.is_pass_done() {
-            self.lists = self.pass.take_later();
+            self.lists = self.pass.take_deferred_ranges();
         }
         let mut messages = Vec::new();
-        while self.requests.len() < self.window() && self.next_request() <= now {
-            let Some((message, requested)) = self.next(view) else { break };
+        while self.requests.len() < self.window() && self.next_request_at() <= now {
+            let Some((message, requested)) = self.build_next_request(view) else { break };
             self.record_sent(
                 now,
                 Request { requested, since: now, deadline: now + wait, retries: 0, rounds: 0 },
@@ -250,23 +257,23 @@ impl Session {
         messages
     }
 
-    /// When pacing allows the next new request.
-    fn next_request(&self) -> Mono {
-        let burst = if self.route == Route::Stream { STREAM_BURST } else { BURST };
-        Mono(self.next_burst_at.0.saturating_sub((BURST_INTERVAL * (burst - 1)).as_nanos() as u64))
+    /// When the rate limit allows the next new request.
+    fn next_request_at(&self) -> Mono {
+        let burst = if self.route == Route::Stream { STREAM_REQUEST_BURST } else { REQUEST_BURST };
+        Mono(self.next_burst_at.0.saturating_sub((REQUEST_INTERVAL * (burst - 1)).as_nanos() as u64))
     }
 
     /// Tracks a sent request under the next sequence number.
     fn record_sent(&mut self, now: Mono, request: Request) {
         self.requests.insert(self.seq, request);
         self.seq = self.seq.wrapping_add(1);
-        self.next_burst_at = self.next_burst_at.max(now) + BURST_INTERVAL;
+        self.next_burst_at = self.next_burst_at.max(now) + REQUEST_INTERVAL;
     }
 
-    fn next(&mut self, view: &dyn Replica) -> Option<(Message, RequestKind)> {
+    fn build_next_request(&mut self, view: &dyn Replica) -> Option<(Message, RequestKind)> {
         let mut items = Vec::new();
         let mut positions = Vec::new();
-        while WALK_HEAD + (items.len() + 1) * WALK_ITEM <= self.max_payload() {
+        while WALK_HEADER_BYTES + (items.len() + 1) * WALK_ITEM_BYTES <= self.max_payload() {
             let Some((level, index)) = self.walks.pop_front() else { break };
             if let Some(children) = view.digests(self.salt, level, index) {
                 items.push(WalkItem { level, index, children });
@@ -274,34 +281,34 @@ impl Session {
             }
         }
         if !items.is_empty() {
-            return Some((self.walk(items), RequestKind::Walk(positions)));
+            return Some((self.walk_message(items), RequestKind::Walk(positions)));
         }
-        let ranges = self.ranges(view);
+        let ranges = self.take_list_ranges(view);
         self.findings.has_concurrent_writes |=
             ranges.iter().flat_map(|r| &r.tags).any(|t| t.version == WRITTEN_SINCE);
         let left: Vec<Vec<(u16, u16)>> = ranges.iter().map(|r| vec![(r.first, r.last)]).collect();
-        (!ranges.is_empty()).then(|| (self.list(ranges), RequestKind::List(left)))
+        (!ranges.is_empty()).then(|| (self.list_message(ranges), RequestKind::List(left)))
     }
 
-    fn walk(&self, items: Vec<WalkItem>) -> Message {
+    fn walk_message(&self, items: Vec<WalkItem>) -> Message {
         Message::Walk { seq: self.seq, tree: self.plan.tree, settled: self.settled, salt: self.salt, items }
     }
 
-    fn list(&self, ranges: Vec<ListRange>) -> Message {
+    fn list_message(&self, ranges: Vec<ListRange>) -> Message {
         let (seq, settled) = (self.seq, self.settled);
         match self.pass.scope(self.skips_missing) {
-            Scope { skips_offers: false, skips_wants: false } => {
+            ListScope { skips_offers: false, skips_wants: false } => {
                 Message::List { seq, tree: self.plan.tree, settled, ranges }
             }
-            Scope { skips_offers, skips_wants } => {
+            ListScope { skips_offers, skips_wants } => {
                 Message::PartialList { skips_offers, skips_wants, seq, settled, ranges }
             }
         }
     }
 
-    /// Picks the next differing bucket for a full session. The choice is random, so that a bucket that stays
-    /// different cannot starve the others.
-    fn next_to_exchange(&mut self) -> Option<(u16, u16)> {
+    /// Picks the next differing bucket whose records are all exchanged (`S8`). The choice is random, so that
+    /// a bucket that stays different cannot starve the others.
+    fn next_bucket_to_exchange(&mut self) -> Option<(u16, u16)> {
         if self.buckets_left == 0 {
             self.uninterrupted &= self.lists.is_empty();
             self.lists.clear();
@@ -312,13 +319,13 @@ impl Session {
         Some(bucket)
     }
 
-    /// Takes as many queued ranges as fit in one LIST. A range that does not fit is split at a bucket
-    /// boundary.
-    fn ranges(&mut self, view: &dyn Replica) -> Vec<ListRange> {
+    /// Lists the local records of as many queued bucket ranges as fit in one request. A range that does not
+    /// fit is split at a bucket boundary.
+    fn take_list_ranges(&mut self, view: &dyn Replica) -> Vec<ListRange> {
         let mut ranges = Vec::new();
         if self.plan.full {
-            while LIST_HEAD + (ranges.len() + 1) * RANGE_HEAD <= self.max_payload() {
-                let Some((first, last)) = self.next_to_exchange() else { break };
+            while LIST_HEADER_BYTES + (ranges.len() + 1) * RANGE_HEADER_BYTES <= self.max_payload() {
+                let Some((first, last)) = self.next_bucket_to_exchange() else { break };
                 let mut local = view.list(first, last);
                 local.dedup();
                 local.iter().for_each(|tag| view.offers(tag, &mut |offer| self.unsolicited.push(offer.id)));
@@ -326,15 +333,16 @@ impl Session {
             }
             return ranges;
         }
-        let mut bytes = LIST_HEAD;
-        let width = u16::try_from(LISTED_MAX * BUCKETS / view.count().max(1)).unwrap_or(u16::MAX);
+        let mut bytes = LIST_HEADER_BYTES;
+        let width = u16::try_from(LISTED_RECORDS_MAX * BUCKETS / view.count().max(1)).unwrap_or(u16::MAX);
         while let Some((first, end)) = self.lists.pop_front() {
             let last = end.min(first.saturating_add(width));
             if last < end {
                 self.lists.push_front((last + 1, end));
             }
             let mut tags = view.list(first, last);
-            let (head, each) = if first == last { (RANGE_HEAD, 6) } else { (RANGE_HEAD + 1, 7) };
+            let (head, each) =
+                if first == last { (RANGE_HEADER_BYTES, 6) } else { (RANGE_HEADER_BYTES + 1, 7) };
             // In a sparse range, the encoded gap between two buckets takes more than one byte.
             let long = if first == last { 0 } else { (usize::from(last - first) / 128).min(tags.len()) + 4 };
             let fit = self.max_payload().saturating_sub(bytes + head + long) / each;
@@ -353,8 +361,8 @@ impl Session {
                 self.lists.push_front((cut, last));
                 ranges.push(ListRange { first, last: cut - 1, tags });
             } else if ranges.is_empty() {
-                // A single bucket overflows the datagram (over 10^7 records). The peer treats the omitted
-                // records as missing.
+                // A single bucket overflows the datagram, which takes a store of over 10^7 records. Truncate
+                // the list. The peer then assumes that this member lacks the omitted records.
                 if first < last {
                     self.lists.push_front((first + 1, last));
                 }
@@ -374,7 +382,8 @@ impl Session {
         self.requests.contains_key(&seq)
     }
 
-    /// Handles a DIFF. `view` must be for the second that its request compared.
+    /// Handles the peer's response (DIFF) to the request `seq`. `view` must show the local replica as of the
+    /// second that the request compared.
     pub fn handle_diff(
         &mut self,
         now: Mono,
@@ -403,7 +412,7 @@ impl Session {
                 let (mut k, mut first) = (usize::MAX, None);
                 let mut settle = |k: usize, from: u16, to: u16| {
                     if let Some(parts) = left.get_mut(k) {
-                        *parts = parts.iter().flat_map(|part| without(*part, from, to)).collect();
+                        *parts = parts.iter().flat_map(|part| subtract_range(*part, from, to)).collect();
                     }
                 };
                 for (n, item) in items.iter().enumerate() {
@@ -419,7 +428,8 @@ impl Session {
                         _ => settle(k, first.take().unwrap_or(u16::MAX), item.bitmap),
                     }
                 }
-                // On a stream, a LIST gets only one response, so request the rest immediately.
+                // On a stream, the peer sends only one response to a list, so queue the unacknowledged ranges
+                // again immediately.
                 if self.route == Route::Stream {
                     left.drain(..).flatten().rev().for_each(|range| self.lists.push_front(range));
                 }
@@ -448,7 +458,8 @@ impl Session {
         }
     }
 
-    /// Queues a differing node: for listing if it is deep enough, or otherwise for comparing its children.
+    /// Queues a Merkle node whose digests differ. If the node is deep enough, its records will be listed.
+    /// Otherwise its children will be compared.
     fn expand_node(&mut self, level: u8, index: u16) {
         if level >= self.list_level {
             let range = bucket_range(level, index).into_inner();
@@ -471,12 +482,13 @@ impl Session {
                 if self.received_at <= request.since {
                     return None;
                 }
-                // A peer that is short of bandwidth drops requests. Abandoning them would skip the same keys
-                // in every session.
+                // The peer is responsive, but may be dropping requests because it is short of bandwidth.
+                // Start the retries over, because abandoning the request would skip the same keys in every
+                // session.
                 request.rounds = if self.progressed_at > request.since { 0 } else { request.rounds + 1 };
                 request.retries = 0;
                 request.since = now;
-                if request.rounds > ROUNDS_MAX {
+                if request.rounds > RETRY_ROUNDS_MAX {
                     self.uninterrupted = false;
                     continue;
                 }
@@ -490,7 +502,7 @@ impl Session {
                         let children = view.digests(self.salt, level, index)?;
                         Some(WalkItem { level, index, children })
                     });
-                    self.walk(items.collect())
+                    self.walk_message(items.collect())
                 }
                 RequestKind::List(left) => {
                     let parts: Vec<(u16, u16)> = left.iter().flatten().copied().collect();
@@ -499,11 +511,12 @@ impl Session {
                         let tags = if self.plan.full { Vec::new() } else { view.list(first, last) };
                         ListRange { first, last, tags }
                     });
-                    self.list(ranges.collect())
+                    self.list_message(ranges.collect())
                 }
             };
             if message_bytes(&message) > self.max_payload() {
-                // The ranges have been fragmented or have grown, so queue them for new requests.
+                // The retry no longer fits in one message, because its ranges were split or have gained
+                // records. Queue the ranges for new requests.
                 if let RequestKind::List(left) = request.requested {
                     self.lists.extend(left.into_iter().flatten());
                 }
@@ -515,19 +528,19 @@ impl Session {
         Some(messages)
     }
 
-    /// When the next request times out, or pacing allows a new one. New requests are ignored while the queues
-    /// are `backlogged`.
+    /// When the next request times out, or when the rate limit allows a new one. If the send or fetch queue
+    /// is `backlogged`, only timeouts count.
     pub fn deadline(&self, backlogged: bool) -> Mono {
         let requests = self.requests.values().map(|r| r.deadline);
         let held_back =
             self.requests.len() < self.window() && !(self.walks.is_empty() && self.lists.is_empty());
-        let held_back = (held_back || self.is_pass_done() && self.pass.has_later()) && !backlogged;
-        requests.chain(held_back.then(|| self.next_request())).min().unwrap_or(Mono::FAR)
+        let held_back = (held_back || self.is_pass_done() && self.pass.has_deferred_ranges()) && !backlogged;
+        requests.chain(held_back.then(|| self.next_request_at())).min().unwrap_or(Mono::FAR)
     }
 }
 
 /// Subtracts the buckets `from..=to` from the range `part`.
-fn without(part: (u16, u16), from: u16, to: u16) -> impl Iterator<Item = (u16, u16)> {
+fn subtract_range(part: (u16, u16), from: u16, to: u16) -> impl Iterator<Item = (u16, u16)> {
     let (first, last) = part;
     let apart = to < first || from > last || from > to;
     let below = (!apart && from > first).then(|| (first, from - 1));

@@ -1,13 +1,14 @@
 //! Schedules what is sent on streams, one frame at a time.
 //!
-//! Large records and messages are sent in parts as the budget allows, fewest remaining bytes first. Pages for
-//! joining members have their own rate limit. Both can also use the bulk budget, if there is one.
+//! Large records and messages are sent in parts as the bandwidth budget allows, fewest remaining bytes first.
+//! The pages of state that joining members download have their own rate limit. Both kinds of traffic can also
+//! use the bandwidth for bulk transfers, if the configuration provides any.
 
 use std::time::Duration;
 
-use super::stream::{Forwarding, QueuedItem, Sending, Stream};
+use super::stream::{OutgoingMessage, QueuedItem, Stream, UpstreamState};
 use super::wants::{BUSY_RETRY_DELAY, RETRY_DELAY};
-use super::{BACKLOG_TTL, QUEUE_MAX, StreamSource, Transfer, TransferAction};
+use super::{BACKLOG_TTL, QUEUED_MESSAGES_MAX, StreamSource, Transfer, TransferAction};
 use crate::bucket::Bucket;
 use crate::budget::{Budget, Class};
 use crate::output::StreamId;
@@ -15,13 +16,13 @@ use crate::record::{Record, RumorId, Tree};
 use crate::time::{Mono, Now};
 use crate::wire::{self, Framing, Message, Page, message_bytes};
 
-/// Maximum size of a PAGE frame, unless a single entry is larger.
+/// Maximum size of one page of the state that a joining member downloads, unless a single entry is larger.
 pub(super) const PAGE_BYTES: usize = 64 * 1024;
 
-/// The rate limit shared by all PULLs being served.
+/// The combined rate limit for all joining members that are downloading the state from this member.
 const PULL_BYTES_PER_SECOND: f64 = 10_000_000.0;
 
-/// The burst size of that rate limit.
+/// The burst size of the rate limit for state downloads ([`PULL_BYTES_PER_SECOND`]).
 const PULL_BURST_BYTES: f64 = 500_000.0;
 
 /// Lower bound on the part size for large records and messages.
@@ -31,11 +32,11 @@ const PART_BYTES_MIN: usize = 1_024;
 const PART_BYTES_MAX: usize = 16 * 1024;
 
 /// The share of the bandwidth that is guaranteed to large records and messages.
-const LARGE_SHARE: f64 = 1.0 / 8.0;
+const LARGE_RECORD_BANDWIDTH_SHARE: f64 = 1.0 / 8.0;
 
-/// The share of the budget's burst that is reserved for other traffic, once large records exceed their
-/// guaranteed share.
-const RESERVED_SHARE: f64 = 1.0 / 4.0;
+/// Once large records have used up their guaranteed bandwidth, they must leave this share of the budget's
+/// burst size for other traffic.
+const OTHER_TRAFFIC_BURST_SHARE: f64 = 1.0 / 4.0;
 
 /// Overhead of a frame that fits in one TCP segment: header, encryption, length, and the TCP and IP headers.
 const FRAME_OVERHEAD: usize = 96;
@@ -43,51 +44,54 @@ const FRAME_OVERHEAD: usize = 96;
 /// Bytes of a frame that fit in one TCP segment.
 const SEGMENT_BYTES: usize = 1_400;
 
-/// Bytes of the TCP and IP headers of each further segment.
+/// The size of the TCP and IP headers of each segment after the first of a frame.
 const SEGMENT_OVERHEAD: usize = 52;
 
-/// Maximum wait before a blocked stream rechecks the budget, because other traffic may use less than
-/// expected.
-const TOKEN_WAIT_MAX: Duration = Duration::from_millis(50);
+/// Maximum time before a stream that is waiting for bandwidth checks the budget again, because other traffic
+/// may use less than expected.
+const BANDWIDTH_WAIT_MAX: Duration = Duration::from_millis(50);
 
-const TOKEN_WAIT_MIN: Duration = Duration::from_millis(1);
+const BANDWIDTH_WAIT_MIN: Duration = Duration::from_millis(1);
 
-/// One in this many parts goes to the stream that has waited longest, regardless of its remaining bytes.
-const TURN_EVERY: u64 = 16;
+/// The stream with the fewest remaining bytes normally sends next. To prevent starvation, one in this many
+/// parts goes to the stream that has waited longest instead.
+const PARTS_PER_FAIR_PICK: u64 = 16;
 
-/// Creates the rate limiter shared by all PULLs being served.
+/// Creates the rate limiter that all state downloads from this member share.
 pub(super) fn pull_rate(now: Mono) -> Bucket {
     Bucket::new(PULL_BYTES_PER_SECOND, PULL_BURST_BYTES, now)
 }
 
 /// The rate limiter for the parts of large records and messages.
 #[derive(Default)]
-pub(super) struct LargeRate {
+pub(super) struct LargeRecordLimiter {
     bytes_per_second: f64,
-    /// Maximum size of a part: 1/32 s of bandwidth. Larger parts could make a single second far exceed the
-    /// limit.
+    /// Maximum size of a part: what the bandwidth can send in 1/32 s. With larger parts, the traffic within a
+    /// single second could far exceed the limit.
     part_bytes: usize,
-    /// The token bucket for the guaranteed share.
+    /// The token bucket for the share of the bandwidth that is guaranteed to large records and messages.
     share: Bucket,
 }
 
-impl LargeRate {
-    pub(super) fn new(bytes_per_second_max: u64, now: Mono) -> LargeRate {
+impl LargeRecordLimiter {
+    pub(super) fn new(bytes_per_second_max: u64, now: Mono) -> LargeRecordLimiter {
         let bytes_per_second = bytes_per_second_max as f64;
         let part_bytes = ((bytes_per_second / 32.0) as usize).clamp(PART_BYTES_MIN, PART_BYTES_MAX);
-        let mut share = Bucket::new(bytes_per_second * LARGE_SHARE, part_bytes as f64, now);
+        let mut share = Bucket::new(bytes_per_second * LARGE_RECORD_BANDWIDTH_SHARE, part_bytes as f64, now);
         share.left = 0.0;
-        LargeRate { bytes_per_second, part_bytes, share }
+        LargeRecordLimiter { bytes_per_second, part_bytes, share }
     }
 
-    /// The bytes that can be sent before a rejected receiver retries with another peer.
+    /// The number of bytes that this member can send in the time that a rejected requester waits before
+    /// asking another peer.
     fn bytes_until_retry(&self) -> usize {
         (self.bytes_per_second * RETRY_DELAY.as_secs_f64()) as usize
     }
 
-    /// Charges a part to the budget if enough of it is free, or else to the guaranteed share. If neither has
-    /// enough, returns how long to wait.
-    fn try_pay(
+    /// Pays for sending one part of a large record or message. Uses spare bandwidth if there is enough, and
+    /// otherwise the share that is guaranteed to large records. If neither suffices, returns how long to
+    /// wait.
+    fn try_spend(
         &mut self,
         now: Mono,
         budget: &mut Budget,
@@ -95,7 +99,7 @@ impl LargeRate {
         bytes: usize,
     ) -> Result<(), Duration> {
         self.share.fill(now);
-        let kept = (budget.burst_bytes() * RESERVED_SHARE) as usize;
+        let kept = (budget.burst_bytes() * OTHER_TRAFFIC_BURST_SHARE) as usize;
         let cost = wire_bytes(bytes);
         if budget.bulk_wait(now) == Some(Duration::ZERO) {
             budget.spend_bulk(now, cost);
@@ -113,10 +117,10 @@ impl LargeRate {
             return Ok(());
         }
         let lack = (bytes as f64 - self.share.left).max(0.0);
-        let own = Duration::from_secs_f64(lack / (self.bytes_per_second * LARGE_SHARE));
+        let own = Duration::from_secs_f64(lack / (self.bytes_per_second * LARGE_RECORD_BANDWIDTH_SHARE));
         let free = budget.available_at(now, class, cost + kept).since(now);
-        let bulk = budget.bulk_wait(now).unwrap_or(TOKEN_WAIT_MAX);
-        Err(own.min(free).min(bulk).clamp(TOKEN_WAIT_MIN, TOKEN_WAIT_MAX))
+        let bulk = budget.bulk_wait(now).unwrap_or(BANDWIDTH_WAIT_MAX);
+        Err(own.min(free).min(bulk).clamp(BANDWIDTH_WAIT_MIN, BANDWIDTH_WAIT_MAX))
     }
 }
 
@@ -133,15 +137,17 @@ enum NextStep {
     Nothing,
 }
 
-/// Sends a request or rejection immediately. It is never delayed, but its cost delays other traffic.
-fn control(now: Mono, budget: &mut Budget, message: Message) -> NextStep {
+/// Sends a short request or rejection immediately. The message never waits for bandwidth, but it is charged
+/// to the budget, which delays other traffic.
+fn send_control_message(now: Mono, budget: &mut Budget, message: Message) -> NextStep {
     budget.spend(now, Class::Repair, wire_bytes(message_bytes(&message)));
     NextStep::Frame(message)
 }
 
 impl Transfer {
-    /// Returns the next action for the engine. Every frame is charged to the budget, except pages: they have
-    /// their own 10 MB/s, and only the excess is charged as bulk traffic.
+    /// Returns the next action for the engine. Every frame is charged to the bandwidth budget, except the
+    /// pages of a state download. Pages have their own 10 MB/s, and only the excess is charged as bulk
+    /// traffic.
     pub fn poll_action(
         &mut self,
         now: Now,
@@ -151,14 +157,14 @@ impl Transfer {
         if let Some(action) = self.actions.pop_front() {
             return Some(action);
         }
-        while let Some(stream) = self.next_ready() {
+        while let Some(stream) = self.take_next_ready_stream() {
             let Some(mut s) = self.streams.remove(&stream) else { continue };
             let next = if s.open && !s.in_flight {
-                self.next(now, &mut s, budget, source)
+                self.next_step(now, &mut s, budget, source)
             } else {
                 NextStep::Nothing
             };
-            let action = self.act(now, stream, &mut s, next);
+            let action = self.apply_step(now, stream, &mut s, next);
             self.streams.insert(stream, s);
             if action.is_some() {
                 return action;
@@ -168,7 +174,13 @@ impl Transfer {
     }
 
     /// Applies a stream's next step to its state, and returns the resulting action.
-    fn act(&mut self, now: Now, stream: StreamId, s: &mut Stream, next: NextStep) -> Option<TransferAction> {
+    fn apply_step(
+        &mut self,
+        now: Now,
+        stream: StreamId,
+        s: &mut Stream,
+        next: NextStep,
+    ) -> Option<TransferAction> {
         match next {
             NextStep::Frame(message) => {
                 s.in_flight = true;
@@ -190,7 +202,7 @@ impl Transfer {
         }
     }
 
-    fn next(
+    fn next_step(
         &mut self,
         now: Now,
         s: &mut Stream,
@@ -200,7 +212,7 @@ impl Transfer {
         if let Some(at) = s.queue.iter().position(|o| matches!(o, QueuedItem::Control(_)))
             && let Some(QueuedItem::Control(message)) = s.queue.remove(at)
         {
-            return control(now.mono, budget, message);
+            return send_control_message(now.mono, budget, message);
         }
         let mut wait: Option<Duration> = None;
         for is_bulk in [!s.was_bulk, s.was_bulk] {
@@ -224,13 +236,13 @@ impl Transfer {
     fn next_bulk(&mut self, now: Mono, s: &mut Stream, budget: &mut Budget) -> NextStep {
         if let Some(wait) = s.bulk.as_ref().and_then(|_| budget.bulk_wait(now)).filter(|wait| !wait.is_zero())
         {
-            return NextStep::Wait(wait.max(TOKEN_WAIT_MIN));
+            return NextStep::Wait(wait.max(BANDWIDTH_WAIT_MIN));
         }
         let Some(messages) = s.bulk.take() else { return NextStep::Nothing };
         // A message takes two more bytes in a frame than in a datagram.
         budget.spend_bulk(now, wire_bytes(messages.iter().map(|m| message_bytes(m) + 2).sum()));
-        self.turns += 1;
-        s.turn = self.turns;
+        self.frames_sent += 1;
+        s.last_sent_frame = self.frames_sent;
         NextStep::Bulk(messages)
     }
 
@@ -243,9 +255,9 @@ impl Transfer {
     ) -> NextStep {
         let mut wait = None;
         if s.sending.is_none()
-            && let Some(refused) = self.begin_next(now, s, source)
+            && let Some(refused) = self.start_next_item(now, s, source)
         {
-            return control(now.mono, budget, refused);
+            return send_control_message(now.mono, budget, refused);
         }
         if s.sending.is_some() {
             match self.send_part(now, s, budget) {
@@ -257,10 +269,10 @@ impl Transfer {
         let Some((tree, from)) = s.pull_served else { return wait.map_or(NextStep::Nothing, NextStep::Wait) };
         let left = self.pull_rate.fill(now.mono);
         if left <= 0.0 && budget.bulk_wait(now.mono) != Some(Duration::ZERO) {
-            let pull_wait = Duration::from_secs_f64(-left / PULL_BYTES_PER_SECOND) + TOKEN_WAIT_MIN;
+            let pull_wait = Duration::from_secs_f64(-left / PULL_BYTES_PER_SECOND) + BANDWIDTH_WAIT_MIN;
             return NextStep::Wait(wait.map_or(pull_wait, |w| w.min(pull_wait)));
         }
-        let page = self.page(s, tree, from, source);
+        let page = self.next_page(s, tree, from, source);
         let bytes = message_bytes(&page);
         if left > 0.0 {
             self.pull_rate.left -= bytes as f64;
@@ -272,9 +284,15 @@ impl Transfer {
 
     /// Starts sending the stream's next queued record or message.
     ///
-    /// Returns BUSY if this member lacks the record, or still has much of it to send to another peer. The
-    /// requester then tries another announcer, such as that peer, which forwards the record as it arrives.
-    fn begin_next(&mut self, now: Now, s: &mut Stream, source: &mut dyn StreamSource) -> Option<Message> {
+    /// Returns a rejection (BUSY) if this member lacks the record, or still has much of it to send to another
+    /// peer. The requester then asks a different member that announced the record. That may be the other
+    /// peer, which can forward the record while it is still arriving.
+    fn start_next_item(
+        &mut self,
+        now: Now,
+        s: &mut Stream,
+        source: &mut dyn StreamSource,
+    ) -> Option<Message> {
         let (message, record, to, class) = match s.queue.pop_front()? {
             QueuedItem::Control(message) => return Some(message),
             QueuedItem::Push { to, message } => (message, None, Some(to), Class::Entries),
@@ -292,7 +310,7 @@ impl Transfer {
                 };
                 // Send all entries with this ID, because the requester cannot specify which one it lacks.
                 for record in source.id_collisions(id, &record) {
-                    if let Some(to) = s.peer.filter(|_| s.queue.len() < QUEUE_MAX) {
+                    if let Some(to) = s.peer.filter(|_| s.queue.len() < QUEUED_MESSAGES_MAX) {
                         s.queue.push_front(QueuedItem::Push { to, message: Message::Record { hop, record } });
                     }
                 }
@@ -307,32 +325,32 @@ impl Transfer {
             }
         };
         let mut bytes = Vec::new();
-        if message_bytes(&message) > self.large_rate.part_bytes
+        if message_bytes(&message) > self.large_record_limiter.part_bytes
             && !wire::encode_message(&message, &mut bytes, Framing::Frame)
         {
             self.metrics.dropped += 1;
             return None;
         }
-        s.sending = Some(Sending { message, record, upstream: None, to, class, bytes, sent: 0 });
+        s.sending = Some(OutgoingMessage { message, record, upstream: None, to, class, bytes, sent: 0 });
         None
     }
 
     /// Whether much of this record remains to be sent to another peer that is actively reading it.
     fn is_busy_sending(&self, now: Mono, id: RumorId) -> bool {
-        let threshold = self.large_rate.bytes_until_retry();
+        let threshold = self.large_record_limiter.bytes_until_retry();
         let taking = self.streams.values().filter(|s| now < s.active_at + BUSY_RETRY_DELAY);
         let mut sent = taking.filter_map(|s| s.sending.as_ref());
         sent.any(|s| s.record == Some(id) && (s.upstream.is_some() || s.remaining() > threshold))
     }
 
     /// Starts forwarding a record that is still arriving: first the buffered parts, then the rest as they
-    /// come. `busy` is sent if the upstream transfer fails.
-    fn start_forwarding(&self, id: RumorId, busy: &Message) -> Option<Sending> {
+    /// come. The rejection `busy` is sent if the record fails to arrive completely.
+    fn start_forwarding(&self, id: RumorId, busy: &Message) -> Option<OutgoingMessage> {
         let (&stream, from) = self.streams.iter().find(|(_, s)| s.arriving_record == Some(id))?;
-        Some(Sending {
+        Some(OutgoingMessage {
             message: busy.clone(),
             record: Some(id),
-            upstream: Some(Forwarding::From(stream)),
+            upstream: Some(UpstreamState::From(stream)),
             to: None,
             class: Class::Entries,
             bytes: from.parts.clone(),
@@ -340,12 +358,15 @@ impl Transfer {
         })
     }
 
-    /// Forwards bytes from the stream `from` to the peers that are fetching the same record from this member.
-    /// `upstream` is the new upstream state, or `None` if these are the last bytes.
-    pub(super) fn forward(&mut self, from: StreamId, bytes: &[u8], upstream: Option<Forwarding>) {
+    /// Forwards bytes that arrived on the stream `from` to the peers that are fetching the same record from
+    /// this member. `upstream` says whether more bytes will follow or the transfer has failed, and is `None`
+    /// if these are the last bytes.
+    pub(super) fn forward(&mut self, from: StreamId, bytes: &[u8], upstream: Option<UpstreamState>) {
         let ready = &mut self.ready;
         for (&stream, s) in &mut self.streams {
-            if let Some(sending) = s.sending.as_mut().filter(|s| s.upstream == Some(Forwarding::From(from))) {
+            if let Some(sending) =
+                s.sending.as_mut().filter(|s| s.upstream == Some(UpstreamState::From(from)))
+            {
                 sending.bytes.extend_from_slice(bytes);
                 sending.upstream.clone_from(&upstream);
                 ready.insert(stream);
@@ -354,10 +375,10 @@ impl Transfer {
     }
 
     /// Sends the next part of the current record or message, or all of it if it is short. Returns how long to
-    /// wait if the budget is exhausted.
+    /// wait if there is not enough bandwidth.
     fn send_part(&mut self, now: Now, s: &mut Stream, budget: &mut Budget) -> NextStep {
         let Some(mut sending) = s.sending.take() else { return NextStep::Nothing };
-        if sending.upstream == Some(Forwarding::Broken) {
+        if sending.upstream == Some(UpstreamState::Broken) {
             s.queue.push_front(QueuedItem::Control(sending.message));
             return NextStep::Frame(Message::Part { last: true, bytes: Vec::new().into() });
         }
@@ -367,16 +388,19 @@ impl Transfer {
             s.sending = Some(sending);
             return NextStep::Nothing;
         }
-        let bytes =
-            if whole { message_bytes(&sending.message) } else { left.min(self.large_rate.part_bytes) };
-        if let Err(wait) = self.large_rate.try_pay(now.mono, budget, sending.class, bytes) {
+        let bytes = if whole {
+            message_bytes(&sending.message)
+        } else {
+            left.min(self.large_record_limiter.part_bytes)
+        };
+        if let Err(wait) = self.large_record_limiter.try_spend(now.mono, budget, sending.class, bytes) {
             let lasting = self.backlog.filter(|(_, latest)| now.mono.since(*latest) <= BACKLOG_TTL);
             self.backlog = Some((lasting.map_or(now.mono, |(since, _)| since), now.mono));
             s.sending = Some(sending);
             return NextStep::Wait(wait);
         }
-        self.turns += 1;
-        s.turn = self.turns;
+        self.frames_sent += 1;
+        s.last_sent_frame = self.frames_sent;
         let last = whole || (bytes == left && sending.upstream.is_none());
         if last && sending.record.is_some() {
             self.metrics.records_sent += 1;
@@ -397,17 +421,19 @@ impl Transfer {
     ///
     /// Occasionally picks the stream that has waited longest instead, so that small records cannot starve a
     /// large one.
-    fn next_ready(&mut self) -> Option<StreamId> {
-        let by_turn = self.turns.is_multiple_of(TURN_EVERY);
+    fn take_next_ready_stream(&mut self) -> Option<StreamId> {
+        let by_turn = self.frames_sent.is_multiple_of(PARTS_PER_FAIR_PICK);
         let key = |id: &StreamId| {
-            self.streams.get(id).map_or((0, 0), |s| (if by_turn { 0 } else { s.remaining() }, s.turn))
+            self.streams
+                .get(id)
+                .map_or((0, 0), |s| (if by_turn { 0 } else { s.remaining() }, s.last_sent_frame))
         };
         let next = self.ready.iter().copied().min_by_key(|id| (key(id), *id))?;
         self.ready.remove(&next);
         Some(next)
     }
 
-    fn page(&mut self, s: &mut Stream, tree: Tree, from: u64, source: &mut dyn StreamSource) -> Message {
+    fn next_page(&mut self, s: &mut Stream, tree: Tree, from: u64, source: &mut dyn StreamSource) -> Message {
         let page: Page = source.page(tree, from, self.page_bytes_max);
         s.pull_served = (!page.last && page.next > from).then_some((tree, page.next));
         self.metrics.pages_sent += 1;

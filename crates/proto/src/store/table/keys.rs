@@ -1,15 +1,16 @@
 //! The sorted index of the keys that have a value: a three-level B+ tree. Its leaves hold only key hashes,
 //! and the keys themselves are read from the pages.
 
-use super::heads::{GROWTH, Heads, insert_at, remove_at};
+use super::heads::{GROWTH_STEP, Heads, insert_at, remove_at};
 use super::pages::{Pages, Row};
 use crate::entry::NAMESPACED;
 
 /// Maximum keys per leaf, and leaves per branch. The root is unbounded: 16 million keys need at most a
 /// thousand branches.
-const NODE_MAX: usize = if cfg!(test) { 8 } else { 256 };
+const NODE_ITEMS_MAX: usize = if cfg!(test) { 8 } else { 256 };
 
-/// The keys that have a value, in sorted order. The pages hold an entry for each.
+/// A sorted index of the keys that have a value. It stores only key hashes, and reads the keys from
+/// [`Pages`].
 #[derive(Default)]
 pub(in crate::store) struct Keys {
     root: Branch<Branch<Leaf>>,
@@ -18,20 +19,20 @@ pub(in crate::store) struct Keys {
     pub namespaced: usize,
 }
 
-/// A range of consecutive keys.
+/// A leaf of the B+ tree: the hashes of consecutive keys, in key order.
 #[derive(Default)]
 struct Leaf {
     heads: Heads,
     key_hashes: Vec<u64>,
 }
 
-/// An inner node with consecutive children.
+/// An inner node of the B+ tree, with its children in key order.
 #[derive(Default)]
 struct Branch<T> {
     /// Separator keys: `bounds[i]` is greater than every key in `children[i]`, and at most the first key in
     /// `children[i + 1]`.
     bounds: Vec<Box<[u8]>>,
-    /// The heads of `bounds`.
+    /// Four bytes of each key in `bounds`, to speed up searches.
     heads: Heads,
     children: Vec<T>,
 }
@@ -41,9 +42,9 @@ fn key_of(pages: &Pages, key_hash: u64) -> &[u8] {
 }
 
 impl Leaf {
-    /// How many of its keys are less than `key`.
+    /// The number of keys in this leaf that are less than `key`.
     fn count_below(&self, key: &[u8], pages: &Pages) -> usize {
-        let ties = self.heads.ties(key);
+        let ties = self.heads.tied_range(key);
         let tied = &self.key_hashes[ties.clone()];
         // Fast path for keys that are inserted in ascending order.
         if tied.last().is_none_or(|&last| key_of(pages, last) < key) {
@@ -60,7 +61,7 @@ impl Leaf {
     /// Moves the keys from index `at` onward to a new leaf, and returns it with its separator key.
     fn split(&mut self, at: usize, pages: &Pages) -> (Box<[u8]>, Leaf) {
         let key_hashes = self.key_hashes.split_off(at);
-        self.key_hashes.shrink_to(at + GROWTH);
+        self.key_hashes.shrink_to(at + GROWTH_STEP);
         let heads = self.heads.part(at..at + key_hashes.len(), |i| key_of(pages, key_hashes[i]));
         self.heads = self.heads.part(0..at, |i| key_of(pages, self.key_hashes[i]));
         (key_of(pages, key_hashes[0]).into(), Leaf { heads, key_hashes })
@@ -70,7 +71,7 @@ impl Leaf {
 impl<T: Default> Branch<T> {
     /// The index of the child to which a key belongs.
     fn index_of(&self, key: &[u8]) -> usize {
-        let ties = self.heads.ties(key);
+        let ties = self.heads.tied_range(key);
         ties.start + self.bounds[ties].partition_point(|bound| **bound <= *key)
     }
 
@@ -111,7 +112,7 @@ impl<T: Default> Branch<T> {
 }
 
 impl Keys {
-    /// Adds a key. The pages must hold it under this hash.
+    /// Adds a key to the index. `pages` must already contain the key's entry under `key_hash`.
     pub fn insert(&mut self, key: &[u8], key_hash: u64, pages: &Pages) {
         let (branch_at, is_last_branch, branch) = self.root.child_mut(key);
         let (leaf_at, is_last_leaf, leaf) = branch.child_mut(key);
@@ -122,24 +123,24 @@ impl Keys {
         self.len += 1;
         self.namespaced += usize::from(key.starts_with(NAMESPACED));
         leaf.insert(at, key, key_hash);
-        if leaf.key_hashes.len() <= NODE_MAX {
+        if leaf.key_hashes.len() <= NODE_ITEMS_MAX {
             return;
         }
         // Split at the end when appending, so that ascending inserts leave full leaves.
-        let is_appended = is_last_branch && is_last_leaf && at == NODE_MAX;
-        let upper = leaf.split(if is_appended { NODE_MAX } else { NODE_MAX / 2 }, pages);
+        let is_appended = is_last_branch && is_last_leaf && at == NODE_ITEMS_MAX;
+        let upper = leaf.split(if is_appended { NODE_ITEMS_MAX } else { NODE_ITEMS_MAX / 2 }, pages);
         branch.insert_after(leaf_at, upper);
-        if branch.children.len() > NODE_MAX {
+        if branch.children.len() > NODE_ITEMS_MAX {
             let upper = branch.split();
             self.root.insert_after(branch_at, upper);
         }
     }
 
-    /// Removes a key, if it is listed.
+    /// Removes a key from the index, if it is present.
     pub fn remove(&mut self, key: &[u8], key_hash: u64) {
         let (branch_at, _, branch) = self.root.child_mut(key);
         let (leaf_at, _, leaf) = branch.child_mut(key);
-        if let Some(at) = leaf.heads.ties(key).find(|&at| leaf.key_hashes[at] == key_hash) {
+        if let Some(at) = leaf.heads.tied_range(key).find(|&at| leaf.key_hashes[at] == key_hash) {
             leaf.heads.remove(at);
             remove_at(&mut leaf.key_hashes, at);
             self.len -= 1;

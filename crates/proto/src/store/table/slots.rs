@@ -7,9 +7,9 @@ use std::ops::RangeInclusive;
 
 /// The table grows when more than 7 of 8 slots are used, and then has 4 slots for every 3 key hashes.
 const LOAD_MAX: (usize, usize) = (7, 8);
-const LOAD_NEW: (usize, usize) = (3, 4);
-/// Spare slots after the last home, for key hashes that collisions push past the end.
-const OVERFLOW: usize = 8;
+const LOAD_AFTER_GROWTH: (usize, usize) = (3, 4);
+/// Spare slots at the end of the table, for key hashes that collisions push past the last regular slot.
+const OVERFLOW_SLOTS: usize = 8;
 /// Maximum linear probes before a lookup falls back to binary search.
 const PROBES_MAX: usize = 16;
 
@@ -33,13 +33,14 @@ impl Slot {
     }
 }
 
-/// Maps key hashes to row offsets. Used slots are sorted by key hash, and no empty slot lies between a key
-/// hash and its home.
+/// An ordered hash table from key hashes to row offsets. Used slots are sorted by key hash, and no empty slot
+/// lies between a key hash and its preferred (*home*) slot.
 pub(super) struct Slots {
     slots: Vec<Slot>,
     range: RangeInclusive<u64>,
     homes: usize,
-    /// Homes per key hash, as a fixed-point number with 64 fractional bits.
+    /// The factor that maps a key hash's position in `range` to its preferred slot. A fixed-point number with
+    /// 64 fractional bits.
     scale: u128,
     len: usize,
 }
@@ -47,13 +48,13 @@ pub(super) struct Slots {
 impl Slots {
     /// Builds a table for `range` with capacity for `len` key hashes, and fills it from `sorted`.
     pub fn of(range: RangeInclusive<u64>, len: usize, sorted: impl Iterator<Item = (u64, u32)>) -> Slots {
-        let homes = len * LOAD_NEW.1 / LOAD_NEW.0 + 2;
+        let homes = len * LOAD_AFTER_GROWTH.1 / LOAD_AFTER_GROWTH.0 + 2;
         let scale = ((homes as u128) << 64) / (u128::from(range.end() - range.start()) + 1);
-        let mut slots = Vec::with_capacity(homes + OVERFLOW);
+        let mut slots = Vec::with_capacity(homes + OVERFLOW_SLOTS);
         slots.resize(homes, EMPTY);
         let (mut table, mut next) = (Slots { slots, range, homes, scale, len: 0 }, 0);
         sorted.for_each(|(key_hash, offset)| {
-            let at = table.home(key_hash).max(next);
+            let at = table.home_slot(key_hash).max(next);
             match table.slots.get_mut(at) {
                 Some(slot) => *slot = Slot { key_hash, offset },
                 None => table.push(Slot { key_hash, offset }),
@@ -71,22 +72,22 @@ impl Slots {
         self.range.clone()
     }
 
-    fn home(&self, key_hash: u64) -> usize {
+    fn home_slot(&self, key_hash: u64) -> usize {
         ((u128::from(key_hash.saturating_sub(*self.range.start())) * self.scale) >> 64) as usize
     }
 
-    /// Reads the home slot of this key hash to prefetch it. The returned value has no meaning.
+    /// Loads the preferred slot of this key hash into the CPU cache. The returned value has no meaning.
     pub fn peek(&self, key_hash: u64) -> u32 {
-        self.slots.get(self.home(key_hash)).map_or(0, |slot| slot.offset)
+        self.slots.get(self.home_slot(key_hash)).map_or(0, |slot| slot.offset)
     }
 
     /// The index of the slot that holds this key hash, or where it would be inserted.
     fn seek(&self, key_hash: u64) -> usize {
-        let home = self.home(key_hash);
+        let home = self.home_slot(key_hash);
         let tail = self.slots.get(home..).unwrap_or_default();
         let is_before = |slot: &Slot| key_hash > { slot.key_hash };
-        // A joining member receives entries in key hash order, so they crowd into a few homes of its last
-        // page.
+        // Fall back to binary search if the probe sequence is long. That happens on a joining member: it
+        // receives entries in key hash order, so they crowd into a few slots of its last page.
         let near = tail.iter().take(PROBES_MAX).take_while(|slot| is_before(slot)).count();
         home + if near < PROBES_MAX { near } else { tail.partition_point(is_before) }
     }
@@ -131,7 +132,7 @@ impl Slots {
 
     fn push(&mut self, slot: Slot) {
         if self.slots.len() == self.slots.capacity() {
-            self.slots.reserve_exact(OVERFLOW.max(self.slots.len() - self.homes));
+            self.slots.reserve_exact(OVERFLOW_SLOTS.max(self.slots.len() - self.homes));
         }
         self.slots.push(slot);
     }
@@ -140,7 +141,7 @@ impl Slots {
     pub fn remove(&mut self, key_hash: u64) -> Option<u32> {
         let (mut gap, offset) = self.find(key_hash)?;
         while let Some(&next) =
-            self.slots.get(gap + 1).filter(|next| next.is_used() && self.home(next.key_hash) <= gap)
+            self.slots.get(gap + 1).filter(|next| next.is_used() && self.home_slot(next.key_hash) <= gap)
         {
             self.slots[gap] = next;
             gap += 1;
