@@ -12,7 +12,8 @@ use crate::context::CONTEXT_TOPIC;
 /// Bytes reserved for the authentication tag or checksum that sealing appends.
 const TAG_BYTES: usize = 16;
 
-/// Identifies a chunk. It is authenticated together with the chunk's content, but not encrypted.
+/// Identifies a chunk by its sender and its range of message numbers. These fields are authenticated together
+/// with the chunk's content, but not encrypted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ChunkName {
     /// The member that wrote the chunk.
@@ -34,8 +35,8 @@ impl ChunkName {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Malformed;
 
-/// Encrypts and decrypts chunks with the host's keys. A sender seals each number once, so `first` may serve
-/// as a nonce.
+/// Encrypts and decrypts chunks with the host's keys. A sender never encrypts the same message number twice,
+/// so [`ChunkName::first`] can serve as the nonce.
 pub trait Seal {
     /// Encrypts `text` in place and appends the tag that authenticates it.
     fn seal(&self, name: &ChunkName, text: &mut Vec<u8>);
@@ -43,7 +44,7 @@ pub trait Seal {
     fn open<'a>(&self, name: &ChunkName, sealed: &'a [u8], space: &'a mut Vec<u8>) -> Option<&'a [u8]>;
 }
 
-/// A sealed chunk, as it is retained and sent.
+/// An encrypted batch of consecutive broadcasts from one sender, as it is stored and sent.
 #[derive(PartialEq, Eq, Debug)]
 pub struct Chunk {
     pub name: ChunkName,
@@ -51,7 +52,8 @@ pub struct Chunk {
     pub sealed: Vec<u8>,
     /// When the sender wrote the chunk, by this member's clock.
     pub(crate) created_at: Mono,
-    /// Hashes of the chunk's topics; empty for chunks of other members.
+    /// Hashes of the chunk's topics. Empty for another member's chunk, unless this member may have to relay
+    /// it.
     pub(crate) topics: Vec<u32>,
 }
 
@@ -61,7 +63,7 @@ pub fn topic_hash(topic: &str) -> u32 {
     topic.bytes().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }
 
-/// The chunk that is being written.
+/// Collects broadcasts in plaintext until they are encrypted as one chunk.
 #[derive(Default)]
 pub struct ChunkBuilder {
     text: Vec<u8>,

@@ -1,5 +1,5 @@
-//! Trace context that travels with a message (`O1` to `O3` in `docs/protocol/tracing.md`). It is opaque here;
-//! JavaScript validates it.
+//! The trace context that travels with a message (`O1` to `O3` in `docs/protocol/tracing.md`). This crate
+//! treats the context as opaque bytes; JavaScript validates it.
 //!
 //! ```text
 //! envelope   context (u16 length) | topic (u16 length, UTF-8) | payload
@@ -7,16 +7,16 @@
 
 use hearsay_proto::wire::{Sink, TOPIC_BYTES_MAX};
 
-/// The reserved topic of an envelope, and of the context that precedes a message in a chunk. User topics
-/// cannot have this form.
+/// The reserved topic that marks a trace context. In a chunk, a message with this topic holds the context of
+/// the next message. A direct message with this topic is an [`envelope`]. User topics cannot have this form.
 pub const CONTEXT_TOPIC: &str = "\0hearsay/context\0";
 /// Maximum context length in bytes. A longer context is omitted from its message.
 pub const CONTEXT_BYTES_MAX: usize = 16_384;
 /// Maximum context length that members without the `READS_LONG_CONTEXT` capability accept.
 const SHORT_BYTES_MAX: usize = 1_024;
 
-/// Truncates a context at a line break to a length that every release accepts. JavaScript puts the baggage
-/// last, so the trace itself survives.
+/// Truncates a trace context at a line break, to a length that every release accepts. JavaScript puts the
+/// baggage header last, so the trace headers survive.
 pub fn shortened(context: &[u8]) -> &[u8] {
     if context.len() <= SHORT_BYTES_MAX {
         return context;
@@ -25,8 +25,8 @@ pub fn shortened(context: &[u8]) -> &[u8] {
     end.and_then(|end| context.get(..=end)).unwrap_or_default()
 }
 
-/// Chooses between two consecutive contexts in a chunk: `first` if `second` is only its shortened form,
-/// otherwise `second` (`O3`).
+/// Chooses between two consecutive trace contexts in a chunk (`O3`). A sender follows a long context with a
+/// shortened copy for older releases. Returns `first` if `second` is that copy, and otherwise `second`.
 pub fn longer<'a>(first: &'a [u8], second: &'a [u8]) -> &'a [u8] {
     if first.len() > SHORT_BYTES_MAX && shortened(first) == second { first } else { second }
 }
@@ -36,7 +36,8 @@ pub fn is_sendable(context: &[u8]) -> bool {
     (1..=CONTEXT_BYTES_MAX).contains(&context.len())
 }
 
-/// Truncates a received context to one byte over the limit, which bounds memory and still fails validation.
+/// Truncates an oversized trace context to one byte more than the limit. This bounds its memory, while
+/// validation still rejects it as too long.
 pub fn bounded(context: &[u8]) -> &[u8] {
     context.get(..=CONTEXT_BYTES_MAX).unwrap_or(context)
 }
@@ -52,12 +53,13 @@ pub fn envelope(context: &[u8], topic: &str, payload: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Bytes added to an envelope when a request is retried as a reliable message: kind, number and topic.
+/// Bytes by which a traced request grows when it is retried as a reliable message, which adds a kind, a
+/// number and a topic.
 const RETRY_OVERHEAD_BYTES: usize = 11 + CONTEXT_TOPIC.len();
 
-/// Wraps a direct message in an envelope, with the [`shortened`] context if the full one does not fit.
-/// Returns `None` if the envelope would still exceed `bytes_max` or hide an invalid topic, so that tracing
-/// never changes the outcome of a call.
+/// Encodes a direct message and its trace context as one payload, using the [`shortened`] context if
+/// necessary. Returns `None` if the result would exceed `bytes_max`, or if the topic or context is invalid.
+/// The caller then sends the message without a context, so that tracing never changes the outcome of a call.
 pub fn wrap(context: &[u8], topic: &str, payload: &[u8], bytes_max: usize) -> Option<Vec<u8>> {
     let is_topic_valid = (1..=TOPIC_BYTES_MAX).contains(&topic.len());
     let fits =

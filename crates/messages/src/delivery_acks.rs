@@ -8,13 +8,15 @@ use hearsay_base::Backoff;
 use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
-/// Maximum concurrent waits; further ones are rejected.
+/// Maximum number of calls that may wait concurrently for the delivery of a broadcast. Further calls are
+/// rejected.
 pub const WAITS_MAX: usize = 1_024;
 /// Maximum members polled per 20 ms tick, which covers 1,000 members in half a second.
 const POLLS_MAX: usize = 50;
-/// Intervals between polls of one member.
+/// Backoff between polls of one member for its position in this member's log.
 const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
-/// Wait IDs start here, so that they never collide with those of waits for state keys.
+/// IDs of delivery waits start here. Waits for the replication of a state key are reported by the same event,
+/// so the two ranges of IDs must not overlap.
 const FIRST_WAIT_ID: u64 = 1 << 52;
 
 struct Wait {
@@ -41,7 +43,7 @@ impl DeliveryAcks {
     pub fn wait(&mut self, number: u64, members: BTreeSet<MemberId>, until: Mono) -> u64 {
         self.last_id += 1;
         let wait = FIRST_WAIT_ID + self.last_id;
-        // The sender itself holds the message.
+        // The total includes this member, which already has the message.
         let of = members.len() as u64 + 1;
         self.polls.retain(|id, _| !members.contains(id));
         self.waits.insert(wait, Wait { number, missing: members, counted: 1, of, until });
@@ -65,8 +67,9 @@ impl DeliveryAcks {
         self.waits.is_empty()
     }
 
-    /// Records that a peer has reached position `next` in this member's log. It does not count as having a
-    /// message for which `has_missed` is true. Returns true if a wait is complete.
+    /// Records that the peer `from` has passed all messages before `next` in this member's log. `has_missed`
+    /// identifies messages that were dropped for the peer, which do not count as delivered. Returns true if
+    /// any wait is complete.
     pub fn record_position(&mut self, from: MemberId, next: u64, has_missed: impl Fn(u64) -> bool) -> bool {
         let mut is_complete = false;
         for wait in self.waits.values_mut().filter(|wait| wait.number < next) {

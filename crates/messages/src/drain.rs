@@ -1,6 +1,6 @@
-//! Draining on a graceful leave (`M22`). The member's broadcasts must arrive before its leave is announced,
-//! because peers request no repairs from a member that has left. Peers that are too slow are sent the end of
-//! the log, so that they can report what they lost.
+//! Delivers a member's last broadcasts during its graceful leave (`M22`). They must arrive before the leave
+//! is announced, because peers do not request missing messages from a member that has left. Peers that lag
+//! behind are sent the log's final position, so that they can report how many messages they lost.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use hearsay_proto::messenger_interface::ToEngine;
 use crate::delivery_acks::DeliveryAcks;
 use crate::ring::Ring;
 
-/// Interval at which peers that lack broadcasts are sent the end of the log.
+/// Interval at which a leaving member reports its log's final position to peers that still lack broadcasts.
 const NOTIFY_INTERVAL: Duration = Duration::from_millis(100);
-/// How many times all peers are notified of broadcasts made after the leave was announced, so that they can
-/// report a loss. The notice is an unacknowledged datagram.
+/// How many times a leaving member notifies all peers of broadcasts that it made after announcing its leave.
+/// The notice lets peers detect a loss, and is repeated because it is an unacknowledged datagram.
 const LATE_NOTICES: u32 = 3;
 
 pub struct Drain {
@@ -23,12 +23,14 @@ pub struct Drain {
     until: Mono,
     /// Whether peers may still lack broadcasts.
     is_draining: bool,
-    /// The log position being waited for, and the ID of the delivery wait.
+    /// The position in this member's log that all peers must reach, and the ID of that wait in
+    /// [`DeliveryAcks`].
     wait: Option<(u64, u64)>,
     notify_at: Mono,
-    /// The end of the log that peers were last notified of, and how many notices remain.
+    /// The log position that was last reported to the peers, and how many more times it must be reported.
     notified: (u64, u32),
-    /// Whether the exchange is busy, and whether other frames are still queued.
+    /// Whether requests, queries or reliable messages are still in progress, and whether frames are still
+    /// queued for writing.
     is_answering: bool,
     is_writing: bool,
 }
@@ -36,16 +38,17 @@ pub struct Drain {
 /// What a leaving member must do next so that all peers get its log.
 #[derive(Default)]
 pub struct Step {
-    /// A delivery wait has started, so all skipped ranges must be reported to the peers.
+    /// The member has just started waiting for acknowledgements. Peers can only acknowledge filtered-out
+    /// messages that they know of, so these must be reported now.
     pub begins: bool,
-    /// The peers that must be sent the end of the log.
+    /// The peers that must be sent the final position of this member's log.
     pub targets: Vec<MemberId>,
     /// All peers have the log, or the drain has timed out.
     pub is_over: bool,
 }
 
 impl Drain {
-    /// Starts a drain. `end` is the current end of this member's log.
+    /// Starts waiting for peers to receive this member's log, whose current end is `end`.
     pub fn new(now: Mono, timeout: Duration, is_draining: bool, end: u64) -> Drain {
         let (announce_by, until, notify_at, notified) =
             (now + timeout / 2, now + timeout, now + NOTIFY_INTERVAL, (end, 0));
@@ -98,18 +101,20 @@ impl Drain {
         ring.others().collect()
     }
 
-    /// Whether queued frames may still be useful to peers.
+    /// Whether the leave timeout has not expired yet, so that writing queued frames is still worthwhile.
     pub fn may_write(&self, now: Mono) -> bool {
         self.until > now
     }
 
-    /// Records whether frames are queued. Returns the update for the engine, if that changed.
+    /// Records whether frames are queued for writing. After a change, returns the message that tells the
+    /// gossip engine whether this member is still busy.
     pub fn set_writing(&mut self, writes: bool) -> Option<ToEngine> {
         let is_new = std::mem::replace(&mut self.is_writing, writes) != writes;
         is_new.then_some(ToEngine::Busy(writes || self.is_answering))
     }
 
-    /// Records whether the exchange is busy. Returns the update for the engine.
+    /// Records whether requests, queries or reliable messages are in progress. Returns the message that tells
+    /// the gossip engine whether this member is still busy.
     pub fn set_answering(&mut self, answers: bool) -> ToEngine {
         self.is_answering = answers;
         ToEngine::Busy(answers || self.is_writing)

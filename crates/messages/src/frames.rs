@@ -17,13 +17,14 @@ use crate::skipped::{SKIPPED_MAX, Skipped};
 
 /// The datagram message kinds that are reserved for the messenger.
 pub const KINDS: std::ops::RangeInclusive<u8> = 32..=39;
-/// Maximum logs in one HELD. With header and tag, they fit the smallest configurable datagram of 1,200 B.
+/// Maximum number of log positions in one HELD datagram. With the header and the authentication tag, this
+/// many fit the smallest configurable datagram of 1,200 B.
 pub const HELD_MAX: usize = 72;
-/// A special sender in REPEAT, which requests the receiver's positions in all logs. `next` is then the
-/// requester's uptime in milliseconds.
+/// A wildcard for the `sender` of a REPEAT datagram. Instead of a retransmission, it requests the receiver's
+/// positions in all logs. The field `next` then holds the requester's uptime in milliseconds.
 pub const ALL_SENDERS: MemberId = MemberId(u64::MAX);
 
-/// Number of 32-bit words in an `Interest` filter: 128 KiB.
+/// Number of 32-bit words in the Bloom filter of subscribed topics, which thus takes 128 KiB.
 pub const WORDS: usize = 1 << 15;
 
 /// The frame that precedes a chunk on a stream.
@@ -32,18 +33,19 @@ pub struct ChunkHead {
     pub name: ChunkName,
     /// Length of the sealed chunk in bytes.
     pub bytes: u32,
-    /// Messages from this number up to the chunk were filtered out for the receiver, so they are not a gap.
+    /// The sender filtered out the messages from this number up to the chunk, because the receiver does not
+    /// subscribe to them. The receiver must not treat them as missing.
     pub base: u64,
     /// Age of the chunk when it is sent.
     pub age_ms: u32,
-    /// If the chunk is replayed for a new subscription: the topic's hash, and the turn (sequence number) of
-    /// its TOPIC frame.
+    /// Set if the chunk is replayed for a new subscription. Holds the topic's hash and the sequence number of
+    /// the subscription.
     pub again: Option<(u32, u32)>,
-    /// The part of the ring to which the receiver must forward the chunk.
+    /// The range of member IDs to which the receiver must relay the chunk, if any.
     pub span: Option<Span>,
 }
 
-/// A chunk that a frame has announced, and that the host must read next.
+/// Describes an encrypted chunk that follows a CHUNK frame, and that the host must read next from the stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Announced {
     /// Length of the sealed chunk in bytes, already checked against the limit.
@@ -52,7 +54,7 @@ pub struct Announced {
 }
 
 impl Announced {
-    /// The identity of the announced chunk.
+    /// The sender and the message numbers of the announced chunk.
     pub fn name(&self) -> ChunkName {
         self.head.name
     }
@@ -73,36 +75,38 @@ layout! {
 }
 
 messages! {
-    /// What an INTEREST frame covers.
+    /// Tells a sender how to interpret the topic filter that a relay reports in an INTEREST frame.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum Scope {
         /// Carries no topics, and is ignored. Only older releases send it.
         0 Unknown,
-        /// The frame lists the topics of the subscriber's block.
+        /// The filter holds the topics of the relay and of the members that it relays to.
         1 Block,
-        /// The subscriber's block needs every chunk.
+        /// The relay's members have too many topics for the filter, so the relay needs every chunk.
         2 All,
     }
 }
 
 messages! {
-    /// A decoded frame.
+    /// A decoded frame of a message stream.
     #[derive(Clone, PartialEq, Debug)]
     pub enum Head<'a> {
         /// The first frame from the member that opened the stream.
         1 Hello,
-        /// The response to HELLO. Like all frames from the receiver, it travels in the reverse direction.
+        /// The response to HELLO, with the receiver's uptime, the next message number that it expects, and
+        /// its subscriptions.
         2 Welcome { uptime_ms: u64, next: Option<u64> as Known, topics: Vec<u32> as Rest },
         /// Receiver to sender: subscribes to a topic, or unsubscribes.
         3 Topic { wanted: bool, topic: u32, turn: u32, since: u64 },
-        /// A chunk follows.
+        /// Announces an encrypted chunk, which follows this frame on the stream.
         4 Chunk(head: ChunkHead),
         /// The sender dropped `lost` messages before `until`, because the receiver was too slow.
         5 Lost { sender: MemberId, until: u64, lost: u64 },
         /// The messages in `base..until` of the sender's log were filtered out for the receiver.
         6 Mark { base: u64, until: u64 },
-        /// Acknowledges the TOPIC frame with this turn: its replay is complete. Older releases also open each
-        /// stream with the reserved turn `u32::MAX` and the topic `0x796e_616d`, which match no subscription.
+        /// Acknowledges the subscription with the sequence number `turn`, after the sender has replayed its
+        /// messages of that topic. Older releases also open each stream with `turn` set to `u32::MAX` and the
+        /// topic `0x796e_616d`, which match no subscription.
         7 Answered { topic: u32, turn: u32 },
         /// A message to one member.
         8 Direct {
@@ -112,12 +116,12 @@ messages! {
             topic: &'a str as U16<TOPIC_BYTES_MAX>,
             payload: &'a [u8] as Rest,
         },
-        /// The starting number for a receiver that does not know this sender's log.
+        /// Tells a receiver that is new to the log of `sender` at which message number to start reading.
         9 Begin { sender: MemberId, next: u64 },
-        /// The response to REPEAT is complete: there are no more chunks of this sender from the requested
-        /// number on.
+        /// Completes a retransmission of the log of `sender` that was requested from number `next`. No
+        /// further chunks follow for that request.
         10 End { sender: MemberId, next: u64 },
-        /// Receiver to sender: further subscriptions, in addition to those in its WELCOME.
+        /// Receiver to sender: further subscriptions, in addition to those sent when the stream opened.
         11 Topics(topics: Vec<u32> as Rest),
         /// Lists the topics of messages that were filtered out for the receiver. See `Skipped`.
         12 Skipped {
@@ -128,7 +132,8 @@ messages! {
             [span]: Span,
             [topics]: Vec<u32> as Rest<SKIPPED_MAX>,
         } if base <= until => Order,
-        /// Receiver to sender: words of an `Interest`, each with its index.
+        /// Relay to sender: updates the Bloom filter of topics that the relay needs. Each 32-bit word of the
+        /// filter comes with its index.
         13 Interest { scope: Scope, words: Vec<(u16, u32)> as Rest }
             if words.iter().all(|(word, _)| usize::from(*word) < WORDS) => Position,
     }
@@ -140,7 +145,7 @@ messages! {
     pub enum DatagramMessage {
         /// The sending member's position in each listed log: it has all messages before that number.
         32 Held(logs: Vec<(MemberId, u64)> as Rest),
-        /// Requests a HELD for the sender's log.
+        /// Asks the receiver to report, in a `Held` datagram, its position in the requester's log.
         33 AskHeld,
         /// Requests a retransmission of the log of `sender`, from number `next` or else from the requester's
         /// start time.
@@ -171,7 +176,7 @@ pub fn hello() -> Vec<u8> {
     Head::Hello.encode()
 }
 
-/// Encodes a SKIPPED frame for the log of `sender`.
+/// Encodes a SKIPPED frame, which tells a peer which messages of `sender` were filtered out for it.
 pub fn skipped(sender: MemberId, skipped: Skipped) -> Vec<u8> {
     let Skipped { base, until, topics, span } = skipped;
     let topics = topics.map(|topics| topics.into_iter().collect());

@@ -10,7 +10,7 @@ use hearsay_proto::output::Event;
 use crate::chunk::Seal;
 use crate::exchange::ExchangeEvent;
 
-/// Receives the delivered messages, in order.
+/// Receives the messages that the messenger delivers to the application, in each sender's order.
 pub trait Sink {
     /// Delivers a message of a subscribed topic.
     fn message(&mut self, from: &str, topic: &str, payload: &[u8]);
@@ -19,7 +19,7 @@ pub trait Sink {
         let _ = context;
         self.message(from, topic, payload);
     }
-    /// An event about an inbound or outbound request.
+    /// Delivers an event about an inbound or outbound RPC request.
     fn exchange_event(&mut self, event: ExchangeEvent<'_>) {
         let _ = event;
     }
@@ -37,9 +37,11 @@ pub struct Delivery<'a> {
 pub struct Published {
     /// Number of the message in this member's log.
     pub number: u64,
-    /// The slowest member has a large backlog. The caller should wait for [`MessengerAction::Drained`].
+    /// Too many bytes are queued for the slowest peer. The caller should wait for
+    /// [`MessengerAction::Drained`] before it publishes more.
     pub backlogged: bool,
-    /// A chunk was full and has been flushed: check [`Messenger::take_ready`](crate::Messenger::take_ready).
+    /// This message filled a chunk, which was queued for sending immediately. The host must check
+    /// [`Messenger::take_ready`](crate::Messenger::take_ready).
     pub full: bool,
 }
 
@@ -53,14 +55,14 @@ pub enum MessengerAction {
         /// Identifies the stream in later calls.
         stream: u64,
     },
-    /// Close this stream once all frames taken for it are written.
+    /// Close this outgoing stream, after writing all frames that the host has already taken for it.
     Close {
         /// The peer at the other end.
         to: MemberId,
         stream: u64,
     },
-    /// Frames are queued for the reverse direction of the stream that this peer opened: write
-    /// [`Messenger::next_reverse_frame`](crate::Messenger::next_reverse_frame).
+    /// Control frames must be sent back to this peer, on the stream that the peer opened. The host gets them
+    /// from [`Messenger::next_reverse_frame`](crate::Messenger::next_reverse_frame).
     WriteReverse(MemberId),
     /// Close this incoming stream, which makes the peer reconnect.
     CloseIncoming {
@@ -71,11 +73,12 @@ pub enum MessengerAction {
     /// Send this message in a datagram of its own.
     Send {
         to: SocketAddr,
-        /// Kind, length and body.
+        /// The encoded message: its kind, length and body.
         message: Vec<u8>,
     },
     /// Emit this event to the application.
     Emit(Event),
-    /// The slowest member's backlog has fallen below the low-water mark, so callers may resume.
+    /// Backpressure has ended: the send queue of the slowest peer is short again, so callers may resume
+    /// publishing.
     Drained,
 }

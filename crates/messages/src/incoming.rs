@@ -16,8 +16,9 @@ use crate::log::RemoteLog;
 const PENDING_MAX: usize = 256;
 /// Maximum topics in one frame.
 const TOPICS_PER_FRAME_MAX: usize = 8_000;
-/// After an ASK_HELD, this many further chunks are each acknowledged with HELD, because the poll can overtake
-/// the chunk that it concerns.
+/// When a sender polls for this member's position in its log, the position is reported again after each of
+/// this many further chunks. The poll is a datagram, and can overtake the chunk that the sender is waiting
+/// for.
 const ACK_REPEATS: u8 = 8;
 /// After this time without a frame a stream counts as silent, and its sender's log is requested from other
 /// members.
@@ -25,37 +26,41 @@ pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
 pub struct Incoming {
-    /// The newest stream; 0 if none is open.
+    /// ID of the newest stream from the sender; 0 if none is open.
     stream: u64,
     /// Earlier streams of the sender that are still open.
     pub older: Vec<u64>,
-    /// The sender filters those earlier streams by outdated subscriptions, so it may skip wanted messages.
+    /// Whether the sender has outdated subscriptions for the `older` streams, and so may filter out messages
+    /// that this member needs.
     outdated: bool,
     /// When the last frame arrived.
     pub received_at: Mono,
-    /// When the last request arrived.
+    /// When the last RPC request arrived from the sender.
     pub last_request_at: Option<Mono>,
     reverse_frames: VecDeque<Vec<u8>>,
-    /// Subscriptions that the sender has not acknowledged, each with its turn and the first number wanted.
+    /// Subscriptions that the sender has not acknowledged. Maps the topic's hash to the subscription's
+    /// sequence number and the first message number to deliver.
     pending: BTreeMap<u32, (u32, u64)>,
-    /// When a tick first found subscriptions pending.
+    /// Since when subscriptions have been waiting for an ack, as first observed by a tick.
     pending_since: Option<Mono>,
-    /// Topic and turn of a subscription. Until the sender acknowledges it, the sender may skip messages that
-    /// this member wants.
+    /// Topic hash and sequence number of the latest unacknowledged subscription that has no replay. Until its
+    /// ack arrives, the sender may filter out messages that this member needs.
     unacked_topic: Option<(u32, u32)>,
-    /// Subscriptions deferred for a batch. Until they are sent, the sender may skip wanted messages.
+    /// Subscriptions that are waiting to be sent in a batch. Until then, the sender may filter out messages
+    /// that this member needs.
     unsent_topics: BTreeSet<u32>,
     /// Whether the sender uses this member as a relay.
     pub relays: bool,
-    /// Whether the sender has been sent the full topic filter of this member's block.
+    /// Whether the sender has been sent the whole topic filter of the members that this one relays to. From
+    /// then on it gets only changes.
     has_block_filter: bool,
-    /// How many more times the sender is sent HELD.
+    /// How many more chunks from the sender must be acknowledged with this member's position.
     acks_owed: u8,
 }
 
 impl Incoming {
-    /// Resets the state for a new stream from the sender. Returns the topics for the WELCOME, and whether
-    /// further frames are queued.
+    /// Resets the state for a new stream from the sender. Returns the topics to list in the handshake
+    /// response, and whether further control frames are queued for the sender.
     pub fn reopen(
         &mut self,
         now: Mono,
@@ -80,7 +85,8 @@ impl Incoming {
             ..Incoming::default()
         };
         if let Some((topic, turn)) = unacked_topic {
-            // The tail of the previous stream may still arrive.
+            // Frames that were filtered without this topic may still arrive on the previous stream, so wait
+            // for an ack on the new one.
             self.reverse_frames
                 .push_back(Head::Topic { wanted: true, topic, turn, since: u64::MAX }.encode());
         }
@@ -93,7 +99,7 @@ impl Incoming {
         self.stream == stream
     }
 
-    /// The next frame for the reverse direction of this stream.
+    /// The next control frame to send back to the sender. Only the newest stream carries these frames.
     pub fn next_reverse_frame(&mut self, stream: u64) -> Option<Vec<u8>> {
         if self.stream == stream { self.reverse_frames.pop_front() } else { None }
     }
@@ -107,7 +113,8 @@ impl Incoming {
         self.is_open() && self.received_at + SILENCE_TIMEOUT > now
     }
 
-    /// Whether the sender may skip messages that this member wants.
+    /// Whether the sender may not know all of this member's subscriptions, and so may filter out messages
+    /// that this member needs.
     pub fn may_skip_wanted(&self) -> bool {
         self.unacked_topic.is_some()
             || !self.unsent_topics.is_empty()
@@ -149,13 +156,13 @@ impl Incoming {
         true
     }
 
-    /// Whether the unsent topics can be sent now.
+    /// Whether subscriptions are waiting for a batch, and enough acks have arrived to send it.
     pub fn can_send_topics(&self) -> bool {
         !self.unsent_topics.is_empty() && self.pending.len() < PENDING_MAX / 2
     }
 
-    /// Queues the unsent topics. Messages that the sender skips before it acknowledges them are requested
-    /// later.
+    /// Queues the batch of deferred subscriptions for the sender. Messages that the sender filters out before
+    /// it acknowledges the batch are requested again later.
     pub fn send_remaining_topics(&mut self, turn: u32) {
         let Some(last) = self.unsent_topics.pop_last() else { return };
         let topics: Vec<u32> = std::mem::take(&mut self.unsent_topics).into_iter().collect();
@@ -166,8 +173,8 @@ impl Incoming {
         self.unacked_topic = Some((last, turn));
     }
 
-    /// Handles the ack of a subscription. If the sender replayed the topic, returns the number up to which it
-    /// did.
+    /// Handles the sender's ack of a subscription. If the sender replayed earlier messages of the topic,
+    /// returns the message number at which the replay ended.
     pub fn handle_ack(&mut self, topic: u32, turn: u32) -> Option<u64> {
         self.unacked_topic = self.unacked_topic.filter(|unacked_topic| *unacked_topic != (topic, turn));
         match self.pending.entry(topic) {
@@ -181,14 +188,14 @@ impl Incoming {
         !self.pending.is_empty()
     }
 
-    /// Whether the subscription to `topic` is unacknowledged. Its messages are then delivered only from the
-    /// replay.
+    /// Whether the subscription to `topic` is unacknowledged. Until the ack, its messages are delivered only
+    /// from chunks that the sender replays, to avoid duplicates.
     pub fn awaits(&self, topic: u32) -> bool {
         self.pending.contains_key(&topic)
     }
 
-    /// Records a replayed chunk of a new topic. Returns the first number still wanted, and saves `end` as the
-    /// point to resume from if the stream breaks.
+    /// Records that the sender replayed a chunk, ending at `end`, for a new subscription. Returns the first
+    /// message number to deliver from it; `None` if that subscription is no longer pending.
     pub fn record_replayed(&mut self, (topic, turn): (u32, u32), end: u64) -> Option<u64> {
         let (_, since) = self.pending.get_mut(&topic).filter(|pending| pending.0 == turn)?;
         let first = *since;
@@ -207,8 +214,8 @@ impl Incoming {
         self.pending_since.is_some_and(|since| since.max(self.received_at) + SILENCE_TIMEOUT <= now)
     }
 
-    /// Stops waiting for the unacknowledged subscriptions. Returns their topics, each with the first number
-    /// wanted.
+    /// Stops waiting for the acks of pending subscriptions. Returns their topics, each with the first message
+    /// number that has yet to be delivered.
     pub fn give_up(&mut self) -> Vec<(u32, u64)> {
         let pending = std::mem::take(&mut self.pending);
         let last = pending.iter().max_by_key(|(_, (turn, _))| *turn);
@@ -221,7 +228,8 @@ impl Incoming {
         self.acks_owed = ACK_REPEATS;
     }
 
-    /// Consumes one owed ack. Returns true if HELD must be sent now.
+    /// Called after progress in the sender's log. Returns true if the sender polled recently, so that this
+    /// member must report its position again.
     pub fn take_ack(&mut self) -> bool {
         let owes = self.acks_owed > 0;
         self.acks_owed = self.acks_owed.saturating_sub(1);
@@ -233,8 +241,8 @@ impl Incoming {
         !std::mem::replace(&mut self.relays, true)
     }
 
-    /// Queues the topics of this member's block: `whole` the first time, and `changed` afterwards. False if
-    /// there is nothing to send.
+    /// Queues the topic filter of the members that this one relays to. The sender gets the `whole` filter the
+    /// first time, and only the `changed` words afterwards. Returns false if there is nothing to send.
     pub fn send_block_interest(&mut self, whole: impl FnOnce() -> Vec<Vec<u8>>, changed: &[Vec<u8>]) -> bool {
         let frames = if self.has_block_filter { changed.to_vec() } else { whole() };
         if frames.is_empty() {

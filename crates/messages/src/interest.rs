@@ -10,23 +10,26 @@ use hearsay_base::time::Mono;
 
 use crate::frames::{Head, Scope, WORDS};
 
-/// With more topics than this, the filter would be nearly saturated, so the block receives every chunk.
+/// Maximum number of topics in the Bloom filter. With more, the filter would be nearly saturated, so the
+/// relay requests every chunk instead.
 const TOPICS_MAX: usize = WORDS * 32;
-/// Maximum words in one frame.
+/// Maximum number of the filter's 32-bit words in one INTEREST frame.
 const WORDS_PER_FRAME_MAX: usize = 5_000;
-/// Minimum interval between updates to senders.
+/// Minimum interval between two updates of the topic filter that a relay sends to senders.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(100);
-/// Delays before the set is rebuilt: after a neighbour's stream has opened, and after an unsubscribe.
+/// Delays before the topic filter is rebuilt: after a stream to a ring neighbour has opened, and after an
+/// unsubscribe.
 const REBUILD_DELAY: Duration = Duration::from_secs(1);
 const UNSUBSCRIBE_REBUILD_DELAY: Duration = Duration::from_secs(10);
-/// Maximum wait for the topics of unreachable neighbours. Senders forward everything in the meantime.
+/// How long a relay waits for the subscriptions of unreachable ring neighbours before it builds its topic
+/// filter without them. Until then, senders send the relay every chunk.
 const NEIGHBOUR_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A Bloom filter of topics with one hash function and 2^20 bits. It has false positives, but no false
 /// negatives.
 #[derive(Default)]
 pub struct Interest {
-    /// Every topic is in the set.
+    /// If true, the filter matches every topic.
     all: bool,
     words: Vec<u32>,
 }
@@ -46,7 +49,8 @@ impl Interest {
         u16::try_from(at).ok()
     }
 
-    /// Sets words by index; indexes out of range are ignored. With `all`, every topic is in the set.
+    /// Overwrites the filter's words at the given indexes, ignoring indexes out of range. With `all`, the
+    /// filter matches every topic.
     pub fn apply(&mut self, all: bool, words: &[(u16, u32)]) {
         self.all = all;
         self.words.resize(WORDS, 0);
@@ -70,17 +74,18 @@ impl Interest {
     }
 }
 
-/// The topics of this member and its neighbours, maintained while a sender uses this member as a relay.
+/// The combined topic filter of this member and of the ring neighbours that it relays to. It is maintained
+/// only while a sender uses this member as a relay.
 pub struct Block {
     wanted: Interest,
-    /// Words that have changed since the last update.
+    /// Indexes of the filter's words that have changed since the last update was sent.
     changed: BTreeSet<u16>,
     /// When a sender first needed the filter; `None` if none does.
     since: Option<Mono>,
     pub built: bool,
-    /// Whether a member has unsubscribed since the set was built.
+    /// Whether a member has unsubscribed since the filter was built, so that it may match too many topics.
     pub stale: bool,
-    /// When the set is rebuilt, and when the next update may be sent.
+    /// When the filter is next rebuilt, and when the next update may be sent.
     build_at: Mono,
     send_at: Mono,
 }
@@ -100,7 +105,8 @@ impl Default for Block {
 }
 
 impl Block {
-    /// Adds topics to which a member of the block has subscribed. Returns true if senders need an update.
+    /// Adds topics to which this member or a ring neighbour has subscribed. Returns true if the senders need
+    /// an update of the filter.
     pub fn add(&mut self, topics: &[u32]) -> bool {
         let is_new = self.built && !self.wanted.all;
         for topic in topics.iter().filter(|_| is_new) {
@@ -109,7 +115,8 @@ impl Block {
         !self.changed.is_empty()
     }
 
-    /// Schedules a rebuild, because a neighbour has joined or its stream has opened.
+    /// Schedules a rebuild of the filter, because the members have changed or a stream to a ring neighbour
+    /// has opened.
     pub fn schedule_rebuild(&mut self, now: Mono) {
         self.build_at = self.build_at.min(now + REBUILD_DELAY);
     }
@@ -140,7 +147,7 @@ impl Block {
         Some(send_at.min(self.build_at)).filter(|at| *at < Mono::FAR)
     }
 
-    /// Rebuilds the filter from `count` topics. If there are too many, the block receives every chunk.
+    /// Rebuilds the filter from `count` topics. If there are too many, the filter matches every topic.
     pub fn rebuild(&mut self, count: usize, topics: impl Iterator<Item = u32>) {
         let mut wanted = Interest { all: count > TOPICS_MAX, words: Vec::new() };
         if !wanted.all {
@@ -152,7 +159,7 @@ impl Block {
         let words = (0..=u16::MAX).take(WORDS);
         self.changed.extend(words.filter(|at| was.word(*at) != self.wanted.word(*at)));
         if was.all != self.wanted.all {
-            // Any changed word causes an update, which also carries the new scope.
+            // Mark one word as changed to force an update, which tells the senders the new value of `all`.
             self.changed.insert(0);
         }
         (self.built, self.stale, self.build_at) = (true, false, Mono::FAR);

@@ -9,7 +9,7 @@
 //! that is retried until it is acknowledged; metrics call it "mail". A member's *position* in a log is
 //! the number of the next message that it expects.
 //!
-//! The host drives it as follows:
+//! The *host*, which is the runtime or the simulator, does all I/O and drives the messenger as follows:
 //! - Call [`Messenger::set_view`] before the first message, sent or received, and after each change of the
 //!   live members.
 //! - Call [`Messenger::tick`] at [`Messenger::deadline`] or when [`Messenger::needs_tick`]. It returns the

@@ -18,8 +18,8 @@ use crate::ring::Span;
 use crate::skipped::Skipped;
 use crate::subscriptions::TOPICS_MAX;
 
-/// A peer with more queued bytes than this gets no retransmissions. With this many bytes or frames queued, it
-/// gets no SKIPPED frames.
+/// A peer with more queued bytes than this counts as overloaded, and gets no retransmissions. Reports of
+/// filtered-out messages are postponed while either this limit or the frame limit below is reached.
 const BUSY_BYTES: usize = 1 << 20;
 const FRAMES_MAX: usize = 1_024;
 /// Maximum bytes per retransmission. A peer that lacks more sends another request.
@@ -28,7 +28,7 @@ const RETRANSMIT_BYTES_MAX: usize = 8 << 20;
 const QUEUED_ACKS_MAX: usize = 8_192;
 /// Time without a frame after which the sender closes a stream.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(50);
-/// Delays before reconnecting after a failure.
+/// Backoff before a stream is reopened after a failed connection attempt.
 const RECONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,20 +37,22 @@ enum State {
     Closed { retry_at: Mono, failures: u32 },
     /// The host is connecting.
     Opening { since: Mono, failures: u32 },
-    /// The peer has sent WELCOME.
+    /// The peer has responded to the handshake, and frames can be written.
     Open,
 }
 
-/// The last retransmission of a log. Its chunks are not sent again if the peer repeats the request.
+/// Remembers the last retransmission of a log, so that the same chunks are not sent again if the peer repeats
+/// its request.
 struct Retransmission {
     /// The first number requested, and the number up to which all available chunks were sent.
     next: u64,
     until: u64,
-    /// How many chunks had arrived out of order by then.
+    /// How many chunks this member had received out of order at that time. If the count has changed, it may
+    /// have new chunks within the range.
     late: u64,
 }
 
-/// An action that is due for a stream.
+/// What the host must do with the outgoing stream to a peer.
 pub enum StreamAction {
     Open,
     Close,
@@ -58,7 +60,7 @@ pub enum StreamAction {
 
 pub struct Link {
     state: State,
-    /// Number of the newest stream. The host's reports about earlier ones are ignored.
+    /// ID of the newest stream to the peer. Events that the host reports for earlier streams are ignored.
     pub stream: u64,
     /// Whether the host has been notified of queued frames.
     pub ready: bool,
@@ -70,32 +72,35 @@ pub struct Link {
     pub peer_topics: PeerTopics,
     /// While no stream is open: the number up to which the peer is known to have this member's log.
     synced: u64,
-    /// The end of the log at a time when the peer had all of it and no chunk was retained. If the log has not
-    /// grown since, a broken stream is not reopened.
+    /// The end of this member's log at a time when the peer had all of it and every chunk had expired. If the
+    /// log has not grown since, the peer needs nothing, so a broken stream is not reopened.
     settled: u64,
-    /// In direct mode with an open stream: the number up to which the peer has been sent all messages that it
-    /// wants.
+    /// The peer has been sent every message before this number that it subscribes to. `None` while no stream
+    /// is open, or if the cluster is so large that broadcasts are relayed.
     base: Option<u64>,
-    /// The number up to which this member's chunks were sent or skipped.
+    /// Every message of this member before this number was either sent to the peer or filtered out.
     passed: u64,
-    /// The number up to which the peer has been notified of that.
+    /// The peer has been told about every message before this number. Messages from here to `passed` were
+    /// filtered out and are not reported yet.
     marked: u64,
-    /// The first number of this member's log that may have been skipped for the peer.
+    /// The number of this member's first message that may have been filtered out for the peer.
     skipped: Option<u64>,
-    /// Holds the value of `skipped` during a backfill, to restore it if the stream breaks.
+    /// Saves `skipped` while filtered-out chunks are resent to a new backup replica, so that it can be
+    /// restored if the stream breaks.
     filling: Option<u64>,
-    /// For each sender, the skipped messages that are not yet reported to the peer.
+    /// For each sender, the messages that were filtered out for the peer and are not yet reported to it.
     skips: BTreeMap<MemberId, Skipped>,
-    /// The last retransmission on this stream, by the sender of the log.
+    /// The last retransmission to the peer on this stream, keyed by the member whose log was retransmitted.
     repeated: BTreeMap<MemberId, Retransmission>,
-    /// Whether the stream is kept open to receive the peer's topics.
+    /// Whether the stream stays open even when idle, because this member relays to the peer and must track
+    /// its subscriptions.
     pub watched: bool,
     /// Whether a stream to the peer has ever been open, so that its topics are known.
     pub was_open: bool,
-    /// A lower bound on the peer's start time, from its WELCOME.
+    /// The earliest time at which the peer may have started, computed from the uptime in its handshake.
     started_at: Option<Mono>,
-    /// Senders whose log the peer has requested without a start number. The response waits until `started_at`
-    /// is known.
+    /// Senders whose logs the peer wants retransmitted from its own start time on. These requests are
+    /// deferred until `started_at` is known.
     deferred_repairs: BTreeSet<MemberId>,
 }
 
@@ -129,7 +134,7 @@ impl Link {
         self.state == State::Open
     }
 
-    /// The stream that is open or being opened.
+    /// The ID of the stream that is open or being opened, if any.
     pub fn live_stream(&self) -> Option<u64> {
         (!matches!(self.state, State::Closed { .. })).then_some(self.stream)
     }
@@ -139,8 +144,8 @@ impl Link {
         self.is_open().then(|| self.used_at + IDLE_TIMEOUT)
     }
 
-    /// Whether the link has pending work that needs a tick. `end` is the end of this member's log in direct
-    /// mode, and `None` otherwise.
+    /// Whether a stream must be opened, or filtered-out messages must be reported, so that a tick is needed.
+    /// `end` is the end of this member's log, or `None` if broadcasts are relayed.
     pub fn is_busy(&self, end: Option<u64>) -> bool {
         self.passed > self.marked || self.wants_stream(end) || !self.skips.is_empty()
     }
@@ -159,8 +164,8 @@ impl Link {
         self.queue.has_directs() || self.is_open() && !self.queue.is_empty()
     }
 
-    /// Called when frames are queued. Returns `Some(true)` if the host must be notified, and `Some(false)` if
-    /// a stream must be opened immediately.
+    /// Decides how newly queued frames get written. Returns `Some(true)` if the host must be told to write
+    /// them, `Some(false)` if a stream must be opened immediately, and `None` if nothing needs doing now.
     pub fn wake(&mut self) -> Option<bool> {
         match self.state {
             State::Open => (!std::mem::replace(&mut self.ready, true)).then_some(true),
@@ -197,16 +202,17 @@ impl Link {
         }
     }
 
-    /// Handles the peer's WELCOME, with its uptime `uptime_ms`, its position `next` in this member's log, and
-    /// its subscriptions. Returns a lower bound on the peer's start time.
+    /// Marks the stream as open after the peer's handshake response, which holds its uptime, its position
+    /// `next` in this member's log, and its subscriptions. Returns the earliest time at which the peer may
+    /// have started.
     pub fn open(&mut self, now: Mono, uptime_ms: u64, next: Option<u64>, topics: Vec<u32>) -> Mono {
-        // The WELCOME may have been sent seconds ago. Counting back from the start of the connect errs
-        // towards an earlier start, so no message is missed.
+        // The peer may have measured its uptime seconds ago. Subtracting it from the time of dialing errs
+        // towards an earlier start, so the peer misses no message.
         let dialed_at = if let State::Opening { since, .. } = self.state { since } else { now };
         let started_at = Mono(dialed_at.0.saturating_sub(uptime_ms.saturating_mul(1_000_000)));
         (self.state, self.used_at, self.unsent) = (State::Open, now, 0);
-        // The receiver lacks messages from before it subscribed to their topic. After a reconnect, the time
-        // of that subscription is unknown.
+        // The peer lacks a topic's messages from before it subscribed. After a reconnect, the time of a new
+        // subscription is unknown, so assume the latest: the peer's current position.
         let since = if std::mem::replace(&mut self.was_open, true) { next.unwrap_or(0) } else { 0 };
         self.peer_topics.renew(topics, since);
         self.started_at = self.started_at.max(Some(started_at));
@@ -235,12 +241,12 @@ impl Link {
             self.settled = end;
         }
         if next.is_none() {
-            // The peer starts reading here, so nothing has been skipped for it.
+            // The peer is new to this log and starts reading here, so no message was filtered out for it.
             self.skipped = None;
         }
         let retained = local.retained.iter().next().map_or(end, |chunk| chunk.name.first);
         if from < retained {
-            // These messages are no longer retained, because of their age or the size limit.
+            // The peer needs messages that were already evicted, so report them as lost.
             self.queue.lose(from, retained, if self.peer_topics.len() == 0 { 0 } else { retained - from });
         }
         let (mut base, mut missing) = (from.max(retained), Vec::new());
@@ -258,7 +264,8 @@ impl Link {
         from
     }
 
-    /// Takes the senders whose logs the peer requested before the stream was open.
+    /// Takes the retransmission requests that the peer made before the stream was open. Each is identified by
+    /// the sender of the requested log.
     pub fn take_deferred_repairs(&mut self) -> BTreeSet<MemberId> {
         std::mem::take(&mut self.deferred_repairs)
     }
@@ -287,8 +294,8 @@ impl Link {
         self.skipped = self.filling.take().or(self.skipped);
     }
 
-    /// Called when the cluster switches between direct and relayed broadcasts. `base` only applies to direct
-    /// ones.
+    /// Resets the tracking of filtered-out messages when the cluster switches between direct and relayed
+    /// broadcasts, because the two modes report them differently.
     pub fn forget_base(&mut self) {
         (self.base, self.marked) = (None, self.passed);
     }
@@ -317,8 +324,9 @@ impl Link {
         self.queue.bytes <= bytes_max
     }
 
-    /// Queues a new chunk of this member in direct mode. Without an open stream, the peer gets it from the
-    /// log later. False if the chunk was skipped.
+    /// Queues a new chunk of this member for the peer, in a cluster that needs no relays. If no stream is
+    /// open, the peer gets the chunk from the log once one opens. Returns false if the chunk was filtered out
+    /// because the peer subscribes to none of its topics.
     pub fn offer(&mut self, me: MemberId, chunk: &Arc<Chunk>, is_backup: bool, bytes_max: usize) -> bool {
         let (first, end) = (chunk.name.first, chunk.name.end());
         if !self.is_open() {
@@ -335,8 +343,9 @@ impl Link {
         true
     }
 
-    /// Queues a chunk for a peer that wants it, or that relays to members of `span` that do. False if it was
-    /// skipped.
+    /// Queues a chunk in a cluster that uses relays. `span` is the range of members to which the peer must
+    /// relay the chunk. Returns false if the chunk was filtered out, which happens if none of the recipients
+    /// subscribes to it and `must` is false.
     pub fn forward(
         &mut self,
         me: MemberId,
@@ -365,8 +374,9 @@ impl Link {
         !self.is_open() || self.peer_topics.may_want(&chunk.topics, block)
     }
 
-    /// Backfills a new backup replica with the chunks that were skipped for it, optionally only those before
-    /// `until`. Returns the number of chunks queued; `None` if nothing was skipped or no stream is open.
+    /// Sends a peer that has become a backup replica the chunks that were filtered out for it earlier,
+    /// optionally only those before `until`. Returns the number of chunks queued; `None` if nothing was
+    /// filtered out or no stream is open.
     pub fn backfill(
         &mut self,
         me: MemberId,
@@ -398,7 +408,8 @@ impl Link {
         Some(count)
     }
 
-    /// Queues a MARK with the end of the log, if chunks were skipped for the peer. False if none were.
+    /// Queues a MARK frame, which tells the peer that the latest messages were filtered out for it and are
+    /// not missing. Returns false if there is nothing to report.
     pub fn mark(&mut self) -> bool {
         let Some(base) = self.base.filter(|_| self.is_open() && self.passed > self.marked) else {
             return false;
@@ -409,8 +420,8 @@ impl Link {
         true
     }
 
-    /// Records that messages of `sender` were skipped for the peer. They are reported by
-    /// [`Link::send_skipped`], or before the next chunk.
+    /// Records that messages of `sender` were filtered out for the peer. The peer learns of them from
+    /// [`Link::send_skipped`], or before its next chunk of that sender.
     pub fn skip(&mut self, sender: MemberId, skipped: Skipped) {
         let left = match self.skips.get_mut(&sender) {
             Some(before) => before.join(skipped),
@@ -428,8 +439,8 @@ impl Link {
         self.is_open() && self.queue.frames < FRAMES_MAX && self.queue.bytes < BUSY_BYTES
     }
 
-    /// The peer's backlog in bytes. A closed link counts as 0, so that a peer that may be gone causes no
-    /// backpressure.
+    /// The bytes waiting to be sent to the peer. A closed link counts as 0, so that a peer that may have
+    /// crashed causes no backpressure.
     pub fn backlog_bytes(&self) -> usize {
         match self.state {
             State::Closed { .. } => 0,
@@ -437,12 +448,13 @@ impl Link {
         }
     }
 
-    /// Whether the backlog is so large that the peer gets no retransmissions.
+    /// Whether so many bytes are queued for the peer that its retransmission requests are ignored.
     pub fn is_behind(&self) -> bool {
         self.queue.bytes > BUSY_BYTES
     }
 
-    /// The frame to send before the next chunk of this sender, if something was skipped.
+    /// If messages of `sender` were filtered out, takes the SKIPPED frame that must precede that sender's
+    /// next chunk.
     fn take_skipped(&mut self, sender: MemberId) -> Option<Vec<u8>> {
         let skipped = self.skips.remove(&sender).filter(|skipped| !skipped.is_empty())?;
         Some(frames::skipped(sender, skipped))
@@ -452,7 +464,8 @@ impl Link {
         !self.skips.is_empty()
     }
 
-    /// Queues SKIPPED for all unreported skips. Returns whether there were any.
+    /// Queues SKIPPED frames for all filtered-out messages that the peer does not know of yet. Returns
+    /// whether there were any.
     pub fn send_skipped(&mut self) -> bool {
         let has_skips = self.has_skips();
         for sender in self.skips.keys().copied().collect::<Vec<_>>() {
@@ -463,8 +476,8 @@ impl Link {
         has_skips
     }
 
-    /// A lower bound on the peer's start time. If it is not known yet, returns `None` and defers the peer's
-    /// repair request for the log of `sender`.
+    /// The earliest time at which the peer may have started. While that is unknown, returns `None` and defers
+    /// the peer's request to retransmit the log of `sender`.
     pub fn started_at(&mut self, sender: MemberId) -> Option<Mono> {
         if self.started_at.is_none() && self.deferred_repairs.len() < HELD_MAX {
             self.deferred_repairs.insert(sender);
@@ -472,9 +485,9 @@ impl Link {
         self.started_at
     }
 
-    /// Retransmits `chunks` of a sender's log from number `next`. Unless `all` is set, chunks that the peer
-    /// does not want are skipped. `late` counts the chunks that arrived out of order. Returns the number of
-    /// chunks queued.
+    /// Retransmits `chunks` of a sender's log from number `next`, and returns how many were queued. Unless
+    /// `all` is set, chunks that the peer does not subscribe to are filtered out. `late` is the number of
+    /// chunks that this member has received out of order.
     pub fn retransmit<'a>(
         &mut self,
         me: MemberId,
@@ -489,8 +502,8 @@ impl Link {
         let repeated = repeated.map_or(0, |before| before.until);
         let (mut base, mut bytes, mut count) = (next, 0, 0);
         for chunk in chunks.filter(|chunk| chunk.name.end() > next) {
-            // After a gap in this copy the base is the chunk itself, so that the requester does not mistake
-            // the gap for skipped messages.
+            // If this member itself lacks the preceding messages, `begin` must not cover them. The requester
+            // would otherwise take them as filtered out, and stop requesting them.
             let begin = if chunk.name.first <= base { base } else { chunk.name.first };
             base = chunk.name.end();
             if base <= repeated {
@@ -529,10 +542,10 @@ impl Link {
         }
         self.repeated.clear();
         self.peer_topics.subscribe(topic, since);
-        // The topic may be among the skipped ones.
+        // Messages that were filtered out earlier may have the new topic, so report them now.
         self.send_skipped();
-        // Report all skips before the ack, because afterwards the peer assumes that skipped messages were
-        // unwanted.
+        // Report all filtered-out messages before the ack. After the ack, the peer assumes that such messages
+        // do not have the new topic.
         self.mark();
         for chunk in local.since(since).filter(|chunk| chunk.topics.contains(&topic)) {
             let again = Some((topic, turn));
@@ -542,7 +555,7 @@ impl Link {
         Ok(())
     }
 
-    /// Handles a batch of subscriptions, without a replay.
+    /// Records a batch of the peer's subscriptions, without replaying earlier messages of these topics.
     ///
     /// # Errors
     /// [`Malformed`] if the peer has too many topics.

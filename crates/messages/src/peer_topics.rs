@@ -1,4 +1,4 @@
-//! This member's view of a peer's subscriptions, and of those of the peer's block.
+//! This member's view of a peer's subscriptions, including those of the members that the peer relays to.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,8 +6,8 @@ use crate::chunk::Chunk;
 use crate::frames::Scope;
 use crate::interest::Interest;
 
-/// Maximum topics stored with their starting number. Beyond this only hashes are stored, which takes a
-/// quarter of the memory.
+/// Maximum number of topics for which the message number at subscription time is stored. Further topics are
+/// stored as bare hashes, which take a quarter of the memory.
 const NUMBERED_MAX: usize = 4_096;
 
 #[derive(Default)]
@@ -16,13 +16,14 @@ pub struct PeerTopics {
     topics: BTreeMap<u32, u64>,
     /// Hashes of further topics to which the peer subscribes, beyond [`NUMBERED_MAX`].
     overflow: BTreeSet<u32>,
-    /// The topic filter of the peer's block. While it is `None`, the block gets every chunk.
+    /// The combined topic filter of the peer and the members that it relays to. Until the peer has sent it,
+    /// no chunk for relaying is filtered out.
     pub block: Option<Interest>,
 }
 
 impl PeerTopics {
-    /// Replaces the topics with those in the WELCOME of a new stream. The peer may lack messages of new ones
-    /// with numbers below `since`.
+    /// Replaces the topics with those that the peer listed when a new stream opened. For topics that were not
+    /// known before, the peer may lack the messages before `since`.
     pub fn renew(&mut self, topics: Vec<u32>, since: u64) {
         self.overflow = BTreeSet::new();
         let known = std::mem::take(&mut self.topics);
@@ -64,7 +65,8 @@ impl PeerTopics {
         topics.iter().any(|topic| self.topics.contains_key(topic) || self.overflow.contains(topic))
     }
 
-    /// Whether the peer may want any of these topics. With `block`, checks the peer's whole block.
+    /// Whether the peer may subscribe to any of these topics. With `block`, the members that the peer relays
+    /// to count too.
     pub fn may_want(&self, topics: &[u32], block: bool) -> bool {
         match &self.block {
             Some(filter) if block => filter.has_any(topics),
@@ -72,13 +74,14 @@ impl PeerTopics {
         }
     }
 
-    /// Whether this chunk was certainly sent, because the peer subscribed to one of its topics before.
+    /// Whether the peer was certainly sent this chunk, because it already subscribed to one of the chunk's
+    /// topics at the time.
     pub fn was_sent(&self, chunk: &Chunk) -> bool {
         let since = chunk.topics.iter().filter_map(|topic| self.topics.get(topic));
         since.min().is_some_and(|since| *since < chunk.name.end())
     }
 
-    /// Applies an INTEREST frame of the peer.
+    /// Updates the topic filter of the members that the peer relays to, from an INTEREST frame.
     pub fn apply(&mut self, scope: Scope, words: &[(u16, u32)]) {
         self.block.get_or_insert_default().apply(scope == Scope::All, words);
     }

@@ -10,7 +10,8 @@ use crate::chunk::Chunk;
 use crate::frames::{ChunkHead, Head};
 use crate::ring::Span;
 
-/// Maximum ranges of lost messages that are remembered for a peer.
+/// Maximum number of ranges of dropped messages to remember per peer. A delivery wait uses them to tell that
+/// the peer never got a message.
 const MISSED_MAX: usize = 32;
 
 /// A frame for the host to write to a stream.
@@ -40,7 +41,7 @@ pub struct QueuedChunk {
     pub base: u64,
     pub again: Option<(u32, u32)>,
     pub span: Option<Span>,
-    /// A SKIPPED frame to send before it.
+    /// If earlier messages were filtered out, the SKIPPED frame that must precede this chunk.
     pub skipped: Option<Vec<u8>>,
 }
 
@@ -68,7 +69,7 @@ impl Item {
 struct Direct {
     head: Vec<u8>,
     until: Mono,
-    /// Its number, if it is an outbound request.
+    /// The request number, if this message is an RPC request.
     request: Option<u64>,
 }
 
@@ -80,7 +81,8 @@ pub struct Queue {
     pub bytes: usize,
     /// Number of control frames in `items`.
     pub frames: usize,
-    /// This member's dropped messages that are not reported yet: first number, end, and count.
+    /// This member's messages that were dropped for the peer and are not reported to it yet: the first
+    /// number, the number after the last, and the count.
     pub lost: Option<(u64, u64, u64)>,
     /// The newest [`MISSED_MAX`] ranges of dropped messages that were reported to the peer.
     missed: VecDeque<(u64, u64)>,
@@ -102,8 +104,9 @@ impl Queue {
         if first { self.items.push_front(item) } else { self.items.push_back(item) }
     }
 
-    /// Queues a chunk. Over `bytes_max` the oldest chunks are dropped, and the peer gets a LOST frame for
-    /// this member's messages. Returns whether any chunk was dropped.
+    /// Queues a chunk, and drops the oldest chunks while the queue exceeds `bytes_max`. If any of this
+    /// member's own messages are dropped, a LOST frame reports them to the peer. Returns whether any chunk
+    /// was dropped.
     pub fn add(&mut self, me: MemberId, queued: QueuedChunk, bytes_max: usize) -> bool {
         self.push(Item::Chunk(queued), false);
         let mut drops = false;
@@ -129,7 +132,7 @@ impl Queue {
         self.push(Item::Frame(frame), false);
     }
 
-    /// Puts these chunks at the front of the queue, and the frame before them.
+    /// Puts `frame`, followed by `chunks`, at the front of the queue.
     pub fn push_front(&mut self, frame: Option<&Head<'_>>, chunks: Vec<QueuedChunk>) {
         chunks.into_iter().rev().for_each(|queued| self.push(Item::Chunk(queued), true));
         if let Some(frame) = frame {
@@ -147,13 +150,13 @@ impl Queue {
         !self.directs.is_empty()
     }
 
-    /// The numbers of the requests that have not been written yet.
+    /// The numbers of the RPC requests that are queued and have not been written yet.
     pub fn requests(&self) -> impl Iterator<Item = u64> {
         self.directs.iter().filter_map(|direct| direct.request)
     }
 
-    /// Drops expired direct messages from the front. While no stream can be opened, this is the only way to
-    /// free capacity.
+    /// Drops expired direct messages from the front of the queue. While no stream can be opened, nothing else
+    /// shrinks the queue.
     pub fn drop_expired(&mut self, now: Mono) {
         while self.directs.front().is_some_and(|direct| direct.until <= now) {
             self.bytes -= self.directs.pop_front().map_or(0, |direct| direct.head.len());
@@ -178,8 +181,8 @@ impl Queue {
         })
     }
 
-    /// Records that `count` of this member's messages in `first..until` were dropped. LOST is sent before any
-    /// further chunk.
+    /// Records that `count` of this member's messages in `first..until` were dropped. A LOST frame reports
+    /// them to the peer before any further chunk.
     pub fn lose(&mut self, first: u64, until: u64, count: u64) {
         let (known, before, lost) = self.lost.unwrap_or((first, 0, 0));
         self.lost = Some((known.min(first), until.max(before), lost + count));

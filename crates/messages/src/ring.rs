@@ -13,18 +13,19 @@ const BACKUPS: usize = 2;
 
 /// A clockwise range of member IDs on the ring, including both ends.
 pub type Span = (u64, u64);
-/// A member that gets a chunk, and the span of the ring to which it forwards the chunk.
+/// A recipient of a chunk, and the range of member IDs to which that recipient must relay the chunk, if any.
 type Target = (MemberId, Option<Span>);
 
-/// This member and its live peers.
+/// The live members, including this one, arranged in a circle by ID. It determines who relays a chunk to
+/// whom.
 pub struct Ring {
     me: MemberId,
     others: BTreeMap<MemberId, Peer>,
     /// The IDs of all live members, including this one, sorted.
     ids: Vec<u64>,
-    /// Maximum cluster size for direct mode.
+    /// Maximum cluster size in which each member sends its chunks to all others itself, without relays.
     fanout: usize,
-    /// The recipients of this member's own chunks in relayed mode.
+    /// The members to which this member sends its own chunks when the cluster uses relays.
     plan: Arc<[Target]>,
 }
 
@@ -32,9 +33,9 @@ pub struct Ring {
 pub struct RingChange {
     pub gone: Vec<MemberId>,
     pub added: Vec<Peer>,
-    /// Whether the set of IDs has changed.
+    /// Whether any member was added or removed.
     pub ids_changed: bool,
-    /// Whether the cluster has switched between direct and relayed mode, in either direction.
+    /// Whether the cluster has become large enough to need relays, or small enough to do without them.
     pub mode_changed: bool,
 }
 
@@ -49,7 +50,7 @@ impl Ring {
         self.others.clear();
     }
 
-    /// Sets the live peers. `None` if they are unchanged.
+    /// Replaces the live peers, and returns what has changed; `None` if nothing has.
     pub fn set(&mut self, others: Vec<Peer>) -> Option<RingChange> {
         let others: BTreeMap<MemberId, Peer> = others.into_iter().map(|peer| (peer.id, peer)).collect();
         if others == self.others {
@@ -96,7 +97,8 @@ impl Ring {
         self.others.get(&id).copied()
     }
 
-    /// Whether waits and backpressure take this peer into account: it is alive and not suspect.
+    /// Whether the peer is alive and not suspect. Only such peers cause backpressure or delay this member's
+    /// leave.
     pub fn is_awaited(&self, id: MemberId) -> bool {
         self.others.get(&id).is_some_and(|peer| !peer.suspect)
     }
@@ -106,7 +108,7 @@ impl Ring {
         self.others.keys().copied()
     }
 
-    /// The backup replicas of a sender's log.
+    /// The members that follow `sender` on the ring, and so receive its whole log as backup replicas.
     pub fn backups(&self, sender: MemberId) -> impl Iterator<Item = MemberId> {
         let at = self.ids.partition_point(|other| *other <= sender.0);
         let (before, after) = self.ids.split_at(at);
@@ -114,7 +116,7 @@ impl Ring {
         others.take(BACKUPS)
     }
 
-    /// The other members of this member's block: half a block on each side.
+    /// The members that this one relays to: the nearest `fanout / 2` on each side of the ring.
     pub fn neighbours(&self) -> BTreeSet<MemberId> {
         let reach = (self.fanout / 2).max(1).min(self.len());
         let near = (1..=reach).flat_map(|far| [far, self.len() - far]).filter_map(|far| self.at(far));
@@ -127,17 +129,17 @@ impl Ring {
         self.ids.get((me + distance) % self.len()).map(|id| MemberId(*id))
     }
 
-    /// The recipients of this member's chunks in relayed mode.
+    /// The members to which this member sends its own chunks when the cluster uses relays.
     pub fn plan(&self) -> Arc<[Target]> {
         Arc::clone(&self.plan)
     }
 
-    /// The recipients when this member forwards a chunk to a span.
+    /// The members to which this member must send a chunk, so that it reaches all IDs in `span`.
     pub fn divide(&self, span: Span) -> Vec<Target> {
         divide(&self.ids, self.me.0, Some(span), self.fanout)
     }
 
-    /// Whether a span has more members than a block.
+    /// Whether this range of IDs has more members than one relay can reach directly.
     pub fn exceeds_block(&self, (first, last): Span) -> bool {
         let (from, to) =
             (self.ids.partition_point(|id| *id < first), self.ids.partition_point(|id| *id <= last));
@@ -146,8 +148,8 @@ impl Ring {
     }
 }
 
-/// Splits one side of the ring, nearest member first, into blocks whose size grows by a factor of `fanout`.
-/// Each block's middle member becomes a target, with the block as its span.
+/// Splits one side of the ring, nearest member first, into groups whose size grows by a factor of `fanout`.
+/// Appends each group's middle member to `out`, as the relay for that group's range of IDs.
 fn blocks(side: &[u64], clockwise: bool, fanout: usize, out: &mut Vec<Target>) {
     let (mut rest, mut size) = (side, 1usize);
     while !rest.is_empty() {
@@ -166,8 +168,8 @@ fn blocks(side: &[u64], clockwise: bool, fanout: usize, out: &mut Vec<Target>) {
     }
 }
 
-/// Plans how `me` sends a chunk to `span`, or to the whole sorted ring. Returns each recipient with the span
-/// to which it must forward the chunk. With at most `fanout` members, all are direct recipients.
+/// Plans how `me` sends a chunk to the ID range `span`, or to the whole sorted ring. Returns each recipient
+/// with the range to which it must relay the chunk. With at most `fanout` members, no relays are needed.
 fn divide(ring: &[u64], me: u64, span: Option<Span>, fanout: usize) -> Vec<Target> {
     let mut targets = Vec::new();
     let at = ring.partition_point(|id| *id <= me);

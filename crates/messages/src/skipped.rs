@@ -1,25 +1,28 @@
 //! Tracks the messages that were filtered out for a peer (`M21`).
 //!
-//! The peer later gets one SKIPPED frame with the topics of many chunks, and requests any that it needs. A
-//! stale view of its subscriptions therefore costs time or traffic, but loses no message.
+//! The peer later gets one SKIPPED frame that lists the topics of many such chunks, and requests the messages
+//! if it subscribes to one of them. An outdated view of the peer's subscriptions therefore costs time or
+//! traffic, but loses no message.
 
 use std::collections::BTreeSet;
 
 use crate::chunk::Chunk;
 use crate::ring::Span;
 
-/// Maximum topics listed in SKIPPED. With more, the frame lists none, and any topic may be among them.
+/// Maximum number of topics listed in one report of filtered-out messages. With more, the report lists none,
+/// and the receiver must assume any topic.
 pub const SKIPPED_MAX: usize = 8_192;
 
-/// Messages of one sender that a peer was not sent.
+/// A range of one sender's messages that were filtered out for a peer, because it did not subscribe to their
+/// topics.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Skipped {
     /// Number of the first message, and the number after the last one.
     pub base: u64,
     pub until: u64,
-    /// Hashes of their topics; `None` if there are too many to list.
+    /// Hashes of the messages' topics; `None` if there are too many to list.
     pub topics: Option<BTreeSet<u32>>,
-    /// The part of the ring to which the peer must forward the notice.
+    /// The range of member IDs to which the peer must relay this report, if any.
     pub span: Option<Span>,
 }
 
@@ -29,8 +32,8 @@ impl Skipped {
         Skipped { base: chunk.name.first, until: chunk.name.end(), topics, span }
     }
 
-    /// Merges `next` into this range. Returns it unchanged if the two are not contiguous or have different
-    /// spans.
+    /// Merges `next` into this range. Returns `next` unchanged if the two ranges are not contiguous, or must
+    /// be relayed to different members.
     pub fn join(&mut self, next: Skipped) -> Option<Skipped> {
         if next.span != self.span || next.base > self.until || self.base > next.until {
             return Some(next);

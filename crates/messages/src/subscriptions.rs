@@ -1,5 +1,5 @@
-//! This member's subscriptions, and the dispatch of their messages: queries to the exchange, all others to
-//! the application.
+//! This member's subscriptions, and the dispatch of received broadcasts. Queries are buffered for the
+//! [`Exchange`](crate::exchange), and all other messages go to the application.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub struct Subscriptions {
     topics: BTreeSet<Arc<str>>,
     /// Hashes of `topics`, each with the number of topics that share it.
     hashes: BTreeMap<u32, u32>,
-    /// Sequence number of the newest subscription, by which its acks are matched.
+    /// Sequence number of the newest subscription. Senders echo it in their acks.
     pub turn: u32,
     /// Received queries with their trace contexts, buffered until the next tick.
     queries: Vec<(Vec<u8>, Vec<u8>)>,
@@ -37,8 +37,8 @@ pub struct Subscriptions {
 }
 
 impl Subscriptions {
-    /// Adds a topic. Returns its hash if senders must be notified, which is not the case if the hash is
-    /// already subscribed.
+    /// Subscribes to a topic. Returns the topic's hash if senders must be notified; `None` if a topic with
+    /// that hash was already subscribed.
     ///
     /// # Errors
     /// [`CallError::Topic`], [`CallError::TooMany`].
@@ -58,8 +58,8 @@ impl Subscriptions {
         Ok((*same == 1).then_some(hash))
     }
 
-    /// Removes a topic. Returns its hash if senders must be notified, which is not the case if another topic
-    /// shares the hash.
+    /// Unsubscribes from a topic. Returns the topic's hash if senders must be notified; `None` if the topic
+    /// was not subscribed, or another subscribed topic has the same hash.
     pub fn remove(&mut self, topic: &str) -> Option<u32> {
         let hash = self.topics.remove(topic).then(|| topic_hash(topic))?;
         let same = self.hashes.get_mut(&hash)?;
@@ -85,8 +85,8 @@ impl Subscriptions {
         self.turn
     }
 
-    /// Delivers a sender's messages of subscribed topics, from the number `since` on. `is_due` filters by
-    /// number and topic hash. Returns how many were delivered.
+    /// Delivers a chunk's messages of subscribed topics, from the number `since` on. A message is omitted if
+    /// `is_due` returns false for its number and topic hash. Returns how many were delivered.
     pub fn deliver(
         &mut self,
         (from, messages): (&str, &[ChunkMessage<'_>]),

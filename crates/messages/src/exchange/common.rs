@@ -1,4 +1,5 @@
-//! State that all parts of the exchange share: this member's identity, the queue of actions, and the metrics.
+//! State that all components of point-to-point messaging share: this member's ID and name, the queue of
+//! actions, and the metrics.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,25 +24,28 @@ pub const SETTLED: u8 = 2;
 pub const STILL_RUNNING: u8 = 3;
 pub const ANSWER: u8 = 16;
 
-/// Each instance numbers its requests from a random multiple of this, so that a late answer to its
-/// predecessor matches none of them.
+/// Each process numbers its requests from a random multiple of this, so that a late answer meant for the
+/// member's previous process matches no new request.
 pub const NUMBERS_PER_INSTANCE: u64 = 1 << 32;
-/// How long one request or answer is retried as a reliable message before it yields its slot to others.
+/// How long a request or answer is retried as a reliable message. The number of such messages in flight is
+/// limited, so it then makes room for others.
 pub const RELIABLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long answers are cached for retried requests.
 pub const ANSWER_TTL: Duration = Duration::from_secs(30);
-/// How long a member that has left may still answer, unless it announces that it needs longer.
+/// How long callers keep waiting for answers from a member that has left, unless that member announces that
+/// it needs longer.
 pub const LEAVE_GRACE_DELAY: Duration = Duration::from_secs(1);
 
 /// Identifies an inbound request: the local id of its requester, and the requester's number for it.
 pub type Request = (u64, u64);
 
-/// An output of the exchange, which the messenger carries out.
+/// A message to send or an event to emit, which the messenger carries out for the
+/// [`Exchange`](super::Exchange).
 pub enum Action {
     /// Send a direct message over the stream to this member.
     Direct(Direct),
-    /// Send this message over the stream, where it expires after `waits`. Without `waits`, or if the stream's
-    /// queue rejects it, send it through the engine.
+    /// Send this message over the stream to `to`, and drop it if it is still queued after `waits`. If `waits`
+    /// is `None` or the stream's queue is full, send it through the gossip engine instead.
     Send {
         to: MemberId,
         message: Message,

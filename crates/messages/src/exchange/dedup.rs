@@ -11,31 +11,31 @@ use hearsay_base::tables::make_room;
 use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
-/// How long a number is remembered, and the minimum when the table is full. A message that first arrives
-/// after a later one has been forgotten is rejected, and its sender sees it as unacknowledged.
+/// How long a received message's number is remembered to detect duplicates. When the table is full, the
+/// shorter time applies. Once a number is forgotten, messages with lower numbers are rejected without an ack.
 const NUMBER_TTL: Duration = Duration::from_secs(60);
 const NUMBER_TTL_MIN: Duration = Duration::from_secs(5);
-/// Maximum numbers remembered. While all of them are recent, new messages are neither delivered nor
-/// acknowledged.
+/// Maximum message numbers to remember. If the table is full of numbers too recent to forget, new messages
+/// are neither delivered nor acknowledged.
 const NUMBERS_MAX: usize = 65_536;
-/// Maximum senders whose low-water marks are remembered. Beyond it, the least recently seen is evicted.
+/// Maximum number of senders to track for deduplication. Beyond it, the least recently seen is evicted.
 const SENDERS_MAX: usize = 16_384;
 
 /// What to do with a received reliable message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// Deliver and acknowledge it.
+    /// The message is new: deliver and acknowledge it.
     New,
-    /// It was delivered before: acknowledge it again.
+    /// The message was delivered before: only acknowledge it again.
     Duplicate,
-    /// It may have been delivered before, or the table is full. It is not acknowledged, so its sender
-    /// retries.
+    /// The message is too old to check for duplicates, or the table is full. It is neither delivered nor
+    /// acknowledged, so its sender retries.
     Rejected,
 }
 
 struct Sender {
     numbers: BTreeSet<u32>,
-    /// The low-water mark: lower numbers are rejected.
+    /// Messages with lower numbers are rejected, because their numbers may have been forgotten.
     below: Option<u32>,
     received_at: Mono,
 }
@@ -43,9 +43,9 @@ struct Sender {
 #[derive(Default)]
 pub struct Dedup {
     senders: BTreeMap<MemberId, Sender>,
-    /// All remembered numbers, oldest first.
+    /// The remembered message numbers of all senders, with their arrival times, oldest first.
     order: VecDeque<(Mono, MemberId, u32)>,
-    /// See `Settings::skips_message_dedup`.
+    /// Fault injection for the simulator: a duplicate is delivered again once its number is forgotten.
     is_dedup_disabled: bool,
 }
 

@@ -26,9 +26,9 @@ pub mod status {
 pub enum FailureReason {
     /// The timeout has passed.
     TimedOut,
-    /// The target has died, left or been replaced by a new instance.
+    /// The requested member has died, left or restarted. The request may have run.
     MemberGone,
-    /// The target was gone before the request could be sent, so the request has not run.
+    /// The requested member was gone before the request could be sent, so the request has not run.
     Unsent,
 }
 
@@ -43,7 +43,7 @@ pub enum ExchangeEvent<'a> {
         number: u64,
         /// One of [`status`], or a value defined by a newer release.
         status: u8,
-        /// How many other requests the responder has.
+        /// How many other requests the responding member has, for load balancing.
         load: u32,
         payload: &'a [u8],
     },
@@ -55,7 +55,8 @@ pub enum ExchangeEvent<'a> {
     Failed { number: u64, why: FailureReason },
 }
 
-/// An [`ExchangeEvent`] that arose while no sink was available. The next tick delivers it.
+/// An [`ExchangeEvent`] that arose during a call that cannot deliver events to the application. The next tick
+/// delivers it.
 pub enum DeferredEvent {
     /// A request or an answer that arrived as a reliable message.
     Reliable {
@@ -84,7 +85,7 @@ impl DeferredEvent {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
     Nothing,
-    /// Run the responder, and answer with this ticket.
+    /// A new request arrived. The application runs the responder, and passes this ticket with its answer.
     Request(u64),
     /// A request of this member was answered.
     Answered {

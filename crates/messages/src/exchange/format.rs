@@ -15,16 +15,16 @@ use hearsay_proto::wire::{Reader, Sink};
 
 /// The reserved topic for requests and answers sent as reliable messages. User topics cannot have this form.
 pub const REQUEST_TOPIC: &str = "\0hearsay/request";
-/// Numbers have 53 bits, because they travel as f64.
+/// The largest request number. Request numbers are encoded as f64, which holds integers of up to 53 bits.
 const NUMBER_MAX: f64 = 9_007_199_254_740_991.0;
 
-/// Builds the topic of an answer, which carries the responder's load: [`REQUEST_TOPIC`], a zero byte, and its
-/// number of other requests.
+/// Builds the topic of an answer, which is used to report the responder's load. The topic consists of
+/// [`REQUEST_TOPIC`] and, unless `load` is 0, a zero byte and `load` in decimal.
 pub fn load_topic(load: u32) -> String {
     if load == 0 { REQUEST_TOPIC.to_owned() } else { format!("{REQUEST_TOPIC}\0{load}") }
 }
 
-/// The responder's load, from the topic of an answer.
+/// Parses the topic of an answer into the responder's load, which is its number of other requests.
 pub fn load(topic: &str) -> u32 {
     let load = topic.strip_prefix(REQUEST_TOPIC).and_then(|rest| rest.strip_prefix('\0'));
     load.and_then(|load| load.parse().ok()).unwrap_or(0)
@@ -59,10 +59,10 @@ impl RequestEnvelope<'_> {
     }
 }
 
-/// Second byte of the key of a query.
+/// A query is encoded as a state entry. This second byte of the entry's key marks it as a query.
 const QUERY_KEY_TAG: u8 = b'q';
 
-/// Encodes the key of a query.
+/// Encodes the key of the state entry that carries a query.
 pub fn query_key(requester: MemberId, number: u32) -> Vec<u8> {
     let mut key = vec![RESERVED, QUERY_KEY_TAG];
     key.u64(requester.0);
@@ -77,7 +77,7 @@ pub fn query_number(entry: &Entry) -> Option<u32> {
     (*entry.key == *query_key(entry.version.writer, number) && !entry.tombstone).then_some(number)
 }
 
-/// The decoded value of a query.
+/// A query, decoded from the value of the state entry that carries it.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Query<'a> {
     /// Name of the requester.
@@ -87,7 +87,7 @@ pub struct Query<'a> {
     pub timeout_ms: u32,
     /// Tags that a member must have to answer.
     pub filter: Tags,
-    /// Offset of the payload in the value.
+    /// Byte offset of the query's payload within the encoded value.
     pub payload_at: usize,
 }
 

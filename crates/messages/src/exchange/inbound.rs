@@ -21,20 +21,20 @@ const RUNNING_MAX: usize = 65_536;
 /// Maximum number and total bytes of answers cached for retries.
 const CACHE_MAX: usize = 65_536;
 const CACHE_BYTES_MAX: usize = 64 << 20;
-/// Maximum number and total bytes of messages waiting for a full stream. Further messages are dropped; the
-/// requester then retries, and gets the answer as a reliable message.
+/// Maximum number and total bytes of answers that wait for room in a stream's send queue. Further answers are
+/// dropped; the requester then retries, and gets the answer as a reliable message.
 const UNSENT_MAX: usize = 65_536;
 const UNSENT_BYTES_MAX: usize = 256 << 20;
-/// Maximum request numbers remembered after their answers were evicted, and their TTL counted from the
-/// answer.
+/// After an answer is evicted from the cache, its request number is still remembered, so that a retry does
+/// not run again. These are the maximum count of such numbers, and their TTL from the time of the answer.
 const NUMBERS_MAX: usize = 262_144;
 const NUMBER_TTL: Duration = Duration::from_secs(60);
-/// Maximum requesters that are remembered.
+/// Maximum number of requesting processes to track for deduplication.
 const REQUESTERS_MAX: usize = 16_384;
-/// How long a requester's numbers stay valid after its last request. No duplicate is that late: TCP gives up
-/// within 20 minutes.
+/// How long after a requester's last request its old request numbers are still rejected as duplicates. No
+/// duplicate arrives later than this, because TCP gives up within 20 minutes.
 const REQUESTER_TTL: Duration = Duration::from_secs(3_600);
-/// Delay before resending an answer that a full stream rejected.
+/// Delay before resending an answer that did not fit a stream's send queue.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Interval at which expired answers are evicted.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(15);
@@ -73,17 +73,18 @@ struct InboundRequest {
 struct Requester {
     name: Arc<str>,
     instance: u64,
-    /// The member id of its last request.
+    /// The member ID from which the latest request came. Answers are sent there.
     id: MemberId,
     last_request_at: Mono,
     requests: BTreeMap<u64, InboundRequest>,
-    /// Lower numbers are settled or forgotten: their requests never run again.
+    /// Requests with lower numbers never run again, because the requester has finished them or this member
+    /// has forgotten them.
     settled_below: u64,
 }
 
 #[derive(Default)]
 pub struct Inbound {
-    /// The local IDs of the requesters, by member name and then by instance.
+    /// Maps a requester's member name and process instance to its key in `requesters`.
     names: BTreeMap<Arc<str>, BTreeMap<u64, u64>>,
     requesters: BTreeMap<u64, Requester>,
     running: BTreeMap<u64, Request>,
@@ -95,7 +96,7 @@ pub struct Inbound {
     /// The last id issued. Requesters, tickets and cache keys share this counter.
     last_id: u64,
     sweep_at: Option<Mono>,
-    /// Messages that a full stream rejected. They are resent at `retry_at`.
+    /// Messages that did not fit a stream's send queue. They are resent at `retry_at`.
     unsent: Vec<Direct>,
     unsent_bytes: usize,
     retry_at: Option<Mono>,
@@ -111,7 +112,8 @@ impl Inbound {
         [self.sweep_at, self.retry_at].into_iter().flatten().min().unwrap_or(Mono::FAR)
     }
 
-    /// Whether any message is waiting for a full stream, or for a member that is not known yet.
+    /// Whether any message is waiting for room in a stream's send queue, or for its recipient to become
+    /// known.
     pub fn has_unsent(&self) -> bool {
         !self.unsent.is_empty()
     }
@@ -132,14 +134,15 @@ impl Inbound {
         self.last_id
     }
 
-    /// Finds or registers the requester, identified by its name and the range that `number` belongs to.
+    /// Finds or registers a requester, and returns its local ID. Each process numbers its requests in a
+    /// random range, so `name` and the range of `number` identify the process.
     fn requester_id(&mut self, now: Mono, id: MemberId, name: &str, number: u64) -> u64 {
         let instance = number / NUMBERS_PER_INSTANCE;
         if let Some(&requester) = self.names.get(name).and_then(|instances| instances.get(&instance)) {
             if let Some(known) = self.requesters.get_mut(&requester) {
                 if known.requests.is_empty() && known.last_request_at + REQUESTER_TTL <= now {
-                    // Ranges have only 20 random bits, so this may be a new instance that picked the same
-                    // range.
+                    // The range of request numbers is chosen with only 20 random bits. After this long, the
+                    // request may be from a new process that picked the same range.
                     known.settled_below = 0;
                 }
                 (known.id, known.last_request_at) = (id, now);
@@ -147,8 +150,8 @@ impl Inbound {
             return requester;
         }
         if self.requesters.len() >= REQUESTERS_MAX {
-            // Evict the least recently seen requester that has no entries. A late duplicate from it would run
-            // again.
+            // Evict the least recently seen requester that has no tracked requests. A late duplicate from
+            // that requester would run again.
             let idle = self.requesters.iter().filter(|(_, requester)| requester.requests.is_empty());
             let idle =
                 idle.min_by_key(|(_, requester)| requester.last_request_at).map(|(requester, _)| *requester);
@@ -177,7 +180,8 @@ impl Inbound {
         requester
     }
 
-    /// Handles SETTLED: the requester has finished all its requests with numbers lower than `below`.
+    /// Frees the cached answers to a requester's requests with numbers lower than `below`, which it reports
+    /// as finished.
     pub fn settle(&mut self, now: Mono, from: MemberId, name: &str, below: u64) {
         let requester = self.requester_id(now, from, name, below);
         let Some(requester) = self.requesters.get_mut(&requester) else { return };
@@ -228,7 +232,8 @@ impl Inbound {
         }
     }
 
-    /// Forgets the number of the oldest request. From now on it and all lower numbers are rejected.
+    /// Forgets the oldest request whose answer was evicted. From now on, that requester's requests with this
+    /// or a lower number are rejected.
     fn forget_oldest(&mut self) {
         let Some((_, (_, (requester, number)))) = self.evicted.pop_first() else { return };
         if let Some(requester) = self.requesters.get_mut(&requester) {
@@ -247,8 +252,8 @@ impl Inbound {
         self.sweep_at = (!self.cache.is_empty() || !self.evicted.is_empty()).then(|| now + SWEEP_INTERVAL);
     }
 
-    /// Handles a request. Returns the ticket with which its responder answers; `None` if it is a duplicate or
-    /// is rejected.
+    /// Handles a received request. Returns a ticket, which the responder must pass to [`Inbound::answer`];
+    /// `None` if the request is a duplicate or is rejected.
     pub fn handle_request(
         &mut self,
         now: Mono,
@@ -297,7 +302,7 @@ impl Inbound {
         payload: &[u8],
     ) {
         let Some(request) = self.running.remove(&ticket) else { return };
-        // If the number is forgotten, the requester no longer waits.
+        // If the request is no longer tracked, its requester has stopped waiting, so the answer is dropped.
         if self.request_mut(request).is_some() {
             self.cache_reply(now, request, Reply { status, load, payload: Arc::from(payload) });
             self.send_reply(now, common, reliable, request);
@@ -309,7 +314,8 @@ impl Inbound {
         self.requesters.get(&self.running.get(&ticket)?.0).map(|requester| requester.id)
     }
 
-    /// Whether a long answer may still be in flight, so that another copy would only delay it.
+    /// Whether a large answer to this request may still be in transit, in which case resending it would only
+    /// delay it.
     fn is_in_flight(&self, now: Mono, common: &Common, (requester, number): Request) -> bool {
         let entry = self.requesters.get(&requester).and_then(|requester| requester.requests.get(&number));
         let Some(InboundRequest { state: State::Cached(reply, position), .. }) = entry else { return false };
@@ -343,13 +349,14 @@ impl Inbound {
                 }
             }
             State::Cached(reply, _) => send_by_stream(now, common, (to, number), reply),
-            // Send LOST over the stream, so that it cannot overtake the real answer, which may still be
-            // queued there.
+            // Send the status LOST over the stream, so that it cannot overtake the real answer, which may
+            // still be queued there.
             State::Evicted(_) => send_by_stream(now, common, (to, number), &Reply::lost()),
         }
     }
 
-    /// Queues a message for a later retry, because the stream to its recipient is full.
+    /// Schedules another attempt to send a message, because its stream's send queue is full or its recipient
+    /// is not known yet.
     pub fn retry_later(&mut self, now: Mono, direct: Direct) {
         let bytes = self.unsent_bytes + direct.payload.len();
         if direct.until > now && self.unsent.len() < UNSENT_MAX && bytes <= UNSENT_BYTES_MAX {
@@ -359,7 +366,7 @@ impl Inbound {
         }
     }
 
-    /// Evicts expired answers, and retries the messages that a full stream rejected.
+    /// Evicts expired answers, and retries the messages that could not be queued for their streams.
     pub fn handle_timeout(&mut self, now: Mono, common: &mut Common) {
         if self.sweep_at.is_some_and(|at| at <= now) {
             self.sweep(now);

@@ -11,18 +11,19 @@ use hearsay_proto::member::MemberId;
 
 use super::common::LEAVE_GRACE_DELAY;
 
-/// How long peers wait for a member after its last LEAVING. Seven in a row may be lost.
+/// How long callers keep waiting for a leaving member after its last notice that it will still answer. This
+/// tolerates seven lost notices in a row.
 const LEAVING_TTL: Duration = Duration::from_secs(2);
 /// If a timer fires this late, the process was paused, and messages that arrived meanwhile may still be
 /// unread.
 const PAUSE_THRESHOLD: Duration = Duration::from_millis(50);
-/// Interval at which LEAVING is sent to the members that wait for answers.
+/// Interval at which a leaving member notifies the senders of unanswered queries that it will still answer.
 const LEAVING_INTERVAL: Duration = Duration::from_millis(250);
-/// Interval at which a leaving member checks for work in flight. It is done after two idle checks in a row,
-/// so that the last answer can be written.
+/// Interval at which a leaving member checks for work in flight. The member finishes only after two checks in
+/// a row find no work, so that its last answer has time to be written.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
-/// This long before the engine's leave times out, the members that still wait are notified that no answer
-/// will come.
+/// This long before its leave times out, a leaving member notifies the peers that still wait for answers that
+/// none will come.
 const FINAL_NOTICE_MARGIN: Duration = Duration::from_millis(20);
 
 /// The state of this member's own leave.
@@ -31,13 +32,13 @@ struct Leave {
     check_at: Mono,
     notify_at: Mono,
     was_busy: bool,
-    /// The last value reported to the engine.
+    /// Whether the gossip engine was last told that work is in flight.
     reported_busy: bool,
 }
 
 /// What to send after a check of this member's leave.
 pub struct LeaveStep {
-    /// Whether work is in flight, if the engine needs an update.
+    /// If it has changed, whether work is in flight. The gossip engine must be told.
     pub busy: Option<bool>,
     /// If set, notify the waiting members that their answers will still come (true) or will not (false).
     pub will_answer: Option<bool>,
@@ -45,7 +46,8 @@ pub struct LeaveStep {
 
 #[derive(Default)]
 pub struct Leaving {
-    /// Peers that have left while something waits for them, each with the deadline of that wait.
+    /// Peers that have left but may still answer a pending call, each with the time at which this member
+    /// stops waiting.
     others: BTreeMap<MemberId, Mono>,
     me: Option<Leave>,
 }
@@ -56,7 +58,7 @@ impl Leaving {
         self.me.as_ref().map_or(Mono::FAR, |me| me.check_at).min(others)
     }
 
-    /// Waits for a member that has left, at least until `until`.
+    /// Keeps waiting for answers from a member that has left, at least until `until`.
     pub fn wait(&mut self, id: MemberId, until: Mono) {
         let end = self.others.entry(id).or_insert(until);
         *end = until.max(*end);
@@ -67,12 +69,13 @@ impl Leaving {
         self.wait(id, now + LEAVING_TTL);
     }
 
-    /// Stops waiting for a member: nothing depends on it any more, or it is alive again.
+    /// Stops waiting for a departed member, because no call depends on it any more, or it is alive again.
     pub fn forget(&mut self, id: MemberId) {
         self.others.remove(&id);
     }
 
-    /// The members that have left and whose wait has expired.
+    /// The departed members whose time to answer has expired. If this process was paused past a deadline,
+    /// that wait is extended instead, because the answers may be unread.
     pub fn expired(&mut self, now: Mono) -> Vec<MemberId> {
         let due = self.others.iter().filter(|(_, until)| **until <= now);
         let (late, silent): (Vec<_>, Vec<_>) =
@@ -86,8 +89,8 @@ impl Leaving {
         self.me.is_some()
     }
 
-    /// Starts this member's leave, to finish within `timeout`. Returns whether it may be busy, which the
-    /// caller reports to the engine.
+    /// Starts this member's leave, to finish within `timeout`. Returns whether work may be in flight, which
+    /// the caller reports to the gossip engine.
     pub fn leave(&mut self, now: Mono, timeout: Duration, is_busy: bool) -> bool {
         if let Some(me) = &mut self.me {
             me.reported_busy |= is_busy;

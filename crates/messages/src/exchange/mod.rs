@@ -46,12 +46,12 @@ pub use outbound::REQUESTS_MAX;
 use queries::Queries;
 use reliable::{DIRECT_BIT, Purpose, ReliableChannel, SendOutcome};
 
-/// How long a DONE may wait for a stream. If it expires, the sender retries by datagram and is acknowledged
-/// by datagram.
+/// How long an ack (DONE) may be queued for a stream before it is dropped. The message's sender then retries
+/// by datagram, and is acknowledged by datagram.
 const DONE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// All point-to-point messages from and to this member. Calls that concern only one part go directly to that
-/// field.
+/// The state of all point-to-point messaging from and to this member. The components are public, so that a
+/// call that concerns only one of them needs no wrapper.
 pub struct Exchange {
     pub common: Common,
     pub reliable: ReliableChannel,
@@ -64,8 +64,8 @@ pub struct Exchange {
 impl Exchange {
     pub fn new(settings: Settings, me: MemberId, name: Arc<str>, mut rng: Rng) -> Exchange {
         let outbound = Outbound::new(&mut rng);
-        // Random starting numbers keep a late DONE or ANSWER for a previous instance from matching this one's
-        // messages.
+        // Start the message numbers at random values, so that a late ack or answer meant for this member's
+        // previous process matches no new message.
         let [query, last_seq] = [(); 2].map(|()| rng.u32());
         let (actions, metrics) = (VecDeque::new(), MessagingMetrics::default());
         Exchange {
@@ -181,7 +181,8 @@ impl Exchange {
         Ok((number, self.plain(&Message::entry(0, query))))
     }
 
-    /// Encodes a message as in a datagram: header and body.
+    /// Encodes a gossip protocol message with its datagram header, without encryption, to send it over a
+    /// message stream.
     pub fn plain(&self, message: &Message) -> Vec<u8> {
         let mut plain = Vec::new();
         wire::begin(&Header::new(self.common.settings.label, self.common.me), &mut plain);
@@ -222,7 +223,8 @@ impl Exchange {
         }
     }
 
-    /// Handles a message that arrived over a stream or through the engine.
+    /// Handles a reliable message, an ack, a query's answer or a leave notice, whether it arrived over a
+    /// stream or through the gossip engine.
     fn handle_message(
         &mut self,
         now: Mono,
@@ -233,8 +235,8 @@ impl Exchange {
         let common = &mut self.common;
         let seq = match message {
             Message::DirectTo { to, .. } if to != common.me => {
-                // The message is for an earlier instance at this address. Send no DONE, so that the sender
-                // retries until it learns of that instance's exit.
+                // The message is for an earlier process at this address. Do not acknowledge it, so that the
+                // sender retries until it learns that this earlier process has exited.
                 common.metrics.mail_stray += 1;
                 return;
             }
@@ -281,7 +283,7 @@ impl Exchange {
         }
     }
 
-    /// Handles an input from the engine.
+    /// Handles an input from the gossip engine: a received message, a failed send, or a member's departure.
     pub fn handle_engine(&mut self, now: Mono, input: FromEngine) {
         match input {
             FromEngine::Received { from, name, message } => {
@@ -292,8 +294,8 @@ impl Exchange {
         }
     }
 
-    /// Handles a request, an answer or a control message, from a stream or a reliable message. The caller
-    /// passes the payload to the application.
+    /// Handles a request, an answer or a control message, from a stream or a reliable message. The result
+    /// tells the caller whether to pass the payload to the application.
     pub fn handle_direct(
         &mut self,
         now: Mono,
@@ -332,8 +334,8 @@ impl Exchange {
         Outcome::Nothing
     }
 
-    /// Handles an instance that has died, was replaced or, with `left`, has left gracefully. After a leave it
-    /// may still answer for a while.
+    /// Handles a member that has died, has restarted or, with `left`, has left gracefully. Pending calls to
+    /// the member fail. After a graceful leave they get a grace period, because the member may still answer.
     pub fn handle_member_gone(&mut self, now: Mono, id: MemberId, left: bool) {
         let waits = || {
             let has_in_flight = self.reliable.receivers().any(|(to, _)| to == id);
@@ -346,7 +348,8 @@ impl Exchange {
         }
     }
 
-    /// Fails everything that waits for a member, except the requests that it will still answer after `from`.
+    /// Fails all messages, queries and requests that wait for member `id`. A request stays pending if the
+    /// member has promised an answer by a deadline later than `from`.
     fn fail_waits(&mut self, now: Mono, id: MemberId, from: Mono) {
         self.leaving.forget(id);
         for (number, purpose) in self.reliable.cancel_to(id) {
@@ -358,7 +361,7 @@ impl Exchange {
         }
     }
 
-    /// Handles LEAVING, which lists the only queries that the leaving member will still answer.
+    /// Handles a leaving member's notice, which lists the only queries that it will still answer.
     fn handle_leaving(&mut self, now: Mono, id: MemberId, will_answer: &[u32]) {
         if will_answer.is_empty() {
             return self.fail_waits(now, id, Mono::FAR);
@@ -371,9 +374,9 @@ impl Exchange {
         }
     }
 
-    /// Starts this member's leave, to finish within `timeout`. Accepted requests may finish and their
-    /// requesters are notified; later ones are rejected. Returns whether work is in flight, and reports that
-    /// to the engine, which does not stop until the work is done.
+    /// Starts this member's graceful leave, to finish within `timeout`. Running requests may finish, and
+    /// their requesters are told to keep waiting. Later requests are rejected. Returns whether work is in
+    /// flight. The gossip engine is told too, and keeps running until the work is done.
     pub fn leave(&mut self, now: Mono, timeout: Duration) -> bool {
         let is_busy = self.is_busy();
         if !self.leaving.is_local() {

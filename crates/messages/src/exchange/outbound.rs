@@ -24,25 +24,27 @@ pub const REQUESTS_MAX: usize = 65_536;
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Initial delay before retrying a request that was delivered, in case its answer was lost.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// The maximum is below the TTL of cached answers, so that a retry still finds its answer.
+/// Backoff between retries of a request. Its maximum is below the TTL of cached answers, so that a retry
+/// still finds its answer.
 const RETRY_BACKOFF: Backoff = Backoff::new(FIRST_RETRY_DELAY, Duration::from_secs(8));
 /// Maximum concurrent retries, so that they do not slow a busy member further.
 const RETRYING_MAX: usize = 256;
-/// After this many answers, or bytes of answers, a peer is sent SETTLED so that it can evict them from its
-/// cache.
+/// After this many answers, or bytes of answers, from a peer, this member tells the peer which requests are
+/// finished. The peer can then evict their answers from its cache.
 const SETTLED_EVERY: usize = 64;
 const SETTLED_BYTES: usize = 1 << 20;
 
 /// An outbound request.
 struct PendingRequest {
-    /// The target; `None` for a request to this member itself, for which only the timeout is tracked.
+    /// The requested member; `None` for a request to this member itself, for which only the timeout is
+    /// tracked.
     to: Option<MemberId>,
     name: Arc<str>,
     topic: Arc<str>,
     payload: Arc<[u8]>,
-    /// When it times out.
+    /// When the request times out.
     timeout_at: Mono,
-    /// Until when the target will still answer although it is leaving; 0 if it has not announced that.
+    /// If the requested member is leaving, the time by which it has promised to answer. Otherwise 0.
     draining_until: Mono,
     /// When the next retry is due.
     retry_at: Mono,
@@ -52,7 +54,7 @@ struct PendingRequest {
     retry_seq: Option<u32>,
     /// Whether the request has ever been sent as a reliable message.
     was_sent_reliably: bool,
-    /// Whether its failure has been reported to the application.
+    /// Whether the request's failure has been reported to the application.
     has_failed: bool,
 }
 
@@ -67,12 +69,12 @@ impl PendingRequest {
     }
 }
 
-/// An instance to which requests were sent.
+/// The state of this member's requests to one peer.
 #[derive(Default)]
 struct Peer {
     pending: BTreeSet<u64>,
-    /// Answers received since the last SETTLED. [`SETTLED_BYTES`] of payload count as [`SETTLED_EVERY`]
-    /// answers.
+    /// Answers received since the peer was last told which cached answers it can evict. Large answers count
+    /// more: [`SETTLED_BYTES`] of payload count as [`SETTLED_EVERY`] answers.
     answered: usize,
     is_gone: bool,
 }
@@ -84,7 +86,7 @@ pub struct Outbound {
     /// Requests that are due for a retry. `retrying` counts the retries in flight.
     retry_queue: BTreeSet<u64>,
     retrying: usize,
-    /// Whether `RetryDue` was emitted, and the application has not called back yet.
+    /// Whether the application was sent a `RetryDue` event, and has not triggered the retries yet.
     is_retry_announced: bool,
 }
 
@@ -128,8 +130,8 @@ impl Outbound {
         (self.pending.len() < REQUESTS_MAX).then_some(self.next)
     }
 
-    /// Registers the request that was sent under [`Outbound::next_number`]. `to` is `None` if the target is
-    /// this member itself.
+    /// Starts tracking the request that was sent with the number from [`Outbound::next_number`]. `to` is
+    /// `None` for a request to this member itself.
     pub fn register(
         &mut self,
         now: Mono,
@@ -210,15 +212,15 @@ impl Outbound {
         true
     }
 
-    /// Handles STILL_RUNNING: the target is leaving, but will answer this request within `time`.
+    /// Handles a leaving member's notice that it will still answer this request within `time`.
     pub fn handle_still_running(&mut self, now: Mono, name: &str, number: u64, time: Duration) {
         if let Some(request) = self.pending.get_mut(&number).filter(|request| &*request.name == name) {
             request.draining_until = now + time + LEAVE_GRACE_DELAY;
         }
     }
 
-    /// Fails all requests to an instance that is gone, except those that it promised to answer after `from`.
-    /// Returns the latest such deadline.
+    /// Fails the requests to a member that is gone. A request stays pending if the member has promised an
+    /// answer by a deadline later than `from`. Returns the latest of these deadlines.
     pub fn handle_member_gone(&mut self, common: &mut Common, id: MemberId, from: Mono) -> Option<Mono> {
         let peer = self.peers.get_mut(&id)?;
         peer.is_gone = true;
@@ -236,8 +238,8 @@ impl Outbound {
         draining_until.into_iter().map(|(until, _)| until).max()
     }
 
-    /// Fails requests that were still queued for the stream when their target went away, unless they were
-    /// also sent as reliable messages.
+    /// Fails requests that were still in the send queue when their recipient died or left, and so have not
+    /// run. Requests that were also sent as reliable messages may have run, and are left alone.
     pub fn fail_unsent(&mut self, common: &mut Common, numbers: Vec<u64>) {
         for number in numbers {
             if self.pending.get(&number).is_some_and(|request| !request.was_sent_reliably) {
@@ -269,8 +271,8 @@ impl Outbound {
         self.announce_retries(common);
     }
 
-    /// Emits `RetryDue`, so that the application first reads the answers that have arrived. A busy process
-    /// reads them late, and retries would only add to its load.
+    /// Emits `RetryDue` instead of retrying directly, so that the application first reads the answers that
+    /// have arrived. A busy process reads answers late, and needless retries would add to its load.
     fn announce_retries(&mut self, common: &mut Common) {
         if !self.is_retry_announced && !self.retry_queue.is_empty() && self.retrying < RETRYING_MAX {
             self.is_retry_announced = true;
@@ -293,8 +295,8 @@ impl Outbound {
     }
 
     /// Sends a request as a reliable message immediately, because this member is leaving. Peers close their
-    /// streams to it, and answer without a stream only if the request arrived this way. Returns false as
-    /// [`Outbound::send_reliably`] does.
+    /// streams to a leaving member, and answer by datagram only if the request was a reliable message.
+    /// Returns false in the same cases as [`Outbound::send_reliably`].
     pub fn send_reliably_now(
         &mut self,
         now: Mono,
@@ -355,7 +357,7 @@ impl Outbound {
         self.update(number, |request| {
             request.retry_seq = None;
             match outcome {
-                // The target has the request, but its answer may get lost.
+                // The request has arrived, but its answer may get lost, so schedule another retry.
                 SendOutcome::Delivered => request.back_off(now),
                 SendOutcome::TimedOut => needs_retry = true,
                 SendOutcome::Gone => {}

@@ -23,8 +23,9 @@ use crate::context::{CONTEXT_TOPIC, envelope};
 const OUTBOUND_MAX: usize = 1_024;
 /// Maximum inbound queries that wait for a responder; further ones are answered with an error.
 const INBOUND_MAX: usize = 4_096;
-/// A member without a responder answers 'none' after a random delay, to avoid a burst of answers. The delay
-/// is at most this times the cluster size, and at most a quarter of the timeout.
+/// A member without a responder answers a query with 'none' after a random delay, so that the requester gets
+/// no burst of answers. The delay is at most this value times the cluster size, and at most a quarter of the
+/// query's timeout.
 const NONE_DELAY_PER_MEMBER: Duration = Duration::from_millis(1);
 /// A query is still passed to a responder this long after its timeout, to allow for clock skew.
 const CLOCK_SKEW_MS: u64 = 5_000;
@@ -58,7 +59,7 @@ pub struct Queries {
 }
 
 impl Queries {
-    /// The first query gets the number `first`, without its highest bit.
+    /// Queries are numbered consecutively from `first`, ignoring its highest bit.
     pub fn new(first: u32, rng: Rng) -> Queries {
         Queries {
             tags: Tags::new(),
@@ -208,8 +209,8 @@ impl Queries {
         self.finish_if_complete(common, number);
     }
 
-    /// Handles a query, which may be this member's own. A leaving member answers those of its peers with
-    /// 'none'.
+    /// Handles a received query, which may be this member's own. While this member is leaving, it answers the
+    /// queries of its peers with 'none'.
     pub fn handle_query(
         &mut self,
         now: Mono,

@@ -17,18 +17,20 @@ use hearsay_proto::wire::{Message, message_bytes};
 use super::common::{Action, Common, Request, extra_time};
 use super::dedup::{Dedup, Verdict};
 
-/// Distinguishes the numbers of DIRECT messages from those of queries, because DONE acknowledges both.
+/// Set in the numbers of direct messages, and clear in the numbers of queries. One kind of ack (DONE) covers
+/// both direct messages and answers to queries, so their numbers must differ.
 pub const DIRECT_BIT: u32 = 1 << 31;
-/// Maximum number and total bytes of messages in flight. Answers to queries may use twice as much.
+/// Maximum number and total bytes of unacknowledged messages. Answers to queries are still accepted up to
+/// twice these limits.
 const IN_FLIGHT_MAX: usize = 4_096;
 const BYTES_MAX: usize = 64 << 20;
-/// Number of attempts with exponential backoff, starting at `View::wait`. Later retries follow every
-/// [`SLOW_RETRY_INTERVAL`].
+/// Number of attempts with exponential backoff, which starts at the expected time for an ack. Later retries
+/// follow every [`SLOW_RETRY_INTERVAL`].
 const QUICK_TRIES: u32 = 3;
 const SLOW_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Minimum time that a short message waits for a stream to open.
+/// Minimum time for which a message's first attempt stays queued while its stream is being opened.
 const STREAM_TIMEOUT_MIN: Duration = Duration::from_millis(500);
-/// Delay before retrying a message that the engine could not send.
+/// Delay before retrying a message that the gossip engine could not send.
 const FAILED_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// What a reliable message carries, which determines where its result is reported.
@@ -48,14 +50,15 @@ pub enum Purpose {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SendOutcome {
     Delivered,
-    /// It was not acknowledged in time.
+    /// The message was not acknowledged in time.
     TimedOut,
     /// The receiver has died or left.
     Gone,
 }
 
-/// The receiver and the number. The number of a DIRECT is unique by itself, so its key has [`MemberId::NONE`]
-/// as receiver.
+/// Identifies an unacknowledged message by its receiver and its number. An answer reuses the number of its
+/// query, so it needs both. A direct message has a unique number, so its receiver is given as
+/// [`MemberId::NONE`].
 type Key = (MemberId, u32);
 
 fn key(to: MemberId, number: u32) -> Key {
@@ -82,7 +85,7 @@ pub struct ReliableChannel {
 }
 
 impl ReliableChannel {
-    /// The first DIRECT gets the number after `last`.
+    /// Direct messages are numbered consecutively, starting after `last`.
     pub fn new(last: u32, wait: Duration, is_dedup_disabled: bool) -> ReliableChannel {
         ReliableChannel {
             last,
@@ -93,7 +96,7 @@ impl ReliableChannel {
         }
     }
 
-    /// The number of the next DIRECT.
+    /// Allocates the number for the next direct message.
     pub fn next_number(&mut self) -> u32 {
         self.last = self.last.wrapping_add(1);
         DIRECT_BIT | self.last
@@ -105,12 +108,12 @@ impl ReliableChannel {
         Some(item)
     }
 
-    /// Stops retrying a DIRECT.
+    /// Stops retrying the direct message with this number.
     pub fn cancel(&mut self, number: u32) {
         self.remove(key(MemberId::NONE, number));
     }
 
-    /// Makes all messages due immediately whose first attempt was delayed.
+    /// Schedules all messages whose first attempt was postponed to be sent immediately.
     pub fn send_delayed_now(&mut self, now: Mono) {
         let later = self.in_flight.iter().filter(|(_, item)| item.tries == 0).map(|(key, _)| *key);
         later.collect::<Vec<Key>>().into_iter().for_each(|key| self.in_flight.set_due(key, now));
@@ -129,7 +132,8 @@ impl ReliableChannel {
         self.in_flight.deadline()
     }
 
-    /// Sends a DIRECT, and returns its number.
+    /// Sends a direct message, retries it until it is acknowledged or `timeout` has passed, and returns its
+    /// number.
     ///
     /// # Errors
     /// [`CallError`]: too many messages in flight, or the payload is too large.
@@ -148,8 +152,8 @@ impl ReliableChannel {
             return Err(CallError::Payload { bytes, bytes_max });
         }
         let seq = self.next_number();
-        // DIRECT names no receiver: a stream is tied to one instance, and for a datagram the engine adds the
-        // instance's ID.
+        // The message need not name its receiver. A stream is tied to one process, and the gossip engine adds
+        // the receiver's ID to a datagram.
         let message = Message::Direct { seq, topic: Arc::from(topic), payload };
         self.put(now, common, (to, seq), message, (now, now + timeout), purpose)?;
         Ok(seq)
@@ -192,7 +196,8 @@ impl ReliableChannel {
         if tries <= QUICK_TRIES { delay } else { delay.max(SLOW_RETRY_INTERVAL) }
     }
 
-    /// Makes one attempt. Only the first uses the messenger's stream; retries go through the engine.
+    /// Sends a message once, and schedules its next retry. Only the first attempt uses the message stream;
+    /// retries go through the gossip engine.
     fn transmit(&mut self, now: Mono, common: &mut Common, key: Key) {
         let Some(item) = self.in_flight.get_mut(&key) else { return };
         item.tries += 1;
@@ -221,7 +226,8 @@ impl ReliableChannel {
         }
     }
 
-    /// Handles DONE. Returns the purpose of the acknowledged message.
+    /// Handles an ack, and stops retrying its message. Returns the message's purpose; `None` if no such
+    /// message is in flight.
     pub fn confirm(&mut self, from: MemberId, number: u32) -> Option<Purpose> {
         let key = key(from, number);
         self.in_flight.get(&key).filter(|item| item.to == from)?;
@@ -236,7 +242,7 @@ impl ReliableChannel {
         numbers.into_iter().filter_map(end).collect()
     }
 
-    /// Schedules a retry of a message that the engine could not send.
+    /// Schedules a retry of a message that the gossip engine could not send.
     pub fn failed(&mut self, now: Mono, to: MemberId, message: &Message) {
         let (Message::DirectTo { seq: number, .. } | Message::Answer { query: number, .. }) = message else {
             return;
@@ -247,7 +253,7 @@ impl ReliableChannel {
         }
     }
 
-    /// Classifies a received DIRECT, and counts it.
+    /// Checks whether a received direct message is new or a duplicate, and updates the metrics.
     pub fn deduplicate(&mut self, now: Mono, common: &mut Common, from: MemberId, number: u32) -> Verdict {
         let verdict = self.dedup.check(now, from, number);
         match verdict {

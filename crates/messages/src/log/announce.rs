@@ -15,16 +15,17 @@ use hearsay_proto::member::MemberId;
 use crate::frames::HELD_MAX;
 use crate::ring::Ring;
 
-/// How many times a log is announced after it grows.
+/// How many times this member announces its position in a log to peers after that log grows.
 const ANNOUNCE_ROUNDS: u8 = 4;
-/// Interval between announcements.
+/// Interval between announcements of log positions to peers.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which every log with retained chunks is announced, for members that were partitioned when it
 /// grew.
 const REMIND_INTERVAL: Duration = Duration::from_secs(10);
-/// The average number of members that send a catch-up to a joining or returning member.
+/// When a member joins or returns, about this many peers send it their positions in all logs.
 const CATCH_UP_SENDERS: f64 = 8.0;
-/// Delays after which a catch-up is resent, because the recipient ignores it until it knows this member.
+/// Delays after which log positions are sent again to a member that has joined or returned. That member
+/// ignores datagrams from peers that it does not know yet.
 const CATCH_UP_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(4)];
 
 /// An announcement of log positions to a member that has joined or returned.
@@ -32,25 +33,27 @@ const CATCH_UP_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_s
 pub struct CatchUp {
     pub to: MemberId,
     pub age: Duration,
-    /// Whether it covers this member's log, and whether it covers all others.
+    /// Whether to announce the end of this member's own log, and whether to announce its positions in the
+    /// logs of other members.
     pub own: bool,
     pub others: bool,
-    /// Whether it requests a catch-up in return.
+    /// Whether the recipient is asked to announce its own log positions in return.
     pub wants_reply: bool,
 }
 
 pub struct Announcer {
-    /// Logs that grew, each with its number of remaining announcements.
+    /// The senders whose logs have grown, each with the number of announcements that remain.
     changed: BTreeMap<MemberId, u8>,
     /// When the next announcement is due.
     announce_at: Mono,
     /// When all retained logs are next announced.
     pub remind_at: Mono,
-    /// The last sender in the previous announcement. The next one continues after it.
+    /// The last sender listed in the previous announcement. If not all logs fit one datagram, the next
+    /// announcement continues after this sender.
     last: MemberId,
-    /// Number of announcements so far; it selects the next distance on the ring.
+    /// Number of announcements so far. It rotates the recipient through four distances on the ring.
     round: usize,
-    /// Catch-ups that are to be resent, by due time.
+    /// Announcements to joining or returning members that must be sent again, ordered by due time.
     catch_ups: BTreeSet<(Mono, CatchUp)>,
 }
 
@@ -75,17 +78,18 @@ impl Announcer {
         self.changed.is_empty() && self.catch_ups.is_empty()
     }
 
-    /// Decides at random whether this member sends a joining or returning member a catch-up of all logs.
+    /// Decides at random whether this member is one of the few that send their log positions to a joining or
+    /// returning member.
     pub fn should_catch_up(ring: &Ring, rng: &mut Rng) -> bool {
         rng.chance(CATCH_UP_SENDERS / ring.len() as f64)
     }
 
-    /// Schedules the resends of a catch-up.
+    /// Schedules two repetitions of an announcement to a joining or returning member.
     pub fn schedule_catch_ups(&mut self, now: Mono, catch_up: CatchUp) {
         self.catch_ups.extend(CATCH_UP_DELAYS.map(|after| (now + after, catch_up)));
     }
 
-    /// Takes a catch-up that is due.
+    /// Takes the next announcement to a joining or returning member whose repetition is due.
     pub fn next_catch_up(&mut self, now: Mono) -> Option<CatchUp> {
         self.catch_ups.first().filter(|(at, _)| *at <= now)?;
         self.catch_ups.pop_first().map(|(_, catch_up)| catch_up)
@@ -113,7 +117,7 @@ impl Announcer {
         batch
     }
 
-    /// Whether announcements of this log remain.
+    /// Whether the log of `sender` is still scheduled for announcement.
     pub fn has(&self, sender: MemberId) -> bool {
         self.changed.contains_key(&sender)
     }

@@ -9,7 +9,7 @@ use super::Retained;
 use crate::chunk::{Chunk, ChunkBuilder, Seal};
 use crate::context::{CONTEXT_TOPIC, is_sendable, shortened};
 
-/// A chunk that reaches this size is closed without waiting for the next flush.
+/// A chunk that reaches this size is sent immediately, without waiting for the end of the event loop turn.
 const CHUNK_FLUSH_BYTES: usize = 64 << 10;
 
 #[derive(Default)]
@@ -24,13 +24,14 @@ pub struct LocalLog {
 }
 
 impl LocalLog {
-    /// Adds a message, after its trace context unless that is empty (`O3`). Returns its number, and whether
-    /// its chunk is full.
+    /// Appends a message, preceded by its trace context if it has one (`O3`). Returns the message's number,
+    /// and whether the current chunk has reached its size limit.
     pub fn add(&mut self, name: &str, topic: &str, payload: &[u8], context: &[u8]) -> (u64, bool) {
         if is_sendable(context) {
             self.next += 1;
             self.open.add(name, CONTEXT_TOPIC, context);
-            // Older members read only the last context before a message, and reject a long one.
+            // Older releases reject a long context, but read only the last one before a message. So append a
+            // shortened copy for them.
             let short = shortened(context);
             if short.len() < context.len() {
                 self.next += 1;
@@ -43,8 +44,8 @@ impl LocalLog {
         (number, self.open.len() >= CHUNK_FLUSH_BYTES)
     }
 
-    /// Closes and retains the open chunk, if it has any message. Over `bytes_max`, the oldest chunks are
-    /// evicted.
+    /// Encrypts the buffered messages as a chunk, and retains it for retransmissions; `None` if no message is
+    /// buffered. Evicts the oldest chunks while the log exceeds `bytes_max`.
     pub fn close(
         &mut self,
         me: MemberId,
@@ -88,7 +89,8 @@ impl LocalLog {
         self.next - u64::from(self.open.count)
     }
 
-    /// Whether peers may lack something: a chunk is retained, or being written.
+    /// Whether the log holds any message that peers may still lack, in a retained chunk or in the current
+    /// one.
     pub fn has_any(&self) -> bool {
         self.open.count > 0 || !self.retained.is_empty()
     }

@@ -15,16 +15,18 @@ use crate::ring::Ring;
 
 /// Maximum senders remembered. Beyond it, the least recently seen is evicted.
 const SENDERS_MAX: usize = 16_384;
-/// Maximum bytes of early chunks, over all senders. Beyond it, a sender's gap is skipped immediately.
+/// Maximum total bytes of chunks buffered out of order. Beyond this, the receiver stops waiting for a
+/// sender's missing messages and reports them as lost.
 const EARLY_BYTES_MAX: usize = 32 << 20;
 /// Delay before the first request for missing messages, and between further requests.
 const REPAIR_DELAY: Duration = Duration::from_millis(20);
 pub const REPAIR_RETRY_DELAY: Duration = Duration::from_millis(300);
-/// The delay between requests doubles after every eight of them.
+/// Backoff between requests for missing messages. The delay doubles after every eight requests.
 const REPAIR_BACKOFF: Backoff = Backoff::with_doublings(REPAIR_RETRY_DELAY, 4);
-/// A gap is skipped after this time, if enough members have responded that they lack the messages too.
+/// Missing messages are given up as lost after this time, if enough peers have responded that they lack them
+/// too.
 const GAP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Negative responses needed before a gap may be skipped.
+/// How many peers must respond that they lack the missing messages too, before these are given up as lost.
 const REFUSALS_NEEDED: usize = 8;
 
 /// The repair state for missing messages of one sender. A gap is detected when later chunks arrive, or a peer
@@ -35,10 +37,10 @@ struct Gap {
     skip_at: Mono,
     /// A member that probably holds the missing messages.
     holder: MemberId,
-    /// Number of repair requests sent, and of negative responses.
+    /// Number of repair requests sent, and number of responses that did not fill the gap.
     requests: usize,
     refused: usize,
-    /// Whether the sender itself has answered that it lacks them.
+    /// Whether the log's sender has responded that it no longer has the missing messages.
     denied: bool,
     /// When the log last advanced, and since when it has had gaps.
     progress_at: Mono,
@@ -59,14 +61,15 @@ impl Gap {
         }
     }
 
-    /// The member to send the next repair request to: first the backup replicas, then a member known to have
-    /// more, the sender, and finally any other. If `begins` is set, the request is for the log's starting
-    /// point. The sender knows that best, so in direct mode it goes first.
+    /// Chooses the peer to ask next for the missing messages. The order is: the sender's backup replicas, a
+    /// peer known to have the messages, the sender, and then all other peers. `begins` means that this member
+    /// does not know where to start reading the log. The sender knows that best, so in a cluster without
+    /// relays it is asked first.
     fn next_source(&self, sender: MemberId, ring: &Ring, begins: bool) -> Option<MemberId> {
         let first = (begins && ring.is_direct()).then_some(sender).into_iter();
         let mut known =
             first.chain(ring.backups(sender)).chain([self.holder, sender]).filter(|id| ring.has(*id));
-        // The other members are queried in turn.
+        // After these candidates, rotate through all peers.
         let fallback = (self.progress_at.0 as usize).wrapping_add(self.requests) % ring.others().len().max(1);
         known.nth(self.requests - 1).or_else(|| ring.others().nth(fallback))
     }
@@ -80,17 +83,19 @@ fn order_key(chunk: &Chunk) -> (Mono, MemberId, u64) {
 /// This member's copy of one sender's log.
 #[derive(Default)]
 pub struct RemoteLog {
-    /// Number of the next message to deliver; `None` until this member has learned its starting point.
+    /// Number of the next message to deliver; `None` until this member knows where to start reading the log.
     pub next: Option<u64>,
-    /// Whether the log is known from its first message on.
+    /// Whether this member has followed the log from message 0, rather than from a later number.
     pub whole: bool,
     pub retained: Retained,
-    /// Chunks that arrived out of order, by first number, each with its base (see `ChunkHead`).
+    /// Chunks that arrived out of order, keyed by their first message number. Each comes with its
+    /// `ChunkHead::base`: the position that the log must reach before the chunk can be delivered.
     early: BTreeMap<u64, (u64, Arc<Chunk>)>,
     /// The highest position that a peer has announced for this log.
     advertised_end: u64,
-    /// The highest position announced while the sender's stream was still delivering. It takes effect only
-    /// when that stream closes, because a slow reader would otherwise request repairs constantly.
+    /// The highest position that peers announced while the sender's stream was still delivering. The messages
+    /// up to it count as missing only once that stream closes. Otherwise a slow reader would request repairs
+    /// constantly.
     pub deferred_end: u64,
     /// Number of chunks that arrived after later ones.
     pub late: u64,
@@ -99,16 +104,18 @@ pub struct RemoteLog {
     pub has_left: bool,
     /// How many missing messages were already reported as lost.
     reported: u64,
-    /// The end of the log, if the sender reported it after its leave while nothing else of the log was known.
+    /// The end of the log, if this member first heard of the log after its sender had left. Otherwise 0.
     last: u64,
     /// When data of this log last arrived.
     pub received_at: Mono,
-    /// During a reread for new topics (`M10`): the position reached before the reread.
+    /// The position that the log had reached before it was rewound to deliver earlier messages of newly
+    /// subscribed topics (`M10`).
     read: u64,
-    /// The topics being reread, each with its starting number.
+    /// The newly subscribed topics for which the log was rewound, each with the first message number to
+    /// deliver.
     again: BTreeMap<u32, u64>,
-    /// Topics that the sender replayed during a gap, each with the number up to which all its messages were
-    /// delivered.
+    /// Topics whose delivery is ahead of `next`, because the sender replayed them while other messages were
+    /// missing. Maps the topic's hash to the number up to which it was delivered.
     ahead: BTreeMap<u32, u64>,
 }
 
@@ -118,8 +125,8 @@ impl RemoteLog {
         self.retained.iter().chain(self.early.values().map(|(_, chunk)| chunk))
     }
 
-    /// Records the arrival of data that starts at `first`. Every log starts at 0, so data that starts there
-    /// also gives this member its starting point. Returns the next number to deliver.
+    /// Records the arrival of messages from number `first` on, and returns the next number to deliver. If
+    /// this member does not yet know where to start reading and `first` is 0, it starts there.
     pub fn record_received(&mut self, now: Mono, first: u64) -> Option<u64> {
         self.received_at = now;
         if self.next.is_none() && first == 0 {
@@ -148,12 +155,12 @@ impl RemoteLog {
         self.ahead.get(&topic).copied().unwrap_or(0).max(self.known())
     }
 
-    /// The highest position reached so far, even if a reread has moved `next` back.
+    /// The highest position reached so far, even if `next` was since rewound for a new subscription.
     fn known(&self) -> u64 {
         self.next.unwrap_or(0).max(self.read)
     }
 
-    /// Whether this member holds chunks that others may lack.
+    /// Whether this member holds any chunk of this log, retained or buffered out of order.
     pub fn has_chunks(&self) -> bool {
         !self.retained.is_empty() || !self.early.is_empty()
     }
@@ -169,7 +176,8 @@ impl RemoteLog {
         early.max(self.next)
     }
 
-    /// How many announced messages this member lacks; 0 while its starting point is unknown.
+    /// How many of the messages that peers have announced this member lacks; 0 until it knows where to start
+    /// reading.
     pub fn missing(&self) -> u64 {
         let early = self.early.values().map(|(_, chunk)| u64::from(chunk.name.count)).sum();
         self.next.map_or(0, |next| self.advertised_end.saturating_sub(next).saturating_sub(early))
@@ -184,14 +192,15 @@ impl RemoteLog {
         }
     }
 
-    /// Whether a message has yet to be delivered. False if an earlier read or a replay already delivered it.
+    /// Whether a message has yet to be delivered. False if it was delivered before the log was rewound, or
+    /// when the sender replayed its topic.
     pub fn is_new(&self, number: u64, topic: u32) -> bool {
         let is_first = number >= self.read || self.again.get(&topic).is_some_and(|since| *since <= number);
         is_first && self.ahead.get(&topic).is_none_or(|until| *until <= number)
     }
 
-    /// Starts reading at this number: earlier messages predate this member. False if reading has already
-    /// started.
+    /// Starts reading the log at message `next`, because earlier messages were sent before this member
+    /// started. Returns false if reading has already started.
     pub fn begin(&mut self, next: u64) -> bool {
         let begins = self.next.is_none();
         if begins {
@@ -201,13 +210,14 @@ impl RemoteLog {
         begins
     }
 
-    /// Whether an already passed chunk was filtered out for this member, rather than retained or expired.
+    /// Whether this member has no copy of a chunk, although the chunk has not expired. For a chunk before
+    /// `next`, this means that it was filtered out or lost.
     pub fn lacks(&self, name: &ChunkName) -> bool {
         !self.early.contains_key(&name.first) && self.retained.lacks(name.first)
     }
 
-    /// Records a negative response to a repair request. `denied` is true if it came from the sender. The next
-    /// request is immediate until all `others` have been tried.
+    /// Records that a peer could not supply the missing messages. `denied` is true if that peer is the log's
+    /// sender. The next peer is asked without delay, until `others` peers have been tried.
     pub fn refuse(&mut self, now: Mono, denied: bool, others: usize) {
         if let Some(gap) = &mut self.gap {
             gap.refused += 1;
@@ -218,14 +228,14 @@ impl RemoteLog {
         }
     }
 
-    /// Records the end of a log that its sender first reported after leaving. The whole log counts as lost
-    /// unless a peer supplies a starting point.
+    /// Records the end of a log that this member first heard of after its sender had left. All its messages
+    /// count as lost, unless a peer determines which of them were sent before this member started.
     pub fn record_final_end(&mut self, end: u64) {
         (self.has_left, self.last) = (true, end);
     }
 
-    /// If the sender has left and its log has not advanced for `pause`, counts the missing messages as lost.
-    /// Returns their number, once.
+    /// Returns how many missing messages to report as lost, once the sender has left and its log has not
+    /// advanced for `pause`. Returns 0 before that, and after the loss has been reported.
     pub fn report(&mut self, now: Mono, pause: Duration) -> u64 {
         if self.has_left && self.reported == 0 && self.gap.is_some_and(|gap| gap.progress_at + pause <= now) {
             self.reported = if self.next.is_some() { self.missing() } else { self.last };
@@ -234,12 +244,13 @@ impl RemoteLog {
         0
     }
 
-    /// Skips the gap before the first early chunk or, without one, up to the advertised end. Returns the
-    /// number of lost messages that were not reported before.
+    /// Gives up on the missing messages before the first out-of-order chunk. If no chunk is buffered, gives
+    /// up on all messages that peers have announced. Returns the number of lost messages that were not
+    /// reported before.
     pub fn skip(&mut self) -> u64 {
         let early = self.early.first_key_value().map(|(first, _)| *first);
         let until = early.or(self.next.map(|next| next.max(self.advertised_end)));
-        // Advertised messages after the early chunks are then still missing.
+        // Announced messages that follow the buffered chunks are still missing, so keep the announced end.
         self.advertised_end = if early.is_some() { self.advertised_end } else { 0 };
         let Some(until) = until else { return 0 };
         let lost = self.next.map_or(0, |next| until.saturating_sub(next));
@@ -255,13 +266,14 @@ impl RemoteLog {
         self.next.is_some_and(|next| early.is_some_and(|(first, (base, _))| *first.min(base) <= next))
     }
 
-    /// Whether the first early chunk is so old that no member retains the messages before it.
+    /// Whether the first out-of-order chunk is so old that every member has evicted the missing messages
+    /// before it.
     pub fn is_gap_expired(&self, now: Mono, retention: Duration) -> bool {
         self.early.first_key_value().is_some_and(|(_, (_, chunk))| chunk.created_at + retention <= now)
     }
 }
 
-/// The logs of all other senders.
+/// This member's copies of the broadcast logs of all other members.
 #[derive(Default)]
 pub struct RemoteLogs {
     logs: BTreeMap<MemberId, RemoteLog>,
@@ -283,7 +295,8 @@ impl RemoteLogs {
         self.logs.get_mut(&sender)
     }
 
-    /// The next number of a sender, if its log is known.
+    /// The number of the next message to deliver from `sender`; `None` until this member knows where to start
+    /// reading.
     pub fn next(&self, sender: MemberId) -> Option<u64> {
         self.get(sender)?.next
     }
@@ -323,7 +336,8 @@ impl RemoteLogs {
         self.logs.entry(sender).or_insert_with(|| RemoteLog { received_at: now, ..RemoteLog::default() })
     }
 
-    /// Takes over the whole log of a sender, which ends before `end`.
+    /// Stores this member's own former log, which ends at `end`, as the log of another sender. Used when this
+    /// member continues under a new ID.
     pub fn adopt(&mut self, now: Mono, sender: MemberId, end: u64, mut retained: Retained, bytes_max: usize) {
         let chunks = retained.take();
         let log = self.log(now, sender);
@@ -331,21 +345,22 @@ impl RemoteLogs {
         chunks.into_iter().for_each(|chunk| self.retain(chunk, bytes_max));
     }
 
-    /// Rereads a log for these topics, each from its own starting number. Retained chunks are moved back to
-    /// the out-of-order buffer until the gaps between them are filled.
+    /// Rewinds a sender's log, to deliver earlier messages of newly subscribed topics. `topics` holds each
+    /// topic's hash and first message number. Retained chunks move back to the out-of-order buffer, until the
+    /// messages missing between them have been fetched.
     pub fn reread(&mut self, now: Mono, sender: MemberId, topics: Vec<(u32, u64)>) {
-        // The sender may already have replayed messages after a gap.
+        // Remember how far the sender's replay of each topic got, which may be beyond the log's position.
         let known = self.log(now, sender);
         topics.iter().for_each(|(topic, since)| known.record_replayed(*topic, *since));
         let Some(log) = self.logs.get_mut(&sender) else { return };
         let Some(next) = log.next else { return };
-        // Messages before a buffered chunk were filtered by the old subscriptions, so they may contain a new
-        // topic.
+        // The messages that were filtered out before a buffered chunk may have one of the new topics, so
+        // treat them as missing.
         log.early.iter_mut().for_each(|(first, (base, _))| *base = *first);
         if next >= log.read {
             log.again.clear();
         }
-        // Messages that an unfinished reread has delivered must not be delivered again.
+        // If the log was already rewound, do not deliver again what has been delivered since.
         log.again.values_mut().for_each(|since| *since = next.max(*since));
         log.read = log.known();
         log.again.extend(topics.into_iter().filter(|(_, since)| *since < log.read));
@@ -361,15 +376,15 @@ impl RemoteLogs {
         self.record_gap(now, sender, sender, read, Duration::ZERO);
     }
 
-    /// Cancels the rereads for a topic after this member has unsubscribed.
+    /// Stops delivering a topic's earlier messages from rewound logs, because this member has unsubscribed.
     pub fn forget_topic(&mut self, topic: u32) {
         for log in self.logs.values_mut() {
             log.again.remove(&topic);
         }
     }
 
-    /// Records a gap in the log of `sender` that `holder` can fill, perhaps up to `until`. The first repair
-    /// request follows after `wait`.
+    /// Records that messages of `sender` are missing, up to number `until` if that is known. `holder` is a
+    /// peer that probably has them. The first request for them is sent after `wait`.
     pub fn record_gap(&mut self, now: Mono, sender: MemberId, holder: MemberId, until: u64, wait: Duration) {
         if let Some(log) = self.logs.get_mut(&sender) {
             log.record_advertised(until);
@@ -394,14 +409,15 @@ impl RemoteLogs {
         }
     }
 
-    /// The senders for whose gaps a repair request is due.
+    /// The senders whose missing messages are due to be requested.
     pub fn due_gaps(&self, now: Mono) -> impl Iterator<Item = MemberId> {
         let is_due =
             move |id: &MemberId| self.logs.get(id)?.gap.filter(|gap| gap.request_at <= now).map(|_| *id);
         self.gaps.iter().filter_map(is_due)
     }
 
-    /// Advances the repair of a sender's gap. Returns the member to query, and the first number to request.
+    /// Prepares the next request for missing messages of `sender`, and schedules the one after it. Returns
+    /// the peer to ask, and the first message number to request.
     pub fn request_repair(
         &mut self,
         now: Mono,
@@ -427,8 +443,8 @@ impl RemoteLogs {
             let first =
                 log.early.first_key_value().map_or(gap.progress_at, |(_, (_, chunk))| chunk.created_at);
             let is_old = first + retention <= now;
-            // A loss that was already reported needs no refusals, because the last remaining member has no
-            // peer to query.
+            // If the loss was already reported, do not wait for peers to confirm that they lack the messages.
+            // This member may be the last one, with no peer to ask.
             let is_reported = is_old && log.reported > 0;
             is_reported || gap.refused >= enough && (is_old || gap.denied && ring.has(*id))
         };
@@ -457,8 +473,8 @@ impl RemoteLogs {
         Some(chunk)
     }
 
-    /// Retains a chunk for repairs, after its messages were delivered or found not wanted. Over `bytes_max`,
-    /// the oldest chunks of all logs are evicted.
+    /// Retains a processed chunk, so that peers that lack it can request it. Evicts the oldest chunks of all
+    /// logs while their total exceeds `bytes_max`.
     pub fn retain(&mut self, chunk: Arc<Chunk>, bytes_max: usize) {
         let (order_key, bytes) = (order_key(&chunk), chunk.sealed.len());
         let Some(log) = self.logs.get_mut(&chunk.name.sender) else { return };
@@ -488,8 +504,8 @@ impl RemoteLogs {
         self.order.first().map(|(created_at, ..)| *created_at)
     }
 
-    /// Buffers a chunk that arrived out of order. True if the buffer is over its limit, so that the gap must
-    /// be skipped.
+    /// Buffers a chunk that arrived out of order. Returns true if the buffer is over its limit, in which case
+    /// the caller must give up on the missing messages.
     pub fn put_early(&mut self, base: u64, chunk: Arc<Chunk>) -> bool {
         let Some(log) = self.logs.get_mut(&chunk.name.sender) else { return false };
         let first = chunk.name.first;

@@ -8,8 +8,8 @@ use hearsay_base::time::Mono;
 
 use crate::chunk::Chunk;
 
-/// Minimum time between two marks. Older marks are thinned out to a spacing of at most their age divided by
-/// [`MARKS`].
+/// Minimum time between two samples of evicted chunks. To save memory, older samples are thinned out to a
+/// spacing of at most their age divided by [`MARKS`].
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
 const MARKS: u32 = 8;
 
@@ -20,19 +20,21 @@ type Mark = (Mono, u64);
 #[derive(Default)]
 pub struct Retained {
     chunks: VecDeque<Arc<Chunk>>,
-    /// Where the log begins.
+    /// The message number at which this member's copy of the log begins.
     first: u64,
     /// The last evicted chunk.
     dropped: Mark,
-    /// A sample of earlier evicted chunks, from which a member returning from a long partition learns how
-    /// much it lost.
+    /// Samples of earlier evicted chunks. They tell a member that returns from a long partition roughly how
+    /// many messages it has lost.
     marks: Vec<Mark>,
-    /// When this member last skipped messages that it never had, and the number after them.
+    /// When this member last advanced past messages that it never received, and the number after those
+    /// messages.
     passed: Mark,
 }
 
 impl Retained {
-    /// Starts the log at this number: earlier messages predate this member.
+    /// Starts this copy of the log at message `next`, because earlier messages were sent before this member
+    /// started.
     pub fn begin(&mut self, next: u64) {
         (self.first, self.dropped) = (next, (Mono(0), next));
         self.marks.clear();
@@ -50,13 +52,13 @@ impl Retained {
         self.chunks.iter()
     }
 
-    /// The chunks that end after this number.
+    /// The chunks that contain message `number` or later messages.
     pub fn since(&self, number: u64) -> impl Iterator<Item = &Arc<Chunk>> {
         self.chunks.range(self.chunks.partition_point(|chunk| chunk.name.end() <= number)..)
     }
 
-    /// The first number that may have been sent at or after `since`. Messages between two retained chunks are
-    /// assumed to be as recent as the later chunk.
+    /// The number of the first message that may have been sent at or after `since`. Messages missing between
+    /// two retained chunks are assumed to be as recent as the later chunk.
     pub fn first_since(&self, since: Mono) -> u64 {
         let retained = self.chunks.iter().take_while(|chunk| chunk.created_at < since).last();
         let gone = || self.marks.iter().chain([&self.dropped]).rfind(|(created_at, _)| *created_at < since);
@@ -65,15 +67,15 @@ impl Retained {
         if passed_at < since { held.max(passed) } else { held }
     }
 
-    /// Records that the messages before `next` were filtered out or lost. They predate any member that starts
-    /// after `now`.
+    /// Records that the messages before `next` were filtered out or lost. They have no timestamps here, but a
+    /// member that starts after `now` certainly does not need them.
     pub fn record_skipped(&mut self, now: Mono, next: u64) {
         if next > self.passed.1 {
             self.passed = (now, next);
         }
     }
 
-    /// Adds a mark for the last evicted chunk. Older marks are thinned out.
+    /// Adds the last evicted chunk to the samples, and thins out older samples.
     fn mark(&mut self) {
         let (now, _) = self.dropped;
         if self.marks.last().is_some_and(|(created_at, _)| now < *created_at + MARK_INTERVAL) {
@@ -90,12 +92,12 @@ impl Retained {
         }
     }
 
-    /// Whether the chunk that starts here is neither retained nor expired.
+    /// Whether the chunk that starts at message `first` is absent although it has not expired.
     pub fn lacks(&self, first: u64) -> bool {
         first >= self.dropped.1 && self.index_of(first).is_err()
     }
 
-    /// The index at which the chunk with this first number is, or belongs.
+    /// The index of the chunk that starts at message `first`, or `Err` with the index at which to insert it.
     fn index_of(&self, first: u64) -> Result<usize, usize> {
         match self.chunks.back() {
             Some(last) if last.name.first >= first => {

@@ -20,14 +20,15 @@ use crate::host::{MessengerAction, Sink};
 use crate::incoming::Incoming;
 use crate::subscriptions::{QUERIES, TOPICS_MAX, check_topic};
 
-/// The `kind` of a direct message whose payload is in datagram encoding.
+/// The `kind` of a direct message whose payload is a gossip protocol message, encoded as in a datagram.
 const PLAIN: u8 = 255;
-/// Maximum messages queued for the engine. Further ones are dropped; those that matter are retried.
+/// Maximum number of messages queued for the gossip engine to send. Further messages are dropped, and retried
+/// if they need an ack.
 const FOR_ENGINE_MAX: usize = 65_536;
 
 impl Messenger {
-    /// Sends a reliable message to the instance `to`, and returns its number. [`Event::DirectEnded`] reports
-    /// the result, at the latest after `timeout`.
+    /// Sends a message to the member `to`, retries it until it is acknowledged, and returns its number.
+    /// [`Event::DirectEnded`] reports the result, at the latest after `timeout`.
     ///
     /// # Errors
     /// [`CallError`]: invalid topic, too large payload, unknown member, too many messages in flight, or this
@@ -56,12 +57,12 @@ impl Messenger {
         context::wrap(context, topic, payload, self.settings.payload_bytes_max)
     }
 
-    /// The instance that sent the `ExchangeEvent::Request` with this ticket.
+    /// The ID of the member that sent the `ExchangeEvent::Request` with this ticket.
     pub fn request_sender(&self, ticket: u64) -> Option<MemberId> {
         self.exchange.inbound.requester_of(ticket)
     }
 
-    /// The instance that sent the [`Event::QueryReceived`] with this number.
+    /// The ID of the member that sent the [`Event::QueryReceived`] with this number.
     pub fn query_sender(&self, query: u64) -> Option<MemberId> {
         self.exchange.queries.sender_of(query)
     }
@@ -71,7 +72,8 @@ impl Messenger {
         self.exchange.reliable.cancel(number);
     }
 
-    /// Starts emitting queries of this topic as events. Queries of other topics are answered with 'none'.
+    /// Registers a responder for a topic, so that its queries are emitted as events. Queries of topics
+    /// without a responder are answered automatically with the status 'none'.
     ///
     /// # Errors
     /// [`CallError::Topic`], [`CallError::TooMany`]: 1,000,000 topics.
@@ -123,8 +125,8 @@ impl Messenger {
         let is_gone = |id: &&MemberId| **id != self.me && !self.ring.has(**id);
         let gone: Vec<MemberId> = to.keys().filter(is_gone).copied().collect();
         let (number, plain) = self.exchange.query(now, to, topic, (payload, context), filter, timeout)?;
-        // These members were gone by the time of this call, so no later notification would end the wait for
-        // them.
+        // These members left or died before this call, so no later notification would stop the query from
+        // waiting for them.
         gone.into_iter().for_each(|id| self.exchange.handle_member_gone(now, id, true));
         self.append(now, QUERIES, (&plain, context), seal);
         self.flush(now, seal);
@@ -155,10 +157,12 @@ impl Messenger {
         Ok(is_awaited)
     }
 
-    /// Queues a request to the instance `to` of the member `name`, and returns its number.
-    /// [`ExchangeEvent::Answered`] or [`ExchangeEvent::Failed`] with this number follows, unless
-    /// [`Messenger::end_request`] comes first. If `to` is this member, the caller runs the responder itself
-    /// and then calls `end_request`; only `ExchangeEvent::Failed` may follow.
+    /// Queues an RPC request to the member with the ID `to` and the name `name`, and returns the request's
+    /// number. [`ExchangeEvent::Answered`] or [`ExchangeEvent::Failed`] with this number follows, unless the
+    /// caller first calls [`Messenger::end_request`].
+    ///
+    /// If `to` is this member, only the timeout is tracked. The caller runs the responder itself, and then
+    /// calls `end_request`.
     ///
     /// # Errors
     /// [`CallError`]: invalid topic, too large payload, unknown member, full queue to that member, too many
@@ -206,8 +210,8 @@ impl Messenger {
         self.run_exchange_actions(now);
     }
 
-    /// Answers the `ExchangeEvent::Request` with this ticket. `status` is one of [`status`], and `load` is
-    /// the responder's number of other requests.
+    /// Answers the `ExchangeEvent::Request` with this ticket. `status` is one of [`status`]. `load` is the
+    /// number of other requests that the responder has, which requesters use for load balancing.
     ///
     /// # Errors
     /// [`CallError::Payload`] if the payload is too large. The request stays open, and must still be
@@ -220,7 +224,8 @@ impl Messenger {
         load: u32,
         payload: &[u8],
     ) -> Result<(), CallError> {
-        // Error texts are short, and must get through even with a tiny payload limit.
+        // Only successful answers are checked. Error texts are short, and must get through even with a tiny
+        // payload limit.
         if status == status::OK {
             self.check_payload(payload)?;
         }
@@ -237,7 +242,7 @@ impl Messenger {
         MessagingMetrics { queries_refused, ..metrics }
     }
 
-    /// Handles an output of `Gossip::take_for_messenger`.
+    /// Handles an input from the gossip engine, as returned by `Gossip::take_for_messenger`.
     pub fn handle_engine(&mut self, now: Mono, input: FromEngine) {
         if let FromEngine::Gone { id, left: true } = &input {
             self.record_left(*id);
@@ -246,7 +251,7 @@ impl Messenger {
         self.run_exchange_actions(now);
     }
 
-    /// Takes the queued inputs for `Gossip::handle_messenger`.
+    /// Takes the queued outputs for the gossip engine. The host passes them to `Gossip::handle_messenger`.
     pub fn take_for_engine(&mut self) -> Vec<ToEngine> {
         std::mem::take(&mut self.for_engine)
     }
@@ -283,7 +288,8 @@ impl Messenger {
         self.run_exchange_actions(now);
     }
 
-    /// Runs the exchange's timers, and delivers the deferred events.
+    /// Processes the received queries, runs the timers of requests and reliable messages, and delivers the
+    /// deferred request events to `sink`.
     pub(super) fn tick_exchange(&mut self, now: Mono, sink: &mut dyn Sink) {
         for (query, context) in self.topics.take_queries() {
             self.exchange.handle_query(now, &query, &context);
@@ -297,15 +303,17 @@ impl Messenger {
         }
     }
 
-    /// Carries out the exchange's queued actions.
+    /// Carries out the sends and events that the [`Exchange`] has queued for requests, queries and reliable
+    /// messages.
     pub(super) fn run_exchange_actions(&mut self, now: Mono) {
         while let Some(action) = self.exchange.poll() {
             match action {
                 Action::Direct(direct) => {
                     let (about, topic) = ((direct.kind, direct.number), &direct.topic);
                     let sent = self.send_direct(now, direct.to, about, topic, &direct.payload, direct.until);
-                    // A member that has just started may send a request before this member knows it, so retry
-                    // in that case. Any other error means that the requester is gone.
+                    // Retry if the queue is full, or if the recipient is unknown but has an open stream: a
+                    // member that has just started can send a request before this member knows it. Any other
+                    // error means that the recipient is gone.
                     let is_new = || self.incoming.get(&direct.to).is_some_and(Incoming::is_open);
                     match sent {
                         Err(CallError::TooMany { .. }) => self.exchange.inbound.retry_later(now, direct),

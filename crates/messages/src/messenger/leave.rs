@@ -14,22 +14,23 @@ use crate::frames::DatagramMessage;
 use crate::incoming::Incoming;
 use crate::link::Link;
 
-/// This long after the last progress in the log of a member that has left, its missing messages count as
-/// lost.
+/// When the log of a member that has left makes no progress for this long, its missing messages are reported
+/// as lost.
 const LOST_TIMEOUT: Duration = Duration::from_secs(2);
-/// Replaces [`LOST_TIMEOUT`] while that member's stream is still open, because the stream may hold unread
-/// messages.
+/// Used instead of [`LOST_TIMEOUT`] while the departed member's stream is still open, because the stream may
+/// hold unread messages.
 const LOST_OPEN_STREAM_TIMEOUT: Duration = Duration::from_secs(15);
-/// A member that sent a request within this time may have another one in flight.
+/// A peer that sent an RPC request within this time may have another one in flight, so a leaving member stays
+/// to reject it.
 const RECENT_REQUEST_TTL: Duration = Duration::from_secs(1);
-/// Maximum departed members to remember whose logs this member never saw. Their datagrams are still accepted.
-/// Beyond this, the oldest is evicted.
+/// Maximum number of departed members to remember whose logs this member never saw. They may still announce
+/// late broadcasts, so their datagrams are accepted. Beyond this limit, the oldest is forgotten.
 const LEFT_MAX: usize = 1_024;
 
 impl Messenger {
-    /// Starts this member's leave, to finish within `timeout`. Running requests may finish; later ones are
-    /// rejected. Returns whether answers or messages are in flight. The engine must get the resulting
-    /// [`Messenger::take_for_engine`] before it leaves.
+    /// Starts this member's graceful leave, to finish within `timeout`. Running requests may finish; later
+    /// ones are rejected. Returns whether answers or messages are in flight. The host must pass
+    /// [`Messenger::take_for_engine`] to the gossip engine before it tells the engine to leave.
     pub fn leave(&mut self, now: Mono, timeout: Duration) -> bool {
         if self.drain.is_none() {
             let is_draining = !self.ring.is_alone() && self.local.has_any();
@@ -42,7 +43,8 @@ impl Messenger {
         is_busy
     }
 
-    /// Checks whether the peers have all of this member's messages.
+    /// During this member's leave, checks whether the peers have all its messages, and reports the progress
+    /// to the gossip engine.
     pub(super) fn tick_drain(&mut self, now: Mono, seal: &dyn Seal) {
         if self.drain.is_some() {
             self.flush(now, seal);
@@ -59,8 +61,8 @@ impl Messenger {
         }
         self.for_engine.extend(step.is_over.then_some(ToEngine::Draining(false)));
         let waits = |(id, link): (&MemberId, &Link)| self.ring.is_awaited(*id) && link.has_unwritten();
-        // A requester closes its stream when it learns of the leave. Requests sent until then must be
-        // rejected explicitly, or they count as possibly run.
+        // A peer may keep sending requests until it learns of the leave and closes its stream. Stay to reject
+        // them explicitly, because the peer must otherwise assume that they may have run.
         let may_send_request = |(id, incoming): (&MemberId, &Incoming)| {
             self.ring.is_awaited(*id)
                 && incoming.last_request_at.is_some_and(|at| now < at + RECENT_REQUEST_TTL)

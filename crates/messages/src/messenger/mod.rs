@@ -36,12 +36,12 @@ use crate::ring::Ring;
 use crate::settings::Settings;
 use crate::subscriptions::{QUERIES, Subscriptions};
 
-/// Interval of [`Messenger::tick`] while work is pending, and the shorter one during a delivery wait or
-/// throttling.
+/// Interval of [`Messenger::tick`] while work is pending. The shorter interval applies while a caller waits
+/// for a broadcast's delivery, or the rate limit has paused the streams.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
 const SHORT_TICK_INTERVAL: Duration = Duration::from_millis(20);
-/// Time for a live sender to deliver a message itself, before it is requested from members that already have
-/// it.
+/// How long a receiver waits for a missing message to arrive from its sender, before it requests the message
+/// from peers.
 const SENDER_GRACE_DELAY: Duration = Duration::from_secs(1);
 
 /// All messaging of one member: its own log, the logs of its peers, and the point-to-point exchange.
@@ -59,20 +59,20 @@ pub struct Messenger {
     /// Recently departed members whose logs were unknown when they left. Their request handlers may still
     /// broadcast.
     left: VecDeque<MemberId>,
-    /// The outgoing and the incoming streams. `streams` is the number of the newest.
+    /// The outgoing and the incoming stream of each peer. `streams` is the last stream ID issued.
     links: BTreeMap<MemberId, Link>,
     incoming: BTreeMap<MemberId, Incoming>,
     streams: u64,
     /// Members with queued frames, until the host takes this list.
     ready: Vec<MemberId>,
     bucket: Bucket,
-    /// Whether streams are paused by the rate limit. They resume at the first tick after the bucket has
-    /// refilled.
+    /// Whether the rate limit has paused all streams. They resume at the first tick after the token bucket
+    /// has refilled.
     throttled: bool,
     backlogged: bool,
     topics: Subscriptions,
     block: Block,
-    /// When the next SKIPPED frames are due.
+    /// When peers are next told which messages were filtered out for them.
     skipped_at: Mono,
     announcer: Announcer,
     delivery_acks: DeliveryAcks,
@@ -105,7 +105,8 @@ impl Messenger {
             incoming: BTreeMap::new(),
             streams: 0,
             ready: Vec::new(),
-            // A single frame may overdraw the bucket.
+            // One large frame may exceed the remaining budget. Sending then pauses until the bucket has
+            // refilled.
             bucket: Bucket::new(rate, rate / 4.0, now),
             throttled: false,
             backlogged: false,
@@ -140,7 +141,7 @@ impl Messenger {
         self.ring.is_direct()
     }
 
-    /// Applies the engine's view of the members.
+    /// Updates the list of live members, and this member's own ID, from the gossip engine.
     pub fn set_view(&mut self, view: View) {
         let now = view.now.mono;
         if view.me != self.me {
@@ -173,13 +174,14 @@ impl Messenger {
     /// Cleans up after a member that has died or left.
     fn handle_member_gone(&mut self, now: Mono, id: MemberId) {
         self.delivery_acks.handle_member_gone(id);
-        // Requests that are still queued for its stream were never sent.
+        // Requests that are still queued for the departed member were never sent, so they have not run.
         let unsent = self.links.get(&id).into_iter().flat_map(|link| link.queue.requests()).collect();
         self.exchange.outbound.fail_unsent(&mut self.exchange.common, unsent);
-        // The engine reports this too, but perhaps just before the last message was sent.
+        // The gossip engine also reports the departure, but a message may have been sent to the member after
+        // that report.
         self.exchange.handle_member_gone(now, id, true);
         if self.remote.get(id).is_some_and(RemoteLog::has_chunks) {
-            // The departed member no longer serves its log, so this one announces it.
+            // The departed member no longer serves its log, so tell the peers that this member has a copy.
             self.announcer.schedule(id);
         }
         self.repair_tail(now, id);
@@ -188,8 +190,8 @@ impl Messenger {
         }
     }
 
-    /// Continues as a new instance with a new ID and an empty log. The old log is retained like that of any
-    /// other sender.
+    /// Continues under a new member ID, with an empty log. The old log is retained like that of any other
+    /// sender, so that peers can still request its messages.
     fn renew(&mut self, now: Mono, me: MemberId) {
         let old = std::mem::replace(&mut self.me, me);
         let (end, retained) = self.local.renew();
@@ -213,8 +215,8 @@ impl Messenger {
         self.next_tick_at
     }
 
-    /// Whether [`Messenger::tick`] is due sooner than [`Messenger::deadline`] said, or has something for the
-    /// host to do.
+    /// Whether the host must call [`Messenger::tick`] now, because work has arisen since it last read
+    /// [`Messenger::deadline`].
     pub fn needs_tick(&self, now: Mono) -> bool {
         self.is_urgent()
             || !self.deferred_events.is_empty()
@@ -239,8 +241,8 @@ impl Messenger {
             || self.incoming.values().any(|incoming| incoming.is_pending() || incoming.can_send_topics())
     }
 
-    /// Runs the timers, and returns the actions for the host. Gaps are skipped here, so messages may be
-    /// delivered.
+    /// Runs the timers, and returns the actions for the host. This may deliver messages to `sink`, because
+    /// giving up on missing messages releases the later ones.
     pub fn tick(&mut self, now: Mono, seal: &dyn Seal, sink: &mut dyn Sink) -> Vec<MessengerAction> {
         self.tick_drain(now, seal);
         self.urgent = false;
@@ -265,7 +267,8 @@ impl Messenger {
         self.actions.drain(..).collect()
     }
 
-    /// When the next tick is due, ignoring the exchange.
+    /// When the next tick is due for broadcasts and streams. The timers of requests and queries are not
+    /// included.
     fn next_tick(&self, now: Mono) -> Mono {
         if !self.delivery_acks.is_empty() || self.throttled {
             return now + SHORT_TICK_INTERVAL;
@@ -295,8 +298,9 @@ impl Messenger {
         }
     }
 
-    /// Waits until all live members have message `number` of this member's log. Returns the ID of the wait,
-    /// which [`Event::Confirmed`] reports at the latest after `timeout`; `None` if there are too many waits.
+    /// Starts waiting until all live members have message `number` of this member's log. Returns the ID of
+    /// the wait; `None` if there are too many waits. [`Event::Confirmed`] reports the result, at the latest
+    /// after `timeout`.
     pub fn wait_for_delivery(&mut self, now: Mono, number: u64, timeout: Duration) -> Option<u64> {
         if self.delivery_acks.len() >= WAITS_MAX {
             return None;
@@ -328,7 +332,7 @@ impl Messenger {
         }
     }
 
-    /// Counters and gauges.
+    /// The counters and gauges for broadcasts and streams.
     pub fn metrics(&self) -> LogMetrics {
         LogMetrics {
             streams_open: self.links.values().filter(|link| link.is_open()).count() as i64,

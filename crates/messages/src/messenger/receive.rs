@@ -16,14 +16,15 @@ use crate::host::{Delivery, MessengerAction, Sink};
 use crate::incoming::Incoming;
 use crate::skipped::Skipped;
 
-/// Maximum bytes in a chunk beyond the largest payload: preceding messages, topic, sender name and tag.
+/// How far a chunk may exceed the maximum payload size. This leaves room for earlier messages in the chunk,
+/// the topic, the sender's name and the authentication tag.
 const CHUNK_OVERHEAD_BYTES: usize = 128 << 10;
-/// Maximum bytes in a frame beyond the largest payload.
+/// How far a frame may exceed the maximum payload size, to leave room for its other fields.
 const FRAME_OVERHEAD_BYTES: usize = 64 << 10;
 
 impl Messenger {
-    /// Accepts a stream that a peer opened, given its first frame. Returns the number of the stream, and the
-    /// WELCOME to send.
+    /// Accepts a stream that a peer opened, given its first frame. Returns an ID for the stream, and the
+    /// encoded WELCOME frame that the host must send in response.
     ///
     /// # Errors
     /// [`Malformed`]: close the stream.
@@ -43,7 +44,7 @@ impl Messenger {
         Ok((self.streams, Head::Welcome { uptime_ms, next, topics }.encode()))
     }
 
-    /// The next frame for the reverse direction of an accepted stream.
+    /// The next control frame to send back to the peer that opened this stream.
     pub fn next_reverse_frame(&mut self, from: MemberId, stream: u64) -> Option<Vec<u8>> {
         self.incoming.get_mut(&from)?.next_reverse_frame(stream)
     }
@@ -54,8 +55,8 @@ impl Messenger {
             self.reread(now, from);
             self.repair_tail(now, from);
             let older = self.incoming.remove(&from).map_or(Vec::new(), |incoming| incoming.older);
-            // The opener may have abandoned the newest stream and kept an older one, on which it would
-            // receive no new subscriptions.
+            // Close the older streams too, so that the peer reconnects. It may have abandoned the newest
+            // stream and kept an older one, on which it would receive no new subscriptions.
             self.actions
                 .extend(older.into_iter().map(|stream| MessengerAction::CloseIncoming { from, stream }));
         }
@@ -66,7 +67,8 @@ impl Messenger {
         self.settings.payload_bytes_max + FRAME_OVERHEAD_BYTES
     }
 
-    /// Handles a frame of the stream that the member `from` has opened. `Some`: a chunk follows the frame.
+    /// Handles a frame on a stream that the member `from` has opened. Returns `Some` if a chunk follows the
+    /// frame. The host must then read the chunk and pass it to [`Messenger::handle_chunk`].
     ///
     /// # Errors
     /// [`Malformed`]: close the stream.
@@ -95,9 +97,9 @@ impl Messenger {
             Head::Lost { sender, until, mut lost } if sender == from => {
                 let next = self.remote.log(now, sender).next;
                 let is_new = until > 0 && next.is_none_or(|next| next < until);
-                // Deliver the buffered chunks first. The sender's count may not include the gaps between
-                // them, so count everything missing as lost. Use the sender's count only if this member has
-                // no starting point yet.
+                // Deliver the chunks that are buffered before `until` first. The sender's count of lost
+                // messages may not include the gaps between these chunks, so count the missing messages here.
+                // Use the sender's count only if this member has no position in the log yet.
                 while is_new && self.remote.get(sender).is_some_and(|log| log.has_early(until)) {
                     self.skip_gap(sender, to)?;
                     let missing = until.saturating_sub(self.remote.next(sender).unwrap_or(0));
@@ -211,8 +213,8 @@ impl Messenger {
             return Ok(());
         }
         self.metrics.chunks_received += 1;
-        // Messages between the base and the chunk are not for this member, unless the sender does not know
-        // all its topics.
+        // The sender filtered out the messages between `base` and the chunk. Trust that only if the sender
+        // knows all of this member's subscriptions; otherwise treat those messages as missing.
         let may_skip_wanted = self.incoming.get(&from).is_some_and(Incoming::may_skip_wanted);
         let base = if may_skip_wanted { name.first } else { announced.head.base.min(name.first) };
         let next = next.filter(|next| base <= *next);
@@ -250,11 +252,11 @@ impl Messenger {
         }
     }
 
-    /// Retains a chunk that was filtered out earlier, because this member has since become a backup replica
-    /// of its sender.
+    /// Retains a chunk that was filtered out for this member earlier, without delivering it. Such chunks
+    /// arrive when this member becomes a backup replica of their sender.
     fn retain_skipped(&mut self, chunk: Arc<Chunk>) {
         self.remote.retain(chunk, self.settings.log_bytes_max);
-        // It may be the only retained chunk, and [`Messenger::tick`] must evict it in time.
+        // If this is the only retained chunk, no timer is running yet to evict it. A tick sets one.
         self.urgent = true;
     }
 
@@ -294,8 +296,8 @@ impl Messenger {
         }
     }
 
-    /// Delivers a new topic's messages from `since` on, which were held back while the sender replayed the
-    /// earlier ones.
+    /// Delivers a newly subscribed topic's messages from number `since` on, out of the retained chunks. They
+    /// were held back while the sender replayed the topic's earlier messages.
     fn deliver_held_back(
         &mut self,
         sender: MemberId,
@@ -326,7 +328,7 @@ impl Messenger {
         self.deliver_buffered(sender, to)
     }
 
-    /// Delivers the early chunks of a sender that are now in order.
+    /// Delivers a sender's chunks that arrived out of order, as far as no messages are missing before them.
     pub(super) fn deliver_buffered(
         &mut self,
         sender: MemberId,
@@ -346,7 +348,8 @@ impl Messenger {
         Ok(())
     }
 
-    /// Skips the gap before the first early chunk of a sender, and reports the loss.
+    /// Gives up on a sender's first range of missing messages, reports the loss, and delivers the chunks
+    /// buffered after it.
     pub(super) fn skip_gap(&mut self, sender: MemberId, to: &mut Delivery<'_>) -> Result<(), Malformed> {
         let log = self.remote.log(to.now, sender);
         let lost = log.skip();
@@ -355,7 +358,8 @@ impl Messenger {
         self.deliver_buffered(sender, to)
     }
 
-    /// Sends HELD to a sender that has polled for it.
+    /// Reports this member's position in the log of `sender` to that sender, if it has recently polled for
+    /// it.
     pub(super) fn send_held(&mut self, sender: MemberId) {
         if self.incoming.get_mut(&sender).is_some_and(Incoming::take_ack) {
             let next = self.remote.next(sender).unwrap_or(0);
@@ -368,8 +372,8 @@ impl Messenger {
         u64::try_from(now.since(self.started_at).as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Whether the member `id` is delivering its log itself: its stream to this member carried a frame within
-    /// the last three seconds.
+    /// Whether the member `id` can be expected to deliver its broadcasts itself: the cluster uses no relays,
+    /// and its stream carried a frame within the last three seconds.
     pub(super) fn is_streaming_from(&self, now: Mono, id: MemberId) -> bool {
         self.is_direct() && self.incoming.get(&id).is_some_and(|incoming| incoming.is_active(now))
     }

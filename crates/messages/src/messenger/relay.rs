@@ -1,5 +1,6 @@
-//! Relayed broadcasts, in clusters too large for direct mode. A chunk goes only to the members and blocks
-//! that want it. The others later get one SKIPPED frame for many chunks, which lists the topics.
+//! Relayed broadcasts, for clusters in which a sender cannot write to every member itself. A chunk goes only
+//! to subscribers of its topics and to their relays. The other members later get one SKIPPED frame, which
+//! lists the topics of many filtered-out chunks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,20 +16,21 @@ use crate::link::Link;
 use crate::ring::Span;
 use crate::skipped::Skipped;
 
-/// SKIPPED is delayed by this much per member of the cluster, within the range below. A member then receives
-/// at most 1,000 such frames a second when all others are sending.
+/// Reports of filtered-out messages are batched for this long per member of the cluster, within the range
+/// below. A member then receives at most 1,000 reports a second when all others are sending.
 const SKIPPED_DELAY_PER_MEMBER: Duration = Duration::from_millis(1);
 const SKIPPED_DELAY_RANGE: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(500)];
 
 impl Messenger {
-    /// The delay before skips are reported.
+    /// How long reports of filtered-out messages are batched before they are sent.
     pub(super) fn skipped_delay(&self) -> Duration {
         let [min, max] = SKIPPED_DELAY_RANGE;
         (SKIPPED_DELAY_PER_MEMBER * u32::try_from(self.ring.len()).unwrap_or(u32::MAX)).clamp(min, max)
     }
 
-    /// Sends a chunk to a member that wants it, or that relays to members of `span` that do. False if it was
-    /// skipped.
+    /// Sends a chunk to the member `to`, which must relay it to the range of IDs in `span`, if given. Returns
+    /// false if `to` is gone, or if the chunk was filtered out because none of these members subscribes to
+    /// it.
     pub(super) fn forward(
         &mut self,
         now: Mono,
@@ -39,7 +41,8 @@ impl Messenger {
         if !self.ring.has(to) {
             return false;
         }
-        // A relay knows only its own block's topics, so a longer span gets every chunk.
+        // A relay knows the subscriptions of its nearest neighbours only. If it relays to a wider range, it
+        // must get every chunk.
         let must = !self.settings.interest
             || (chunk.name.sender == self.me && self.is_backup(to))
             || span.is_some_and(|span| self.ring.exceeds_block(span));
@@ -53,7 +56,8 @@ impl Messenger {
         is_sent
     }
 
-    /// Reports skips, if that is due. Members with a backlog get theirs later.
+    /// Tells the peers which messages were filtered out for them, once the batching delay has passed. Peers
+    /// with a long send queue are told later.
     pub(super) fn tick_skipped(&mut self, now: Mono) {
         let has_skips = self.links.values().any(Link::has_skips);
         let at = if has_skips { self.skipped_at.min(now + self.skipped_delay()) } else { Mono::FAR };
@@ -65,8 +69,8 @@ impl Messenger {
         }
     }
 
-    /// Reports skips immediately. A delivery wait completes only once every member knows that the skipped
-    /// messages were not for it.
+    /// Tells the peers immediately which messages were filtered out for them. A peer cannot acknowledge such
+    /// a message before that, which would delay a caller that waits for delivery.
     pub(super) fn flush_skipped(&mut self) {
         if self.is_direct() {
             return;
@@ -75,7 +79,7 @@ impl Messenger {
         for &(to, span) in self.ring.plan().iter() {
             let Some(link) = self.links.get_mut(&to) else { continue };
             if link.has_spare_capacity() {
-                // A relay gets this even if nothing was skipped for it, so that it flushes its own skips too.
+                // Send even an empty report, because it makes a relay flush its own pending reports.
                 link.skip(self.me, Skipped { base: end, until: end, topics: Some(BTreeSet::new()), span });
                 link.send_skipped();
                 self.wake(to);
@@ -83,8 +87,9 @@ impl Messenger {
         }
     }
 
-    /// Handles SKIPPED: messages of `sender` were filtered out for this member and its span. Forwards the
-    /// notice, and requests the messages if this member subscribes to one of their topics.
+    /// Handles a report that messages of `sender` were filtered out for this member and for the members that
+    /// it relays to. Relays the report, and requests the messages if this member subscribes to one of their
+    /// topics.
     ///
     /// # Errors
     /// [`Malformed`]: close the stream.
@@ -121,7 +126,8 @@ impl Messenger {
             return Ok(());
         }
         if self.remote.gaps.contains(&sender) {
-            // Other members may lack it too, and the sender may have exited before it could notify them.
+            // Announce the new position: peers may have missed this report too, and the sender may have
+            // exited before it could notify them.
             self.announcer.schedule(sender);
         }
         self.advance_to(sender, until, to)?;
@@ -134,7 +140,8 @@ impl Messenger {
         self.urgent |= self.incoming.get_mut(&from).is_some_and(|incoming| incoming.mark_relay());
     }
 
-    /// Sends the topics of this member's block to the senders that need them.
+    /// While senders use this member as a relay, keeps them updated on the topics that it and its ring
+    /// neighbours subscribe to.
     pub(super) fn tick_block(&mut self, now: Mono) {
         let relays = !self.is_direct() && self.incoming.values().any(|incoming| incoming.relays);
         if !relays && self.block.stop() {
@@ -146,7 +153,8 @@ impl Messenger {
         }
     }
 
-    /// Keeps streams to the neighbours open to receive their topics, and rebuilds the block's set from them.
+    /// Keeps streams to the ring neighbours open to receive their subscriptions, and rebuilds the combined
+    /// topic filter when it is due.
     fn watch_block(&mut self, now: Mono) {
         let near = self.ring.neighbours();
         self.links.iter_mut().for_each(|(id, link)| link.watched = near.contains(id));

@@ -21,14 +21,15 @@ use crate::log::{Announcer, CatchUp, REPAIR_RETRY_DELAY, RemoteLog};
 const LEFT_STREAM_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Messenger {
-    /// Catches up a member that has joined or returned, and has been running for `age`. It gets this member's
-    /// log, and the positions of other logs that it may lack.
+    /// Helps a member that has joined or returned to find the broadcasts that it missed during its uptime
+    /// `age`. The member gets this member's log, and possibly this member's positions in other logs.
     pub(super) fn catch_up_member(&mut self, now: Mono, id: MemberId, age: Duration) {
         if self.is_direct() && (self.has_grown_within(now, age) || !self.local.retained.is_empty()) {
             self.links.entry(id).or_insert_with(|| Link::new(now));
         }
         let others = Announcer::should_catch_up(&self.ring, &mut self.rng);
-        // The peer may never have considered this member dead, and then sends no catch-up unprompted.
+        // Ask for the peer's positions too. After a one-way partition, the peer may never have considered
+        // this member dead, and then does not send them by itself.
         let wants_reply = others && age.min(now.since(self.started_at)) >= self.settings.retention / 2;
         let catch_up = CatchUp { to: id, age, own: self.has_unannounced_tail(now, age), others, wants_reply };
         if catch_up.own || catch_up.others {
@@ -50,7 +51,7 @@ impl Messenger {
             && self.local.newest().is_none_or(|created_at| created_at + self.settings.retention / 2 <= now)
     }
 
-    /// Resends the catch-ups that are due.
+    /// Repeats the announcements of log positions to members that recently joined or returned.
     pub(super) fn tick_catch_ups(&mut self, now: Mono) {
         while let Some(catch_up) = self.announcer.next_catch_up(now) {
             self.send_catch_up(now, catch_up);
@@ -76,10 +77,10 @@ impl Messenger {
     fn announce_recent_logs(&mut self, now: Mono, to: MemberId) {
         let has_own = !self.is_direct() && !self.local.retained.is_empty();
         let own = has_own.then(|| (self.me, self.local.end()));
-        // If there are more logs than fit one message, each member starts at a random one.
+        // Start at a random log, so that different members cover different logs if not all fit one datagram.
         let all = self.remote.from(MemberId(self.rng.u64()));
-        // Include logs that ended recently, so that the recipient can report a loss if no member retains
-        // them. Include logs of live senders too, because they may have just died.
+        // Include logs whose chunks expired recently, so that the recipient can report the loss. Include the
+        // logs of live senders too, because these may have died unnoticed.
         let recent = all.filter(|(id, log)| *id != to && log.is_recent(now, self.settings.retention * 2));
         let theirs = recent.filter_map(|(id, log)| Some((id, log.next?)));
         let held: Vec<(MemberId, u64)> = own.into_iter().chain(theirs).take(HELD_MAX).collect();
@@ -103,7 +104,8 @@ impl Messenger {
         }
     }
 
-    /// Announces the logs that have grown, to two peers.
+    /// Sends two peers this member's positions in the logs that have grown, so that they can detect missing
+    /// messages.
     pub(super) fn tick_announcements(&mut self, now: Mono) {
         let retained = self.remote.from(MemberId::NONE).filter(|(_, log)| log.has_chunks()).map(|(id, _)| id);
         let own = (!self.local.retained.is_empty()).then_some(self.me);
@@ -111,8 +113,8 @@ impl Messenger {
         if senders.is_empty() {
             return;
         }
-        // If a sender is gone, announce out-of-order chunks too, because they may be the last copies. For a
-        // live sender the position must be exact, because it serves as an ack.
+        // If a sender is gone, include its out-of-order chunks in the position, because they may be the last
+        // copies. A live sender takes the position as an ack, so it must cover no missing message.
         let end = |id: MemberId| {
             let log = self.remote.get(id).filter(|_| id != self.me)?;
             Some((id, if self.ring.has(id) { log.next? } else { log.end()? }))
@@ -152,7 +154,8 @@ impl Messenger {
             DatagramMessage::AskHeld => {
                 let next = self.remote.next(from).unwrap_or(0);
                 self.send_datagram(from, &DatagramMessage::Held(vec![(from, next)]));
-                // The poll may overtake the chunk that it is about.
+                // The poll may overtake the chunk that the sender is waiting for, so respond again after the
+                // next chunks.
                 if let Some(incoming) = self.incoming.get_mut(&from) {
                     incoming.request_acks();
                 }
@@ -166,7 +169,8 @@ impl Messenger {
         }
     }
 
-    /// Handles a HELD that was overtaken by its sender's leave. Only the end of the sender's own log is used.
+    /// Handles log positions from a member that has already left. Only the end of that member's own log is
+    /// used, to detect whether its last broadcasts are missing.
     fn handle_held_after_leave(&mut self, now: Mono, from: MemberId, logs: &[(MemberId, u64)]) {
         let last = logs.iter().find(|(sender, _)| *sender == from).map(|(_, next)| *next);
         if let Some(last) = last.filter(|last| self.remote.next(from).unwrap_or(0) < *last) {
@@ -177,8 +181,9 @@ impl Messenger {
         }
     }
 
-    /// Responds to a poll from a member that has left, whose request handler is waiting for a broadcast's
-    /// delivery. Uses the datagram's source address, because the ring has dropped the member.
+    /// Reports this member's position in the log of a member that has left, but is still waiting for a
+    /// broadcast's delivery. Responds to the datagram's source address, because that member is no longer in
+    /// the member list.
     fn send_held_after_leave(&mut self, from: MemberId, to: SocketAddr) {
         let held = DatagramMessage::Held(vec![(from, self.remote.next(from).unwrap_or(0))]);
         self.metrics.notes_sent += 1;
@@ -194,7 +199,8 @@ impl Messenger {
         }
         let is_streaming = self.is_streaming_from(now, sender);
         let log = self.remote.log(now, sender);
-        // Check the log too, because unrelated frames can keep a stream active for minutes.
+        // Require recent data of the log itself, because unrelated frames can keep a stream active for
+        // minutes.
         if is_streaming && self.ring.has(sender) && log.is_recent(now, SILENCE_TIMEOUT) {
             // The sender will deliver the rest itself, unless it leaves or its stream breaks first.
             if sender == from {
@@ -207,8 +213,8 @@ impl Messenger {
         if log.next.is_none_or(|known| known < next) {
             let sender_may_deliver = sender != from && self.ring.has(sender);
             let wait = match self.is_direct() {
-                // The chunk may have been skipped for this member. SKIPPED then arrives after one delay at
-                // the sender and one at the relay.
+                // The messages may have been filtered out for this member. Allow time for the report of that,
+                // which is batched once by the sender and once by the relay.
                 false => REPAIR_RETRY_DELAY + self.skipped_delay() * 2,
                 true if sender_may_deliver => SENDER_GRACE_DELAY,
                 true => REPAIR_RETRY_DELAY,
@@ -217,8 +223,8 @@ impl Messenger {
         }
     }
 
-    /// Starts repairing the announced tail of a log after its sender or its stream is gone, unless another
-    /// stream still delivers it.
+    /// Schedules a request for a log's last messages, if peers have announced them but they have not arrived.
+    /// Called when the log's sender is gone or its stream has closed.
     pub(super) fn repair_tail(&mut self, now: Mono, sender: MemberId) {
         let Some(log) = self.remote.get_mut(sender) else { return };
         log.record_advertised(log.deferred_end);
@@ -227,17 +233,17 @@ impl Messenger {
         }
     }
 
-    /// Handles REPEAT: retransmits this member's log, or its copy of another log, from `next` on. `next` is
-    /// `None` if the requester knows nothing of the sender.
+    /// Handles a peer's request to retransmit the log of `sender`, which may be this member, from number
+    /// `next` on. `next` is `None` if the peer has no position in that log yet.
     pub(super) fn handle_repeat(&mut self, now: Mono, to: MemberId, sender: MemberId, next: Option<u64>) {
         let theirs = self.remote.get(sender).filter(|log| sender != self.me && log.next.is_some());
         if self.links.get(&to).is_some_and(Link::is_behind) || theirs.is_none() && sender != self.me {
             return;
         }
         let link = self.links.entry(to).or_insert_with(|| Link::new(now));
-        // A requester that knows nothing of the sender needs a starting point. Only a member that has the
-        // whole log, or is older than the requester, can supply it. Other members send what they have, which
-        // the requester buffers until it gets a starting point or gives up.
+        // A requester without a position must be told which message was the first since it started. Only a
+        // member that has the whole log, or has run longer than the requester, can tell. Other members just
+        // send their chunks, which the requester buffers until it learns where to start or gives up.
         let mut first = 0;
         if next.is_none() {
             // Take the requester's start time from the stream's handshake. An uptime in the request could be
@@ -248,7 +254,8 @@ impl Messenger {
                 link.queue.push_frame(Head::Begin { sender, next: first }.encode());
             }
         }
-        // In relayed mode, a backup of this log gets all of it, and other members only their topics.
+        // In a cluster with relays, only the sender's backup replicas get all chunks. Other members get only
+        // the topics that they subscribe to.
         let all = self.ring.is_direct() || self.ring.backups(sender).any(|backup| backup == to);
         let (from, max) = (next.unwrap_or(first), self.settings.queue_bytes_max);
         self.metrics.chunks_repeated += match theirs {
@@ -259,7 +266,7 @@ impl Messenger {
         self.wake(to);
     }
 
-    /// Sends the repair requests that are due.
+    /// Sends the requests for missing messages that are due.
     pub(super) fn tick_gaps(&mut self, now: Mono) {
         let may_still_arrive = |id: &MemberId| {
             let is_new = self.remote.gap_since(*id).is_some_and(|since| since + LEFT_STREAM_TIMEOUT > now);
@@ -275,7 +282,8 @@ impl Messenger {
         }
     }
 
-    /// Skips the gaps that no member has filled in time.
+    /// Gives up on missing messages that no peer has supplied in time, and delivers the chunks buffered after
+    /// them.
     pub(super) fn skip_gaps(&mut self, to: &mut Delivery<'_>) {
         let (whole, over) = self.remote.settled(to.now, self.settings.retention, &self.ring);
         let followed: Vec<_> = whole.into_iter().map(|sender| self.deliver_buffered(sender, to)).collect();
@@ -286,7 +294,8 @@ impl Messenger {
 
     /// Skips the first gap in a sender's log, and all later gaps that no member can fill any more.
     fn give_up(&mut self, sender: MemberId, to: &mut Delivery<'_>) -> Result<(), Malformed> {
-        // If no member could supply a starting point, all messages that were not received count as lost.
+        // If no peer could tell where to start reading, start at 0, so that all messages that never arrived
+        // count as lost.
         self.remote.log(to.now, sender).advance_to(0);
         loop {
             self.skip_gap(sender, to)?;

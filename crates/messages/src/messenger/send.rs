@@ -94,15 +94,16 @@ impl Messenger {
             }
         }
         if !self.delivery_acks.is_empty() {
-            // A wait of [`Messenger::wait_for_delivery`] can only end once members know that a skipped chunk
-            // was not for them.
+            // A caller is waiting in [`Messenger::wait_for_delivery`]. Report filtered-out chunks
+            // immediately, because peers cannot acknowledge them before that.
             self.mark();
             self.flush_skipped();
         }
         self.update_backlog();
     }
 
-    /// Notifies the host that frames are queued for this member.
+    /// Arranges for the frames queued for peer `id` to be written: notifies the host, or schedules a tick
+    /// that opens a stream.
     pub(super) fn wake(&mut self, id: MemberId) {
         match self.links.get_mut(&id).and_then(Link::wake) {
             Some(true) => self.ready.push(id),
@@ -116,7 +117,8 @@ impl Messenger {
         !self.settings.interest || self.ring.backups(self.me).any(|backup| backup == id)
     }
 
-    /// Sends a new backup replica the chunks that were skipped for it, optionally only those before `until`.
+    /// If the peer `to` has become a backup replica of this member's log, sends it the chunks that were
+    /// filtered out for it earlier, optionally only those before `until`.
     pub(super) fn backfill(&mut self, to: MemberId, until: Option<u64>) {
         if !self.is_backup(to) {
             return;
@@ -191,7 +193,7 @@ impl Messenger {
         Some(frame)
     }
 
-    /// Updates `backlogged` from the queue of the slowest member that is not suspect.
+    /// Starts or ends backpressure, depending on the longest send queue of any peer that is not suspect.
     pub(super) fn update_backlog(&mut self) {
         let awaited = self.links.iter().filter(|(id, _)| self.ring.is_awaited(**id));
         let behind = awaited.map(|(_, link)| link.backlog_bytes()).max().unwrap_or(0);

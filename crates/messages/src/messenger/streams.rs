@@ -11,13 +11,14 @@ use crate::link::{Link, StreamAction};
 use crate::subscriptions::TOPICS_MAX;
 
 impl Messenger {
-    /// The end of this member's log in direct mode; `None` otherwise. A peer that is behind it needs a stream
-    /// even if the messages were evicted, to learn how many it lost.
+    /// The end of this member's log; `None` if the cluster uses relays. A stream is opened to each peer that
+    /// is behind this position, even if the messages were evicted, so that the peer learns how many it lost.
     pub(super) fn direct_end(&self) -> Option<u64> {
         self.is_direct().then(|| self.local.end())
     }
 
-    /// Opens the streams that are needed, closes idle ones, and sends MARKs.
+    /// Opens the streams that are needed, closes idle ones, and tells peers which messages were filtered out
+    /// for them.
     pub(super) fn tick_links(&mut self, now: Mono) {
         let is_freed = self.throttled && self.bucket.fill(now) >= 0.0;
         self.throttled &= !is_freed;
@@ -41,13 +42,15 @@ impl Messenger {
         self.mark();
     }
 
-    /// Sends the end of this member's log to the members for which chunks were skipped.
+    /// Sends a MARK frame to each peer whose latest chunks were filtered out, so that the peer can advance
+    /// its position past them.
     pub(super) fn mark(&mut self) {
         let marked = self.links.iter_mut().filter_map(|(id, link)| link.mark().then_some(*id));
         marked.collect::<Vec<_>>().into_iter().for_each(|id| self.wake(id));
     }
 
-    /// Handles the WELCOME on a new stream, and resumes this member's log from the receiver's position.
+    /// Handles the peer's handshake response (WELCOME) on a stream that this member opened, and resumes
+    /// sending this member's log from the peer's position.
     ///
     /// # Errors
     /// [`Malformed`]: close the stream.
@@ -80,8 +83,8 @@ impl Messenger {
         Ok(())
     }
 
-    /// Handles a reverse frame on a stream that this member opened. Such frames carry the receiver's
-    /// subscriptions.
+    /// Handles a control frame that the peer sent back on a stream that this member opened. These frames
+    /// carry the peer's subscriptions.
     ///
     /// # Errors
     /// [`Malformed`]: close the stream.
@@ -99,7 +102,8 @@ impl Messenger {
         if let Head::Interest { scope, words } = head {
             if scope != Scope::Unknown {
                 link.peer_topics.apply(scope, &words);
-                // The block may want some of the skipped messages.
+                // Members that the peer relays to may subscribe to messages that were filtered out, so report
+                // these now.
                 link.send_skipped();
                 self.wake(from);
             }

@@ -48,8 +48,9 @@ impl Messenger {
         }
     }
 
-    /// Rereads a sender's log from where the unacknowledged subscriptions began. Called when its stream
-    /// closes or goes silent (`M10`).
+    /// Rewinds the log of `from` to where the unacknowledged subscriptions began, so that their messages are
+    /// still delivered (`M10`). Called when the sender's stream closes or goes silent, and so will not replay
+    /// them.
     pub(super) fn reread(&mut self, now: Mono, from: MemberId) {
         let pending = self.incoming.get_mut(&from).map(|incoming| incoming.give_up()).unwrap_or_default();
         if !pending.is_empty() {
@@ -57,7 +58,8 @@ impl Messenger {
         }
     }
 
-    /// Calls [`Messenger::reread`] for all members whose streams are stuck.
+    /// Calls [`Messenger::reread`] for each sender whose stream went silent while subscriptions were waiting
+    /// for an ack.
     pub(super) fn reread_stuck(&mut self, now: Mono) {
         let stuck =
             self.incoming.iter_mut().filter_map(|(id, incoming)| incoming.is_stalled(now).then_some(*id));
