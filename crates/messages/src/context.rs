@@ -13,22 +13,22 @@ pub const CONTEXT_TOPIC: &str = "\0hearsay/context\0";
 /// Maximum context length in bytes. A longer context is omitted from its message.
 pub const CONTEXT_BYTES_MAX: usize = 16_384;
 /// Maximum context length that members without the `READS_LONG_CONTEXT` capability accept.
-const SHORT_BYTES_MAX: usize = 1_024;
+const SHORT_CONTEXT_BYTES_MAX: usize = 1_024;
 
 /// Truncates a trace context at a line break, to a length that every release accepts. JavaScript puts the
 /// baggage header last, so the trace headers survive.
 pub fn shortened(context: &[u8]) -> &[u8] {
-    if context.len() <= SHORT_BYTES_MAX {
+    if context.len() <= SHORT_CONTEXT_BYTES_MAX {
         return context;
     }
-    let end = context.iter().take(SHORT_BYTES_MAX).rposition(|&byte| byte == b'\n');
+    let end = context.iter().take(SHORT_CONTEXT_BYTES_MAX).rposition(|&byte| byte == b'\n');
     end.and_then(|end| context.get(..=end)).unwrap_or_default()
 }
 
 /// Chooses between two consecutive trace contexts in a chunk (`O3`). A sender follows a long context with a
 /// shortened copy for older releases. Returns `first` if `second` is that copy, and otherwise `second`.
-pub fn longer<'a>(first: &'a [u8], second: &'a [u8]) -> &'a [u8] {
-    if first.len() > SHORT_BYTES_MAX && shortened(first) == second { first } else { second }
+pub fn choose_full_context<'a>(first: &'a [u8], second: &'a [u8]) -> &'a [u8] {
+    if first.len() > SHORT_CONTEXT_BYTES_MAX && shortened(first) == second { first } else { second }
 }
 
 /// Whether a context should be sent: it is neither empty nor too long.
@@ -38,7 +38,7 @@ pub fn is_sendable(context: &[u8]) -> bool {
 
 /// Truncates an oversized trace context to one byte more than the limit. This bounds its memory, while
 /// validation still rejects it as too long.
-pub fn bounded(context: &[u8]) -> &[u8] {
+pub fn truncate_oversized(context: &[u8]) -> &[u8] {
     context.get(..=CONTEXT_BYTES_MAX).unwrap_or(context)
 }
 

@@ -12,14 +12,14 @@ use hearsay_proto::member::MemberId;
 /// rejected.
 pub const WAITS_MAX: usize = 1_024;
 /// Maximum members polled per 20 ms tick, which covers 1,000 members in half a second.
-const POLLS_MAX: usize = 50;
+const POLLS_PER_TICK_MAX: usize = 50;
 /// Backoff between polls of one member for its position in this member's log.
 const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
 /// IDs of delivery waits start here. Waits for the replication of a state key are reported by the same event,
 /// so the two ranges of IDs must not overlap.
 const FIRST_WAIT_ID: u64 = 1 << 52;
 
-struct Wait {
+struct DeliveryWait {
     number: u64,
     missing: BTreeSet<MemberId>,
     counted: u64,
@@ -32,7 +32,7 @@ pub type FinishedWait = (u64, u64, u64);
 
 #[derive(Default)]
 pub struct DeliveryAcks {
-    waits: BTreeMap<u64, Wait>,
+    waits: BTreeMap<u64, DeliveryWait>,
     /// When each member was last polled, and the interval until its next poll.
     polls: BTreeMap<MemberId, (Mono, Duration)>,
     last_id: u64,
@@ -46,7 +46,7 @@ impl DeliveryAcks {
         // The total includes this member, which already has the message.
         let of = members.len() as u64 + 1;
         self.polls.retain(|id, _| !members.contains(id));
-        self.waits.insert(wait, Wait { number, missing: members, counted: 1, of, until });
+        self.waits.insert(wait, DeliveryWait { number, missing: members, counted: 1, of, until });
         wait
     }
 
@@ -89,7 +89,7 @@ impl DeliveryAcks {
 
     /// Removes and returns the waits that have completed or timed out.
     pub fn take_finished(&mut self, now: Mono) -> Vec<FinishedWait> {
-        let is_over = |wait: &Wait| wait.missing.is_empty() || wait.until <= now;
+        let is_over = |wait: &DeliveryWait| wait.missing.is_empty() || wait.until <= now;
         let over: Vec<u64> = self.waits.iter().filter(|(_, wait)| is_over(wait)).map(|(id, _)| *id).collect();
         let finished =
             over.into_iter().filter_map(|id| self.waits.remove(&id).map(|w| (id, w.counted, w.of))).collect();
@@ -106,7 +106,7 @@ impl DeliveryAcks {
         let mut due = Vec::new();
         for id in missing {
             let (at, interval) = polls.get(&id).copied().unwrap_or((Mono(0), Duration::ZERO));
-            if due.len() < POLLS_MAX && (interval.is_zero() || at + interval <= now) {
+            if due.len() < POLLS_PER_TICK_MAX && (interval.is_zero() || at + interval <= now) {
                 polls.insert(id, (now, POLL_BACKOFF.next(interval)));
                 due.push(id);
             }

@@ -15,7 +15,7 @@ use crate::ring::Ring;
 const NOTIFY_INTERVAL: Duration = Duration::from_millis(100);
 /// How many times a leaving member notifies all peers of broadcasts that it made after announcing its leave.
 /// The notice lets peers detect a loss, and is repeated because it is an unacknowledged datagram.
-const LATE_NOTICES: u32 = 3;
+const LATE_NOTICE_REPEATS: u32 = 3;
 
 pub struct Drain {
     /// The leave is announced at this time, even if some peers still lack broadcasts.
@@ -37,7 +37,7 @@ pub struct Drain {
 
 /// What a leaving member must do next so that all peers get its log.
 #[derive(Default)]
-pub struct Step {
+pub struct DrainStep {
     /// The member has just started waiting for acknowledgements. Peers can only acknowledge filtered-out
     /// messages that they know of, so these must be reported now.
     pub begins: bool,
@@ -65,9 +65,12 @@ impl Drain {
     }
 
     /// Checks which peers have not yet received the log up to `end`.
-    pub fn step(&mut self, now: Mono, end: u64, acks: &mut DeliveryAcks, ring: &Ring) -> Step {
+    pub fn step(&mut self, now: Mono, end: u64, acks: &mut DeliveryAcks, ring: &Ring) -> DrainStep {
         if !self.is_draining {
-            return Step { targets: self.late_broadcast_targets(now, end, ring), ..Step::default() };
+            return DrainStep {
+                targets: self.late_broadcast_targets(now, end, ring),
+                ..DrainStep::default()
+            };
         }
         let known = self.wait.filter(|(known, _)| *known == end);
         let (_, wait) = known.unwrap_or_else(|| {
@@ -86,13 +89,13 @@ impl Drain {
             (self.is_draining, self.notified) = (false, (end, 0));
             acks.cancel(wait);
         }
-        Step { begins: known.is_none(), targets, is_over }
+        DrainStep { begins: known.is_none(), targets, is_over }
     }
 
     /// The peers to notify now about broadcasts that request handlers made after the leave was announced.
     fn late_broadcast_targets(&mut self, now: Mono, end: u64, ring: &Ring) -> Vec<MemberId> {
         if self.notified.0 < end {
-            (self.notified, self.notify_at) = ((end, LATE_NOTICES), now);
+            (self.notified, self.notify_at) = ((end, LATE_NOTICE_REPEATS), now);
         }
         if self.notified.1 == 0 || self.notify_at > now {
             return Vec::new();

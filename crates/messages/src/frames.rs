@@ -13,19 +13,19 @@ use hearsay_proto::wire::{Framing, decode_message, encode_message};
 
 use crate::chunk::ChunkName;
 use crate::ring::Span;
-use crate::skipped::{SKIPPED_MAX, Skipped};
+use crate::skipped::{SKIPPED_TOPICS_MAX, SkippedRange};
 
 /// The datagram message kinds that are reserved for the messenger.
 pub const KINDS: std::ops::RangeInclusive<u8> = 32..=39;
 /// Maximum number of log positions in one HELD datagram. With the header and the authentication tag, this
 /// many fit the smallest configurable datagram of 1,200 B.
-pub const HELD_MAX: usize = 72;
+pub const POSITIONS_PER_DATAGRAM_MAX: usize = 72;
 /// A wildcard for the `sender` of a REPEAT datagram. Instead of a retransmission, it requests the receiver's
 /// positions in all logs. The field `next` then holds the requester's uptime in milliseconds.
 pub const ALL_SENDERS: MemberId = MemberId(u64::MAX);
 
 /// Number of 32-bit words in the Bloom filter of subscribed topics, which thus takes 128 KiB.
-pub const WORDS: usize = 1 << 15;
+pub const FILTER_WORDS: usize = 1 << 15;
 
 /// The frame that precedes a chunk on a stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -123,19 +123,19 @@ messages! {
         10 End { sender: MemberId, next: u64 },
         /// Receiver to sender: further subscriptions, in addition to those sent when the stream opened.
         11 Topics(topics: Vec<u32> as Rest),
-        /// Lists the topics of messages that were filtered out for the receiver. See `Skipped`.
+        /// Lists the topics of messages that were filtered out for the receiver. See `SkippedRange`.
         12 Skipped {
             (!topics, ?span),
             sender: MemberId,
             base: u64,
             until: u64,
             [span]: Span,
-            [topics]: Vec<u32> as Rest<SKIPPED_MAX>,
+            [topics]: Vec<u32> as Rest<SKIPPED_TOPICS_MAX>,
         } if base <= until => Order,
         /// Relay to sender: updates the Bloom filter of topics that the relay needs. Each 32-bit word of the
         /// filter comes with its index.
         13 Interest { scope: Scope, words: Vec<(u16, u32)> as Rest }
-            if words.iter().all(|(word, _)| usize::from(*word) < WORDS) => Position,
+            if words.iter().all(|(word, _)| usize::from(*word) < FILTER_WORDS) => Position,
     }
 }
 
@@ -177,8 +177,8 @@ pub fn hello() -> Vec<u8> {
 }
 
 /// Encodes a SKIPPED frame, which tells a peer which messages of `sender` were filtered out for it.
-pub fn skipped(sender: MemberId, skipped: Skipped) -> Vec<u8> {
-    let Skipped { base, until, topics, span } = skipped;
+pub fn skipped(sender: MemberId, skipped: SkippedRange) -> Vec<u8> {
+    let SkippedRange { base, until, topics, span } = skipped;
     let topics = topics.map(|topics| topics.into_iter().collect());
     Head::Skipped { sender, base, until, topics, span }.encode()
 }

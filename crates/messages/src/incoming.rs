@@ -13,7 +13,7 @@ use crate::frames::Head;
 use crate::log::RemoteLog;
 
 /// Maximum unacknowledged subscriptions. Further topics are sent later in a batch.
-const PENDING_MAX: usize = 256;
+const UNACKED_SUBSCRIPTIONS_MAX: usize = 256;
 /// Maximum topics in one frame.
 const TOPICS_PER_FRAME_MAX: usize = 8_000;
 /// When a sender polls for this member's position in its log, the position is reported again after each of
@@ -25,7 +25,7 @@ const ACK_REPEATS: u8 = 8;
 pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
-pub struct Incoming {
+pub struct IncomingStream {
     /// ID of the newest stream from the sender; 0 if none is open.
     stream: u64,
     /// Earlier streams of the sender that are still open.
@@ -53,12 +53,12 @@ pub struct Incoming {
     pub relays: bool,
     /// Whether the sender has been sent the whole topic filter of the members that this one relays to. From
     /// then on it gets only changes.
-    has_block_filter: bool,
+    has_relay_filter: bool,
     /// How many more chunks from the sender must be acknowledged with this member's position.
     acks_owed: u8,
 }
 
-impl Incoming {
+impl IncomingStream {
     /// Resets the state for a new stream from the sender. Returns the topics to list in the handshake
     /// response, and whether further control frames are queued for the sender.
     pub fn reopen(
@@ -75,14 +75,14 @@ impl Incoming {
         let mut older = former.older;
         older.extend((former.stream != 0).then_some(former.stream));
         let named = topics.clone().take(TOPICS_PER_FRAME_MAX).collect();
-        *self = Incoming {
+        *self = IncomingStream {
             stream,
             older,
             outdated,
             received_at: now,
             unacked_topic,
             unsent_topics: topics.skip(TOPICS_PER_FRAME_MAX).collect(),
-            ..Incoming::default()
+            ..IncomingStream::default()
         };
         if let Some((topic, turn)) = unacked_topic {
             // Frames that were filtered without this topic may still arrive on the previous stream, so wait
@@ -94,7 +94,7 @@ impl Incoming {
     }
 
     /// Records that a stream from the sender has closed. Returns true if it was the newest.
-    pub fn end(&mut self, stream: u64) -> bool {
+    pub fn record_stream_closed(&mut self, stream: u64) -> bool {
         self.older.retain(|older| *older != stream);
         self.stream == stream
     }
@@ -135,7 +135,7 @@ impl Incoming {
         if !wanted && self.unsent_topics.remove(&topic) {
             return false;
         }
-        if wanted && (self.pending.len() >= PENDING_MAX || !self.unsent_topics.is_empty()) {
+        if wanted && (self.pending.len() >= UNACKED_SUBSCRIPTIONS_MAX || !self.unsent_topics.is_empty()) {
             self.unsent_topics.insert(topic);
             return false;
         }
@@ -158,7 +158,7 @@ impl Incoming {
 
     /// Whether subscriptions are waiting for a batch, and enough acks have arrived to send it.
     pub fn can_send_topics(&self) -> bool {
-        !self.unsent_topics.is_empty() && self.pending.len() < PENDING_MAX / 2
+        !self.unsent_topics.is_empty() && self.pending.len() < UNACKED_SUBSCRIPTIONS_MAX / 2
     }
 
     /// Queues the batch of deferred subscriptions for the sender. Messages that the sender filters out before
@@ -184,13 +184,13 @@ impl Incoming {
     }
 
     /// Whether any subscription is unacknowledged.
-    pub fn is_pending(&self) -> bool {
+    pub fn has_pending_subscriptions(&self) -> bool {
         !self.pending.is_empty()
     }
 
     /// Whether the subscription to `topic` is unacknowledged. Until the ack, its messages are delivered only
     /// from chunks that the sender replays, to avoid duplicates.
-    pub fn awaits(&self, topic: u32) -> bool {
+    pub fn awaits_topic_ack(&self, topic: u32) -> bool {
         self.pending.contains_key(&topic)
     }
 
@@ -210,13 +210,13 @@ impl Incoming {
 
     /// Whether the stream has been silent for too long while a subscription is unacknowledged.
     pub fn is_stalled(&mut self, now: Mono) -> bool {
-        self.pending_since = self.is_pending().then_some(self.pending_since.unwrap_or(now));
+        self.pending_since = self.has_pending_subscriptions().then_some(self.pending_since.unwrap_or(now));
         self.pending_since.is_some_and(|since| since.max(self.received_at) + SILENCE_TIMEOUT <= now)
     }
 
     /// Stops waiting for the acks of pending subscriptions. Returns their topics, each with the first message
     /// number that has yet to be delivered.
-    pub fn give_up(&mut self) -> Vec<(u32, u64)> {
+    pub fn abandon_pending_subscriptions(&mut self) -> Vec<(u32, u64)> {
         let pending = std::mem::take(&mut self.pending);
         let last = pending.iter().max_by_key(|(_, (turn, _))| *turn);
         self.unacked_topic = last.map(|(&topic, &(turn, _))| (topic, turn)).or(self.unacked_topic);
@@ -243,12 +243,12 @@ impl Incoming {
 
     /// Queues the topic filter of the members that this one relays to. The sender gets the `whole` filter the
     /// first time, and only the `changed` words afterwards. Returns false if there is nothing to send.
-    pub fn send_block_interest(&mut self, whole: impl FnOnce() -> Vec<Vec<u8>>, changed: &[Vec<u8>]) -> bool {
-        let frames = if self.has_block_filter { changed.to_vec() } else { whole() };
+    pub fn send_relay_topics(&mut self, whole: impl FnOnce() -> Vec<Vec<u8>>, changed: &[Vec<u8>]) -> bool {
+        let frames = if self.has_relay_filter { changed.to_vec() } else { whole() };
         if frames.is_empty() {
             return false;
         }
-        self.has_block_filter = true;
+        self.has_relay_filter = true;
         self.reverse_frames.extend(frames);
         true
     }

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use hearsay_base::time::Mono;
 
-use crate::frames::{Head, Scope, WORDS};
+use crate::frames::{FILTER_WORDS, Head, Scope};
 
 /// Maximum number of topics in the Bloom filter. With more, the filter would be nearly saturated, so the
 /// relay requests every chunk instead.
-const TOPICS_MAX: usize = WORDS * 32;
+const TOPICS_MAX: usize = FILTER_WORDS * 32;
 /// Maximum number of the filter's 32-bit words in one INTEREST frame.
 const WORDS_PER_FRAME_MAX: usize = 5_000;
 /// Minimum interval between two updates of the topic filter that a relay sends to senders.
@@ -28,13 +28,13 @@ const NEIGHBOUR_TIMEOUT: Duration = Duration::from_secs(3);
 /// A Bloom filter of topics with one hash function and 2^20 bits. It has false positives, but no false
 /// negatives.
 #[derive(Default)]
-pub struct Interest {
+pub struct TopicFilter {
     /// If true, the filter matches every topic.
     all: bool,
     words: Vec<u32>,
 }
 
-impl Interest {
+impl TopicFilter {
     fn bit_position(topic: u32) -> (usize, u32) {
         let bit = topic.wrapping_mul(0x9e37_79b1) >> 12;
         (bit as usize / 32, 1 << (bit % 32))
@@ -42,8 +42,8 @@ impl Interest {
 
     /// Adds a topic. Returns the index of the word that changed, if any.
     fn add(&mut self, topic: u32) -> Option<u16> {
-        let (at, bit) = Interest::bit_position(topic);
-        self.words.resize(WORDS, 0);
+        let (at, bit) = TopicFilter::bit_position(topic);
+        self.words.resize(FILTER_WORDS, 0);
         let word = self.words.get_mut(at).filter(|word| **word & bit == 0)?;
         *word |= bit;
         u16::try_from(at).ok()
@@ -53,7 +53,7 @@ impl Interest {
     /// filter matches every topic.
     pub fn apply(&mut self, all: bool, words: &[(u16, u32)]) {
         self.all = all;
-        self.words.resize(WORDS, 0);
+        self.words.resize(FILTER_WORDS, 0);
         for (at, bits) in words {
             if let Some(word) = self.words.get_mut(usize::from(*at)) {
                 *word = *bits;
@@ -67,7 +67,7 @@ impl Interest {
 
     pub fn has_any(&self, topics: &[u32]) -> bool {
         let has = |topic: &u32| {
-            let (at, bit) = Interest::bit_position(*topic);
+            let (at, bit) = TopicFilter::bit_position(*topic);
             self.words.get(at).is_some_and(|word| word & bit != 0)
         };
         self.all || topics.iter().any(has)
@@ -76,8 +76,8 @@ impl Interest {
 
 /// The combined topic filter of this member and of the ring neighbours that it relays to. It is maintained
 /// only while a sender uses this member as a relay.
-pub struct Block {
-    wanted: Interest,
+pub struct RelayTopics {
+    wanted: TopicFilter,
     /// Indexes of the filter's words that have changed since the last update was sent.
     changed: BTreeSet<u16>,
     /// When a sender first needed the filter; `None` if none does.
@@ -90,10 +90,10 @@ pub struct Block {
     send_at: Mono,
 }
 
-impl Default for Block {
-    fn default() -> Block {
-        Block {
-            wanted: Interest::default(),
+impl Default for RelayTopics {
+    fn default() -> RelayTopics {
+        RelayTopics {
+            wanted: TopicFilter::default(),
             changed: BTreeSet::new(),
             since: None,
             built: false,
@@ -104,7 +104,7 @@ impl Default for Block {
     }
 }
 
-impl Block {
+impl RelayTopics {
     /// Adds topics to which this member or a ring neighbour has subscribed. Returns true if the senders need
     /// an update of the filter.
     pub fn add(&mut self, topics: &[u32]) -> bool {
@@ -125,7 +125,7 @@ impl Block {
     pub fn stop(&mut self) -> bool {
         let was_needed = self.since.is_some();
         if was_needed {
-            *self = Block::default();
+            *self = RelayTopics::default();
         }
         was_needed
     }
@@ -141,7 +141,7 @@ impl Block {
     }
 
     /// When the next rebuild or update is due.
-    pub fn due(&self) -> Option<Mono> {
+    pub fn next_deadline(&self) -> Option<Mono> {
         self.since?;
         let send_at = if self.changed.is_empty() { Mono::FAR } else { self.send_at };
         Some(send_at.min(self.build_at)).filter(|at| *at < Mono::FAR)
@@ -149,14 +149,14 @@ impl Block {
 
     /// Rebuilds the filter from `count` topics. If there are too many, the filter matches every topic.
     pub fn rebuild(&mut self, count: usize, topics: impl Iterator<Item = u32>) {
-        let mut wanted = Interest { all: count > TOPICS_MAX, words: Vec::new() };
+        let mut wanted = TopicFilter { all: count > TOPICS_MAX, words: Vec::new() };
         if !wanted.all {
             topics.for_each(|topic| {
                 wanted.add(topic);
             });
         }
         let was = std::mem::replace(&mut self.wanted, wanted);
-        let words = (0..=u16::MAX).take(WORDS);
+        let words = (0..=u16::MAX).take(FILTER_WORDS);
         self.changed.extend(words.filter(|at| was.word(*at) != self.wanted.word(*at)));
         if was.all != self.wanted.all {
             // Mark one word as changed to force an update, which tells the senders the new value of `all`.
@@ -177,7 +177,7 @@ impl Block {
 
     /// Encodes the full filter, for senders that do not have it yet.
     pub fn full_update(&self) -> Vec<Vec<u8>> {
-        self.frames((0..=u16::MAX).take(WORDS).filter(|at| self.wanted.word(*at) != 0))
+        self.frames((0..=u16::MAX).take(FILTER_WORDS).filter(|at| self.wanted.word(*at) != 0))
     }
 
     fn frames(&self, words: impl Iterator<Item = u16>) -> Vec<Vec<u8>> {

@@ -10,18 +10,18 @@ use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
 use crate::chunk::{Chunk, Malformed};
-use crate::frames::{self, HELD_MAX, Head};
-use crate::log::{LocalLog, Retained};
+use crate::frames::{self, Head, POSITIONS_PER_DATAGRAM_MAX};
+use crate::log::{LocalLog, RetainedChunks};
 use crate::peer_topics::PeerTopics;
-use crate::queue::{Frame, Queue, QueuedChunk};
+use crate::queue::{Frame, QueuedChunk, SendQueue};
 use crate::ring::Span;
-use crate::skipped::Skipped;
+use crate::skipped::SkippedRange;
 use crate::subscriptions::TOPICS_MAX;
 
 /// A peer with more queued bytes than this counts as overloaded, and gets no retransmissions. Reports of
 /// filtered-out messages are postponed while either this limit or the frame limit below is reached.
-const BUSY_BYTES: usize = 1 << 20;
-const FRAMES_MAX: usize = 1_024;
+const BUSY_QUEUE_BYTES: usize = 1 << 20;
+const BUSY_QUEUE_FRAMES: usize = 1_024;
 /// Maximum bytes per retransmission. A peer that lacks more sends another request.
 const RETRANSMIT_BYTES_MAX: usize = 8 << 20;
 /// Maximum subscription acks that may be queued for a peer.
@@ -65,7 +65,7 @@ pub struct Link {
     /// Whether the host has been notified of queued frames.
     pub ready: bool,
     pub used_at: Mono,
-    pub queue: Queue,
+    pub queue: SendQueue,
     /// Bytes of this member's chunks that were published while no stream was open. They are queued when one
     /// opens.
     unsent: usize,
@@ -87,14 +87,14 @@ pub struct Link {
     skipped: Option<u64>,
     /// Saves `skipped` while filtered-out chunks are resent to a new backup replica, so that it can be
     /// restored if the stream breaks.
-    filling: Option<u64>,
+    skipped_before_backfill: Option<u64>,
     /// For each sender, the messages that were filtered out for the peer and are not yet reported to it.
-    skips: BTreeMap<MemberId, Skipped>,
+    skips: BTreeMap<MemberId, SkippedRange>,
     /// The last retransmission to the peer on this stream, keyed by the member whose log was retransmitted.
     repeated: BTreeMap<MemberId, Retransmission>,
     /// Whether the stream stays open even when idle, because this member relays to the peer and must track
     /// its subscriptions.
-    pub watched: bool,
+    pub tracks_topics: bool,
     /// Whether a stream to the peer has ever been open, so that its topics are known.
     pub was_open: bool,
     /// The earliest time at which the peer may have started, computed from the uptime in its handshake.
@@ -111,7 +111,7 @@ impl Link {
             stream: 0,
             ready: false,
             used_at: now,
-            queue: Queue::default(),
+            queue: SendQueue::default(),
             unsent: 0,
             peer_topics: PeerTopics::default(),
             synced: 0,
@@ -120,10 +120,10 @@ impl Link {
             passed: 0,
             marked: 0,
             skipped: Some(0),
-            filling: None,
+            skipped_before_backfill: None,
             skips: BTreeMap::new(),
             repeated: BTreeMap::new(),
-            watched: false,
+            tracks_topics: false,
             was_open: false,
             started_at: None,
             deferred_repairs: BTreeSet::new(),
@@ -155,13 +155,13 @@ impl Link {
             && (!self.queue.is_empty()
                 || !self.skips.is_empty()
                 || !self.deferred_repairs.is_empty()
-                || self.watched
+                || self.tracks_topics
                 || end.is_some_and(|end| self.synced < end))
     }
 
     /// Whether frames are queued that a leaving member should still write.
-    pub fn has_unwritten(&self) -> bool {
-        self.queue.has_directs() || self.is_open() && !self.queue.is_empty()
+    pub fn has_unwritten_frames(&self) -> bool {
+        self.queue.has_direct_messages() || self.is_open() && !self.queue.is_empty()
     }
 
     /// Decides how newly queued frames get written. Returns `Some(true)` if the host must be told to write
@@ -175,7 +175,7 @@ impl Link {
     }
 
     /// Checks whether a stream must be opened, or closes an idle one. Returns the action for the host.
-    pub fn due(&mut self, now: Mono, me: MemberId, end: Option<u64>) -> Option<StreamAction> {
+    pub fn due_stream_action(&mut self, now: Mono, me: MemberId, end: Option<u64>) -> Option<StreamAction> {
         match self.state {
             State::Closed { retry_at, .. } if retry_at <= now && self.wants_stream(end) => {
                 Some(StreamAction::Open)
@@ -184,7 +184,7 @@ impl Link {
                 if self.queue.is_empty()
                     && self.passed <= self.marked
                     && self.skips.is_empty()
-                    && !self.watched
+                    && !self.tracks_topics
                     && self.used_at + IDLE_TIMEOUT <= now =>
             {
                 self.close(me, 0, now);
@@ -214,7 +214,7 @@ impl Link {
         // The peer lacks a topic's messages from before it subscribed. After a reconnect, the time of a new
         // subscription is unknown, so assume the latest: the peer's current position.
         let since = if std::mem::replace(&mut self.was_open, true) { next.unwrap_or(0) } else { 0 };
-        self.peer_topics.renew(topics, since);
+        self.peer_topics.replace_topics(topics, since);
         self.started_at = self.started_at.max(Some(started_at));
         started_at
     }
@@ -231,11 +231,11 @@ impl Link {
         is_backup: bool,
     ) -> u64 {
         if direct {
-            self.queue.remove_own(me);
+            self.queue.remove_own_chunks(me);
         }
         let end = local.end();
-        let until = self.queue.first_own(me).unwrap_or(end);
-        let from = next.unwrap_or_else(|| local.retained.first_since(started_at)).min(end);
+        let until = self.queue.first_own_message(me).unwrap_or(end);
+        let from = next.unwrap_or_else(|| local.retained.first_number_since(started_at)).min(end);
         self.queue.resume_at(from);
         if from == end && local.retained.is_empty() {
             self.settled = end;
@@ -247,12 +247,16 @@ impl Link {
         let retained = local.retained.iter().next().map_or(end, |chunk| chunk.name.first);
         if from < retained {
             // The peer needs messages that were already evicted, so report them as lost.
-            self.queue.lose(from, retained, if self.peer_topics.len() == 0 { 0 } else { retained - from });
+            self.queue.record_lost(
+                from,
+                retained,
+                if self.peer_topics.len() == 0 { 0 } else { retained - from },
+            );
         }
         let (mut base, mut missing) = (from.max(retained), Vec::new());
         for chunk in local.retained.since(from).filter(|chunk| chunk.name.first < until) {
             if !direct || is_backup || self.peer_topics.has_any(&chunk.topics) {
-                missing.push(QueuedChunk::plain(chunk, base));
+                missing.push(QueuedChunk::new(chunk, base));
                 base = chunk.name.end();
             } else {
                 self.skipped.get_or_insert(chunk.name.first);
@@ -286,26 +290,26 @@ impl Link {
     fn close(&mut self, me: MemberId, failures: u32, retry_at: Mono) {
         (self.state, self.unsent) = (State::Closed { retry_at, failures }, 0);
         self.queue.lost = None;
-        self.queue.remove_own(me);
+        self.queue.remove_own_chunks(me);
         self.peer_topics.block = None;
         (self.base, self.synced) = (None, self.settled);
         self.repeated.clear();
         self.skips.remove(&me);
-        self.skipped = self.filling.take().or(self.skipped);
+        self.skipped = self.skipped_before_backfill.take().or(self.skipped);
     }
 
     /// Resets the tracking of filtered-out messages when the cluster switches between direct and relayed
     /// broadcasts, because the two modes report them differently.
-    pub fn forget_base(&mut self) {
+    pub fn reset_skip_tracking(&mut self) {
         (self.base, self.marked) = (None, self.passed);
     }
 
     /// The next frame to write.
-    pub fn next(&mut self, now: Mono, me: MemberId) -> Option<Frame> {
+    pub fn next_frame(&mut self, now: Mono, me: MemberId) -> Option<Frame> {
         self.used_at = now;
-        let frame = self.queue.next(now, me);
+        let frame = self.queue.next_frame(now, me);
         if !self.queue.has_items() {
-            self.filling = None;
+            self.skipped_before_backfill = None;
         }
         frame
     }
@@ -327,7 +331,13 @@ impl Link {
     /// Queues a new chunk of this member for the peer, in a cluster that needs no relays. If no stream is
     /// open, the peer gets the chunk from the log once one opens. Returns false if the chunk was filtered out
     /// because the peer subscribes to none of its topics.
-    pub fn offer(&mut self, me: MemberId, chunk: &Arc<Chunk>, is_backup: bool, bytes_max: usize) -> bool {
+    pub fn queue_own_chunk(
+        &mut self,
+        me: MemberId,
+        chunk: &Arc<Chunk>,
+        is_backup: bool,
+        bytes_max: usize,
+    ) -> bool {
         let (first, end) = (chunk.name.first, chunk.name.end());
         if !self.is_open() {
             self.unsent += chunk.sealed.len();
@@ -338,7 +348,7 @@ impl Link {
             self.skipped.get_or_insert(first);
             return false;
         }
-        self.add(me, QueuedChunk::plain(chunk, self.base.unwrap_or(first)), bytes_max);
+        self.add(me, QueuedChunk::new(chunk, self.base.unwrap_or(first)), bytes_max);
         (self.base, self.marked) = (Some(end), end);
         true
     }
@@ -360,13 +370,13 @@ impl Link {
         }
         if must || self.may_want(chunk, span.is_some()) {
             let skipped = self.take_skipped(sender);
-            self.add(me, QueuedChunk { span, skipped, ..QueuedChunk::plain(chunk, first) }, bytes_max);
+            self.add(me, QueuedChunk { span, skipped, ..QueuedChunk::new(chunk, first) }, bytes_max);
             return true;
         }
         if sender == me {
             self.skipped.get_or_insert(first);
         }
-        self.skip(sender, Skipped::new(chunk, span));
+        self.skip(sender, SkippedRange::new(chunk, span));
         false
     }
 
@@ -380,7 +390,7 @@ impl Link {
     pub fn backfill(
         &mut self,
         me: MemberId,
-        local: &Retained,
+        local: &RetainedChunks,
         until: Option<u64>,
         bytes_max: usize,
     ) -> Option<usize> {
@@ -399,18 +409,18 @@ impl Link {
                 if bytes > RETRANSMIT_BYTES_MAX {
                     break;
                 }
-                missing.push(QueuedChunk::plain(chunk, chunk.name.first));
+                missing.push(QueuedChunk::new(chunk, chunk.name.first));
             }
         }
         let count = missing.len();
-        self.filling = (count > 0).then_some(since);
+        self.skipped_before_backfill = (count > 0).then_some(since);
         missing.into_iter().rev().for_each(|queued| self.add(me, queued, bytes_max));
         Some(count)
     }
 
     /// Queues a MARK frame, which tells the peer that the latest messages were filtered out for it and are
     /// not missing. Returns false if there is nothing to report.
-    pub fn mark(&mut self) -> bool {
+    pub fn send_mark(&mut self) -> bool {
         let Some(base) = self.base.filter(|_| self.is_open() && self.passed > self.marked) else {
             return false;
         };
@@ -422,7 +432,7 @@ impl Link {
 
     /// Records that messages of `sender` were filtered out for the peer. The peer learns of them from
     /// [`Link::send_skipped`], or before its next chunk of that sender.
-    pub fn skip(&mut self, sender: MemberId, skipped: Skipped) {
+    pub fn skip(&mut self, sender: MemberId, skipped: SkippedRange) {
         let left = match self.skips.get_mut(&sender) {
             Some(before) => before.join(skipped),
             None => Some(skipped),
@@ -436,7 +446,7 @@ impl Link {
 
     /// Whether the stream is open and the peer keeps up with it.
     pub fn has_spare_capacity(&self) -> bool {
-        self.is_open() && self.queue.frames < FRAMES_MAX && self.queue.bytes < BUSY_BYTES
+        self.is_open() && self.queue.frames < BUSY_QUEUE_FRAMES && self.queue.bytes < BUSY_QUEUE_BYTES
     }
 
     /// The bytes waiting to be sent to the peer. A closed link counts as 0, so that a peer that may have
@@ -450,7 +460,7 @@ impl Link {
 
     /// Whether so many bytes are queued for the peer that its retransmission requests are ignored.
     pub fn is_behind(&self) -> bool {
-        self.queue.bytes > BUSY_BYTES
+        self.queue.bytes > BUSY_QUEUE_BYTES
     }
 
     /// If messages of `sender` were filtered out, takes the SKIPPED frame that must precede that sender's
@@ -460,26 +470,26 @@ impl Link {
         Some(frames::skipped(sender, skipped))
     }
 
-    pub fn has_skips(&self) -> bool {
+    pub fn has_unreported_skips(&self) -> bool {
         !self.skips.is_empty()
     }
 
     /// Queues SKIPPED frames for all filtered-out messages that the peer does not know of yet. Returns
     /// whether there were any.
     pub fn send_skipped(&mut self) -> bool {
-        let has_skips = self.has_skips();
+        let has_unreported_skips = self.has_unreported_skips();
         for sender in self.skips.keys().copied().collect::<Vec<_>>() {
             if let Some(frame) = self.take_skipped(sender) {
                 self.queue.push_frame(frame);
             }
         }
-        has_skips
+        has_unreported_skips
     }
 
     /// The earliest time at which the peer may have started. While that is unknown, returns `None` and defers
     /// the peer's request to retransmit the log of `sender`.
     pub fn started_at(&mut self, sender: MemberId) -> Option<Mono> {
-        if self.started_at.is_none() && self.deferred_repairs.len() < HELD_MAX {
+        if self.started_at.is_none() && self.deferred_repairs.len() < POSITIONS_PER_DATAGRAM_MAX {
             self.deferred_repairs.insert(sender);
         }
         self.started_at
@@ -511,11 +521,11 @@ impl Link {
             }
             if all || chunk.topics.is_empty() || self.may_want(chunk, false) {
                 let skipped = self.take_skipped(sender);
-                self.add(me, QueuedChunk { skipped, ..QueuedChunk::plain(chunk, begin) }, bytes_max);
+                self.add(me, QueuedChunk { skipped, ..QueuedChunk::new(chunk, begin) }, bytes_max);
                 count += 1;
                 bytes += chunk.sealed.len();
             } else {
-                self.skip(sender, Skipped::new(chunk, None));
+                self.skip(sender, SkippedRange::new(chunk, None));
             }
             if bytes > RETRANSMIT_BYTES_MAX {
                 break;
@@ -534,7 +544,7 @@ impl Link {
         &mut self,
         me: MemberId,
         (topic, turn, since): (u32, u32, u64),
-        local: &Retained,
+        local: &RetainedChunks,
         bytes_max: usize,
     ) -> Result<(), Malformed> {
         if self.peer_topics.len() >= 2 * TOPICS_MAX || self.queue.frames >= QUEUED_ACKS_MAX {
@@ -546,10 +556,10 @@ impl Link {
         self.send_skipped();
         // Report all filtered-out messages before the ack. After the ack, the peer assumes that such messages
         // do not have the new topic.
-        self.mark();
+        self.send_mark();
         for chunk in local.since(since).filter(|chunk| chunk.topics.contains(&topic)) {
             let again = Some((topic, turn));
-            self.add(me, QueuedChunk { again, ..QueuedChunk::plain(chunk, 0) }, bytes_max);
+            self.add(me, QueuedChunk { again, ..QueuedChunk::new(chunk, 0) }, bytes_max);
         }
         self.queue.push_frame(Head::Answered { topic, turn }.encode());
         Ok(())

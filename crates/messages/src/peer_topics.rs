@@ -4,27 +4,27 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::chunk::Chunk;
 use crate::frames::Scope;
-use crate::interest::Interest;
+use crate::interest::TopicFilter;
 
 /// Maximum number of topics for which the message number at subscription time is stored. Further topics are
 /// stored as bare hashes, which take a quarter of the memory.
-const NUMBERED_MAX: usize = 4_096;
+const TOPICS_WITH_POSITION_MAX: usize = 4_096;
 
 #[derive(Default)]
 pub struct PeerTopics {
     /// The peer's topic hashes, each with the number before which the peer may lack messages of that topic.
     topics: BTreeMap<u32, u64>,
-    /// Hashes of further topics to which the peer subscribes, beyond [`NUMBERED_MAX`].
+    /// Hashes of further topics to which the peer subscribes, beyond [`TOPICS_WITH_POSITION_MAX`].
     overflow: BTreeSet<u32>,
     /// The combined topic filter of the peer and the members that it relays to. Until the peer has sent it,
     /// no chunk for relaying is filtered out.
-    pub block: Option<Interest>,
+    pub block: Option<TopicFilter>,
 }
 
 impl PeerTopics {
     /// Replaces the topics with those that the peer listed when a new stream opened. For topics that were not
     /// known before, the peer may lack the messages before `since`.
-    pub fn renew(&mut self, topics: Vec<u32>, since: u64) {
+    pub fn replace_topics(&mut self, topics: Vec<u32>, since: u64) {
         self.overflow = BTreeSet::new();
         let known = std::mem::take(&mut self.topics);
         for topic in topics {
@@ -36,7 +36,7 @@ impl PeerTopics {
     pub fn subscribe(&mut self, topic: u32, since: u64) {
         self.overflow.remove(&topic);
         self.topics.insert(topic, since);
-        if self.topics.len() > NUMBERED_MAX {
+        if self.topics.len() > TOPICS_WITH_POSITION_MAX {
             self.overflow.extend(std::mem::take(&mut self.topics).into_keys());
         }
     }

@@ -12,7 +12,7 @@ use crate::ring::Span;
 
 /// Maximum number of ranges of dropped messages to remember per peer. A delivery wait uses them to tell that
 /// the peer never got a message.
-const MISSED_MAX: usize = 32;
+const LOST_RANGES_MAX: usize = 32;
 
 /// A frame for the host to write to a stream.
 #[derive(Clone, Debug)]
@@ -46,21 +46,23 @@ pub struct QueuedChunk {
 }
 
 impl QueuedChunk {
-    pub fn plain(chunk: &Arc<Chunk>, base: u64) -> QueuedChunk {
+    pub fn new(chunk: &Arc<Chunk>, base: u64) -> QueuedChunk {
         QueuedChunk { chunk: Arc::clone(chunk), base, again: None, span: None, skipped: None }
     }
 }
 
-enum Item {
+enum QueueItem {
     Chunk(QueuedChunk),
     Frame(Vec<u8>),
 }
 
-impl Item {
+impl QueueItem {
     fn len(&self) -> usize {
         match self {
-            Item::Chunk(queued) => queued.chunk.sealed.len() + queued.skipped.as_ref().map_or(0, Vec::len),
-            Item::Frame(frame) => frame.len(),
+            QueueItem::Chunk(queued) => {
+                queued.chunk.sealed.len() + queued.skipped.as_ref().map_or(0, Vec::len)
+            }
+            QueueItem::Frame(frame) => frame.len(),
         }
     }
 }
@@ -74,9 +76,9 @@ struct Direct {
 }
 
 #[derive(Default)]
-pub struct Queue {
+pub struct SendQueue {
     directs: VecDeque<Direct>,
-    items: VecDeque<Item>,
+    items: VecDeque<QueueItem>,
     /// Total bytes in `directs` and `items`.
     pub bytes: usize,
     /// Number of control frames in `items`.
@@ -84,11 +86,11 @@ pub struct Queue {
     /// This member's messages that were dropped for the peer and are not reported to it yet: the first
     /// number, the number after the last, and the count.
     pub lost: Option<(u64, u64, u64)>,
-    /// The newest [`MISSED_MAX`] ranges of dropped messages that were reported to the peer.
+    /// The newest [`LOST_RANGES_MAX`] ranges of dropped messages that were reported to the peer.
     missed: VecDeque<(u64, u64)>,
 }
 
-impl Queue {
+impl SendQueue {
     pub fn is_empty(&self) -> bool {
         self.directs.is_empty() && self.items.is_empty() && self.lost.is_none()
     }
@@ -98,9 +100,9 @@ impl Queue {
         !self.items.is_empty()
     }
 
-    fn push(&mut self, item: Item, first: bool) {
+    fn push(&mut self, item: QueueItem, first: bool) {
         self.bytes += item.len();
-        self.frames += usize::from(matches!(item, Item::Frame(_)));
+        self.frames += usize::from(matches!(item, QueueItem::Frame(_)));
         if first { self.items.push_front(item) } else { self.items.push_back(item) }
     }
 
@@ -108,20 +110,20 @@ impl Queue {
     /// member's own messages are dropped, a LOST frame reports them to the peer. Returns whether any chunk
     /// was dropped.
     pub fn add(&mut self, me: MemberId, queued: QueuedChunk, bytes_max: usize) -> bool {
-        self.push(Item::Chunk(queued), false);
+        self.push(QueueItem::Chunk(queued), false);
         let mut drops = false;
         while self.bytes > bytes_max && self.items.len() > 1 {
-            let oldest = self.items.iter().position(|item| matches!(item, Item::Chunk(_)));
+            let oldest = self.items.iter().position(|item| matches!(item, QueueItem::Chunk(_)));
             let Some(gone) = oldest.and_then(|at| self.items.remove(at)) else { break };
             self.bytes -= gone.len();
             drops = true;
-            if let Item::Chunk(QueuedChunk { chunk, again, .. }) = gone
+            if let QueueItem::Chunk(QueuedChunk { chunk, again, .. }) = gone
                 && chunk.name.sender == me
             {
                 // Dropping a replayed chunk does not affect the peer's position in the log.
                 let name = chunk.name;
                 let (first, until) = if again.is_none() { (name.first, name.end()) } else { (u64::MAX, 0) };
-                self.lose(first, until, u64::from(name.count));
+                self.record_lost(first, until, u64::from(name.count));
             }
         }
         drops
@@ -129,29 +131,29 @@ impl Queue {
 
     /// Appends a frame to the queue.
     pub fn push_frame(&mut self, frame: Vec<u8>) {
-        self.push(Item::Frame(frame), false);
+        self.push(QueueItem::Frame(frame), false);
     }
 
     /// Puts `frame`, followed by `chunks`, at the front of the queue.
     pub fn push_front(&mut self, frame: Option<&Head<'_>>, chunks: Vec<QueuedChunk>) {
-        chunks.into_iter().rev().for_each(|queued| self.push(Item::Chunk(queued), true));
+        chunks.into_iter().rev().for_each(|queued| self.push(QueueItem::Chunk(queued), true));
         if let Some(frame) = frame {
-            self.push(Item::Frame(frame.encode()), true);
+            self.push(QueueItem::Frame(frame.encode()), true);
         }
     }
 
     /// Queues a direct message, which goes before all chunks and frames.
-    pub fn direct(&mut self, head: Vec<u8>, until: Mono, request: Option<u64>) {
+    pub fn push_direct(&mut self, head: Vec<u8>, until: Mono, request: Option<u64>) {
         self.bytes += head.len();
         self.directs.push_back(Direct { head, until, request });
     }
 
-    pub fn has_directs(&self) -> bool {
+    pub fn has_direct_messages(&self) -> bool {
         !self.directs.is_empty()
     }
 
     /// The numbers of the RPC requests that are queued and have not been written yet.
-    pub fn requests(&self) -> impl Iterator<Item = u64> {
+    pub fn queued_request_numbers(&self) -> impl Iterator<Item = u64> {
         self.directs.iter().filter_map(|direct| direct.request)
     }
 
@@ -165,25 +167,25 @@ impl Queue {
 
     /// Removes control frames and this member's own chunks. They depend on the peer's position, so a new
     /// stream queues them afresh.
-    pub fn remove_own(&mut self, me: MemberId) {
-        let stays = |item: &Item| matches!(item, Item::Chunk(w) if w.chunk.name.sender != me);
+    pub fn remove_own_chunks(&mut self, me: MemberId) {
+        let stays = |item: &QueueItem| matches!(item, QueueItem::Chunk(w) if w.chunk.name.sender != me);
         self.items.retain(stays);
         self.frames = 0;
         let directs = self.directs.iter().map(|direct| direct.head.len());
-        self.bytes = self.items.iter().map(Item::len).chain(directs).sum();
+        self.bytes = self.items.iter().map(QueueItem::len).chain(directs).sum();
     }
 
     /// The number of the first queued message of this member's log.
-    pub fn first_own(&self, me: MemberId) -> Option<u64> {
+    pub fn first_own_message(&self, me: MemberId) -> Option<u64> {
         self.items.iter().find_map(|item| match item {
-            Item::Chunk(queued) if queued.chunk.name.sender == me => Some(queued.chunk.name.first),
+            QueueItem::Chunk(queued) if queued.chunk.name.sender == me => Some(queued.chunk.name.first),
             _ => None,
         })
     }
 
     /// Records that `count` of this member's messages in `first..until` were dropped. A LOST frame reports
     /// them to the peer before any further chunk.
-    pub fn lose(&mut self, first: u64, until: u64, count: u64) {
+    pub fn record_lost(&mut self, first: u64, until: u64, count: u64) {
         let (known, before, lost) = self.lost.unwrap_or((first, 0, 0));
         self.lost = Some((known.min(first), until.max(before), lost + count));
     }
@@ -201,7 +203,7 @@ impl Queue {
     }
 
     /// The next frame to write.
-    pub fn next(&mut self, now: Mono, me: MemberId) -> Option<Frame> {
+    pub fn next_frame(&mut self, now: Mono, me: MemberId) -> Option<Frame> {
         while let Some(direct) = self.directs.pop_front() {
             self.bytes -= direct.head.len();
             if direct.until > now {
@@ -209,13 +211,13 @@ impl Queue {
             }
         }
         if let Some((first, until, lost)) = self.lost.take() {
-            if self.missed.len() >= MISSED_MAX {
+            if self.missed.len() >= LOST_RANGES_MAX {
                 self.missed.pop_front();
             }
             self.missed.push_back((first, until));
             return Some(Frame { head: Head::Lost { sender: me, until, lost }.encode(), chunk: None });
         }
-        if let Some(Item::Chunk(queued)) = self.items.front_mut()
+        if let Some(QueueItem::Chunk(queued)) = self.items.front_mut()
             && let Some(head) = queued.skipped.take()
         {
             self.bytes -= head.len();
@@ -224,11 +226,11 @@ impl Queue {
         let item = self.items.pop_front()?;
         self.bytes -= item.len();
         match item {
-            Item::Frame(head) => {
+            QueueItem::Frame(head) => {
                 self.frames -= 1;
                 Some(Frame { head, chunk: None })
             }
-            Item::Chunk(QueuedChunk { chunk, base, again, span, .. }) => {
+            QueueItem::Chunk(QueuedChunk { chunk, base, again, span, .. }) => {
                 let head = ChunkHead {
                     name: chunk.name,
                     bytes: u32::try_from(chunk.sealed.len()).unwrap_or(u32::MAX),

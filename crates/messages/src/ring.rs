@@ -9,12 +9,12 @@ use hearsay_proto::messenger_interface::Peer;
 
 /// Number of backup replicas, which are the members after the sender on the ring. They receive the whole log
 /// regardless of their subscriptions, so that it survives a crash of the sender.
-const BACKUPS: usize = 2;
+const BACKUP_REPLICA_COUNT: usize = 2;
 
 /// A clockwise range of member IDs on the ring, including both ends.
 pub type Span = (u64, u64);
 /// A recipient of a chunk, and the range of member IDs to which that recipient must relay the chunk, if any.
-type Target = (MemberId, Option<Span>);
+type ChunkRecipient = (MemberId, Option<Span>);
 
 /// The live members, including this one, arranged in a circle by ID. It determines who relays a chunk to
 /// whom.
@@ -26,10 +26,10 @@ pub struct Ring {
     /// Maximum cluster size in which each member sends its chunks to all others itself, without relays.
     fanout: usize,
     /// The members to which this member sends its own chunks when the cluster uses relays.
-    plan: Arc<[Target]>,
+    own_recipients: Arc<[ChunkRecipient]>,
 }
 
-/// The membership changes caused by [`Ring::set`].
+/// The membership changes caused by [`Ring::set_peers`].
 pub struct RingChange {
     pub gone: Vec<MemberId>,
     pub added: Vec<Peer>,
@@ -41,17 +41,17 @@ pub struct RingChange {
 
 impl Ring {
     pub fn new(me: MemberId, fanout: usize) -> Ring {
-        Ring { me, others: BTreeMap::new(), ids: vec![me.0], fanout, plan: Arc::default() }
+        Ring { me, others: BTreeMap::new(), ids: vec![me.0], fanout, own_recipients: Arc::default() }
     }
 
     /// Switches to a new member ID, and clears the peers.
-    pub fn renew(&mut self, me: MemberId) {
+    pub fn reset_with_id(&mut self, me: MemberId) {
         self.me = me;
         self.others.clear();
     }
 
     /// Replaces the live peers, and returns what has changed; `None` if nothing has.
-    pub fn set(&mut self, others: Vec<Peer>) -> Option<RingChange> {
+    pub fn set_peers(&mut self, others: Vec<Peer>) -> Option<RingChange> {
         let others: BTreeMap<MemberId, Peer> = others.into_iter().map(|peer| (peer.id, peer)).collect();
         if others == self.others {
             return None;
@@ -63,7 +63,7 @@ impl Ring {
         let ids_changed = ids != self.ids;
         if ids_changed {
             self.ids = ids;
-            self.plan = divide(&self.ids, self.me.0, None, self.fanout).into();
+            self.own_recipients = plan_recipients(&self.ids, self.me.0, None, self.fanout).into();
         }
         Some(RingChange {
             gone: was.keys().filter(|id| !self.has(**id)).copied().collect(),
@@ -113,34 +113,36 @@ impl Ring {
         let at = self.ids.partition_point(|other| *other <= sender.0);
         let (before, after) = self.ids.split_at(at);
         let others = after.iter().chain(before).map(|id| MemberId(*id)).filter(move |id| *id != sender);
-        others.take(BACKUPS)
+        others.take(BACKUP_REPLICA_COUNT)
     }
 
     /// The members that this one relays to: the nearest `fanout / 2` on each side of the ring.
     pub fn neighbours(&self) -> BTreeSet<MemberId> {
         let reach = (self.fanout / 2).max(1).min(self.len());
-        let near = (1..=reach).flat_map(|far| [far, self.len() - far]).filter_map(|far| self.at(far));
+        let near = (1..=reach)
+            .flat_map(|far| [far, self.len() - far])
+            .filter_map(|far| self.member_at_distance(far));
         near.filter(|id| *id != self.me).collect()
     }
 
     /// The member `distance` steps clockwise from this one.
-    pub fn at(&self, distance: usize) -> Option<MemberId> {
+    pub fn member_at_distance(&self, distance: usize) -> Option<MemberId> {
         let me = self.ids.partition_point(|id| *id < self.me.0);
         self.ids.get((me + distance) % self.len()).map(|id| MemberId(*id))
     }
 
     /// The members to which this member sends its own chunks when the cluster uses relays.
-    pub fn plan(&self) -> Arc<[Target]> {
-        Arc::clone(&self.plan)
+    pub fn own_recipients(&self) -> Arc<[ChunkRecipient]> {
+        Arc::clone(&self.own_recipients)
     }
 
     /// The members to which this member must send a chunk, so that it reaches all IDs in `span`.
-    pub fn divide(&self, span: Span) -> Vec<Target> {
-        divide(&self.ids, self.me.0, Some(span), self.fanout)
+    pub fn plan_recipients(&self, span: Span) -> Vec<ChunkRecipient> {
+        plan_recipients(&self.ids, self.me.0, Some(span), self.fanout)
     }
 
     /// Whether this range of IDs has more members than one relay can reach directly.
-    pub fn exceeds_block(&self, (first, last): Span) -> bool {
+    pub fn exceeds_fanout(&self, (first, last): Span) -> bool {
         let (from, to) =
             (self.ids.partition_point(|id| *id < first), self.ids.partition_point(|id| *id <= last));
         let count = if first <= last { to - from } else { self.len() - from + to };
@@ -150,7 +152,7 @@ impl Ring {
 
 /// Splits one side of the ring, nearest member first, into groups whose size grows by a factor of `fanout`.
 /// Appends each group's middle member to `out`, as the relay for that group's range of IDs.
-fn blocks(side: &[u64], clockwise: bool, fanout: usize, out: &mut Vec<Target>) {
+fn assign_relays(side: &[u64], clockwise: bool, fanout: usize, out: &mut Vec<ChunkRecipient>) {
     let (mut rest, mut size) = (side, 1usize);
     while !rest.is_empty() {
         for _ in 0..(fanout / 2).max(1) {
@@ -170,7 +172,7 @@ fn blocks(side: &[u64], clockwise: bool, fanout: usize, out: &mut Vec<Target>) {
 
 /// Plans how `me` sends a chunk to the ID range `span`, or to the whole sorted ring. Returns each recipient
 /// with the range to which it must relay the chunk. With at most `fanout` members, no relays are needed.
-fn divide(ring: &[u64], me: u64, span: Option<Span>, fanout: usize) -> Vec<Target> {
+fn plan_recipients(ring: &[u64], me: u64, span: Option<Span>, fanout: usize) -> Vec<ChunkRecipient> {
     let mut targets = Vec::new();
     let at = ring.partition_point(|id| *id <= me);
     let (before, after) = ring.split_at(at);
@@ -185,8 +187,8 @@ fn divide(ring: &[u64], me: u64, span: Option<Span>, fanout: usize) -> Vec<Targe
         let left = others.iter().rev().take(others.len() - right.len()).take_while(inside).copied().collect();
         (right, left)
     };
-    blocks(&right, true, fanout, &mut targets);
-    blocks(&left, false, fanout, &mut targets);
+    assign_relays(&right, true, fanout, &mut targets);
+    assign_relays(&left, false, fanout, &mut targets);
     targets
 }
 
@@ -199,7 +201,7 @@ mod tests {
     /// Simulates a broadcast. Returns how many copies each member receives, and the maximum number of hops.
     fn spread(ring: &[u64], from: u64, fanout: usize) -> (BTreeMap<MemberId, usize>, usize) {
         let mut got = BTreeMap::new();
-        let mut hop: Vec<_> = divide(ring, from, None, fanout);
+        let mut hop: Vec<_> = plan_recipients(ring, from, None, fanout);
         let mut hops = 0;
         while !hop.is_empty() {
             hops += 1;
@@ -207,7 +209,7 @@ mod tests {
             for (to, span) in hop {
                 *got.entry(to).or_insert(0) += 1;
                 if span.is_some() {
-                    next.extend(divide(ring, to.0, span, fanout));
+                    next.extend(plan_recipients(ring, to.0, span, fanout));
                 }
             }
             hop = next;
@@ -236,7 +238,8 @@ mod tests {
                 assert!(got.values().all(|count| *count == 1));
                 assert!(hops <= hops_max, "{hops} hops for {members} members");
                 assert!(
-                    divide(&ring, from, None, fanout).len() <= 2 * (fanout - 1).max(members.ilog2() as usize)
+                    plan_recipients(&ring, from, None, fanout).len()
+                        <= 2 * (fanout - 1).max(members.ilog2() as usize)
                 );
             }
         }

@@ -11,12 +11,12 @@ use crate::ring::Span;
 
 /// Maximum number of topics listed in one report of filtered-out messages. With more, the report lists none,
 /// and the receiver must assume any topic.
-pub const SKIPPED_MAX: usize = 8_192;
+pub const SKIPPED_TOPICS_MAX: usize = 8_192;
 
 /// A range of one sender's messages that were filtered out for a peer, because it did not subscribe to their
 /// topics.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Skipped {
+pub struct SkippedRange {
     /// Number of the first message, and the number after the last one.
     pub base: u64,
     pub until: u64,
@@ -26,15 +26,15 @@ pub struct Skipped {
     pub span: Option<Span>,
 }
 
-impl Skipped {
-    pub fn new(chunk: &Chunk, span: Option<Span>) -> Skipped {
+impl SkippedRange {
+    pub fn new(chunk: &Chunk, span: Option<Span>) -> SkippedRange {
         let topics = Some(chunk.topics.iter().copied().collect());
-        Skipped { base: chunk.name.first, until: chunk.name.end(), topics, span }
+        SkippedRange { base: chunk.name.first, until: chunk.name.end(), topics, span }
     }
 
     /// Merges `next` into this range. Returns `next` unchanged if the two ranges are not contiguous, or must
     /// be relayed to different members.
-    pub fn join(&mut self, next: Skipped) -> Option<Skipped> {
+    pub fn join(&mut self, next: SkippedRange) -> Option<SkippedRange> {
         if next.span != self.span || next.base > self.until || self.base > next.until {
             return Some(next);
         }
@@ -43,7 +43,7 @@ impl Skipped {
             (Some(topics), Some(more)) => topics.extend(more),
             (topics, _) => *topics = None,
         }
-        if self.topics.as_ref().is_some_and(|topics| topics.len() > SKIPPED_MAX) {
+        if self.topics.as_ref().is_some_and(|topics| topics.len() > SKIPPED_TOPICS_MAX) {
             self.topics = None;
         }
         None

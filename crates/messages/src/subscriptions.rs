@@ -8,12 +8,12 @@ use hearsay_proto::output::CallError;
 use hearsay_proto::wire::TOPIC_BYTES_MAX;
 
 use crate::chunk::{ChunkMessage, topic_hash};
-use crate::context::{CONTEXT_TOPIC, bounded, longer};
+use crate::context::{CONTEXT_TOPIC, choose_full_context, truncate_oversized};
 use crate::host::Sink;
 
 /// The reserved topic on which queries are broadcast. User topics cannot have this form.
-pub const QUERIES: &str = "\0hearsay/query\0";
-/// Maximum subscriptions: 1,000,000 user topics, plus [`QUERIES`].
+pub const QUERY_TOPIC: &str = "\0hearsay/query\0";
+/// Maximum subscriptions: 1,000,000 user topics, plus [`QUERY_TOPIC`].
 pub const TOPICS_MAX: usize = 1_000_001;
 /// Maximum bytes of received queries buffered until the next tick. Further queries are dropped.
 const QUERY_BYTES_MAX: usize = 32 << 20;
@@ -99,7 +99,7 @@ impl Subscriptions {
         for message in messages {
             let context = std::mem::take(&mut next_context);
             if message.topic == CONTEXT_TOPIC {
-                next_context = longer(context, bounded(message.payload));
+                next_context = choose_full_context(context, truncate_oversized(message.payload));
                 continue;
             }
             if message.number < since
@@ -109,7 +109,7 @@ impl Subscriptions {
                 continue;
             }
             delivered += 1;
-            if message.topic != QUERIES {
+            if message.topic != QUERY_TOPIC {
                 match context {
                     [] => sink.message(from, message.topic, message.payload),
                     _ => sink.traced(from, message.topic, message.payload, context),

@@ -67,7 +67,7 @@ pub struct Direct {
     pub until: Mono,
 }
 
-pub struct Common {
+pub struct SharedState {
     pub settings: Settings,
     pub me: MemberId,
     pub name: Arc<str>,
@@ -75,18 +75,18 @@ pub struct Common {
     pub metrics: MessagingMetrics,
 }
 
-impl Common {
-    pub fn act(&mut self, action: Action) {
+impl SharedState {
+    pub fn push_action(&mut self, action: Action) {
         self.actions.push_back(action);
     }
 
     pub fn emit(&mut self, event: Event) {
-        self.act(Action::Event(event));
+        self.push_action(Action::Event(event));
     }
 }
 
 /// Extra retry delay for a large message: twice its transfer time at half of `bytes_per_second`. An earlier
 /// retry would only add to the congestion.
-pub fn extra_time(bytes: usize, bytes_per_second: u64) -> Duration {
+pub fn transfer_allowance(bytes: usize, bytes_per_second: u64) -> Duration {
     Duration::from_secs_f64(bytes as f64 * 4.0 / bytes_per_second.max(1) as f64)
 }

@@ -17,13 +17,13 @@ const NUMBER_TTL: Duration = Duration::from_secs(60);
 const NUMBER_TTL_MIN: Duration = Duration::from_secs(5);
 /// Maximum message numbers to remember. If the table is full of numbers too recent to forget, new messages
 /// are neither delivered nor acknowledged.
-const NUMBERS_MAX: usize = 65_536;
+const REMEMBERED_NUMBERS_MAX: usize = 65_536;
 /// Maximum number of senders to track for deduplication. Beyond it, the least recently seen is evicted.
 const SENDERS_MAX: usize = 16_384;
 
 /// What to do with a received reliable message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Verdict {
+pub enum DedupVerdict {
     /// The message is new: deliver and acknowledge it.
     New,
     /// The message was delivered before: only acknowledge it again.
@@ -33,7 +33,7 @@ pub enum Verdict {
     Rejected,
 }
 
-struct Sender {
+struct SenderHistory {
     numbers: BTreeSet<u32>,
     /// Messages with lower numbers are rejected, because their numbers may have been forgotten.
     below: Option<u32>,
@@ -42,7 +42,7 @@ struct Sender {
 
 #[derive(Default)]
 pub struct Dedup {
-    senders: BTreeMap<MemberId, Sender>,
+    senders: BTreeMap<MemberId, SenderHistory>,
     /// The remembered message numbers of all senders, with their arrival times, oldest first.
     order: VecDeque<(Mono, MemberId, u32)>,
     /// Fault injection for the simulator: a duplicate is delivered again once its number is forgotten.
@@ -60,27 +60,29 @@ impl Dedup {
     }
 
     /// Classifies a received message, and records its number if it is new.
-    pub fn check(&mut self, now: Mono, from: MemberId, number: u32) -> Verdict {
+    pub fn check(&mut self, now: Mono, from: MemberId, number: u32) -> DedupVerdict {
         self.forget_old(now);
         make_room(&mut self.senders, &from, SENDERS_MAX, |sender| sender.received_at);
-        let new = || Sender { numbers: BTreeSet::new(), below: None, received_at: now };
+        let new = || SenderHistory { numbers: BTreeSet::new(), below: None, received_at: now };
         let sender = self.senders.entry(from).or_insert_with(new);
         sender.received_at = now;
         if sender.numbers.contains(&number) {
-            return Verdict::Duplicate;
+            return DedupVerdict::Duplicate;
         }
-        if self.order.len() >= NUMBERS_MAX || sender.below.is_some_and(|below| is_before(number, below)) {
-            return Verdict::Rejected;
+        if self.order.len() >= REMEMBERED_NUMBERS_MAX
+            || sender.below.is_some_and(|below| is_before(number, below))
+        {
+            return DedupVerdict::Rejected;
         }
         sender.numbers.insert(number);
         self.order.push_back((now, from, number));
-        Verdict::New
+        DedupVerdict::New
     }
 
     fn forget_old(&mut self, now: Mono) {
         while let Some(&(at, from, number)) = self.order.front() {
             let age = now.since(at);
-            if age < NUMBER_TTL && (self.order.len() < NUMBERS_MAX || age < NUMBER_TTL_MIN) {
+            if age < NUMBER_TTL && (self.order.len() < REMEMBERED_NUMBERS_MAX || age < NUMBER_TTL_MIN) {
                 return;
             }
             self.order.pop_front();
@@ -105,36 +107,36 @@ mod tests {
         let (mut dedup, a, b) = (Dedup::default(), MemberId(1), MemberId(2));
         let numbers = [u32::MAX - 1, u32::MAX, 1 << 31];
         for (second, number) in (0..).zip(numbers) {
-            assert_eq!(dedup.check(Mono(0) + SECOND * second, a, number), Verdict::New);
+            assert_eq!(dedup.check(Mono(0) + SECOND * second, a, number), DedupVerdict::New);
         }
         for second in [3, 59, 70, 600, 86_400] {
             let now = Mono(0) + SECOND * second;
-            let known = if second < 60 { Verdict::Duplicate } else { Verdict::Rejected };
+            let known = if second < 60 { DedupVerdict::Duplicate } else { DedupVerdict::Rejected };
             assert_eq!(numbers.map(|number| dedup.check(now, a, number)), [known; 3], "after {second} s");
         }
         let now = Mono(0) + SECOND * 86_400;
-        assert_eq!(dedup.check(now, a, (1 << 31) + 1), Verdict::New);
-        assert_eq!(dedup.check(now, b, u32::MAX), Verdict::New, "each instance has its own numbers");
+        assert_eq!(dedup.check(now, a, (1 << 31) + 1), DedupVerdict::New);
+        assert_eq!(dedup.check(now, b, u32::MAX), DedupVerdict::New, "each instance has its own numbers");
     }
 
     #[test]
     fn reordered_message_is_accepted_until_a_later_number_is_forgotten() {
         let (mut dedup, a) = (Dedup::default(), MemberId(1));
-        assert_eq!(dedup.check(Mono(0), a, 9), Verdict::New);
-        assert_eq!(dedup.check(Mono(0) + SECOND * 50, a, 7), Verdict::New);
-        assert_eq!(dedup.check(Mono(0) + SECOND * 61, a, 8), Verdict::Rejected);
-        assert_eq!(dedup.check(Mono(0) + SECOND * 61, a, 7), Verdict::Duplicate);
+        assert_eq!(dedup.check(Mono(0), a, 9), DedupVerdict::New);
+        assert_eq!(dedup.check(Mono(0) + SECOND * 50, a, 7), DedupVerdict::New);
+        assert_eq!(dedup.check(Mono(0) + SECOND * 61, a, 8), DedupVerdict::Rejected);
+        assert_eq!(dedup.check(Mono(0) + SECOND * 61, a, 7), DedupVerdict::Duplicate);
     }
 
     #[test]
     fn full_table_rejects_new_messages_until_entries_reach_the_minimum_ttl() {
         let (mut dedup, a) = (Dedup::default(), MemberId(1));
-        for number in 0..NUMBERS_MAX as u32 {
-            assert_eq!(dedup.check(Mono(0), a, number), Verdict::New);
+        for number in 0..REMEMBERED_NUMBERS_MAX as u32 {
+            assert_eq!(dedup.check(Mono(0), a, number), DedupVerdict::New);
         }
-        let next = NUMBERS_MAX as u32;
-        assert_eq!(dedup.check(Mono(0) + SECOND * 4, a, next), Verdict::Rejected);
-        assert_eq!(dedup.check(Mono(0) + SECOND * 5, a, next), Verdict::New);
-        assert_eq!(dedup.check(Mono(0) + SECOND * 5, a, 0), Verdict::Rejected, "it was evicted");
+        let next = REMEMBERED_NUMBERS_MAX as u32;
+        assert_eq!(dedup.check(Mono(0) + SECOND * 4, a, next), DedupVerdict::Rejected);
+        assert_eq!(dedup.check(Mono(0) + SECOND * 5, a, next), DedupVerdict::New);
+        assert_eq!(dedup.check(Mono(0) + SECOND * 5, a, 0), DedupVerdict::Rejected, "it was evicted");
     }
 }

@@ -62,7 +62,7 @@ pub enum DeferredEvent {
     Reliable {
         from: Arc<str>,
         encoded: Arc<[u8]>,
-        outcome: Outcome,
+        outcome: ReceiveOutcome,
     },
     Failed(u64, FailureReason),
     RetryDue,
@@ -83,7 +83,7 @@ impl DeferredEvent {
 
 /// What a received direct message means for the application.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Outcome {
+pub enum ReceiveOutcome {
     Nothing,
     /// A new request arrived. The application runs the responder, and passes this ticket with its answer.
     Request(u64),
@@ -94,7 +94,7 @@ pub enum Outcome {
     },
 }
 
-impl Outcome {
+impl ReceiveOutcome {
     pub fn exchange_event<'a>(
         self,
         from: &'a str,
@@ -103,9 +103,9 @@ impl Outcome {
         payload: &'a [u8],
     ) -> Option<ExchangeEvent<'a>> {
         match self {
-            Outcome::Nothing => None,
-            Outcome::Request(ticket) => Some(ExchangeEvent::Request { ticket, from, topic, payload }),
-            Outcome::Answered { status, load } => {
+            ReceiveOutcome::Nothing => None,
+            ReceiveOutcome::Request(ticket) => Some(ExchangeEvent::Request { ticket, from, topic, payload }),
+            ReceiveOutcome::Answered { status, load } => {
                 Some(ExchangeEvent::Answered { number, status, load, payload })
             }
         }

@@ -16,7 +16,7 @@ use hearsay_proto::wire::{Reader, Sink};
 /// The reserved topic for requests and answers sent as reliable messages. User topics cannot have this form.
 pub const REQUEST_TOPIC: &str = "\0hearsay/request";
 /// The largest request number. Request numbers are encoded as f64, which holds integers of up to 53 bits.
-const NUMBER_MAX: f64 = 9_007_199_254_740_991.0;
+const REQUEST_NUMBER_MAX: f64 = 9_007_199_254_740_991.0;
 
 /// Builds the topic of an answer, which is used to report the responder's load. The topic consists of
 /// [`REQUEST_TOPIC`] and, unless `load` is 0, a zero byte and `load` in decimal.
@@ -25,7 +25,7 @@ pub fn load_topic(load: u32) -> String {
 }
 
 /// Parses the topic of an answer into the responder's load, which is its number of other requests.
-pub fn load(topic: &str) -> u32 {
+pub fn parse_load(topic: &str) -> u32 {
     let load = topic.strip_prefix(REQUEST_TOPIC).and_then(|rest| rest.strip_prefix('\0'));
     load.and_then(|load| load.parse().ok()).unwrap_or(0)
 }
@@ -53,7 +53,7 @@ impl RequestEnvelope<'_> {
     pub fn decode(bytes: &[u8]) -> Option<RequestEnvelope<'_>> {
         let mut r = Reader::new(bytes);
         let (kind, number) = (r.u8().ok()?, f64::from_le_bytes(r.array().ok()?));
-        let is_whole = (0.0..=NUMBER_MAX).contains(&number) && number.fract() == 0.0;
+        let is_whole = (0.0..=REQUEST_NUMBER_MAX).contains(&number) && number.fract() == 0.0;
         let topic = r.topic().ok().filter(|_| is_whole)?;
         Some(RequestEnvelope { kind, number: number as u64, topic, payload: r.rest() })
     }

@@ -9,25 +9,25 @@ use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
 use super::common::{
-    ANSWER, ANSWER_TTL, Action, Common, Direct, NUMBERS_PER_INSTANCE, RELIABLE_TIMEOUT, Request,
-    STILL_RUNNING, extra_time,
+    ANSWER, ANSWER_TTL, Action, Direct, NUMBERS_PER_INSTANCE, RELIABLE_TIMEOUT, Request, STILL_RUNNING,
+    SharedState, transfer_allowance,
 };
 use super::events::status;
 use super::format::{REQUEST_TOPIC, RequestEnvelope, load_topic};
-use super::reliable::{Purpose, ReliableChannel};
+use super::reliable::{MessagePurpose, ReliableChannel};
 
 /// Maximum inbound requests that are running or queued for their responder.
-const RUNNING_MAX: usize = 65_536;
+const RUNNING_REQUESTS_MAX: usize = 65_536;
 /// Maximum number and total bytes of answers cached for retries.
-const CACHE_MAX: usize = 65_536;
+const CACHED_ANSWERS_MAX: usize = 65_536;
 const CACHE_BYTES_MAX: usize = 64 << 20;
 /// Maximum number and total bytes of answers that wait for room in a stream's send queue. Further answers are
 /// dropped; the requester then retries, and gets the answer as a reliable message.
-const UNSENT_MAX: usize = 65_536;
+const UNSENT_ANSWERS_MAX: usize = 65_536;
 const UNSENT_BYTES_MAX: usize = 256 << 20;
 /// After an answer is evicted from the cache, its request number is still remembered, so that a retry does
 /// not run again. These are the maximum count of such numbers, and their TTL from the time of the answer.
-const NUMBERS_MAX: usize = 262_144;
+const REMEMBERED_NUMBERS_MAX: usize = 262_144;
 const NUMBER_TTL: Duration = Duration::from_secs(60);
 /// Maximum number of requesting processes to track for deduplication.
 const REQUESTERS_MAX: usize = 16_384;
@@ -56,9 +56,9 @@ impl Reply {
 enum State {
     /// The responder is still handling the request.
     Running,
-    /// The answer is cached. The number is its key in `Inbound::cache`.
+    /// The answer is cached. The number is its key in `InboundRequests::cache`.
     Cached(Reply, u64),
-    /// The answer was evicted. The number is its key in `Inbound::evicted`.
+    /// The answer was evicted. The number is its key in `InboundRequests::evicted`.
     Evicted(u64),
 }
 
@@ -83,7 +83,7 @@ struct Requester {
 }
 
 #[derive(Default)]
-pub struct Inbound {
+pub struct InboundRequests {
     /// Maps a requester's member name and process instance to its key in `requesters`.
     names: BTreeMap<Arc<str>, BTreeMap<u64, u64>>,
     requesters: BTreeMap<u64, Requester>,
@@ -103,9 +103,9 @@ pub struct Inbound {
     is_dedup_disabled: bool,
 }
 
-impl Inbound {
-    pub fn new(is_dedup_disabled: bool) -> Inbound {
-        Inbound { is_dedup_disabled, ..Inbound::default() }
+impl InboundRequests {
+    pub fn new(is_dedup_disabled: bool) -> InboundRequests {
+        InboundRequests { is_dedup_disabled, ..InboundRequests::default() }
     }
 
     pub fn deadline(&self) -> Mono {
@@ -119,7 +119,7 @@ impl Inbound {
     }
 
     /// Whether any responder is running.
-    pub fn are_running(&self) -> bool {
+    pub fn has_running_requests(&self) -> bool {
         !self.running.is_empty()
     }
 
@@ -212,7 +212,7 @@ impl Inbound {
         entry.state = State::Cached(reply, position);
         self.cache.insert(position, (now, request));
         self.cache_bytes += bytes;
-        while self.cache.len() > CACHE_MAX || self.cache_bytes > CACHE_BYTES_MAX {
+        while self.cache.len() > CACHED_ANSWERS_MAX || self.cache_bytes > CACHE_BYTES_MAX {
             self.evict_oldest();
         }
         self.sweep_at.get_or_insert(now + SWEEP_INTERVAL);
@@ -227,7 +227,7 @@ impl Inbound {
             self.cache_bytes -= reply.payload.len();
         }
         self.evicted.insert(position, (at, request));
-        if self.evicted.len() > NUMBERS_MAX {
+        if self.evicted.len() > REMEMBERED_NUMBERS_MAX {
             self.forget_oldest();
         }
     }
@@ -242,7 +242,7 @@ impl Inbound {
         }
     }
 
-    fn sweep(&mut self, now: Mono) {
+    fn evict_expired(&mut self, now: Mono) {
         while self.cache.first_key_value().is_some_and(|(_, (at, _))| *at + ANSWER_TTL <= now) {
             self.evict_oldest();
         }
@@ -252,12 +252,12 @@ impl Inbound {
         self.sweep_at = (!self.cache.is_empty() || !self.evicted.is_empty()).then(|| now + SWEEP_INTERVAL);
     }
 
-    /// Handles a received request. Returns a ticket, which the responder must pass to [`Inbound::answer`];
-    /// `None` if the request is a duplicate or is rejected.
+    /// Handles a received request. Returns a ticket, which the responder must pass to
+    /// [`InboundRequests::answer`]; `None` if the request is a duplicate or is rejected.
     pub fn handle_request(
         &mut self,
         now: Mono,
-        (common, reliable): (&mut Common, &mut ReliableChannel),
+        (common, reliable): (&mut SharedState, &mut ReliableChannel),
         (from, name): (MemberId, &str),
         number: u64,
         is_reliable: bool,
@@ -277,7 +277,7 @@ impl Inbound {
             return None;
         }
         let ticket = self.next_id();
-        let is_full = self.running.len() >= RUNNING_MAX;
+        let is_full = self.running.len() >= RUNNING_REQUESTS_MAX;
         if let Some(requester) = self.requesters.get_mut(&requester) {
             requester.requests.insert(number, InboundRequest { is_reliable, state: State::Running });
         }
@@ -296,7 +296,7 @@ impl Inbound {
     pub fn answer(
         &mut self,
         now: Mono,
-        (common, reliable): (&mut Common, &mut ReliableChannel),
+        (common, reliable): (&mut SharedState, &mut ReliableChannel),
         ticket: u64,
         (status, load): (u8, u32),
         payload: &[u8],
@@ -316,18 +316,18 @@ impl Inbound {
 
     /// Whether a large answer to this request may still be in transit, in which case resending it would only
     /// delay it.
-    fn is_in_flight(&self, now: Mono, common: &Common, (requester, number): Request) -> bool {
+    fn is_in_flight(&self, now: Mono, common: &SharedState, (requester, number): Request) -> bool {
         let entry = self.requesters.get(&requester).and_then(|requester| requester.requests.get(&number));
         let Some(InboundRequest { state: State::Cached(reply, position), .. }) = entry else { return false };
         let answered_at = self.cache.get(position).map_or(now, |(at, _)| *at);
-        answered_at + extra_time(reply.payload.len(), common.settings.network_bytes_per_second) > now
+        answered_at + transfer_allowance(reply.payload.len(), common.settings.network_bytes_per_second) > now
     }
 
     /// Sends the answer to a request, if there is one.
     pub fn send_reply(
         &self,
         now: Mono,
-        common: &mut Common,
+        common: &mut SharedState,
         reliable: &mut ReliableChannel,
         request: Request,
     ) {
@@ -341,7 +341,15 @@ impl Inbound {
                 let plain = RequestEnvelope { kind, number, topic: "", payload: &reply.payload };
                 let payload = Arc::from(plain.encode());
                 if reliable
-                    .send(now, common, to, REQUEST_TOPIC, payload, RELIABLE_TIMEOUT, Purpose::Answer(request))
+                    .send(
+                        now,
+                        common,
+                        to,
+                        REQUEST_TOPIC,
+                        payload,
+                        RELIABLE_TIMEOUT,
+                        MessagePurpose::Answer(request),
+                    )
                     .is_err()
                 {
                     // Too many reliable messages are in flight, or the answer is too large for one.
@@ -359,7 +367,7 @@ impl Inbound {
     /// is not known yet.
     pub fn retry_later(&mut self, now: Mono, direct: Direct) {
         let bytes = self.unsent_bytes + direct.payload.len();
-        if direct.until > now && self.unsent.len() < UNSENT_MAX && bytes <= UNSENT_BYTES_MAX {
+        if direct.until > now && self.unsent.len() < UNSENT_ANSWERS_MAX && bytes <= UNSENT_BYTES_MAX {
             self.unsent_bytes = bytes;
             self.unsent.push(direct);
             self.retry_at.get_or_insert(now + RETRY_DELAY);
@@ -367,9 +375,9 @@ impl Inbound {
     }
 
     /// Evicts expired answers, and retries the messages that could not be queued for their streams.
-    pub fn handle_timeout(&mut self, now: Mono, common: &mut Common) {
+    pub fn handle_timeout(&mut self, now: Mono, common: &mut SharedState) {
         if self.sweep_at.is_some_and(|at| at <= now) {
-            self.sweep(now);
+            self.evict_expired(now);
         }
         if self.retry_at.is_some_and(|at| at <= now) {
             self.retry_at = None;
@@ -379,7 +387,7 @@ impl Inbound {
     }
 
     /// Notifies the requesters of running requests that these will still be answered within `timeout`.
-    pub fn send_still_running(&self, now: Mono, common: &mut Common, timeout: Duration) {
+    pub fn send_still_running(&self, now: Mono, common: &mut SharedState, timeout: Duration) {
         let ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
         let payload: Arc<[u8]> = Arc::from(&ms.to_le_bytes()[..]);
         for (requester, number) in self.running.values() {
@@ -387,14 +395,14 @@ impl Inbound {
             let (topic, payload) = (REQUEST_TOPIC.to_owned(), Arc::clone(&payload));
             let (to, number, until) = (requester.id, *number, now + ANSWER_TTL);
             let direct = Direct { to, kind: STILL_RUNNING, number, topic, payload, until };
-            common.act(Action::Direct(direct));
+            common.push_action(Action::Direct(direct));
         }
     }
 }
 
 /// Sends an answer over the stream.
-fn send_by_stream(now: Mono, common: &mut Common, (to, number): (MemberId, u64), reply: &Reply) {
+fn send_by_stream(now: Mono, common: &mut SharedState, (to, number): (MemberId, u64), reply: &Reply) {
     let (kind, topic) = (ANSWER.saturating_add(reply.status), load_topic(reply.load));
     let (payload, until) = (Arc::clone(&reply.payload), now + ANSWER_TTL);
-    common.act(Action::Direct(Direct { to, kind, number, topic, payload, until }));
+    common.push_action(Action::Direct(Direct { to, kind, number, topic, payload, until }));
 }

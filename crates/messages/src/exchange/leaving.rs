@@ -13,18 +13,18 @@ use super::common::LEAVE_GRACE_DELAY;
 
 /// How long callers keep waiting for a leaving member after its last notice that it will still answer. This
 /// tolerates seven lost notices in a row.
-const LEAVING_TTL: Duration = Duration::from_secs(2);
+const LEAVE_NOTICE_TTL: Duration = Duration::from_secs(2);
 /// If a timer fires this late, the process was paused, and messages that arrived meanwhile may still be
 /// unread.
 const PAUSE_THRESHOLD: Duration = Duration::from_millis(50);
 /// Interval at which a leaving member notifies the senders of unanswered queries that it will still answer.
-const LEAVING_INTERVAL: Duration = Duration::from_millis(250);
+const LEAVE_NOTICE_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval at which a leaving member checks for work in flight. The member finishes only after two checks in
 /// a row find no work, so that its last answer has time to be written.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// This long before its leave times out, a leaving member notifies the peers that still wait for answers that
 /// none will come.
-const FINAL_NOTICE_MARGIN: Duration = Duration::from_millis(20);
+const FINAL_NOTICE_LEAD_TIME: Duration = Duration::from_millis(20);
 
 /// The state of this member's own leave.
 struct Leave {
@@ -45,14 +45,14 @@ pub struct LeaveStep {
 }
 
 #[derive(Default)]
-pub struct Leaving {
+pub struct LeaveTracker {
     /// Peers that have left but may still answer a pending call, each with the time at which this member
     /// stops waiting.
     others: BTreeMap<MemberId, Mono>,
     me: Option<Leave>,
 }
 
-impl Leaving {
+impl LeaveTracker {
     pub fn deadline(&self) -> Mono {
         let others = self.others.values().min().copied().unwrap_or(Mono::FAR);
         self.me.as_ref().map_or(Mono::FAR, |me| me.check_at).min(others)
@@ -65,8 +65,8 @@ impl Leaving {
     }
 
     /// Extends the wait for a member that announced that it will still answer.
-    pub fn renew(&mut self, now: Mono, id: MemberId) {
-        self.wait(id, now + LEAVING_TTL);
+    pub fn extend_wait(&mut self, now: Mono, id: MemberId) {
+        self.wait(id, now + LEAVE_NOTICE_TTL);
     }
 
     /// Stops waiting for a departed member, because no call depends on it any more, or it is alive again.
@@ -85,7 +85,7 @@ impl Leaving {
     }
 
     /// Whether this member is leaving, and so accepts no new work.
-    pub fn is_local(&self) -> bool {
+    pub fn is_self_leaving(&self) -> bool {
         self.me.is_some()
     }
 
@@ -96,7 +96,7 @@ impl Leaving {
             me.reported_busy |= is_busy;
             return me.reported_busy;
         }
-        let until = now + timeout.saturating_sub(FINAL_NOTICE_MARGIN);
+        let until = now + timeout.saturating_sub(FINAL_NOTICE_LEAD_TIME);
         self.me =
             Some(Leave { until, check_at: now, notify_at: now, was_busy: is_busy, reported_busy: is_busy });
         is_busy
@@ -111,7 +111,7 @@ impl Leaving {
         me.check_at = if is_over { Mono::FAR } else { me.until.min(now + CHECK_INTERVAL) };
         let busy = (std::mem::replace(&mut me.reported_busy, stays_busy) != stays_busy).then_some(stays_busy);
         let will_answer = (me.notify_at <= now || is_over).then_some(!is_over);
-        me.notify_at = if will_answer.is_some() { now + LEAVING_INTERVAL } else { me.notify_at };
+        me.notify_at = if will_answer.is_some() { now + LEAVE_NOTICE_INTERVAL } else { me.notify_at };
         Some(LeaveStep { busy, will_answer })
     }
 }

@@ -34,51 +34,51 @@ use hearsay_proto::record::Record;
 use hearsay_proto::wire::{self, Decoded, Framing, Header, LEAVING_MAX, Message};
 
 use crate::settings::Settings;
-use common::{ANSWER, Common, LEAVE_GRACE_DELAY, SETTLED, STILL_RUNNING};
+use common::{ANSWER, LEAVE_GRACE_DELAY, SETTLED, STILL_RUNNING, SharedState};
 pub use common::{Action, REQUEST};
-use dedup::Verdict;
-pub use events::{DeferredEvent, ExchangeEvent, FailureReason, Outcome, status};
+use dedup::DedupVerdict;
+pub use events::{DeferredEvent, ExchangeEvent, FailureReason, ReceiveOutcome, status};
 pub use format::REQUEST_TOPIC;
-use inbound::Inbound;
-use leaving::Leaving;
-use outbound::Outbound;
+use inbound::InboundRequests;
+use leaving::LeaveTracker;
+use outbound::OutboundRequests;
 pub use outbound::REQUESTS_MAX;
 use queries::Queries;
-use reliable::{DIRECT_BIT, Purpose, ReliableChannel, SendOutcome};
+use reliable::{DIRECT_BIT, MessagePurpose, ReliableChannel, SendOutcome};
 
 /// How long an ack (DONE) may be queued for a stream before it is dropped. The message's sender then retries
 /// by datagram, and is acknowledged by datagram.
-const DONE_TIMEOUT: Duration = Duration::from_millis(500);
+const ACK_QUEUE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The state of all point-to-point messaging from and to this member. The components are public, so that a
 /// call that concerns only one of them needs no wrapper.
 pub struct Exchange {
-    pub common: Common,
+    pub common: SharedState,
     pub reliable: ReliableChannel,
-    pub outbound: Outbound,
-    pub inbound: Inbound,
+    pub outbound: OutboundRequests,
+    pub inbound: InboundRequests,
     pub queries: Queries,
-    pub leaving: Leaving,
+    pub leaving: LeaveTracker,
 }
 
 impl Exchange {
     pub fn new(settings: Settings, me: MemberId, name: Arc<str>, mut rng: Rng) -> Exchange {
-        let outbound = Outbound::new(&mut rng);
+        let outbound = OutboundRequests::new(&mut rng);
         // Start the message numbers at random values, so that a late ack or answer meant for this member's
         // previous process matches no new message.
         let [query, last_seq] = [(); 2].map(|()| rng.u32());
         let (actions, metrics) = (VecDeque::new(), MessagingMetrics::default());
         Exchange {
-            common: Common { settings, me, name, actions, metrics },
+            common: SharedState { settings, me, name, actions, metrics },
             reliable: ReliableChannel::new(
                 last_seq,
                 answer_wait(settings.rtt_initial),
                 settings.skips_message_dedup,
             ),
             outbound,
-            inbound: Inbound::new(settings.skips_request_dedup),
+            inbound: InboundRequests::new(settings.skips_request_dedup),
             queries: Queries::new(query, rng),
-            leaving: Leaving::default(),
+            leaving: LeaveTracker::default(),
         }
     }
 
@@ -128,7 +128,7 @@ impl Exchange {
     ) -> Result<u32, CallError> {
         let common = &mut self.common;
         if to != common.me {
-            return self.reliable.send(now, common, to, topic, payload, timeout, Purpose::User);
+            return self.reliable.send(now, common, to, topic, payload, timeout, MessagePurpose::User);
         }
         let number = self.reliable.next_number();
         common.metrics.mail_received += 1;
@@ -138,20 +138,22 @@ impl Exchange {
         Ok(number)
     }
 
-    fn handle_send_outcome(&mut self, now: Mono, number: u32, purpose: Purpose, result: SendOutcome) {
+    fn handle_send_outcome(&mut self, now: Mono, number: u32, purpose: MessagePurpose, result: SendOutcome) {
         let common = &mut self.common;
         match purpose {
-            Purpose::User => {
+            MessagePurpose::User => {
                 let (delivered, gone) = (result == SendOutcome::Delivered, result == SendOutcome::Gone);
                 common.metrics.mail_failed += u64::from(!delivered);
                 common.emit(Event::DirectEnded { number, delivered, gone });
             }
-            Purpose::Query => {}
-            Purpose::Request(request) => self.outbound.handle_send_outcome(now, common, request, result),
-            Purpose::Answer(request) if result == SendOutcome::TimedOut => {
+            MessagePurpose::Query => {}
+            MessagePurpose::Request(request) => {
+                self.outbound.handle_send_outcome(now, common, request, result)
+            }
+            MessagePurpose::Answer(request) if result == SendOutcome::TimedOut => {
                 self.inbound.send_reply(now, common, &mut self.reliable, request);
             }
-            Purpose::Answer(_) => {}
+            MessagePurpose::Answer(_) => {}
         }
     }
 
@@ -178,12 +180,12 @@ impl Exchange {
         let channels = (&mut self.common, &mut self.reliable);
         let (number, query) =
             self.queries.start(now, channels, waiting, topic, (payload, context), filter, timeout)?;
-        Ok((number, self.plain(&Message::entry(0, query))))
+        Ok((number, self.encode_as_datagram(&Message::entry(0, query))))
     }
 
     /// Encodes a gossip protocol message with its datagram header, without encryption, to send it over a
     /// message stream.
-    pub fn plain(&self, message: &Message) -> Vec<u8> {
+    pub fn encode_as_datagram(&self, message: &Message) -> Vec<u8> {
         let mut plain = Vec::new();
         wire::begin(&Header::new(self.common.settings.label, self.common.me), &mut plain);
         wire::encode_message(message, &mut plain, Framing::Frame);
@@ -199,8 +201,8 @@ impl Exchange {
         decoded
     }
 
-    /// Handles a message that a peer encoded with [`Exchange::plain`].
-    pub fn handle_plain(&mut self, now: Mono, (from, name): (MemberId, &str), plain: &[u8]) {
+    /// Handles a message that a peer encoded with [`Exchange::encode_as_datagram`].
+    pub fn handle_datagram_encoded(&mut self, now: Mono, (from, name): (MemberId, &str), plain: &[u8]) {
         for message in self.decode(plain).into_iter().flat_map(|decoded| decoded.messages) {
             self.handle_message(now, (from, name), message, true);
         }
@@ -217,7 +219,7 @@ impl Exchange {
                     now,
                     (&mut self.common, &mut self.reliable),
                     (&query, context),
-                    self.leaving.is_local(),
+                    self.leaving.is_self_leaving(),
                 );
             }
         }
@@ -242,15 +244,15 @@ impl Exchange {
             }
             Message::Direct { seq, topic, payload } | Message::DirectTo { seq, topic, payload, .. } => {
                 match self.reliable.deduplicate(now, common, from, seq) {
-                    Verdict::New if &*topic == REQUEST_TOPIC => {
+                    DedupVerdict::New if &*topic == REQUEST_TOPIC => {
                         self.handle_reliable_request(now, (from, name), &payload)
                     }
-                    Verdict::New => {
+                    DedupVerdict::New => {
                         let payload = Payload::new(payload, 0);
                         common.emit(Event::DirectReceived { from: Arc::from(name), topic, payload });
                     }
-                    Verdict::Duplicate => {}
-                    Verdict::Rejected => return,
+                    DedupVerdict::Duplicate => {}
+                    DedupVerdict::Rejected => return,
                 }
                 seq
             }
@@ -259,7 +261,7 @@ impl Exchange {
                 query
             }
             Message::Done { seq } => {
-                if let Some(purpose) = self.reliable.confirm(from, seq) {
+                if let Some(purpose) = self.reliable.handle_ack(from, seq) {
                     self.handle_send_outcome(now, seq, purpose, SendOutcome::Delivered);
                 }
                 return;
@@ -267,8 +269,8 @@ impl Exchange {
             Message::Leaving(will_answer) => return self.handle_leaving(now, from, &will_answer),
             _ => return,
         };
-        let waits = by_stream.then_some(DONE_TIMEOUT);
-        self.common.act(Action::Send { to: from, message: Message::Done { seq }, waits });
+        let waits = by_stream.then_some(ACK_QUEUE_TIMEOUT);
+        self.common.push_action(Action::Send { to: from, message: Message::Done { seq }, waits });
     }
 
     /// Handles a request or an answer that arrived as a reliable message.
@@ -276,10 +278,10 @@ impl Exchange {
         let Some(envelope) = format::RequestEnvelope::decode(payload) else { return };
         let about = (envelope.kind, envelope.number);
         let outcome = self.handle_direct(now, (from, name), about, envelope.topic, envelope.payload, true);
-        if outcome != Outcome::Nothing {
+        if outcome != ReceiveOutcome::Nothing {
             let waiting =
                 DeferredEvent::Reliable { from: Arc::from(name), encoded: Arc::clone(payload), outcome };
-            self.common.act(Action::Defer(waiting));
+            self.common.push_action(Action::Defer(waiting));
         }
     }
 
@@ -289,7 +291,7 @@ impl Exchange {
             FromEngine::Received { from, name, message } => {
                 self.handle_message(now, (from, &name), message, false)
             }
-            FromEngine::Failed { to, message } => self.reliable.failed(now, to, &message),
+            FromEngine::Failed { to, message } => self.reliable.handle_send_failure(now, to, &message),
             FromEngine::Gone { id, left } => self.handle_member_gone(now, id, left),
         }
     }
@@ -304,11 +306,11 @@ impl Exchange {
         topic: &str,
         payload: &[u8],
         is_reliable: bool,
-    ) -> Outcome {
+    ) -> ReceiveOutcome {
         let (common, reliable) = (&mut self.common, &mut self.reliable);
         match kind {
             REQUEST => {
-                let is_leaving = self.leaving.is_local();
+                let is_leaving = self.leaving.is_self_leaving();
                 let ticket = self.inbound.handle_request(
                     now,
                     (common, reliable),
@@ -317,7 +319,7 @@ impl Exchange {
                     is_reliable,
                     is_leaving,
                 );
-                return ticket.map_or(Outcome::Nothing, Outcome::Request);
+                return ticket.map_or(ReceiveOutcome::Nothing, ReceiveOutcome::Request);
             }
             SETTLED => self.inbound.settle(now, from, name, number),
             STILL_RUNNING => {
@@ -327,11 +329,11 @@ impl Exchange {
                 }
             }
             ANSWER.. if self.outbound.handle_answer(now, common, reliable, (name, number), payload.len()) => {
-                return Outcome::Answered { status: kind - ANSWER, load: format::load(topic) };
+                return ReceiveOutcome::Answered { status: kind - ANSWER, load: format::parse_load(topic) };
             }
             _ => {}
         }
-        Outcome::Nothing
+        ReceiveOutcome::Nothing
     }
 
     /// Handles a member that has died, has restarted or, with `left`, has left gracefully. Pending calls to
@@ -344,13 +346,13 @@ impl Exchange {
         if left && waits() {
             self.leaving.wait(id, now + LEAVE_GRACE_DELAY);
         } else {
-            self.fail_waits(now, id, Mono::FAR);
+            self.fail_pending_calls(now, id, Mono::FAR);
         }
     }
 
     /// Fails all messages, queries and requests that wait for member `id`. A request stays pending if the
     /// member has promised an answer by a deadline later than `from`.
-    fn fail_waits(&mut self, now: Mono, id: MemberId, from: Mono) {
+    fn fail_pending_calls(&mut self, now: Mono, id: MemberId, from: Mono) {
         self.leaving.forget(id);
         for (number, purpose) in self.reliable.cancel_to(id) {
             self.handle_send_outcome(now, number, purpose, SendOutcome::Gone);
@@ -364,13 +366,13 @@ impl Exchange {
     /// Handles a leaving member's notice, which lists the only queries that it will still answer.
     fn handle_leaving(&mut self, now: Mono, id: MemberId, will_answer: &[u32]) {
         if will_answer.is_empty() {
-            return self.fail_waits(now, id, Mono::FAR);
+            return self.fail_pending_calls(now, id, Mono::FAR);
         }
         if will_answer.len() < LEAVING_MAX {
             self.queries.handle_member_gone(&mut self.common, id, will_answer);
         }
         if self.queries.waits_for(id) {
-            self.leaving.renew(now, id);
+            self.leaving.extend_wait(now, id);
         }
     }
 
@@ -379,7 +381,7 @@ impl Exchange {
     /// flight. The gossip engine is told too, and keeps running until the work is done.
     pub fn leave(&mut self, now: Mono, timeout: Duration) -> bool {
         let is_busy = self.is_busy();
-        if !self.leaving.is_local() {
+        if !self.leaving.is_self_leaving() {
             self.inbound.send_still_running(now, &mut self.common, timeout);
             self.reliable.send_delayed_now(now);
             if is_busy {
@@ -388,13 +390,13 @@ impl Exchange {
             }
         }
         let is_busy = self.leaving.leave(now, timeout, is_busy);
-        self.common.act(Action::Engine(ToEngine::Busy(is_busy)));
+        self.common.push_action(Action::Engine(ToEngine::Busy(is_busy)));
         is_busy
     }
 
     /// Whether work is in flight that this member should finish before it leaves.
     fn is_busy(&self) -> bool {
-        self.inbound.are_running() || self.queries.has_inbound() || self.reliable.len() > 0
+        self.inbound.has_running_requests() || self.queries.has_inbound() || self.reliable.len() > 0
     }
 
     /// Other members that wait for an answer to a query, each with the numbers of its queries.
@@ -411,17 +413,17 @@ impl Exchange {
     /// Expires the waits for peers that have left, and reports the progress of this member's own leave.
     fn tick_leaving(&mut self, now: Mono) {
         for id in self.leaving.expired(now) {
-            self.fail_waits(now, id, now);
+            self.fail_pending_calls(now, id, now);
         }
         let Some(step) = self.leaving.check(now, self.is_busy()) else { return };
         if let Some(is_busy) = step.busy {
-            self.common.act(Action::Engine(ToEngine::Busy(is_busy)));
+            self.common.push_action(Action::Engine(ToEngine::Busy(is_busy)));
         }
         let Some(will_answer) = step.will_answer else { return };
         for (to, queries) in self.query_senders() {
             // An empty list means that no further answers will come.
             let queries = queries.into_iter().take(if will_answer { LEAVING_MAX } else { 0 }).collect();
-            self.common.act(Action::Send { to, message: Message::Leaving(queries), waits: None });
+            self.common.push_action(Action::Send { to, message: Message::Leaving(queries), waits: None });
         }
     }
 }

@@ -11,12 +11,12 @@ use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
 use super::common::{
-    ANSWER_TTL, Action, Common, Direct, LEAVE_GRACE_DELAY, NUMBERS_PER_INSTANCE, RELIABLE_TIMEOUT, REQUEST,
-    SETTLED, extra_time,
+    ANSWER_TTL, Action, Direct, LEAVE_GRACE_DELAY, NUMBERS_PER_INSTANCE, RELIABLE_TIMEOUT, REQUEST, SETTLED,
+    SharedState, transfer_allowance,
 };
 use super::events::{DeferredEvent, FailureReason};
 use super::format::{REQUEST_TOPIC, RequestEnvelope};
-use super::reliable::{Purpose, ReliableChannel, SendOutcome};
+use super::reliable::{MessagePurpose, ReliableChannel, SendOutcome};
 
 /// Maximum outbound requests in flight.
 pub const REQUESTS_MAX: usize = 65_536;
@@ -28,11 +28,11 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// still finds its answer.
 const RETRY_BACKOFF: Backoff = Backoff::new(FIRST_RETRY_DELAY, Duration::from_secs(8));
 /// Maximum concurrent retries, so that they do not slow a busy member further.
-const RETRYING_MAX: usize = 256;
+const CONCURRENT_RETRIES_MAX: usize = 256;
 /// After this many answers, or bytes of answers, from a peer, this member tells the peer which requests are
 /// finished. The peer can then evict their answers from its cache.
-const SETTLED_EVERY: usize = 64;
-const SETTLED_BYTES: usize = 1 << 20;
+const SETTLE_AFTER_ANSWERS: usize = 64;
+const SETTLE_AFTER_BYTES: usize = 1 << 20;
 
 /// An outbound request.
 struct PendingRequest {
@@ -59,7 +59,7 @@ struct PendingRequest {
 }
 
 impl PendingRequest {
-    fn due(&self) -> Mono {
+    fn deadline(&self) -> Mono {
         if self.has_failed { Mono::FAR } else { self.timeout_at.min(self.retry_at) }
     }
 
@@ -71,18 +71,18 @@ impl PendingRequest {
 
 /// The state of this member's requests to one peer.
 #[derive(Default)]
-struct Peer {
+struct PeerRequests {
     pending: BTreeSet<u64>,
     /// Answers received since the peer was last told which cached answers it can evict. Large answers count
-    /// more: [`SETTLED_BYTES`] of payload count as [`SETTLED_EVERY`] answers.
+    /// more: [`SETTLE_AFTER_BYTES`] of payload count as [`SETTLE_AFTER_ANSWERS`] answers.
     answered: usize,
     is_gone: bool,
 }
 
-pub struct Outbound {
+pub struct OutboundRequests {
     next: u64,
     pending: Timed<u64, PendingRequest>,
-    peers: BTreeMap<MemberId, Peer>,
+    peers: BTreeMap<MemberId, PeerRequests>,
     /// Requests that are due for a retry. `retrying` counts the retries in flight.
     retry_queue: BTreeSet<u64>,
     retrying: usize,
@@ -90,9 +90,9 @@ pub struct Outbound {
     is_retry_announced: bool,
 }
 
-impl Outbound {
-    pub fn new(rng: &mut Rng) -> Outbound {
-        Outbound {
+impl OutboundRequests {
+    pub fn new(rng: &mut Rng) -> OutboundRequests {
+        OutboundRequests {
             next: NUMBERS_PER_INSTANCE * rng.below(1 << 20) as u64,
             pending: Timed::default(),
             peers: BTreeMap::new(),
@@ -120,7 +120,7 @@ impl Outbound {
     fn update(&mut self, number: u64, change: impl FnOnce(&mut PendingRequest)) {
         if let Some(request) = self.pending.get_mut(&number) {
             change(request);
-            let due = request.due();
+            let due = request.deadline();
             self.pending.set_due(number, due);
         }
     }
@@ -130,12 +130,12 @@ impl Outbound {
         (self.pending.len() < REQUESTS_MAX).then_some(self.next)
     }
 
-    /// Starts tracking the request that was sent with the number from [`Outbound::next_number`]. `to` is
-    /// `None` for a request to this member itself.
+    /// Starts tracking the request that was sent with the number from [`OutboundRequests::next_number`]. `to`
+    /// is `None` for a request to this member itself.
     pub fn register(
         &mut self,
         now: Mono,
-        common: &mut Common,
+        common: &mut SharedState,
         to: Option<MemberId>,
         name: Arc<str>,
         topic: &str,
@@ -143,8 +143,9 @@ impl Outbound {
         timeout: Duration,
     ) {
         let (number, until) = (self.next, now + timeout);
-        let retry_at =
-            now + FIRST_RETRY_DELAY + extra_time(payload.len(), common.settings.network_bytes_per_second);
+        let retry_at = now
+            + FIRST_RETRY_DELAY
+            + transfer_allowance(payload.len(), common.settings.network_bytes_per_second);
         self.next += 1;
         common.metrics.requests_sent += 1;
         let request = PendingRequest {
@@ -160,7 +161,7 @@ impl Outbound {
             was_sent_reliably: false,
             has_failed: false,
         };
-        self.pending.insert(number, request.due(), request);
+        self.pending.insert(number, request.deadline(), request);
         if let Some(to) = to {
             self.peers.entry(to).or_default().pending.insert(number);
         }
@@ -187,7 +188,7 @@ impl Outbound {
     pub fn handle_answer(
         &mut self,
         now: Mono,
-        common: &mut Common,
+        common: &mut SharedState,
         reliable: &mut ReliableChannel,
         (name, number): (&str, u64),
         bytes: usize,
@@ -199,14 +200,14 @@ impl Outbound {
         self.end(number, reliable);
         let next = self.next;
         if let Some(peer) = self.peers.get_mut(&to) {
-            peer.answered += 1 + bytes.saturating_mul(SETTLED_EVERY) / SETTLED_BYTES;
-            if peer.answered >= SETTLED_EVERY {
+            peer.answered += 1 + bytes.saturating_mul(SETTLE_AFTER_ANSWERS) / SETTLE_AFTER_BYTES;
+            if peer.answered >= SETTLE_AFTER_ANSWERS {
                 peer.answered = 0;
                 let number = peer.pending.first().copied().unwrap_or(next);
                 let topic = REQUEST_TOPIC.to_owned();
                 let (payload, until) = (Arc::default(), now + ANSWER_TTL);
                 let direct = Direct { to, kind: SETTLED, number, topic, payload, until };
-                common.act(Action::Direct(direct));
+                common.push_action(Action::Direct(direct));
             }
         }
         true
@@ -221,7 +222,7 @@ impl Outbound {
 
     /// Fails the requests to a member that is gone. A request stays pending if the member has promised an
     /// answer by a deadline later than `from`. Returns the latest of these deadlines.
-    pub fn handle_member_gone(&mut self, common: &mut Common, id: MemberId, from: Mono) -> Option<Mono> {
+    pub fn handle_member_gone(&mut self, common: &mut SharedState, id: MemberId, from: Mono) -> Option<Mono> {
         let peer = self.peers.get_mut(&id)?;
         peer.is_gone = true;
         let draining_until =
@@ -240,7 +241,7 @@ impl Outbound {
 
     /// Fails requests that were still in the send queue when their recipient died or left, and so have not
     /// run. Requests that were also sent as reliable messages may have run, and are left alone.
-    pub fn fail_unsent(&mut self, common: &mut Common, numbers: Vec<u64>) {
+    pub fn fail_unsent(&mut self, common: &mut SharedState, numbers: Vec<u64>) {
         for number in numbers {
             if self.pending.get(&number).is_some_and(|request| !request.was_sent_reliably) {
                 self.fail(common, number, FailureReason::Unsent);
@@ -249,17 +250,17 @@ impl Outbound {
     }
 
     /// Reports the failure of a request, once.
-    fn fail(&mut self, common: &mut Common, number: u64, why: FailureReason) {
+    fn fail(&mut self, common: &mut SharedState, number: u64, why: FailureReason) {
         let mut is_new = false;
         self.update(number, |request| is_new = !std::mem::replace(&mut request.has_failed, true));
         if is_new {
             self.retry_queue.remove(&number);
-            common.act(Action::Defer(DeferredEvent::Failed(number, why)));
+            common.push_action(Action::Defer(DeferredEvent::Failed(number, why)));
         }
     }
 
     /// Fails the requests that have timed out, and queues those that are due for a retry.
-    pub fn handle_timeout(&mut self, now: Mono, common: &mut Common) {
+    pub fn handle_timeout(&mut self, now: Mono, common: &mut SharedState) {
         while let Some(number) = self.pending.next_due(now) {
             if self.pending.get(&number).is_some_and(|request| request.timeout_at <= now) {
                 self.fail(common, number, FailureReason::TimedOut);
@@ -273,17 +274,18 @@ impl Outbound {
 
     /// Emits `RetryDue` instead of retrying directly, so that the application first reads the answers that
     /// have arrived. A busy process reads answers late, and needless retries would add to its load.
-    fn announce_retries(&mut self, common: &mut Common) {
-        if !self.is_retry_announced && !self.retry_queue.is_empty() && self.retrying < RETRYING_MAX {
+    fn announce_retries(&mut self, common: &mut SharedState) {
+        if !self.is_retry_announced && !self.retry_queue.is_empty() && self.retrying < CONCURRENT_RETRIES_MAX
+        {
             self.is_retry_announced = true;
-            common.act(Action::Defer(DeferredEvent::RetryDue));
+            common.push_action(Action::Defer(DeferredEvent::RetryDue));
         }
     }
 
-    /// Retries the queued requests, up to [`RETRYING_MAX`] at a time.
-    pub fn retry(&mut self, now: Mono, common: &mut Common, reliable: &mut ReliableChannel) {
+    /// Retries the queued requests, up to [`CONCURRENT_RETRIES_MAX`] at a time.
+    pub fn retry(&mut self, now: Mono, common: &mut SharedState, reliable: &mut ReliableChannel) {
         self.is_retry_announced = false;
-        while self.retrying < RETRYING_MAX
+        while self.retrying < CONCURRENT_RETRIES_MAX
             && let Some(number) = self.retry_queue.pop_first()
         {
             if self.send_reliably(now, common, reliable, number) {
@@ -296,11 +298,11 @@ impl Outbound {
 
     /// Sends a request as a reliable message immediately, because this member is leaving. Peers close their
     /// streams to a leaving member, and answer by datagram only if the request was a reliable message.
-    /// Returns false in the same cases as [`Outbound::send_reliably`].
+    /// Returns false in the same cases as [`OutboundRequests::send_reliably`].
     pub fn send_reliably_now(
         &mut self,
         now: Mono,
-        common: &mut Common,
+        common: &mut SharedState,
         reliable: &mut ReliableChannel,
         number: u64,
     ) -> bool {
@@ -314,9 +316,9 @@ impl Outbound {
         is_sent
     }
 
-    /// Calls [`Outbound::send_reliably_now`] for all requests that have never been sent as a reliable
+    /// Calls [`OutboundRequests::send_reliably_now`] for all requests that have never been sent as a reliable
     /// message.
-    pub fn send_all_reliably(&mut self, now: Mono, common: &mut Common, reliable: &mut ReliableChannel) {
+    pub fn send_all_reliably(&mut self, now: Mono, common: &mut SharedState, reliable: &mut ReliableChannel) {
         let unsent =
             self.pending.iter().filter(|(_, request)| !request.was_sent_reliably).map(|(number, _)| *number);
         for number in unsent.collect::<Vec<u64>>() {
@@ -330,7 +332,7 @@ impl Outbound {
     fn send_reliably(
         &mut self,
         now: Mono,
-        common: &mut Common,
+        common: &mut SharedState,
         reliable: &mut ReliableChannel,
         number: u64,
     ) -> bool {
@@ -343,7 +345,8 @@ impl Outbound {
             RequestEnvelope { kind: REQUEST, number, topic: &request.topic, payload: &request.payload };
         let (payload, timeout) =
             (Arc::from(plain.encode()), request.timeout_at.since(now).min(RELIABLE_TIMEOUT));
-        let sent = reliable.send(now, common, to, REQUEST_TOPIC, payload, timeout, Purpose::Request(number));
+        let sent =
+            reliable.send(now, common, to, REQUEST_TOPIC, payload, timeout, MessagePurpose::Request(number));
         let Ok(seq) = sent else { return false };
         self.update(number, |request| (request.retry_seq, request.was_sent_reliably) = (Some(seq), true));
         self.retrying += 1;
@@ -351,7 +354,13 @@ impl Outbound {
     }
 
     /// Handles the result of the reliable message that retried a request.
-    pub fn handle_send_outcome(&mut self, now: Mono, common: &mut Common, number: u64, outcome: SendOutcome) {
+    pub fn handle_send_outcome(
+        &mut self,
+        now: Mono,
+        common: &mut SharedState,
+        number: u64,
+        outcome: SendOutcome,
+    ) {
         self.retrying -= 1;
         let mut needs_retry = false;
         self.update(number, |request| {

@@ -14,21 +14,21 @@ use hearsay_proto::messenger_interface::View;
 use hearsay_proto::output::{CallError, Event, Payload};
 use hearsay_proto::wire::{AnswerStatus, Message};
 
-use super::common::Common;
+use super::common::SharedState;
 use super::format;
-use super::reliable::{DIRECT_BIT, Purpose, ReliableChannel};
+use super::reliable::{DIRECT_BIT, MessagePurpose, ReliableChannel};
 use crate::context::{CONTEXT_TOPIC, envelope};
 
 /// Maximum outbound queries in flight; further calls are rejected.
-const OUTBOUND_MAX: usize = 1_024;
+const OUTBOUND_QUERIES_MAX: usize = 1_024;
 /// Maximum inbound queries that wait for a responder; further ones are answered with an error.
-const INBOUND_MAX: usize = 4_096;
+const INBOUND_QUERIES_MAX: usize = 4_096;
 /// A member without a responder answers a query with 'none' after a random delay, so that the requester gets
 /// no burst of answers. The delay is at most this value times the cluster size, and at most a quarter of the
 /// query's timeout.
-const NONE_DELAY_PER_MEMBER: Duration = Duration::from_millis(1);
+const EMPTY_ANSWER_DELAY_PER_MEMBER: Duration = Duration::from_millis(1);
 /// A query is still passed to a responder this long after its timeout, to allow for clock skew.
-const CLOCK_SKEW_MS: u64 = 5_000;
+const CLOCK_SKEW_TOLERANCE_MS: u64 = 5_000;
 
 struct OutboundQuery {
     waiting: BTreeMap<MemberId, Arc<str>>,
@@ -136,15 +136,15 @@ impl Queries {
     pub fn start(
         &mut self,
         now: Mono,
-        (common, reliable): (&mut Common, &mut ReliableChannel),
+        (common, reliable): (&mut SharedState, &mut ReliableChannel),
         waiting: BTreeMap<MemberId, Arc<str>>,
         topic: &str,
         (payload, context): (&[u8], &[u8]),
         filter: &Tags,
         timeout: Duration,
     ) -> Result<(u32, Arc<Entry>), CallError> {
-        if self.outbound.len() >= OUTBOUND_MAX {
-            return Err(CallError::TooMany { what: "queries", max: OUTBOUND_MAX });
+        if self.outbound.len() >= OUTBOUND_QUERIES_MAX {
+            return Err(CallError::TooMany { what: "queries", max: OUTBOUND_QUERIES_MAX });
         }
         let number = self.next & !DIRECT_BIT;
         self.next = self.next.wrapping_add(1);
@@ -173,13 +173,13 @@ impl Queries {
         self.outbound.remove(&number);
     }
 
-    fn finish_if_complete(&mut self, common: &mut Common, number: u32) {
+    fn finish_if_complete(&mut self, common: &mut SharedState, number: u32) {
         if self.outbound.get(&number).is_some_and(|outbound| outbound.waiting.is_empty()) {
             self.end(common, number);
         }
     }
 
-    fn end(&mut self, common: &mut Common, number: u32) {
+    fn end(&mut self, common: &mut SharedState, number: u32) {
         if let Some(outbound) = self.outbound.remove(&number) {
             let silent = outbound.waiting.into_values().collect();
             let gone = outbound.gone.into_values().collect();
@@ -190,7 +190,7 @@ impl Queries {
     /// Handles an ANSWER to a query of this member.
     pub fn handle_answer(
         &mut self,
-        common: &mut Common,
+        common: &mut SharedState,
         (from, name): (MemberId, &str),
         number: u32,
         status: AnswerStatus,
@@ -214,7 +214,7 @@ impl Queries {
     pub fn handle_query(
         &mut self,
         now: Mono,
-        (common, reliable): (&mut Common, &mut ReliableChannel),
+        (common, reliable): (&mut SharedState, &mut ReliableChannel),
         (entry, context): (&Entry, &[u8]),
         is_leaving: bool,
     ) {
@@ -224,7 +224,7 @@ impl Queries {
             return;
         };
         let ends = entry.version.stamp.wall().0.saturating_add(u64::from(query.timeout_ms));
-        if !has_tags(&self.tags, &query.filter) || ends + CLOCK_SKEW_MS < self.wall(now).0 {
+        if !has_tags(&self.tags, &query.filter) || ends + CLOCK_SKEW_TOLERANCE_MS < self.wall(now).0 {
             return;
         }
         common.metrics.queries_received += 1;
@@ -233,13 +233,13 @@ impl Queries {
         let until = now + timeout;
         let is_refused = is_leaving && from != common.me;
         let Some(topic) = self.topics.get(query.topic).filter(|_| !is_refused).cloned() else {
-            let max_delay = (NONE_DELAY_PER_MEMBER * self.live_count).min(timeout / 4);
+            let max_delay = (EMPTY_ANSWER_DELAY_PER_MEMBER * self.live_count).min(timeout / 4);
             let is_immediate = is_refused || from == common.me;
             let at = if is_immediate { now } else { now + self.rng.up_to(max_delay) };
             let none = (AnswerStatus::None, Arc::default());
             return self.send(now, (common, reliable), (from, number), none, (at, until));
         };
-        if self.inbound.len() >= INBOUND_MAX {
+        if self.inbound.len() >= INBOUND_QUERIES_MAX {
             common.metrics.queries_refused += 1;
             let error = (AnswerStatus::Error, Arc::from(&b"too many queries at once"[..]));
             return self.send(now, (common, reliable), (from, number), error, (now, until));
@@ -259,7 +259,7 @@ impl Queries {
     pub fn answer(
         &mut self,
         now: Mono,
-        (common, reliable): (&mut Common, &mut ReliableChannel),
+        (common, reliable): (&mut SharedState, &mut ReliableChannel),
         query: u64,
         answer: (AnswerStatus, Arc<[u8]>),
     ) -> bool {
@@ -272,7 +272,7 @@ impl Queries {
     fn send(
         &mut self,
         now: Mono,
-        (common, reliable): (&mut Common, &mut ReliableChannel),
+        (common, reliable): (&mut SharedState, &mut ReliableChannel),
         (to, number): (MemberId, u32),
         (status, payload): (AnswerStatus, Arc<[u8]>),
         (at, until): (Mono, Mono),
@@ -282,13 +282,16 @@ impl Queries {
             return self.handle_answer(common, (to, &name), number, status, payload);
         }
         let message = Message::Answer { query: number, status, payload };
-        if reliable.put(now, common, (to, number), message, (at, until), Purpose::Query).is_err() {
+        if reliable
+            .schedule_message(now, common, (to, number), message, (at, until), MessagePurpose::Query)
+            .is_err()
+        {
             common.metrics.queries_refused += 1;
         }
     }
 
     /// Finishes the queries that have timed out.
-    pub fn handle_timeout(&mut self, now: Mono, common: &mut Common) {
+    pub fn handle_timeout(&mut self, now: Mono, common: &mut SharedState) {
         while let Some(number) = self.outbound.next_due(now) {
             self.end(common, number);
         }
@@ -298,7 +301,7 @@ impl Queries {
     }
 
     /// Stops waiting for answers from member `id`, except to the queries in `will_answer`.
-    pub fn handle_member_gone(&mut self, common: &mut Common, id: MemberId, will_answer: &[u32]) {
+    pub fn handle_member_gone(&mut self, common: &mut SharedState, id: MemberId, will_answer: &[u32]) {
         let numbers: Vec<u32> = self.outbound.iter().map(|(number, _)| *number).collect();
         for number in numbers.into_iter().filter(|number| !will_answer.contains(number)) {
             if let Some(outbound) = self.outbound.get_mut(&number)

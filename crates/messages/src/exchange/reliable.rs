@@ -14,19 +14,19 @@ use hearsay_proto::member::MemberId;
 use hearsay_proto::output::CallError;
 use hearsay_proto::wire::{Message, message_bytes};
 
-use super::common::{Action, Common, Request, extra_time};
-use super::dedup::{Dedup, Verdict};
+use super::common::{Action, Request, SharedState, transfer_allowance};
+use super::dedup::{Dedup, DedupVerdict};
 
 /// Set in the numbers of direct messages, and clear in the numbers of queries. One kind of ack (DONE) covers
 /// both direct messages and answers to queries, so their numbers must differ.
 pub const DIRECT_BIT: u32 = 1 << 31;
 /// Maximum number and total bytes of unacknowledged messages. Answers to queries are still accepted up to
 /// twice these limits.
-const IN_FLIGHT_MAX: usize = 4_096;
-const BYTES_MAX: usize = 64 << 20;
+const IN_FLIGHT_MESSAGES_MAX: usize = 4_096;
+const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
 /// Number of attempts with exponential backoff, which starts at the expected time for an ack. Later retries
 /// follow every [`SLOW_RETRY_INTERVAL`].
-const QUICK_TRIES: u32 = 3;
+const BACKOFF_ATTEMPTS: u32 = 3;
 const SLOW_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum time for which a message's first attempt stays queued while its stream is being opened.
 const STREAM_TIMEOUT_MIN: Duration = Duration::from_millis(500);
@@ -35,7 +35,7 @@ const FAILED_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// What a reliable message carries, which determines where its result is reported.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Purpose {
+pub enum MessagePurpose {
     /// A message of `cluster.send`; the application gets the result.
     User,
     /// The answer to a query; the result is ignored.
@@ -59,15 +59,15 @@ pub enum SendOutcome {
 /// Identifies an unacknowledged message by its receiver and its number. An answer reuses the number of its
 /// query, so it needs both. A direct message has a unique number, so its receiver is given as
 /// [`MemberId::NONE`].
-type Key = (MemberId, u32);
+type InFlightKey = (MemberId, u32);
 
-fn key(to: MemberId, number: u32) -> Key {
+fn key(to: MemberId, number: u32) -> InFlightKey {
     (if number & DIRECT_BIT == 0 { to } else { MemberId::NONE }, number)
 }
 
-struct Item {
+struct InFlightMessage {
     to: MemberId,
-    purpose: Purpose,
+    purpose: MessagePurpose,
     message: Message,
     bytes: usize,
     tries: u32,
@@ -77,7 +77,7 @@ struct Item {
 /// The outbound reliable messages in flight, and the deduplication of inbound ones.
 pub struct ReliableChannel {
     last: u32,
-    in_flight: Timed<Key, Item>,
+    in_flight: Timed<InFlightKey, InFlightMessage>,
     bytes: usize,
     /// The expected time for an ack: the longest round-trip time plus a margin.
     pub wait: Duration,
@@ -102,7 +102,7 @@ impl ReliableChannel {
         DIRECT_BIT | self.last
     }
 
-    fn remove(&mut self, key: Key) -> Option<Item> {
+    fn remove(&mut self, key: InFlightKey) -> Option<InFlightMessage> {
         let item = self.in_flight.remove(&key)?;
         self.bytes -= item.bytes;
         Some(item)
@@ -116,7 +116,7 @@ impl ReliableChannel {
     /// Schedules all messages whose first attempt was postponed to be sent immediately.
     pub fn send_delayed_now(&mut self, now: Mono) {
         let later = self.in_flight.iter().filter(|(_, item)| item.tries == 0).map(|(key, _)| *key);
-        later.collect::<Vec<Key>>().into_iter().for_each(|key| self.in_flight.set_due(key, now));
+        later.collect::<Vec<InFlightKey>>().into_iter().for_each(|key| self.in_flight.set_due(key, now));
     }
 
     /// The receiver and the number of each message in flight.
@@ -140,12 +140,12 @@ impl ReliableChannel {
     pub fn send(
         &mut self,
         now: Mono,
-        common: &mut Common,
+        common: &mut SharedState,
         to: MemberId,
         topic: &str,
         payload: Arc<[u8]>,
         timeout: Duration,
-        purpose: Purpose,
+        purpose: MessagePurpose,
     ) -> Result<u32, CallError> {
         let (bytes, bytes_max) = (payload.len(), common.settings.payload_bytes_max);
         if bytes > bytes_max {
@@ -155,30 +155,31 @@ impl ReliableChannel {
         // The message need not name its receiver. A stream is tied to one process, and the gossip engine adds
         // the receiver's ID to a datagram.
         let message = Message::Direct { seq, topic: Arc::from(topic), payload };
-        self.put(now, common, (to, seq), message, (now, now + timeout), purpose)?;
+        self.schedule_message(now, common, (to, seq), message, (now, now + timeout), purpose)?;
         Ok(seq)
     }
 
     /// Schedules a message's first attempt for `at`, and retries it until it is acknowledged or `until` has
     /// passed.
-    pub fn put(
+    pub fn schedule_message(
         &mut self,
         now: Mono,
-        common: &mut Common,
+        common: &mut SharedState,
         (to, number): (MemberId, u32),
         message: Message,
         (at, until): (Mono, Mono),
-        purpose: Purpose,
+        purpose: MessagePurpose,
     ) -> Result<(), CallError> {
         let bytes = message_bytes(&message);
-        let factor = if purpose == Purpose::Query { 2 } else { 1 };
-        if self.len() >= IN_FLIGHT_MAX * factor || self.bytes + bytes > BYTES_MAX * factor {
-            return Err(CallError::TooMany { what: "unacknowledged messages", max: IN_FLIGHT_MAX });
+        let factor = if purpose == MessagePurpose::Query { 2 } else { 1 };
+        if self.len() >= IN_FLIGHT_MESSAGES_MAX * factor || self.bytes + bytes > IN_FLIGHT_BYTES_MAX * factor
+        {
+            return Err(CallError::TooMany { what: "unacknowledged messages", max: IN_FLIGHT_MESSAGES_MAX });
         }
         let key = key(to, number);
         self.remove(key);
         self.bytes += bytes;
-        let item = Item { to, purpose, message, bytes, tries: 0, until };
+        let item = InFlightMessage { to, purpose, message, bytes, tries: 0, until };
         self.in_flight.insert(key, at.min(until), item);
         if at <= now {
             self.transmit(now, common, key);
@@ -188,17 +189,17 @@ impl ReliableChannel {
 
     /// The delay after attempt number `tries`: 1, 2 and 4 times `wait`, then at least a second. A message too
     /// large for a datagram waits a second plus its transfer time.
-    fn retry_delay(&self, common: &Common, tries: u32, bytes: usize) -> Duration {
+    fn retry_delay(&self, common: &SharedState, tries: u32, bytes: usize) -> Duration {
         if bytes > common.settings.datagram_bytes {
-            return SLOW_RETRY_INTERVAL + extra_time(bytes, common.settings.engine_bytes_per_second);
+            return SLOW_RETRY_INTERVAL + transfer_allowance(bytes, common.settings.engine_bytes_per_second);
         }
-        let delay = Backoff::with_doublings(self.wait, QUICK_TRIES - 1).delay(tries - 1);
-        if tries <= QUICK_TRIES { delay } else { delay.max(SLOW_RETRY_INTERVAL) }
+        let delay = Backoff::with_doublings(self.wait, BACKOFF_ATTEMPTS - 1).delay(tries - 1);
+        if tries <= BACKOFF_ATTEMPTS { delay } else { delay.max(SLOW_RETRY_INTERVAL) }
     }
 
     /// Sends a message once, and schedules its next retry. Only the first attempt uses the message stream;
     /// retries go through the gossip engine.
-    fn transmit(&mut self, now: Mono, common: &mut Common, key: Key) {
+    fn transmit(&mut self, now: Mono, common: &mut SharedState, key: InFlightKey) {
         let Some(item) = self.in_flight.get_mut(&key) else { return };
         item.tries += 1;
         let (to, message, tries) = (item.to, item.message.clone(), item.tries);
@@ -211,12 +212,12 @@ impl ReliableChannel {
             common.metrics.mail_sent += 1;
         }
         let waits = (tries == 1).then(|| delay.max(STREAM_TIMEOUT_MIN));
-        common.act(Action::Send { to, message, waits });
+        common.push_action(Action::Send { to, message, waits });
     }
 
     /// Retries the messages that are due, until it finds one that has timed out. Removes that message, and
     /// returns its number and purpose.
-    pub fn next_timed_out(&mut self, now: Mono, common: &mut Common) -> Option<(u32, Purpose)> {
+    pub fn next_timed_out(&mut self, now: Mono, common: &mut SharedState) -> Option<(u32, MessagePurpose)> {
         loop {
             let key = self.in_flight.next_due(now)?;
             if self.in_flight.get(&key).is_none_or(|item| item.until <= now) {
@@ -228,14 +229,14 @@ impl ReliableChannel {
 
     /// Handles an ack, and stops retrying its message. Returns the message's purpose; `None` if no such
     /// message is in flight.
-    pub fn confirm(&mut self, from: MemberId, number: u32) -> Option<Purpose> {
+    pub fn handle_ack(&mut self, from: MemberId, number: u32) -> Option<MessagePurpose> {
         let key = key(from, number);
         self.in_flight.get(&key).filter(|item| item.to == from)?;
         self.remove(key).map(|item| item.purpose)
     }
 
     /// Cancels all messages to a member that is gone. Returns each number with its purpose.
-    pub fn cancel_to(&mut self, to: MemberId) -> Vec<(u32, Purpose)> {
+    pub fn cancel_to(&mut self, to: MemberId) -> Vec<(u32, MessagePurpose)> {
         let numbers: Vec<u32> =
             self.receivers().filter(|(receiver, _)| *receiver == to).map(|(_, number)| number).collect();
         let end = |number| Some((number, self.remove(key(to, number))?.purpose));
@@ -243,7 +244,7 @@ impl ReliableChannel {
     }
 
     /// Schedules a retry of a message that the gossip engine could not send.
-    pub fn failed(&mut self, now: Mono, to: MemberId, message: &Message) {
+    pub fn handle_send_failure(&mut self, now: Mono, to: MemberId, message: &Message) {
         let (Message::DirectTo { seq: number, .. } | Message::Answer { query: number, .. }) = message else {
             return;
         };
@@ -254,12 +255,18 @@ impl ReliableChannel {
     }
 
     /// Checks whether a received direct message is new or a duplicate, and updates the metrics.
-    pub fn deduplicate(&mut self, now: Mono, common: &mut Common, from: MemberId, number: u32) -> Verdict {
+    pub fn deduplicate(
+        &mut self,
+        now: Mono,
+        common: &mut SharedState,
+        from: MemberId,
+        number: u32,
+    ) -> DedupVerdict {
         let verdict = self.dedup.check(now, from, number);
         match verdict {
-            Verdict::New => common.metrics.mail_received += 1,
-            Verdict::Duplicate => common.metrics.mail_known += 1,
-            Verdict::Rejected => common.metrics.mail_refused += 1,
+            DedupVerdict::New => common.metrics.mail_received += 1,
+            DedupVerdict::Duplicate => common.metrics.mail_known += 1,
+            DedupVerdict::Rejected => common.metrics.mail_refused += 1,
         }
         verdict
     }

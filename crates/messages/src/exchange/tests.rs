@@ -96,7 +96,7 @@ fn request(exchange: &mut Exchange, now: Mono, to: u64, timeout: Duration) -> u6
 
 fn receive_request(exchange: &mut Exchange, now: Mono, number: u64) -> Option<u64> {
     match exchange.handle_direct(now, (MemberId(1), "a"), (REQUEST, number), "t", b"x", false) {
-        Outcome::Request(ticket) => Some(ticket),
+        ReceiveOutcome::Request(ticket) => Some(ticket),
         _ => None,
     }
 }
@@ -289,7 +289,7 @@ fn leave_reports_completion_of_messages_sent_after_it_began() {
     // between.
     let seq = a
         .reliable
-        .send(now, &mut a.common, MemberId(2), "t", Arc::default(), SECOND, Purpose::Query)
+        .send(now, &mut a.common, MemberId(2), "t", Arc::default(), SECOND, MessagePurpose::Query)
         .unwrap();
     assert!(a.leave(now, SECOND));
     assert_eq!(poll(&mut a).busy, Some(true));
@@ -328,10 +328,10 @@ fn requester_sends_settled_after_many_answers() {
         answer(&mut b, now, ticket, (status::OK, 3), b"y");
         let topic = format::load_topic(3);
         let outcome = a.handle_direct(now, (MemberId(2), "b"), (ANSWER, number), &topic, b"y", false);
-        assert_eq!(outcome, Outcome::Answered { status: status::OK, load: 3 });
+        assert_eq!(outcome, ReceiveOutcome::Answered { status: status::OK, load: 3 });
         assert_eq!(
             a.handle_direct(now, (MemberId(2), "b"), (ANSWER, number), &topic, b"y", false),
-            Outcome::Nothing
+            ReceiveOutcome::Nothing
         );
     }
     assert_eq!(poll(&mut a).directs, [(SETTLED, open, Arc::default())]);
@@ -463,8 +463,8 @@ impl Net {
         match packet {
             Packet::Query(plain) => self.members[to].handle_query(now, &plain, &[]),
             Packet::Message(message, true) => {
-                let plain = self.members[from].plain(&message);
-                self.members[to].handle_plain(now, (sender, &name), &plain);
+                let plain = self.members[from].encode_as_datagram(&message);
+                self.members[to].handle_datagram_encoded(now, (sender, &name), &plain);
             }
             Packet::Message(message, false) => {
                 let outcome = FromEngine::Received { from: sender, name: Arc::from(name), message };

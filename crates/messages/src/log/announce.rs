@@ -12,7 +12,7 @@ use hearsay_base::rng::Rng;
 use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
-use crate::frames::HELD_MAX;
+use crate::frames::POSITIONS_PER_DATAGRAM_MAX;
 use crate::ring::Ring;
 
 /// How many times this member announces its position in a log to peers after that log grows.
@@ -21,7 +21,7 @@ const ANNOUNCE_ROUNDS: u8 = 4;
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which every log with retained chunks is announced, for members that were partitioned when it
 /// grew.
-const REMIND_INTERVAL: Duration = Duration::from_secs(10);
+const REANNOUNCE_INTERVAL: Duration = Duration::from_secs(10);
 /// When a member joins or returns, about this many peers send it their positions in all logs.
 const CATCH_UP_SENDERS: f64 = 8.0;
 /// Delays after which log positions are sent again to a member that has joined or returned. That member
@@ -47,7 +47,7 @@ pub struct Announcer {
     /// When the next announcement is due.
     announce_at: Mono,
     /// When all retained logs are next announced.
-    pub remind_at: Mono,
+    pub reannounce_at: Mono,
     /// The last sender listed in the previous announcement. If not all logs fit one datagram, the next
     /// announcement continues after this sender.
     last: MemberId,
@@ -62,7 +62,7 @@ impl Announcer {
         Announcer {
             changed: BTreeMap::new(),
             announce_at: now,
-            remind_at: now + REMIND_INTERVAL,
+            reannounce_at: now + REANNOUNCE_INTERVAL,
             last: MemberId::NONE,
             round: 0,
             catch_ups: BTreeSet::new(),
@@ -96,9 +96,9 @@ impl Announcer {
     }
 
     /// The senders whose logs are due to be announced. `retained` lists all senders with retained chunks.
-    pub fn due(&mut self, now: Mono, retained: impl Iterator<Item = MemberId>) -> Vec<MemberId> {
-        if self.remind_at <= now {
-            self.remind_at = now + REMIND_INTERVAL;
+    pub fn take_due_senders(&mut self, now: Mono, retained: impl Iterator<Item = MemberId>) -> Vec<MemberId> {
+        if self.reannounce_at <= now {
+            self.reannounce_at = now + REANNOUNCE_INTERVAL;
             retained.for_each(|id| {
                 self.changed.entry(id).or_insert(1);
             });
@@ -109,7 +109,7 @@ impl Announcer {
         self.announce_at = now + ANNOUNCE_INTERVAL;
         let behind = self.changed.range((Excluded(self.last), Unbounded));
         let batch = behind.chain(self.changed.range(..=self.last)).map(|(id, _)| *id);
-        let batch: Vec<MemberId> = batch.take(HELD_MAX).collect();
+        let batch: Vec<MemberId> = batch.take(POSITIONS_PER_DATAGRAM_MAX).collect();
         self.last = batch.last().copied().unwrap_or(self.last);
         for id in &batch {
             self.changed.entry(*id).and_modify(|left| *left -= 1);
@@ -118,17 +118,21 @@ impl Announcer {
     }
 
     /// Whether the log of `sender` is still scheduled for announcement.
-    pub fn has(&self, sender: MemberId) -> bool {
+    pub fn is_scheduled(&self, sender: MemberId) -> bool {
         self.changed.contains_key(&sender)
     }
 
     /// The recipients of an announcement: one at a fixed distance on the ring, and a random one.
-    pub fn targets(&mut self, ring: &Ring, rng: &mut Rng) -> impl Iterator<Item = MemberId> + use<> {
+    pub fn choose_recipients(
+        &mut self,
+        ring: &Ring,
+        rng: &mut Rng,
+    ) -> impl Iterator<Item = MemberId> + use<> {
         self.changed.retain(|_, left| *left > 0);
         let rounds = usize::from(ANNOUNCE_ROUNDS);
         let distance = (ring.len() * (1 + self.round % rounds) / (rounds + 1)).max(1);
         self.round = self.round.wrapping_add(1);
-        let fixed = ring.at(distance);
+        let fixed = ring.member_at_distance(distance);
         let random = ring.others().nth(rng.below(ring.others().len()));
         fixed.into_iter().chain(random.filter(|id| Some(*id) != fixed))
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
-use super::Retained;
+use super::RetainedChunks;
 use crate::chunk::{Chunk, ChunkBuilder, Seal};
 use crate::context::{CONTEXT_TOPIC, is_sendable, shortened};
 
@@ -18,7 +18,7 @@ pub struct LocalLog {
     next: u64,
     /// The chunk that is being written.
     open: ChunkBuilder,
-    pub retained: Retained,
+    pub retained: RetainedChunks,
     /// Bytes of all retained chunks.
     pub bytes: usize,
 }
@@ -64,23 +64,23 @@ impl LocalLog {
 
     fn drop_oldest(&mut self) {
         let first = self.retained.iter().next().map(|chunk| chunk.name.first);
-        self.bytes -= first.map_or(0, |first| self.retained.drop(first));
+        self.bytes -= first.map_or(0, |first| self.retained.evict(first));
     }
 
     /// Drops chunks written before `since`.
     pub fn expire(&mut self, since: Mono) {
-        while self.oldest().is_some_and(|created_at| created_at < since) {
+        while self.oldest_chunk_time().is_some_and(|created_at| created_at < since) {
             self.drop_oldest();
         }
     }
 
     /// When the oldest retained chunk was written.
-    pub fn oldest(&self) -> Option<Mono> {
+    pub fn oldest_chunk_time(&self) -> Option<Mono> {
         self.retained.iter().next().map(|chunk| chunk.created_at)
     }
 
     /// When the newest retained chunk was written.
-    pub fn newest(&self) -> Option<Mono> {
+    pub fn newest_chunk_time(&self) -> Option<Mono> {
         self.retained.iter().next_back().map(|chunk| chunk.created_at)
     }
 
@@ -97,7 +97,7 @@ impl LocalLog {
 
     /// Starts a new log, keeping the unflushed messages as its first chunk. Returns the old log's end and its
     /// retained chunks.
-    pub fn renew(&mut self) -> (u64, Retained) {
+    pub fn start_new_log(&mut self) -> (u64, RetainedChunks) {
         let end = self.end();
         (self.next, self.bytes) = (u64::from(self.open.count), 0);
         (end, std::mem::take(&mut self.retained))

@@ -9,4 +9,4 @@ mod retained;
 pub use announce::{Announcer, CatchUp};
 pub use local::LocalLog;
 pub use remote::{REPAIR_RETRY_DELAY, RemoteLog, RemoteLogs};
-pub use retained::Retained;
+pub use retained::RetainedChunks;

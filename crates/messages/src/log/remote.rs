@@ -9,7 +9,7 @@ use hearsay_base::Backoff;
 use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
-use super::Retained;
+use super::RetainedChunks;
 use crate::chunk::{Chunk, ChunkName};
 use crate::ring::Ring;
 
@@ -17,7 +17,7 @@ use crate::ring::Ring;
 const SENDERS_MAX: usize = 16_384;
 /// Maximum total bytes of chunks buffered out of order. Beyond this, the receiver stops waiting for a
 /// sender's missing messages and reports them as lost.
-const EARLY_BYTES_MAX: usize = 32 << 20;
+const OUT_OF_ORDER_BYTES_MAX: usize = 32 << 20;
 /// Delay before the first request for missing messages, and between further requests.
 const REPAIR_DELAY: Duration = Duration::from_millis(20);
 pub const REPAIR_RETRY_DELAY: Duration = Duration::from_millis(300);
@@ -65,7 +65,7 @@ impl Gap {
     /// peer known to have the messages, the sender, and then all other peers. `begins` means that this member
     /// does not know where to start reading the log. The sender knows that best, so in a cluster without
     /// relays it is asked first.
-    fn next_source(&self, sender: MemberId, ring: &Ring, begins: bool) -> Option<MemberId> {
+    fn next_peer_to_ask(&self, sender: MemberId, ring: &Ring, begins: bool) -> Option<MemberId> {
         let first = (begins && ring.is_direct()).then_some(sender).into_iter();
         let mut known =
             first.chain(ring.backups(sender)).chain([self.holder, sender]).filter(|id| ring.has(*id));
@@ -87,7 +87,7 @@ pub struct RemoteLog {
     pub next: Option<u64>,
     /// Whether this member has followed the log from message 0, rather than from a later number.
     pub whole: bool,
-    pub retained: Retained,
+    pub retained: RetainedChunks,
     /// Chunks that arrived out of order, keyed by their first message number. Each comes with its
     /// `ChunkHead::base`: the position that the log must reach before the chunk can be delivered.
     early: BTreeMap<u64, (u64, Arc<Chunk>)>,
@@ -141,7 +141,7 @@ impl RemoteLog {
     }
 
     /// Records that a peer has the log up to `until`.
-    pub fn record_advertised(&mut self, until: u64) {
+    pub fn record_advertised_end(&mut self, until: u64) {
         self.advertised_end = self.advertised_end.max(until);
     }
 
@@ -152,11 +152,11 @@ impl RemoteLog {
 
     /// The number before which all messages of this topic were delivered, or were not wanted.
     pub fn position_of(&self, topic: u32) -> u64 {
-        self.ahead.get(&topic).copied().unwrap_or(0).max(self.known())
+        self.ahead.get(&topic).copied().unwrap_or(0).max(self.highest_position())
     }
 
     /// The highest position reached so far, even if `next` was since rewound for a new subscription.
-    fn known(&self) -> u64 {
+    fn highest_position(&self) -> u64 {
         self.next.unwrap_or(0).max(self.read)
     }
 
@@ -166,7 +166,7 @@ impl RemoteLog {
     }
 
     /// Whether an out-of-order chunk that starts before `until` is buffered.
-    pub fn has_early(&self, until: u64) -> bool {
+    pub fn has_out_of_order_before(&self, until: u64) -> bool {
         self.early.first_key_value().is_some_and(|(first, _)| *first < until)
     }
 
@@ -178,7 +178,7 @@ impl RemoteLog {
 
     /// How many of the messages that peers have announced this member lacks; 0 until it knows where to start
     /// reading.
-    pub fn missing(&self) -> u64 {
+    pub fn missing_count(&self) -> u64 {
         let early = self.early.values().map(|(_, chunk)| u64::from(chunk.name.count)).sum();
         self.next.map_or(0, |next| self.advertised_end.saturating_sub(next).saturating_sub(early))
     }
@@ -218,7 +218,7 @@ impl RemoteLog {
 
     /// Records that a peer could not supply the missing messages. `denied` is true if that peer is the log's
     /// sender. The next peer is asked without delay, until `others` peers have been tried.
-    pub fn refuse(&mut self, now: Mono, denied: bool, others: usize) {
+    pub fn record_refusal(&mut self, now: Mono, denied: bool, others: usize) {
         if let Some(gap) = &mut self.gap {
             gap.refused += 1;
             gap.denied |= denied;
@@ -236,9 +236,9 @@ impl RemoteLog {
 
     /// Returns how many missing messages to report as lost, once the sender has left and its log has not
     /// advanced for `pause`. Returns 0 before that, and after the loss has been reported.
-    pub fn report(&mut self, now: Mono, pause: Duration) -> u64 {
+    pub fn take_loss_to_report(&mut self, now: Mono, pause: Duration) -> u64 {
         if self.has_left && self.reported == 0 && self.gap.is_some_and(|gap| gap.progress_at + pause <= now) {
-            self.reported = if self.next.is_some() { self.missing() } else { self.last };
+            self.reported = if self.next.is_some() { self.missing_count() } else { self.last };
             return self.reported;
         }
         0
@@ -247,7 +247,7 @@ impl RemoteLog {
     /// Gives up on the missing messages before the first out-of-order chunk. If no chunk is buffered, gives
     /// up on all messages that peers have announced. Returns the number of lost messages that were not
     /// reported before.
-    pub fn skip(&mut self) -> u64 {
+    pub fn skip_gap(&mut self) -> u64 {
         let early = self.early.first_key_value().map(|(first, _)| *first);
         let until = early.or(self.next.map(|next| next.max(self.advertised_end)));
         // Announced messages that follow the buffered chunks are still missing, so keep the announced end.
@@ -261,7 +261,7 @@ impl RemoteLog {
     }
 
     /// Whether the first out-of-order chunk can now be delivered.
-    fn has_next(&self) -> bool {
+    fn has_deliverable_chunk(&self) -> bool {
         let early = self.early.first_key_value();
         self.next.is_some_and(|next| early.is_some_and(|(first, (base, _))| *first.min(base) <= next))
     }
@@ -281,7 +281,7 @@ pub struct RemoteLogs {
     pub gaps: BTreeSet<MemberId>,
     /// Bytes of retained chunks.
     pub bytes: usize,
-    early_bytes: usize,
+    out_of_order_bytes: usize,
     /// The retained chunks, oldest first: when each was written, its sender and its first number.
     order: BTreeSet<(Mono, MemberId, u64)>,
 }
@@ -302,7 +302,7 @@ impl RemoteLogs {
     }
 
     /// Iterates over all logs by sender ID, starting at `first` and wrapping around.
-    pub fn from(&self, first: MemberId) -> impl Iterator<Item = (MemberId, &RemoteLog)> {
+    pub fn iter_from(&self, first: MemberId) -> impl Iterator<Item = (MemberId, &RemoteLog)> {
         self.logs.range(first..).chain(self.logs.range(..first)).map(|(id, log)| (*id, log))
     }
 
@@ -321,7 +321,7 @@ impl RemoteLogs {
     }
 
     /// The log of a sender, created if it is unknown.
-    pub fn log(&mut self, now: Mono, sender: MemberId) -> &mut RemoteLog {
+    pub fn get_or_create(&mut self, now: Mono, sender: MemberId) -> &mut RemoteLog {
         if self.logs.len() >= SENDERS_MAX && !self.logs.contains_key(&sender) {
             let oldest = self.logs.iter().min_by_key(|(_, log)| log.received_at).map(|(id, _)| *id);
             if let Some((id, gone)) = oldest.and_then(|id| self.logs.remove_entry(&id)) {
@@ -330,7 +330,8 @@ impl RemoteLogs {
                     self.order.remove(&order_key(chunk));
                 }
                 self.bytes -= gone.retained.iter().map(|chunk| chunk.sealed.len()).sum::<usize>();
-                self.early_bytes -= gone.early.values().map(|(_, chunk)| chunk.sealed.len()).sum::<usize>();
+                self.out_of_order_bytes -=
+                    gone.early.values().map(|(_, chunk)| chunk.sealed.len()).sum::<usize>();
             }
         }
         self.logs.entry(sender).or_insert_with(|| RemoteLog { received_at: now, ..RemoteLog::default() })
@@ -338,9 +339,16 @@ impl RemoteLogs {
 
     /// Stores this member's own former log, which ends at `end`, as the log of another sender. Used when this
     /// member continues under a new ID.
-    pub fn adopt(&mut self, now: Mono, sender: MemberId, end: u64, mut retained: Retained, bytes_max: usize) {
+    pub fn adopt_own_log(
+        &mut self,
+        now: Mono,
+        sender: MemberId,
+        end: u64,
+        mut retained: RetainedChunks,
+        bytes_max: usize,
+    ) {
         let chunks = retained.take();
-        let log = self.log(now, sender);
+        let log = self.get_or_create(now, sender);
         (log.next, log.whole, log.retained) = (Some(end), true, retained);
         chunks.into_iter().for_each(|chunk| self.retain(chunk, bytes_max));
     }
@@ -348,9 +356,9 @@ impl RemoteLogs {
     /// Rewinds a sender's log, to deliver earlier messages of newly subscribed topics. `topics` holds each
     /// topic's hash and first message number. Retained chunks move back to the out-of-order buffer, until the
     /// messages missing between them have been fetched.
-    pub fn reread(&mut self, now: Mono, sender: MemberId, topics: Vec<(u32, u64)>) {
+    pub fn rewind_log(&mut self, now: Mono, sender: MemberId, topics: Vec<(u32, u64)>) {
         // Remember how far the sender's replay of each topic got, which may be beyond the log's position.
-        let known = self.log(now, sender);
+        let known = self.get_or_create(now, sender);
         topics.iter().for_each(|(topic, since)| known.record_replayed(*topic, *since));
         let Some(log) = self.logs.get_mut(&sender) else { return };
         let Some(next) = log.next else { return };
@@ -362,12 +370,12 @@ impl RemoteLogs {
         }
         // If the log was already rewound, do not deliver again what has been delivered since.
         log.again.values_mut().for_each(|since| *since = next.max(*since));
-        log.read = log.known();
+        log.read = log.highest_position();
         log.again.extend(topics.into_iter().filter(|(_, since)| *since < log.read));
         let Some(&since) = log.again.values().min().filter(|since| **since < next) else { return };
         while let Some(chunk) = log.retained.pop_since(since) {
             self.bytes -= chunk.sealed.len();
-            self.early_bytes += chunk.sealed.len();
+            self.out_of_order_bytes += chunk.sealed.len();
             self.order.remove(&order_key(&chunk));
             log.early.insert(chunk.name.first, (chunk.name.first, chunk));
         }
@@ -387,7 +395,7 @@ impl RemoteLogs {
     /// peer that probably has them. The first request for them is sent after `wait`.
     pub fn record_gap(&mut self, now: Mono, sender: MemberId, holder: MemberId, until: u64, wait: Duration) {
         if let Some(log) = self.logs.get_mut(&sender) {
-            log.record_advertised(until);
+            log.record_advertised_end(until);
             if log.gap.is_none() {
                 log.gap = Some(Gap::new(now, wait.max(REPAIR_DELAY), holder));
                 self.gaps.insert(sender);
@@ -428,7 +436,7 @@ impl RemoteLogs {
         let gap = log.gap.as_mut()?;
         gap.request_at = now + REPAIR_BACKOFF.delay(u32::try_from(gap.requests / 8).unwrap_or(u32::MAX));
         gap.requests += 1;
-        Some((gap.next_source(sender, ring, log.next.is_none())?, log.next))
+        Some((gap.next_peer_to_ask(sender, ring, log.next.is_none())?, log.next))
     }
 
     /// Returns the senders whose first buffered chunk can now be delivered, and the senders whose gaps should
@@ -436,7 +444,12 @@ impl RemoteLogs {
     ///
     /// Messages that a live sender itself lacks are lost permanently. If the sender is unreachable or this
     /// member is isolated, they may still arrive when the partition heals.
-    pub fn settled(&self, now: Mono, retention: Duration, ring: &Ring) -> (Vec<MemberId>, Vec<MemberId>) {
+    pub fn gaps_to_close(
+        &self,
+        now: Mono,
+        retention: Duration,
+        ring: &Ring,
+    ) -> (Vec<MemberId>, Vec<MemberId>) {
         let enough = REFUSALS_NEEDED.min(ring.others().len()).max(1);
         let is_over = |id: &MemberId, log: &RemoteLog| {
             let Some(gap) = log.gap.filter(|gap| gap.skip_at <= now) else { return false };
@@ -449,12 +462,12 @@ impl RemoteLogs {
             is_reported || gap.refused >= enough && (is_old || gap.denied && ring.has(*id))
         };
         let logs = || self.gaps.iter().filter_map(|id| Some((id, self.logs.get(id)?)));
-        let whole = logs().filter(|(_, log)| log.has_next()).map(|(id, _)| *id).collect();
+        let whole = logs().filter(|(_, log)| log.has_deliverable_chunk()).map(|(id, _)| *id).collect();
         (whole, logs().filter(|(id, log)| is_over(id, log)).map(|(id, _)| *id).collect())
     }
 
     /// Called when a sender's log advances. If messages are still missing, the gap's timeout restarts.
-    pub fn progress(&mut self, now: Mono, sender: MemberId) {
+    pub fn record_progress(&mut self, now: Mono, sender: MemberId) {
         let Some(log) = self.logs.get_mut(&sender) else { return };
         let Some(gap) = log.gap else { return };
         if log.early.is_empty() && log.next.unwrap_or(0) >= log.advertised_end {
@@ -466,10 +479,10 @@ impl RemoteLogs {
     }
 
     /// Takes this sender's first buffered chunk, if no gap precedes it.
-    pub fn pop_early(&mut self, sender: MemberId) -> Option<Arc<Chunk>> {
-        let log = self.logs.get_mut(&sender).filter(|log| log.has_next())?;
+    pub fn pop_deliverable_chunk(&mut self, sender: MemberId) -> Option<Arc<Chunk>> {
+        let log = self.logs.get_mut(&sender).filter(|log| log.has_deliverable_chunk())?;
         let (_, (_, chunk)) = log.early.pop_first()?;
-        self.early_bytes -= chunk.sealed.len();
+        self.out_of_order_bytes -= chunk.sealed.len();
         Some(chunk)
     }
 
@@ -488,35 +501,35 @@ impl RemoteLogs {
 
     fn drop_oldest(&mut self) -> bool {
         let Some((_, id, first)) = self.order.pop_first() else { return false };
-        self.bytes -= self.logs.get_mut(&id).map_or(0, |log| log.retained.drop(first));
+        self.bytes -= self.logs.get_mut(&id).map_or(0, |log| log.retained.evict(first));
         true
     }
 
     /// Drops chunks written before `since`.
     pub fn expire(&mut self, since: Mono) {
-        while self.oldest().is_some_and(|created_at| created_at < since) {
+        while self.oldest_chunk_time().is_some_and(|created_at| created_at < since) {
             self.drop_oldest();
         }
     }
 
     /// When the oldest retained chunk was written.
-    pub fn oldest(&self) -> Option<Mono> {
+    pub fn oldest_chunk_time(&self) -> Option<Mono> {
         self.order.first().map(|(created_at, ..)| *created_at)
     }
 
     /// Buffers a chunk that arrived out of order. Returns true if the buffer is over its limit, in which case
     /// the caller must give up on the missing messages.
-    pub fn put_early(&mut self, base: u64, chunk: Arc<Chunk>) -> bool {
+    pub fn put_out_of_order(&mut self, base: u64, chunk: Arc<Chunk>) -> bool {
         let Some(log) = self.logs.get_mut(&chunk.name.sender) else { return false };
         let first = chunk.name.first;
         log.late += u64::from(log.early.last_key_value().is_some_and(|(last, _)| first < *last));
         let known = log.early.remove(&first).map(|(_, known)| known);
-        self.early_bytes -= known.as_ref().map_or(0, |known| known.sealed.len());
+        self.out_of_order_bytes -= known.as_ref().map_or(0, |known| known.sealed.len());
         // Keep the copy with the older timestamp. Time in flight makes a copy look younger, and members could
         // otherwise keep a chunk alive by exchanging it.
         let chunk = known.filter(|known| known.created_at <= chunk.created_at).unwrap_or(chunk);
-        self.early_bytes += chunk.sealed.len();
+        self.out_of_order_bytes += chunk.sealed.len();
         log.early.insert(first, (base, chunk));
-        self.early_bytes > EARLY_BYTES_MAX
+        self.out_of_order_bytes > OUT_OF_ORDER_BYTES_MAX
     }
 }

@@ -9,35 +9,35 @@ use hearsay_base::time::Mono;
 use crate::chunk::Chunk;
 
 /// Minimum time between two samples of evicted chunks. To save memory, older samples are thinned out to a
-/// spacing of at most their age divided by [`MARKS`].
-const MARK_INTERVAL: Duration = Duration::from_secs(1);
-const MARKS: u32 = 8;
+/// spacing of at most their age divided by [`SAMPLE_AGE_DIVISOR`].
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+const SAMPLE_AGE_DIVISOR: u32 = 8;
 
 /// An evicted chunk: when it was written, and the number after its last message.
-type Mark = (Mono, u64);
+type TimedPosition = (Mono, u64);
 
 /// Chunks of one sender in the order of their numbers.
 #[derive(Default)]
-pub struct Retained {
+pub struct RetainedChunks {
     chunks: VecDeque<Arc<Chunk>>,
     /// The message number at which this member's copy of the log begins.
     first: u64,
     /// The last evicted chunk.
-    dropped: Mark,
+    dropped: TimedPosition,
     /// Samples of earlier evicted chunks. They tell a member that returns from a long partition roughly how
     /// many messages it has lost.
-    marks: Vec<Mark>,
+    eviction_samples: Vec<TimedPosition>,
     /// When this member last advanced past messages that it never received, and the number after those
     /// messages.
-    passed: Mark,
+    passed: TimedPosition,
 }
 
-impl Retained {
+impl RetainedChunks {
     /// Starts this copy of the log at message `next`, because earlier messages were sent before this member
     /// started.
     pub fn begin(&mut self, next: u64) {
         (self.first, self.dropped) = (next, (Mono(0), next));
-        self.marks.clear();
+        self.eviction_samples.clear();
     }
 
     pub fn is_empty(&self) -> bool {
@@ -59,9 +59,11 @@ impl Retained {
 
     /// The number of the first message that may have been sent at or after `since`. Messages missing between
     /// two retained chunks are assumed to be as recent as the later chunk.
-    pub fn first_since(&self, since: Mono) -> u64 {
+    pub fn first_number_since(&self, since: Mono) -> u64 {
         let retained = self.chunks.iter().take_while(|chunk| chunk.created_at < since).last();
-        let gone = || self.marks.iter().chain([&self.dropped]).rfind(|(created_at, _)| *created_at < since);
+        let gone = || {
+            self.eviction_samples.iter().chain([&self.dropped]).rfind(|(created_at, _)| *created_at < since)
+        };
         let held = retained.map(|chunk| chunk.name.end()).or_else(|| Some(gone()?.1)).unwrap_or(self.first);
         let (passed_at, passed) = self.passed;
         if passed_at < since { held.max(passed) } else { held }
@@ -76,16 +78,16 @@ impl Retained {
     }
 
     /// Adds the last evicted chunk to the samples, and thins out older samples.
-    fn mark(&mut self) {
+    fn sample_eviction(&mut self) {
         let (now, _) = self.dropped;
-        if self.marks.last().is_some_and(|(created_at, _)| now < *created_at + MARK_INTERVAL) {
+        if self.eviction_samples.last().is_some_and(|(created_at, _)| now < *created_at + SAMPLE_INTERVAL) {
             return;
         }
-        self.marks.push(self.dropped);
+        self.eviction_samples.push(self.dropped);
         let mut at = 1;
-        while let Some([(before, _), _, (after, _)]) = self.marks.get(at - 1..at + 2) {
-            if after.since(*before) * MARKS < now.since(*after) {
-                self.marks.remove(at);
+        while let Some([(before, _), _, (after, _)]) = self.eviction_samples.get(at - 1..at + 2) {
+            if after.since(*before) * SAMPLE_AGE_DIVISOR < now.since(*after) {
+                self.eviction_samples.remove(at);
             } else {
                 at += 1;
             }
@@ -94,11 +96,11 @@ impl Retained {
 
     /// Whether the chunk that starts at message `first` is absent although it has not expired.
     pub fn lacks(&self, first: u64) -> bool {
-        first >= self.dropped.1 && self.index_of(first).is_err()
+        first >= self.dropped.1 && self.chunk_index(first).is_err()
     }
 
     /// The index of the chunk that starts at message `first`, or `Err` with the index at which to insert it.
-    fn index_of(&self, first: u64) -> Result<usize, usize> {
+    fn chunk_index(&self, first: u64) -> Result<usize, usize> {
         match self.chunks.back() {
             Some(last) if last.name.first >= first => {
                 self.chunks.binary_search_by_key(&first, |chunk| chunk.name.first)
@@ -109,7 +111,7 @@ impl Retained {
 
     /// Retains a chunk. Returns whether it arrived out of order; `None` if it is already retained.
     pub fn put(&mut self, chunk: Arc<Chunk>) -> Option<bool> {
-        let at = self.index_of(chunk.name.first).err()?;
+        let at = self.chunk_index(chunk.name.first).err()?;
         let is_late = at < self.chunks.len();
         self.chunks.insert(at, chunk);
         Some(is_late)
@@ -122,11 +124,11 @@ impl Retained {
     }
 
     /// Evicts the chunk that starts at `first`, and returns its length in bytes.
-    pub fn drop(&mut self, first: u64) -> usize {
-        let Some(gone) = self.index_of(first).ok().and_then(|at| self.chunks.remove(at)) else { return 0 };
+    pub fn evict(&mut self, first: u64) -> usize {
+        let Some(gone) = self.chunk_index(first).ok().and_then(|at| self.chunks.remove(at)) else { return 0 };
         if gone.name.end() > self.dropped.1 {
             self.dropped = (gone.created_at, gone.name.end());
-            self.mark();
+            self.sample_eviction();
         }
         gone.sealed.len()
     }
@@ -146,7 +148,7 @@ mod tests {
 
     #[test]
     fn first_since_estimates_positions_of_long_evicted_chunks() {
-        let mut retained = Retained::default();
+        let mut retained = RetainedChunks::default();
         let at = |second: u64| Mono(second * 1_000_000_000);
         // Ten messages a second for a day.
         for second in 1..=86_400 {
@@ -158,13 +160,13 @@ mod tests {
                 topics: Vec::new(),
             }));
             if second > 60 {
-                retained.drop((second - 61) * 10);
+                retained.evict((second - 61) * 10);
             }
         }
-        assert!(retained.marks.len() < 200, "{}", retained.marks.len());
-        assert_eq!(retained.first_since(at(0)), 0);
+        assert!(retained.eviction_samples.len() < 200, "{}", retained.eviction_samples.len());
+        assert_eq!(retained.first_number_since(at(0)), 0);
         for ago in [10, 59, 61, 100, 1_000, 10_000, 80_000] {
-            let (first, exact) = (retained.first_since(at(86_400 - ago)), (86_399 - ago) * 10);
+            let (first, exact) = (retained.first_number_since(at(86_400 - ago)), (86_399 - ago) * 10);
             assert!(first <= exact, "{ago} s: none is left out");
             assert!((exact - first) * 4 <= ago * 10, "{ago} s: {} too many", exact - first);
         }

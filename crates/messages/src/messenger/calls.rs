@@ -17,14 +17,14 @@ use crate::chunk::Seal;
 use crate::context;
 use crate::exchange::{Action, Exchange, REQUEST, REQUESTS_MAX, status};
 use crate::host::{MessengerAction, Sink};
-use crate::incoming::Incoming;
-use crate::subscriptions::{QUERIES, TOPICS_MAX, check_topic};
+use crate::incoming::IncomingStream;
+use crate::subscriptions::{QUERY_TOPIC, TOPICS_MAX, check_topic};
 
 /// The `kind` of a direct message whose payload is a gossip protocol message, encoded as in a datagram.
-const PLAIN: u8 = 255;
+const DATAGRAM_ENCODED_KIND: u8 = 255;
 /// Maximum number of messages queued for the gossip engine to send. Further messages are dropped, and retried
 /// if they need an ack.
-const FOR_ENGINE_MAX: usize = 65_536;
+const ENGINE_QUEUE_LEN_MAX: usize = 65_536;
 
 impl Messenger {
     /// Sends a message to the member `to`, retries it until it is acknowledged, and returns its number.
@@ -41,7 +41,7 @@ impl Messenger {
         payload: Arc<[u8]>,
         timeout: Duration,
     ) -> Result<u32, CallError> {
-        self.check(topic, &payload)?;
+        self.check_message(topic, &payload)?;
         if to != self.me && !self.ring.has(to) {
             return Err(CallError::UnknownMember);
         }
@@ -120,15 +120,15 @@ impl Messenger {
         timeout: Duration,
         seal: &dyn Seal,
     ) -> Result<u32, CallError> {
-        self.check(topic, payload)?;
-        let context = context::bounded(context);
+        self.check_message(topic, payload)?;
+        let context = context::truncate_oversized(context);
         let is_gone = |id: &&MemberId| **id != self.me && !self.ring.has(**id);
         let gone: Vec<MemberId> = to.keys().filter(is_gone).copied().collect();
         let (number, plain) = self.exchange.query(now, to, topic, (payload, context), filter, timeout)?;
         // These members left or died before this call, so no later notification would stop the query from
         // waiting for them.
         gone.into_iter().for_each(|id| self.exchange.handle_member_gone(now, id, true));
-        self.append(now, QUERIES, (&plain, context), seal);
+        self.append(now, QUERY_TOPIC, (&plain, context), seal);
         self.flush(now, seal);
         self.run_exchange_actions(now);
         Ok(number)
@@ -178,11 +178,11 @@ impl Messenger {
         let too_many = CallError::TooMany { what: "pending requests", max: REQUESTS_MAX };
         let number = self.exchange.outbound.next_number().ok_or(too_many)?;
         let to = (to != self.me).then_some(to);
-        let reliable_to = to.filter(|to| self.exchange.leaving.is_local() && self.ring.has(*to));
+        let reliable_to = to.filter(|to| self.exchange.leaving.is_self_leaving() && self.ring.has(*to));
         let direct =
             |this: &mut Self, to| this.send_direct(now, to, (REQUEST, number), topic, payload, now + timeout);
         if let Some(to) = to {
-            self.check(topic, payload)?;
+            self.check_message(topic, payload)?;
             if reliable_to.is_none() {
                 direct(self, to)?;
             }
@@ -276,8 +276,8 @@ impl Messenger {
         {
             incoming.last_request_at = Some(now);
         }
-        if kind == PLAIN {
-            self.exchange.handle_plain(now, (from, name), payload);
+        if kind == DATAGRAM_ENCODED_KIND {
+            self.exchange.handle_datagram_encoded(now, (from, name), payload);
         } else {
             let outcome =
                 self.exchange.handle_direct(now, (from, name), (kind, number), topic, payload, false);
@@ -314,7 +314,7 @@ impl Messenger {
                     // Retry if the queue is full, or if the recipient is unknown but has an open stream: a
                     // member that has just started can send a request before this member knows it. Any other
                     // error means that the recipient is gone.
-                    let is_new = || self.incoming.get(&direct.to).is_some_and(Incoming::is_open);
+                    let is_new = || self.incoming.get(&direct.to).is_some_and(IncomingStream::is_open);
                     match sent {
                         Err(CallError::TooMany { .. }) => self.exchange.inbound.retry_later(now, direct),
                         Err(CallError::UnknownMember) if is_new() => {
@@ -325,10 +325,10 @@ impl Messenger {
                 }
                 Action::Send { to, message, waits } => {
                     let by_stream = waits.is_some_and(|waits| {
-                        let plain = self.exchange.plain(&message);
-                        self.send_direct(now, to, (PLAIN, 0), "", &plain, now + waits).is_ok()
+                        let plain = self.exchange.encode_as_datagram(&message);
+                        self.send_direct(now, to, (DATAGRAM_ENCODED_KIND, 0), "", &plain, now + waits).is_ok()
                     });
-                    if !by_stream && self.for_engine.len() < FOR_ENGINE_MAX {
+                    if !by_stream && self.for_engine.len() < ENGINE_QUEUE_LEN_MAX {
                         self.for_engine.push(ToEngine::Send { to, message });
                     }
                 }

@@ -11,21 +11,21 @@ use super::Messenger;
 use crate::chunk::Seal;
 use crate::drain::Drain;
 use crate::frames::DatagramMessage;
-use crate::incoming::Incoming;
+use crate::incoming::IncomingStream;
 use crate::link::Link;
 
 /// When the log of a member that has left makes no progress for this long, its missing messages are reported
 /// as lost.
-const LOST_TIMEOUT: Duration = Duration::from_secs(2);
-/// Used instead of [`LOST_TIMEOUT`] while the departed member's stream is still open, because the stream may
-/// hold unread messages.
-const LOST_OPEN_STREAM_TIMEOUT: Duration = Duration::from_secs(15);
+const LOSS_REPORT_DELAY: Duration = Duration::from_secs(2);
+/// Used instead of [`LOSS_REPORT_DELAY`] while the departed member's stream is still open, because the stream
+/// may hold unread messages.
+const OPEN_STREAM_LOSS_REPORT_DELAY: Duration = Duration::from_secs(15);
 /// A peer that sent an RPC request within this time may have another one in flight, so a leaving member stays
 /// to reject it.
 const RECENT_REQUEST_TTL: Duration = Duration::from_secs(1);
 /// Maximum number of departed members to remember whose logs this member never saw. They may still announce
 /// late broadcasts, so their datagrams are accepted. Beyond this limit, the oldest is forgotten.
-const LEFT_MAX: usize = 1_024;
+const DEPARTED_MEMBERS_MAX: usize = 1_024;
 
 impl Messenger {
     /// Starts this member's graceful leave, to finish within `timeout`. Running requests may finish; later
@@ -53,17 +53,17 @@ impl Messenger {
         let (end, may_write) = (self.local.end(), drain.may_write(now));
         let step = drain.step(now, end, &mut self.delivery_acks, &self.ring);
         if step.begins {
-            self.mark();
+            self.send_marks();
             self.flush_skipped();
         }
         for id in step.targets {
             self.send_datagram(id, &DatagramMessage::Held(vec![(self.me, end)]));
         }
         self.for_engine.extend(step.is_over.then_some(ToEngine::Draining(false)));
-        let waits = |(id, link): (&MemberId, &Link)| self.ring.is_awaited(*id) && link.has_unwritten();
+        let waits = |(id, link): (&MemberId, &Link)| self.ring.is_awaited(*id) && link.has_unwritten_frames();
         // A peer may keep sending requests until it learns of the leave and closes its stream. Stay to reject
         // them explicitly, because the peer must otherwise assume that they may have run.
-        let may_send_request = |(id, incoming): (&MemberId, &Incoming)| {
+        let may_send_request = |(id, incoming): (&MemberId, &IncomingStream)| {
             self.ring.is_awaited(*id)
                 && incoming.last_request_at.is_some_and(|at| now < at + RECENT_REQUEST_TTL)
         };
@@ -78,7 +78,7 @@ impl Messenger {
             log.has_left = true;
         }
         if self.remote.next(id).is_none() {
-            self.left.truncate(LEFT_MAX - 1);
+            self.left.truncate(DEPARTED_MEMBERS_MAX - 1);
             self.left.push_front(id);
         }
     }
@@ -89,9 +89,9 @@ impl Messenger {
         let mut gaps = self.remote.gaps();
         gaps.retain(|sender| !self.ring.has(*sender));
         for sender in gaps {
-            let is_open = self.incoming.get(&sender).is_some_and(Incoming::is_open);
-            let pause = if is_open { LOST_OPEN_STREAM_TIMEOUT } else { LOST_TIMEOUT };
-            let lost = self.remote.get_mut(sender).map_or(0, |log| log.report(now, pause));
+            let is_open = self.incoming.get(&sender).is_some_and(IncomingStream::is_open);
+            let pause = if is_open { OPEN_STREAM_LOSS_REPORT_DELAY } else { LOSS_REPORT_DELAY };
+            let lost = self.remote.get_mut(sender).map_or(0, |log| log.take_loss_to_report(now, pause));
             self.report_lagged(lost);
         }
     }

@@ -28,13 +28,13 @@ use crate::drain::Drain;
 use crate::exchange::{DeferredEvent, Exchange};
 use crate::frames::DatagramMessage;
 use crate::host::{Delivery, MessengerAction, Sink};
-use crate::incoming::Incoming;
-use crate::interest::Block;
+use crate::incoming::IncomingStream;
+use crate::interest::RelayTopics;
 use crate::link::Link;
 use crate::log::{Announcer, LocalLog, RemoteLog, RemoteLogs};
 use crate::ring::Ring;
 use crate::settings::Settings;
-use crate::subscriptions::{QUERIES, Subscriptions};
+use crate::subscriptions::{QUERY_TOPIC, Subscriptions};
 
 /// Interval of [`Messenger::tick`] while work is pending. The shorter interval applies while a caller waits
 /// for a broadcast's delivery, or the rate limit has paused the streams.
@@ -61,7 +61,7 @@ pub struct Messenger {
     left: VecDeque<MemberId>,
     /// The outgoing and the incoming stream of each peer. `streams` is the last stream ID issued.
     links: BTreeMap<MemberId, Link>,
-    incoming: BTreeMap<MemberId, Incoming>,
+    incoming: BTreeMap<MemberId, IncomingStream>,
     streams: u64,
     /// Members with queued frames, until the host takes this list.
     ready: Vec<MemberId>,
@@ -71,7 +71,7 @@ pub struct Messenger {
     throttled: bool,
     backlogged: bool,
     topics: Subscriptions,
-    block: Block,
+    block: RelayTopics,
     /// When peers are next told which messages were filtered out for them.
     skipped_at: Mono,
     announcer: Announcer,
@@ -111,7 +111,7 @@ impl Messenger {
             throttled: false,
             backlogged: false,
             topics: Subscriptions::default(),
-            block: Block::default(),
+            block: RelayTopics::default(),
             skipped_at: Mono::FAR,
             announcer: Announcer::new(now),
             delivery_acks: DeliveryAcks::default(),
@@ -127,7 +127,7 @@ impl Messenger {
             rng,
         };
         // The first subscription cannot exceed the limit.
-        let _ = messenger.subscribe(QUERIES);
+        let _ = messenger.subscribe(QUERY_TOPIC);
         messenger
     }
 
@@ -145,17 +145,17 @@ impl Messenger {
     pub fn set_view(&mut self, view: View) {
         let now = view.now.mono;
         if view.me != self.me {
-            self.renew(now, view.me);
+            self.restart_as_new_member(now, view.me);
         }
         self.exchange.set_view(&view);
-        let Some(change) = self.ring.set(view.peers) else { return };
+        let Some(change) = self.ring.set_peers(view.peers) else { return };
         for id in change.gone {
             self.handle_member_gone(now, id);
         }
         if change.ids_changed {
             self.block.schedule_rebuild(now);
             if change.mode_changed {
-                self.links.values_mut().for_each(Link::forget_base);
+                self.links.values_mut().for_each(Link::reset_skip_tracking);
             }
             self.ring.others().collect::<Vec<_>>().into_iter().for_each(|id| self.backfill(id, None));
         }
@@ -175,7 +175,8 @@ impl Messenger {
     fn handle_member_gone(&mut self, now: Mono, id: MemberId) {
         self.delivery_acks.handle_member_gone(id);
         // Requests that are still queued for the departed member were never sent, so they have not run.
-        let unsent = self.links.get(&id).into_iter().flat_map(|link| link.queue.requests()).collect();
+        let unsent =
+            self.links.get(&id).into_iter().flat_map(|link| link.queue.queued_request_numbers()).collect();
         self.exchange.outbound.fail_unsent(&mut self.exchange.common, unsent);
         // The gossip engine also reports the departure, but a message may have been sent to the member after
         // that report.
@@ -192,17 +193,17 @@ impl Messenger {
 
     /// Continues under a new member ID, with an empty log. The old log is retained like that of any other
     /// sender, so that peers can still request its messages.
-    fn renew(&mut self, now: Mono, me: MemberId) {
+    fn restart_as_new_member(&mut self, now: Mono, me: MemberId) {
         let old = std::mem::replace(&mut self.me, me);
-        let (end, retained) = self.local.renew();
+        let (end, retained) = self.local.start_new_log();
         if end > 0 {
-            self.remote.adopt(now, old, end, retained, self.settings.log_bytes_max);
+            self.remote.adopt_own_log(now, old, end, retained, self.settings.log_bytes_max);
             self.announcer.schedule(old);
         }
         for (to, link) in std::mem::take(&mut self.links) {
             self.actions.push_back(MessengerAction::Close { to, stream: link.stream });
         }
-        self.ring.renew(me);
+        self.ring.reset_with_id(me);
     }
 
     /// Closes this member's log: [`Messenger::publish`] rejects all messages from now on.
@@ -232,13 +233,16 @@ impl Messenger {
 
     /// Whether pending work needs [`Messenger::tick`] at short intervals.
     fn is_busy(&self) -> bool {
-        let end = self.direct_end();
+        let end = self.log_end_if_direct();
         !self.delivery_acks.is_empty()
             || !self.announcer.is_empty()
             || self.throttled
             || self.links.values().any(|link| link.is_busy(end))
             || self.remote.has_gaps()
-            || self.incoming.values().any(|incoming| incoming.is_pending() || incoming.can_send_topics())
+            || self
+                .incoming
+                .values()
+                .any(|incoming| incoming.has_pending_subscriptions() || incoming.can_send_topics())
     }
 
     /// Runs the timers, and returns the actions for the host. This may deliver messages to `sink`, because
@@ -250,9 +254,9 @@ impl Messenger {
         let since = Mono(now.0.saturating_sub(retention));
         self.remote.expire(since);
         self.local.expire(since);
-        self.reread_stuck(now);
+        self.rewind_stalled_logs(now);
         self.send_remaining_topics();
-        self.tick_block(now);
+        self.tick_relay_topics(now);
         self.tick_links(now);
         self.tick_skipped(now);
         self.tick_gaps(now);
@@ -276,11 +280,14 @@ impl Messenger {
         if self.is_busy() {
             return now + TICK_INTERVAL;
         }
-        let oldest = self.local.oldest().into_iter().chain(self.remote.oldest()).min();
+        let oldest = self.local.oldest_chunk_time().into_iter().chain(self.remote.oldest_chunk_time()).min();
         let retained =
-            oldest.map(|created_at| (created_at + self.settings.retention).min(self.announcer.remind_at));
+            oldest.map(|created_at| (created_at + self.settings.retention).min(self.announcer.reannounce_at));
         let idle = self.links.values().filter_map(Link::idle_at);
-        idle.chain(retained).chain(self.block.due()).min().map_or(Mono::FAR, |at| at.max(now + TICK_INTERVAL))
+        idle.chain(retained)
+            .chain(self.block.next_deadline())
+            .min()
+            .map_or(Mono::FAR, |at| at.max(now + TICK_INTERVAL))
     }
 
     fn send_datagram(&mut self, to: MemberId, datagram: &DatagramMessage) {
@@ -306,7 +313,7 @@ impl Messenger {
             return None;
         }
         let wait = self.delivery_acks.wait(number, self.ring.others().collect(), now + timeout);
-        self.mark();
+        self.send_marks();
         self.flush_skipped();
         self.next_tick_at = Mono::FAR;
         Some(wait)

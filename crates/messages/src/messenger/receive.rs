@@ -13,8 +13,8 @@ use crate::chunk::{Chunk, ChunkMessage, Malformed, Seal, read, topic_hash};
 use crate::context::CONTEXT_TOPIC;
 use crate::frames::{Announced, ChunkHead, DatagramMessage, Head};
 use crate::host::{Delivery, MessengerAction, Sink};
-use crate::incoming::Incoming;
-use crate::skipped::Skipped;
+use crate::incoming::IncomingStream;
+use crate::skipped::SkippedRange;
 
 /// How far a chunk may exceed the maximum payload size. This leaves room for earlier messages in the chunk,
 /// the topic, the sender's name and the authentication tag.
@@ -32,7 +32,7 @@ impl Messenger {
         if Head::decode(frame) != Some(Head::Hello) || from == self.me {
             return Err(Malformed);
         }
-        self.reread(now, from);
+        self.rewind_log(now, from);
         self.streams += 1;
         let incoming = self.incoming.entry(from).or_default();
         let (topics, has_more) = incoming.reopen(now, self.streams, self.topics.turn, self.topics.hashes());
@@ -51,8 +51,8 @@ impl Messenger {
 
     /// Handles the close of an accepted stream.
     pub fn handle_incoming_closed(&mut self, now: Mono, from: MemberId, stream: u64) {
-        if self.incoming.get_mut(&from).is_some_and(|incoming| incoming.end(stream)) {
-            self.reread(now, from);
+        if self.incoming.get_mut(&from).is_some_and(|incoming| incoming.record_stream_closed(stream)) {
+            self.rewind_log(now, from);
             self.repair_tail(now, from);
             let older = self.incoming.remove(&from).map_or(Vec::new(), |incoming| incoming.older);
             // Close the older streams too, so that the peer reconnects. It may have abandoned the newest
@@ -95,12 +95,13 @@ impl Messenger {
                 self.handle_direct(now, (from, name), (kind, number), topic, payload, to.sink);
             }
             Head::Lost { sender, until, mut lost } if sender == from => {
-                let next = self.remote.log(now, sender).next;
+                let next = self.remote.get_or_create(now, sender).next;
                 let is_new = until > 0 && next.is_none_or(|next| next < until);
                 // Deliver the chunks that are buffered before `until` first. The sender's count of lost
                 // messages may not include the gaps between these chunks, so count the missing messages here.
                 // Use the sender's count only if this member has no position in the log yet.
-                while is_new && self.remote.get(sender).is_some_and(|log| log.has_early(until)) {
+                while is_new && self.remote.get(sender).is_some_and(|log| log.has_out_of_order_before(until))
+                {
                     self.skip_gap(sender, to)?;
                     let missing = until.saturating_sub(self.remote.next(sender).unwrap_or(0));
                     lost = next.map_or(lost, |_| missing);
@@ -113,24 +114,24 @@ impl Messenger {
                 }
             }
             Head::Mark { base, until } => {
-                let next = self.remote.log(now, from).next;
+                let next = self.remote.get_or_create(now, from).next;
                 if next.is_none_or(|next| next >= until) {
                     return Ok(None);
                 }
-                if self.incoming.get(&from).is_some_and(Incoming::may_skip_wanted) {
+                if self.incoming.get(&from).is_some_and(IncomingStream::may_skip_wanted) {
                     self.remote.record_gap(now, from, from, until, Duration::ZERO);
                 } else if next.is_some_and(|next| base <= next) {
                     self.advance_to(from, until, to)?;
-                    self.send_held(from);
+                    self.report_position(from);
                 }
             }
             Head::Skipped { sender, base, until, topics, span } => {
                 let topics = topics.map(|topics| topics.into_iter().collect());
-                let skipped = Skipped { base, until, topics, span };
+                let skipped = SkippedRange { base, until, topics, span };
                 self.handle_skipped(from, sender, skipped, to)?;
             }
             Head::Begin { sender, next } => {
-                if self.remote.log(now, sender).begin(next) {
+                if self.remote.get_or_create(now, sender).begin(next) {
                     if let Some(incoming) = self.incoming.get_mut(&sender) {
                         incoming.begin(next);
                     }
@@ -140,14 +141,14 @@ impl Messenger {
             Head::End { sender, next } => {
                 let log = self.remote.get_mut(sender).filter(|log| log.next.unwrap_or(0) == next);
                 if let Some(log) = log {
-                    log.refuse(now, sender == from, self.ring.others().len());
+                    log.record_refusal(now, sender == from, self.ring.others().len());
                 }
             }
             Head::Answered { topic, turn } => {
                 let answered =
                     self.incoming.get_mut(&from).and_then(|incoming| incoming.handle_ack(topic, turn));
                 if let Some(since) = answered {
-                    self.remote.log(now, from).record_replayed(topic, since);
+                    self.remote.get_or_create(now, from).record_replayed(topic, since);
                     self.deliver_held_back(from, topic, since, to)?;
                 }
             }
@@ -200,11 +201,11 @@ impl Messenger {
         if let Some(span) = span {
             let chunk = retained.insert(chunk(sealed.to_vec(), topics.clone()));
             self.mark_relay(from);
-            for (to, span) in self.ring.divide(span) {
+            for (to, span) in self.ring.plan_recipients(span) {
                 self.metrics.chunks_relayed += u64::from(self.forward(now, to, span, chunk));
             }
         }
-        let next = self.remote.log(now, name.sender).record_received(now, name.first);
+        let next = self.remote.get_or_create(now, name.sender).record_received(now, name.first);
         if next >= Some(name.end()) {
             if !is_retained {
                 self.metrics.chunks_received += 1;
@@ -215,7 +216,7 @@ impl Messenger {
         self.metrics.chunks_received += 1;
         // The sender filtered out the messages between `base` and the chunk. Trust that only if the sender
         // knows all of this member's subscriptions; otherwise treat those messages as missing.
-        let may_skip_wanted = self.incoming.get(&from).is_some_and(Incoming::may_skip_wanted);
+        let may_skip_wanted = self.incoming.get(&from).is_some_and(IncomingStream::may_skip_wanted);
         let base = if may_skip_wanted { name.first } else { announced.head.base.min(name.first) };
         let next = next.filter(|next| base <= *next);
         let to = &mut Delivery { now, seal, sink };
@@ -225,14 +226,14 @@ impl Messenger {
         // The messages are no longer borrowed, so an owned buffer need not be copied.
         let chunk = retained.unwrap_or_else(|| chunk(sealed.into_owned(), topics));
         if next.is_none() {
-            return self.buffer_early(from, base, chunk, to);
+            return self.buffer_out_of_order(from, base, chunk, to);
         }
         self.remote.retain(chunk, self.settings.log_bytes_max);
         self.announcer.schedule(name.sender);
         if self.remote.gaps.contains(&name.sender) {
             self.deliver_buffered(name.sender, to)?;
         }
-        self.send_held(name.sender);
+        self.report_position(name.sender);
         Ok(())
     }
 
@@ -261,7 +262,7 @@ impl Messenger {
     }
 
     /// Buffers a chunk that arrived out of order, and starts the repair of the gap.
-    fn buffer_early(
+    fn buffer_out_of_order(
         &mut self,
         from: MemberId,
         base: u64,
@@ -269,7 +270,7 @@ impl Messenger {
         to: &mut Delivery<'_>,
     ) -> Result<(), Malformed> {
         let sender = chunk.name.sender;
-        let is_full = self.remote.put_early(base, chunk);
+        let is_full = self.remote.put_out_of_order(base, chunk);
         self.remote.record_gap(to.now, sender, from, 0, Duration::ZERO);
         if !self.ring.has(sender) {
             self.announcer.schedule(sender);
@@ -288,7 +289,7 @@ impl Messenger {
         let Some(log) = self.remote.get_mut(sender) else { return };
         let incoming = self.incoming.get(&sender);
         let is_due = |number, topic| {
-            log.is_new(number, topic) && incoming.is_none_or(|incoming| !incoming.awaits(topic))
+            log.is_new(number, topic) && incoming.is_none_or(|incoming| !incoming.awaits_topic_ack(topic))
         };
         self.metrics.delivered += self.topics.deliver(messages, next, is_due, sink);
         if let Some(last) = messages.1.last() {
@@ -321,7 +322,7 @@ impl Messenger {
         next: u64,
         to: &mut Delivery<'_>,
     ) -> Result<(), Malformed> {
-        let log = self.remote.log(to.now, sender);
+        let log = self.remote.get_or_create(to.now, sender);
         log.received_at = to.now;
         log.advance_to(next);
         log.retained.record_skipped(to.now, next);
@@ -334,7 +335,7 @@ impl Messenger {
         sender: MemberId,
         to: &mut Delivery<'_>,
     ) -> Result<(), Malformed> {
-        while let Some(chunk) = self.remote.pop_early(sender) {
+        while let Some(chunk) = self.remote.pop_deliverable_chunk(sender) {
             let next = self.remote.next(sender).unwrap_or(0);
             if next >= chunk.name.end() {
                 continue;
@@ -344,15 +345,15 @@ impl Messenger {
             self.deliver_chunk(sender, (name, &messages), next, to.sink);
             self.remote.retain(chunk, self.settings.log_bytes_max);
         }
-        self.remote.progress(to.now, sender);
+        self.remote.record_progress(to.now, sender);
         Ok(())
     }
 
     /// Gives up on a sender's first range of missing messages, reports the loss, and delivers the chunks
     /// buffered after it.
     pub(super) fn skip_gap(&mut self, sender: MemberId, to: &mut Delivery<'_>) -> Result<(), Malformed> {
-        let log = self.remote.log(to.now, sender);
-        let lost = log.skip();
+        let log = self.remote.get_or_create(to.now, sender);
+        let lost = log.skip_gap();
         log.retained.record_skipped(to.now, log.next.unwrap_or(0));
         self.report_lagged(lost);
         self.deliver_buffered(sender, to)
@@ -360,8 +361,8 @@ impl Messenger {
 
     /// Reports this member's position in the log of `sender` to that sender, if it has recently polled for
     /// it.
-    pub(super) fn send_held(&mut self, sender: MemberId) {
-        if self.incoming.get_mut(&sender).is_some_and(Incoming::take_ack) {
+    pub(super) fn report_position(&mut self, sender: MemberId) {
+        if self.incoming.get_mut(&sender).is_some_and(IncomingStream::take_ack) {
             let next = self.remote.next(sender).unwrap_or(0);
             self.send_datagram(sender, &DatagramMessage::Held(vec![(sender, next)]));
         }

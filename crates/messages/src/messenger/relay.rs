@@ -14,7 +14,7 @@ use crate::chunk::{Chunk, Malformed};
 use crate::host::{Delivery, MessengerAction};
 use crate::link::Link;
 use crate::ring::Span;
-use crate::skipped::Skipped;
+use crate::skipped::SkippedRange;
 
 /// Reports of filtered-out messages are batched for this long per member of the cluster, within the range
 /// below. A member then receives at most 1,000 reports a second when all others are sending.
@@ -45,7 +45,7 @@ impl Messenger {
         // must get every chunk.
         let must = !self.settings.interest
             || (chunk.name.sender == self.me && self.is_backup(to))
-            || span.is_some_and(|span| self.ring.exceeds_block(span));
+            || span.is_some_and(|span| self.ring.exceeds_fanout(span));
         let link = self.links.entry(to).or_insert_with(|| Link::new(now));
         let is_sent = link.forward(self.me, chunk, span, must, self.settings.queue_bytes_max);
         if is_sent {
@@ -59,8 +59,9 @@ impl Messenger {
     /// Tells the peers which messages were filtered out for them, once the batching delay has passed. Peers
     /// with a long send queue are told later.
     pub(super) fn tick_skipped(&mut self, now: Mono) {
-        let has_skips = self.links.values().any(Link::has_skips);
-        let at = if has_skips { self.skipped_at.min(now + self.skipped_delay()) } else { Mono::FAR };
+        let has_unreported_skips = self.links.values().any(Link::has_unreported_skips);
+        let at =
+            if has_unreported_skips { self.skipped_at.min(now + self.skipped_delay()) } else { Mono::FAR };
         self.skipped_at = if at <= now { Mono::FAR } else { at };
         if at <= now {
             let free = self.links.iter_mut().filter(|(_, link)| link.has_spare_capacity());
@@ -76,11 +77,14 @@ impl Messenger {
             return;
         }
         let end = self.local.end();
-        for &(to, span) in self.ring.plan().iter() {
+        for &(to, span) in self.ring.own_recipients().iter() {
             let Some(link) = self.links.get_mut(&to) else { continue };
             if link.has_spare_capacity() {
                 // Send even an empty report, because it makes a relay flush its own pending reports.
-                link.skip(self.me, Skipped { base: end, until: end, topics: Some(BTreeSet::new()), span });
+                link.skip(
+                    self.me,
+                    SkippedRange { base: end, until: end, topics: Some(BTreeSet::new()), span },
+                );
                 link.send_skipped();
                 self.wake(to);
             }
@@ -97,7 +101,7 @@ impl Messenger {
         &mut self,
         from: MemberId,
         sender: MemberId,
-        skipped: Skipped,
+        skipped: SkippedRange,
         to: &mut Delivery<'_>,
     ) -> Result<(), Malformed> {
         if sender == self.me {
@@ -105,9 +109,9 @@ impl Messenger {
         }
         if let Some(span) = skipped.span {
             self.mark_relay(from);
-            for (to, span) in self.ring.divide(span) {
+            for (to, span) in self.ring.plan_recipients(span) {
                 if let Some(link) = self.links.get_mut(&to) {
-                    link.skip(sender, Skipped { span, ..skipped.clone() });
+                    link.skip(sender, SkippedRange { span, ..skipped.clone() });
                     if link.has_spare_capacity() {
                         link.send_skipped();
                         self.wake(to);
@@ -115,9 +119,9 @@ impl Messenger {
                 }
             }
         }
-        let Skipped { base, until, topics, .. } = skipped;
+        let SkippedRange { base, until, topics, .. } = skipped;
         let wants = topics.is_none_or(|topics| topics.iter().any(|topic| self.topics.has_hash(*topic)));
-        let next = self.remote.log(to.now, sender).record_received(to.now, base);
+        let next = self.remote.get_or_create(to.now, sender).record_received(to.now, base);
         if next.is_some_and(|next| until <= next) {
             return Ok(());
         }
@@ -131,7 +135,7 @@ impl Messenger {
             self.announcer.schedule(sender);
         }
         self.advance_to(sender, until, to)?;
-        self.send_held(sender);
+        self.report_position(sender);
         Ok(())
     }
 
@@ -142,24 +146,24 @@ impl Messenger {
 
     /// While senders use this member as a relay, keeps them updated on the topics that it and its ring
     /// neighbours subscribe to.
-    pub(super) fn tick_block(&mut self, now: Mono) {
+    pub(super) fn tick_relay_topics(&mut self, now: Mono) {
         let relays = !self.is_direct() && self.incoming.values().any(|incoming| incoming.relays);
         if !relays && self.block.stop() {
-            self.links.values_mut().for_each(|link| link.watched = false);
+            self.links.values_mut().for_each(|link| link.tracks_topics = false);
         }
         if relays {
-            self.watch_block(now);
-            self.send_block_interest(now);
+            self.collect_neighbour_topics(now);
+            self.send_relay_topics(now);
         }
     }
 
     /// Keeps streams to the ring neighbours open to receive their subscriptions, and rebuilds the combined
     /// topic filter when it is due.
-    fn watch_block(&mut self, now: Mono) {
+    fn collect_neighbour_topics(&mut self, now: Mono) {
         let near = self.ring.neighbours();
-        self.links.iter_mut().for_each(|(id, link)| link.watched = near.contains(id));
+        self.links.iter_mut().for_each(|(id, link)| link.tracks_topics = near.contains(id));
         for id in &near {
-            self.links.entry(*id).or_insert_with(|| Link::new(now)).watched = true;
+            self.links.entry(*id).or_insert_with(|| Link::new(now)).tracks_topics = true;
         }
         let links = || near.iter().filter_map(|id| self.links.get(id));
         if self.block.is_stale(now, links().all(|link| link.was_open)) {
@@ -170,13 +174,13 @@ impl Messenger {
         }
     }
 
-    fn send_block_interest(&mut self, now: Mono) {
+    fn send_relay_topics(&mut self, now: Mono) {
         if !self.block.built {
             return;
         }
         let changed = self.block.take_updates(now);
         for (&from, incoming) in self.incoming.iter_mut().filter(|(_, incoming)| incoming.relays) {
-            if incoming.send_block_interest(|| self.block.full_update(), &changed) {
+            if incoming.send_relay_topics(|| self.block.full_update(), &changed) {
                 self.actions.push_back(MessengerAction::WriteReverse(from));
             }
         }

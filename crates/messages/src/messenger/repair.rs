@@ -10,7 +10,7 @@ use hearsay_proto::member::MemberId;
 
 use super::{Messenger, SENDER_GRACE_DELAY};
 use crate::chunk::Malformed;
-use crate::frames::{ALL_SENDERS, DatagramMessage, HELD_MAX, Head};
+use crate::frames::{ALL_SENDERS, DatagramMessage, Head, POSITIONS_PER_DATAGRAM_MAX};
 use crate::host::{Delivery, MessengerAction};
 use crate::incoming::SILENCE_TIMEOUT;
 use crate::link::Link;
@@ -41,14 +41,17 @@ impl Messenger {
     /// Whether this member's log has grown within the last `age`.
     fn has_grown_within(&self, now: Mono, age: Duration) -> bool {
         let started_at = Mono(now.0.saturating_sub(u64::try_from(age.as_nanos()).unwrap_or(u64::MAX)));
-        self.local.retained.first_since(started_at) < self.local.end()
+        self.local.retained.first_number_since(started_at) < self.local.end()
     }
 
     /// Whether this member's log grew within the last `age`, but so long ago that its announcements have
     /// stopped or soon will. No other member may know of it.
     fn has_unannounced_tail(&self, now: Mono, age: Duration) -> bool {
         self.has_grown_within(now, age)
-            && self.local.newest().is_none_or(|created_at| created_at + self.settings.retention / 2 <= now)
+            && self
+                .local
+                .newest_chunk_time()
+                .is_none_or(|created_at| created_at + self.settings.retention / 2 <= now)
     }
 
     /// Repeats the announcements of log positions to members that recently joined or returned.
@@ -78,12 +81,13 @@ impl Messenger {
         let has_own = !self.is_direct() && !self.local.retained.is_empty();
         let own = has_own.then(|| (self.me, self.local.end()));
         // Start at a random log, so that different members cover different logs if not all fit one datagram.
-        let all = self.remote.from(MemberId(self.rng.u64()));
+        let all = self.remote.iter_from(MemberId(self.rng.u64()));
         // Include logs whose chunks expired recently, so that the recipient can report the loss. Include the
         // logs of live senders too, because these may have died unnoticed.
         let recent = all.filter(|(id, log)| *id != to && log.is_recent(now, self.settings.retention * 2));
         let theirs = recent.filter_map(|(id, log)| Some((id, log.next?)));
-        let held: Vec<(MemberId, u64)> = own.into_iter().chain(theirs).take(HELD_MAX).collect();
+        let held: Vec<(MemberId, u64)> =
+            own.into_iter().chain(theirs).take(POSITIONS_PER_DATAGRAM_MAX).collect();
         if !held.is_empty() {
             self.send_datagram(to, &DatagramMessage::Held(held));
         }
@@ -95,10 +99,10 @@ impl Messenger {
         let recent_window = self.settings.retention * 2;
         let is_old = |log: &RemoteLog| !log.is_recent(now, recent_window) && log.is_recent(now, age);
         let mut old: Vec<_> =
-            self.remote.from(MemberId::NONE).filter(|(id, log)| *id != to && is_old(log)).collect();
+            self.remote.iter_from(MemberId::NONE).filter(|(id, log)| *id != to && is_old(log)).collect();
         old.sort_unstable_by_key(|(_, log)| Reverse(log.received_at));
         let ends = old.into_iter().filter_map(|(id, log)| Some((id, log.next?)));
-        let held: Vec<(MemberId, u64)> = ends.take(HELD_MAX).collect();
+        let held: Vec<(MemberId, u64)> = ends.take(POSITIONS_PER_DATAGRAM_MAX).collect();
         if !held.is_empty() {
             self.send_datagram(to, &DatagramMessage::Held(held));
         }
@@ -107,9 +111,10 @@ impl Messenger {
     /// Sends two peers this member's positions in the logs that have grown, so that they can detect missing
     /// messages.
     pub(super) fn tick_announcements(&mut self, now: Mono) {
-        let retained = self.remote.from(MemberId::NONE).filter(|(_, log)| log.has_chunks()).map(|(id, _)| id);
+        let retained =
+            self.remote.iter_from(MemberId::NONE).filter(|(_, log)| log.has_chunks()).map(|(id, _)| id);
         let own = (!self.local.retained.is_empty()).then_some(self.me);
-        let senders = self.announcer.due(now, retained.chain(own));
+        let senders = self.announcer.take_due_senders(now, retained.chain(own));
         if senders.is_empty() {
             return;
         }
@@ -120,11 +125,11 @@ impl Messenger {
             Some((id, if self.ring.has(id) { log.next? } else { log.end()? }))
         };
         let mut held: Vec<(MemberId, u64)> = senders.into_iter().filter_map(end).collect();
-        if self.announcer.has(self.me) {
-            held.truncate(HELD_MAX - 1);
+        if self.announcer.is_scheduled(self.me) {
+            held.truncate(POSITIONS_PER_DATAGRAM_MAX - 1);
             held.push((self.me, self.local.end()));
         }
-        for to in self.announcer.targets(&self.ring, &mut self.rng) {
+        for to in self.announcer.choose_recipients(&self.ring, &mut self.rng) {
             self.send_datagram(to, &DatagramMessage::Held(held.clone()));
         }
     }
@@ -137,10 +142,10 @@ impl Messenger {
             Some(DatagramMessage::Held(logs))
                 if self.remote.next(from).is_some() || self.left.contains(&from) =>
             {
-                return self.handle_held_after_leave(now, from, &logs);
+                return self.handle_positions_after_leave(now, from, &logs);
             }
             Some(DatagramMessage::AskHeld) if self.remote.next(from).is_some() => {
-                return self.send_held_after_leave(from, source);
+                return self.report_position_after_leave(from, source);
             }
             _ => {
                 self.metrics.notes_dropped += 1;
@@ -149,7 +154,8 @@ impl Messenger {
         };
         match datagram {
             DatagramMessage::Held(logs) => {
-                logs.into_iter().for_each(|(sender, next)| self.handle_held(now, from, sender, next));
+                logs.into_iter()
+                    .for_each(|(sender, next)| self.handle_peer_position(now, from, sender, next));
             }
             DatagramMessage::AskHeld => {
                 let next = self.remote.next(from).unwrap_or(0);
@@ -165,17 +171,19 @@ impl Messenger {
                 let own = self.has_unannounced_tail(now, age);
                 self.send_catch_up(now, CatchUp { to: from, age, own, others: true, wants_reply: false });
             }
-            DatagramMessage::Repeat { sender, next, .. } => self.handle_repeat(now, from, sender, next),
+            DatagramMessage::Repeat { sender, next, .. } => {
+                self.handle_retransmit_request(now, from, sender, next)
+            }
         }
     }
 
     /// Handles log positions from a member that has already left. Only the end of that member's own log is
     /// used, to detect whether its last broadcasts are missing.
-    fn handle_held_after_leave(&mut self, now: Mono, from: MemberId, logs: &[(MemberId, u64)]) {
+    fn handle_positions_after_leave(&mut self, now: Mono, from: MemberId, logs: &[(MemberId, u64)]) {
         let last = logs.iter().find(|(sender, _)| *sender == from).map(|(_, next)| *next);
         if let Some(last) = last.filter(|last| self.remote.next(from).unwrap_or(0) < *last) {
             if self.left.contains(&from) {
-                self.remote.log(now, from).record_final_end(last);
+                self.remote.get_or_create(now, from).record_final_end(last);
             }
             self.remote.record_gap(now, from, from, last, SENDER_GRACE_DELAY);
         }
@@ -184,13 +192,13 @@ impl Messenger {
     /// Reports this member's position in the log of a member that has left, but is still waiting for a
     /// broadcast's delivery. Responds to the datagram's source address, because that member is no longer in
     /// the member list.
-    fn send_held_after_leave(&mut self, from: MemberId, to: SocketAddr) {
+    fn report_position_after_leave(&mut self, from: MemberId, to: SocketAddr) {
         let held = DatagramMessage::Held(vec![(from, self.remote.next(from).unwrap_or(0))]);
         self.metrics.notes_sent += 1;
         self.actions.push_back(MessengerAction::Send { to, message: held.encode() });
     }
 
-    fn handle_held(&mut self, now: Mono, from: MemberId, sender: MemberId, next: u64) {
+    fn handle_peer_position(&mut self, now: Mono, from: MemberId, sender: MemberId, next: u64) {
         if sender == self.me {
             let link = self.links.get(&from);
             let has_missed = |number| link.is_some_and(|link| link.queue.has_missed(number));
@@ -198,13 +206,13 @@ impl Messenger {
             return;
         }
         let is_streaming = self.is_streaming_from(now, sender);
-        let log = self.remote.log(now, sender);
+        let log = self.remote.get_or_create(now, sender);
         // Require recent data of the log itself, because unrelated frames can keep a stream active for
         // minutes.
         if is_streaming && self.ring.has(sender) && log.is_recent(now, SILENCE_TIMEOUT) {
             // The sender will deliver the rest itself, unless it leaves or its stream breaks first.
             if sender == from {
-                log.record_advertised(next);
+                log.record_advertised_end(next);
             } else if log.next.is_some() {
                 log.deferred_end = log.deferred_end.max(next);
             }
@@ -227,15 +235,21 @@ impl Messenger {
     /// Called when the log's sender is gone or its stream has closed.
     pub(super) fn repair_tail(&mut self, now: Mono, sender: MemberId) {
         let Some(log) = self.remote.get_mut(sender) else { return };
-        log.record_advertised(log.deferred_end);
-        if log.missing() > 0 {
+        log.record_advertised_end(log.deferred_end);
+        if log.missing_count() > 0 {
             self.remote.record_gap(now, sender, sender, 0, SENDER_GRACE_DELAY);
         }
     }
 
     /// Handles a peer's request to retransmit the log of `sender`, which may be this member, from number
     /// `next` on. `next` is `None` if the peer has no position in that log yet.
-    pub(super) fn handle_repeat(&mut self, now: Mono, to: MemberId, sender: MemberId, next: Option<u64>) {
+    pub(super) fn handle_retransmit_request(
+        &mut self,
+        now: Mono,
+        to: MemberId,
+        sender: MemberId,
+        next: Option<u64>,
+    ) {
         let theirs = self.remote.get(sender).filter(|log| sender != self.me && log.next.is_some());
         if self.links.get(&to).is_some_and(Link::is_behind) || theirs.is_none() && sender != self.me {
             return;
@@ -250,7 +264,8 @@ impl Messenger {
             // seconds stale, and the messages of those seconds would be lost.
             let Some(started_at) = link.started_at(sender) else { return self.wake(to) };
             if theirs.is_none_or(|log| log.whole) || self.started_at <= started_at {
-                first = theirs.map_or(&self.local.retained, |log| &log.retained).first_since(started_at);
+                first =
+                    theirs.map_or(&self.local.retained, |log| &log.retained).first_number_since(started_at);
                 link.queue.push_frame(Head::Begin { sender, next: first }.encode());
             }
         }
@@ -272,8 +287,12 @@ impl Messenger {
             let is_new = self.remote.gap_since(*id).is_some_and(|since| since + LEFT_STREAM_TIMEOUT > now);
             is_new && !self.ring.has(*id) && self.is_streaming_from(now, *id)
         };
-        let due: Vec<MemberId> =
-            self.remote.due_gaps(now).filter(|id| !may_still_arrive(id)).take(HELD_MAX).collect();
+        let due: Vec<MemberId> = self
+            .remote
+            .due_gaps(now)
+            .filter(|id| !may_still_arrive(id))
+            .take(POSITIONS_PER_DATAGRAM_MAX)
+            .collect();
         for sender in due {
             if let Some((to, next)) = self.remote.request_repair(now, sender, &self.ring) {
                 self.metrics.asked += 1;
@@ -285,18 +304,18 @@ impl Messenger {
     /// Gives up on missing messages that no peer has supplied in time, and delivers the chunks buffered after
     /// them.
     pub(super) fn skip_gaps(&mut self, to: &mut Delivery<'_>) {
-        let (whole, over) = self.remote.settled(to.now, self.settings.retention, &self.ring);
+        let (whole, over) = self.remote.gaps_to_close(to.now, self.settings.retention, &self.ring);
         let followed: Vec<_> = whole.into_iter().map(|sender| self.deliver_buffered(sender, to)).collect();
-        let skipped = over.into_iter().map(|sender| self.give_up(sender, to));
+        let skipped = over.into_iter().map(|sender| self.skip_unrepairable_gaps(sender, to));
         let failed = followed.into_iter().chain(skipped).filter(Result::is_err).count();
         self.metrics.notes_dropped += failed as u64;
     }
 
     /// Skips the first gap in a sender's log, and all later gaps that no member can fill any more.
-    fn give_up(&mut self, sender: MemberId, to: &mut Delivery<'_>) -> Result<(), Malformed> {
+    fn skip_unrepairable_gaps(&mut self, sender: MemberId, to: &mut Delivery<'_>) -> Result<(), Malformed> {
         // If no peer could tell where to start reading, start at 0, so that all messages that never arrived
         // count as lost.
-        self.remote.log(to.now, sender).advance_to(0);
+        self.remote.get_or_create(to.now, sender).advance_to(0);
         loop {
             self.skip_gap(sender, to)?;
             // Messages missing before a chunk are older than the chunk, so no member retains them longer.

@@ -39,7 +39,7 @@ impl Messenger {
         (payload, context): (&[u8], &[u8]),
         seal: &dyn Seal,
     ) -> Result<Published, CallError> {
-        self.check(topic, payload)?;
+        self.check_message(topic, payload)?;
         Ok(self.append(now, topic, (payload, context), seal))
     }
 
@@ -59,7 +59,7 @@ impl Messenger {
         Published { number, backlogged: self.backlogged, full }
     }
 
-    pub(super) fn check(&self, topic: &str, payload: &[u8]) -> Result<(), CallError> {
+    pub(super) fn check_message(&self, topic: &str, payload: &[u8]) -> Result<(), CallError> {
         check_topic(topic)?;
         self.check_payload(payload)?;
         if self.closed { Err(CallError::Left) } else { Ok(()) }
@@ -82,21 +82,21 @@ impl Messenger {
             for id in self.ring.others().collect::<Vec<_>>() {
                 let (is_backup, bytes_max) = (self.is_backup(id), self.settings.queue_bytes_max);
                 let link = self.links.entry(id).or_insert_with(|| Link::new(now));
-                if link.offer(self.me, &chunk, is_backup, bytes_max) {
+                if link.queue_own_chunk(self.me, &chunk, is_backup, bytes_max) {
                     self.wake(id);
                 } else {
                     self.metrics.chunks_skipped += 1;
                 }
             }
         } else {
-            for (id, span) in self.ring.plan().iter() {
+            for (id, span) in self.ring.own_recipients().iter() {
                 self.forward(now, *id, *span, &chunk);
             }
         }
         if !self.delivery_acks.is_empty() {
             // A caller is waiting in [`Messenger::wait_for_delivery`]. Report filtered-out chunks
             // immediately, because peers cannot acknowledge them before that.
-            self.mark();
+            self.send_marks();
             self.flush_skipped();
         }
         self.update_backlog();
@@ -155,7 +155,7 @@ impl Messenger {
             return Err(CallError::TooMany { what: "bytes queued for a member", max });
         }
         let head = Head::Direct { name: &self.name, kind, number, topic, payload }.encode();
-        link.queue.direct(head, until, (kind == REQUEST).then_some(number));
+        link.queue.push_direct(head, until, (kind == REQUEST).then_some(number));
         self.metrics.directs_sent += 1;
         self.wake(to);
         Ok(())
@@ -184,7 +184,7 @@ impl Messenger {
             self.urgent |= !std::mem::replace(&mut self.throttled, true);
             return None;
         }
-        let frame = link.next(now, self.me)?;
+        let frame = link.next_frame(now, self.me)?;
         self.bucket.left -= frame.len() as f64;
         self.metrics.bytes_sent += frame.len() as u64;
         if self.backlogged {

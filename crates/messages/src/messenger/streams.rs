@@ -13,7 +13,7 @@ use crate::subscriptions::TOPICS_MAX;
 impl Messenger {
     /// The end of this member's log; `None` if the cluster uses relays. A stream is opened to each peer that
     /// is behind this position, even if the messages were evicted, so that the peer learns how many it lost.
-    pub(super) fn direct_end(&self) -> Option<u64> {
+    pub(super) fn log_end_if_direct(&self) -> Option<u64> {
         self.is_direct().then(|| self.local.end())
     }
 
@@ -22,9 +22,9 @@ impl Messenger {
     pub(super) fn tick_links(&mut self, now: Mono) {
         let is_freed = self.throttled && self.bucket.fill(now) >= 0.0;
         self.throttled &= !is_freed;
-        let (end, mut wake) = (self.direct_end(), Vec::new());
+        let (end, mut wake) = (self.log_end_if_direct(), Vec::new());
         for (&id, link) in &mut self.links {
-            match link.due(now, self.me, end) {
+            match link.due_stream_action(now, self.me, end) {
                 Some(StreamAction::Open) => {
                     let Some(peer) = self.ring.get(id) else { continue };
                     self.streams += 1;
@@ -39,13 +39,13 @@ impl Messenger {
             }
         }
         wake.into_iter().for_each(|id| self.wake(id));
-        self.mark();
+        self.send_marks();
     }
 
     /// Sends a MARK frame to each peer whose latest chunks were filtered out, so that the peer can advance
     /// its position past them.
-    pub(super) fn mark(&mut self) {
-        let marked = self.links.iter_mut().filter_map(|(id, link)| link.mark().then_some(*id));
+    pub(super) fn send_marks(&mut self) {
+        let marked = self.links.iter_mut().filter_map(|(id, link)| link.send_mark().then_some(*id));
         marked.collect::<Vec<_>>().into_iter().for_each(|id| self.wake(id));
     }
 
@@ -70,14 +70,14 @@ impl Messenger {
             return Err(Malformed);
         }
         let started_at = link.open(now, uptime_ms, next, topics);
-        if link.watched {
+        if link.tracks_topics {
             self.urgent |= self.block.add(&link.peer_topics.topics().collect::<Vec<_>>());
             self.block.schedule_rebuild(now);
         }
         let from = link.resume(self.me, &self.local, next, started_at, direct, is_backup);
         self.backfill(to, Some(from));
         let deferred = self.links.get_mut(&to).map(Link::take_deferred_repairs).unwrap_or_default();
-        deferred.into_iter().for_each(|sender| self.handle_repeat(now, to, sender, None));
+        deferred.into_iter().for_each(|sender| self.handle_retransmit_request(now, to, sender, None));
         self.wake(to);
         self.update_backlog();
         Ok(())
@@ -112,7 +112,7 @@ impl Messenger {
         link.used_at = now;
         match head {
             Head::Topics(topics) => {
-                self.urgent |= link.watched && self.block.add(&topics);
+                self.urgent |= link.tracks_topics && self.block.add(&topics);
                 link.subscribe_many(topics)
             }
             Head::Topic { wanted: false, topic, .. } => {
@@ -121,7 +121,7 @@ impl Messenger {
                 Ok(())
             }
             Head::Topic { wanted: true, topic, turn, since } => {
-                self.urgent |= link.watched && self.block.add(&[topic]);
+                self.urgent |= link.tracks_topics && self.block.add(&[topic]);
                 let max = self.settings.queue_bytes_max;
                 link.subscribe(self.me, (topic, turn, since), &self.local.retained, max)?;
                 self.wake(from);

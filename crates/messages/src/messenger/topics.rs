@@ -51,18 +51,22 @@ impl Messenger {
     /// Rewinds the log of `from` to where the unacknowledged subscriptions began, so that their messages are
     /// still delivered (`M10`). Called when the sender's stream closes or goes silent, and so will not replay
     /// them.
-    pub(super) fn reread(&mut self, now: Mono, from: MemberId) {
-        let pending = self.incoming.get_mut(&from).map(|incoming| incoming.give_up()).unwrap_or_default();
+    pub(super) fn rewind_log(&mut self, now: Mono, from: MemberId) {
+        let pending = self
+            .incoming
+            .get_mut(&from)
+            .map(|incoming| incoming.abandon_pending_subscriptions())
+            .unwrap_or_default();
         if !pending.is_empty() {
-            self.remote.reread(now, from, pending);
+            self.remote.rewind_log(now, from, pending);
         }
     }
 
-    /// Calls [`Messenger::reread`] for each sender whose stream went silent while subscriptions were waiting
-    /// for an ack.
-    pub(super) fn reread_stuck(&mut self, now: Mono) {
+    /// Calls [`Messenger::rewind_log`] for each sender whose stream went silent while subscriptions were
+    /// waiting for an ack.
+    pub(super) fn rewind_stalled_logs(&mut self, now: Mono) {
         let stuck =
             self.incoming.iter_mut().filter_map(|(id, incoming)| incoming.is_stalled(now).then_some(*id));
-        stuck.collect::<Vec<_>>().into_iter().for_each(|id| self.reread(now, id));
+        stuck.collect::<Vec<_>>().into_iter().for_each(|id| self.rewind_log(now, id));
     }
 }
