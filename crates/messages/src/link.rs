@@ -10,25 +10,25 @@ use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
 use crate::chunk::{Chunk, Malformed};
-use crate::frames::{self, HELD_MAX, Head};
-use crate::log::{LocalLog, Retained};
+use crate::frames::{self, Head, POSITIONS_PER_DATAGRAM_MAX};
+use crate::log::{LocalLog, RetainedChunks};
 use crate::peer_topics::PeerTopics;
-use crate::queue::{Frame, Queue, QueuedChunk};
+use crate::queue::{Frame, QueuedChunk, SendQueue};
 use crate::ring::Span;
-use crate::skipped::Skipped;
+use crate::skipped::SkippedRange;
 use crate::subscriptions::TOPICS_MAX;
 
-/// A peer with more queued bytes than this gets no retransmissions. With this many bytes or frames queued, it
-/// gets no SKIPPED frames.
-const BUSY_BYTES: usize = 1 << 20;
-const FRAMES_MAX: usize = 1_024;
+/// A peer with more queued bytes than this counts as overloaded, and gets no retransmissions. Reports of
+/// filtered-out messages are postponed while either this limit or the frame limit below is reached.
+const BUSY_QUEUE_BYTES: usize = 1 << 20;
+const BUSY_QUEUE_FRAMES: usize = 1_024;
 /// Maximum bytes per retransmission. A peer that lacks more sends another request.
 const RETRANSMIT_BYTES_MAX: usize = 8 << 20;
 /// Maximum subscription acks that may be queued for a peer.
 const QUEUED_ACKS_MAX: usize = 8_192;
 /// Time without a frame after which the sender closes a stream.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(50);
-/// Delays before reconnecting after a failure.
+/// Backoff before a stream is reopened after a failed connection attempt.
 const RECONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,20 +37,22 @@ enum State {
     Closed { retry_at: Mono, failures: u32 },
     /// The host is connecting.
     Opening { since: Mono, failures: u32 },
-    /// The peer has sent WELCOME.
+    /// The peer has responded to the handshake, and frames can be written.
     Open,
 }
 
-/// The last retransmission of a log. Its chunks are not sent again if the peer repeats the request.
+/// Remembers the last retransmission of a log, so that the same chunks are not sent again if the peer repeats
+/// its request.
 struct Retransmission {
     /// The first number requested, and the number up to which all available chunks were sent.
     next: u64,
     until: u64,
-    /// How many chunks had arrived out of order by then.
+    /// How many chunks this member had received out of order at that time. If the count has changed, it may
+    /// have new chunks within the range.
     late: u64,
 }
 
-/// An action that is due for a stream.
+/// What the host must do with the outgoing stream to a peer.
 pub enum StreamAction {
     Open,
     Close,
@@ -58,44 +60,47 @@ pub enum StreamAction {
 
 pub struct Link {
     state: State,
-    /// Number of the newest stream. The host's reports about earlier ones are ignored.
+    /// ID of the newest stream to the peer. Events that the host reports for earlier streams are ignored.
     pub stream: u64,
     /// Whether the host has been notified of queued frames.
     pub ready: bool,
     pub used_at: Mono,
-    pub queue: Queue,
+    pub queue: SendQueue,
     /// Bytes of this member's chunks that were published while no stream was open. They are queued when one
     /// opens.
     unsent: usize,
     pub peer_topics: PeerTopics,
     /// While no stream is open: the number up to which the peer is known to have this member's log.
     synced: u64,
-    /// The end of the log at a time when the peer had all of it and no chunk was retained. If the log has not
-    /// grown since, a broken stream is not reopened.
+    /// The end of this member's log at a time when the peer had all of it and every chunk had expired. If the
+    /// log has not grown since, the peer needs nothing, so a broken stream is not reopened.
     settled: u64,
-    /// In direct mode with an open stream: the number up to which the peer has been sent all messages that it
-    /// wants.
+    /// The peer has been sent every message before this number that it subscribes to. `None` while no stream
+    /// is open, or if the cluster is so large that broadcasts are relayed.
     base: Option<u64>,
-    /// The number up to which this member's chunks were sent or skipped.
+    /// Every message of this member before this number was either sent to the peer or filtered out.
     passed: u64,
-    /// The number up to which the peer has been notified of that.
+    /// The peer has been told about every message before this number. Messages from here to `passed` were
+    /// filtered out and are not reported yet.
     marked: u64,
-    /// The first number of this member's log that may have been skipped for the peer.
+    /// The number of this member's first message that may have been filtered out for the peer.
     skipped: Option<u64>,
-    /// Holds the value of `skipped` during a backfill, to restore it if the stream breaks.
-    filling: Option<u64>,
-    /// For each sender, the skipped messages that are not yet reported to the peer.
-    skips: BTreeMap<MemberId, Skipped>,
-    /// The last retransmission on this stream, by the sender of the log.
+    /// Saves `skipped` while filtered-out chunks are resent to a new backup replica, so that it can be
+    /// restored if the stream breaks.
+    skipped_before_backfill: Option<u64>,
+    /// For each sender, the messages that were filtered out for the peer and are not yet reported to it.
+    skips: BTreeMap<MemberId, SkippedRange>,
+    /// The last retransmission to the peer on this stream, keyed by the member whose log was retransmitted.
     repeated: BTreeMap<MemberId, Retransmission>,
-    /// Whether the stream is kept open to receive the peer's topics.
-    pub watched: bool,
+    /// Whether the stream stays open even when idle, because this member relays to the peer and must track
+    /// its subscriptions.
+    pub tracks_topics: bool,
     /// Whether a stream to the peer has ever been open, so that its topics are known.
     pub was_open: bool,
-    /// A lower bound on the peer's start time, from its WELCOME.
+    /// The earliest time at which the peer may have started, computed from the uptime in its handshake.
     started_at: Option<Mono>,
-    /// Senders whose log the peer has requested without a start number. The response waits until `started_at`
-    /// is known.
+    /// Senders whose logs the peer wants retransmitted from its own start time on. These requests are
+    /// deferred until `started_at` is known.
     deferred_repairs: BTreeSet<MemberId>,
 }
 
@@ -106,7 +111,7 @@ impl Link {
             stream: 0,
             ready: false,
             used_at: now,
-            queue: Queue::default(),
+            queue: SendQueue::default(),
             unsent: 0,
             peer_topics: PeerTopics::default(),
             synced: 0,
@@ -115,10 +120,10 @@ impl Link {
             passed: 0,
             marked: 0,
             skipped: Some(0),
-            filling: None,
+            skipped_before_backfill: None,
             skips: BTreeMap::new(),
             repeated: BTreeMap::new(),
-            watched: false,
+            tracks_topics: false,
             was_open: false,
             started_at: None,
             deferred_repairs: BTreeSet::new(),
@@ -129,7 +134,7 @@ impl Link {
         self.state == State::Open
     }
 
-    /// The stream that is open or being opened.
+    /// The ID of the stream that is open or being opened, if any.
     pub fn live_stream(&self) -> Option<u64> {
         (!matches!(self.state, State::Closed { .. })).then_some(self.stream)
     }
@@ -139,8 +144,8 @@ impl Link {
         self.is_open().then(|| self.used_at + IDLE_TIMEOUT)
     }
 
-    /// Whether the link has pending work that needs a tick. `end` is the end of this member's log in direct
-    /// mode, and `None` otherwise.
+    /// Whether a stream must be opened, or filtered-out messages must be reported, so that a tick is needed.
+    /// `end` is the end of this member's log, or `None` if broadcasts are relayed.
     pub fn is_busy(&self, end: Option<u64>) -> bool {
         self.passed > self.marked || self.wants_stream(end) || !self.skips.is_empty()
     }
@@ -150,17 +155,17 @@ impl Link {
             && (!self.queue.is_empty()
                 || !self.skips.is_empty()
                 || !self.deferred_repairs.is_empty()
-                || self.watched
+                || self.tracks_topics
                 || end.is_some_and(|end| self.synced < end))
     }
 
     /// Whether frames are queued that a leaving member should still write.
-    pub fn has_unwritten(&self) -> bool {
-        self.queue.has_directs() || self.is_open() && !self.queue.is_empty()
+    pub fn has_unwritten_frames(&self) -> bool {
+        self.queue.has_direct_messages() || self.is_open() && !self.queue.is_empty()
     }
 
-    /// Called when frames are queued. Returns `Some(true)` if the host must be notified, and `Some(false)` if
-    /// a stream must be opened immediately.
+    /// Decides how newly queued frames get written. Returns `Some(true)` if the host must be told to write
+    /// them, `Some(false)` if a stream must be opened immediately, and `None` if nothing needs doing now.
     pub fn wake(&mut self) -> Option<bool> {
         match self.state {
             State::Open => (!std::mem::replace(&mut self.ready, true)).then_some(true),
@@ -170,7 +175,7 @@ impl Link {
     }
 
     /// Checks whether a stream must be opened, or closes an idle one. Returns the action for the host.
-    pub fn due(&mut self, now: Mono, me: MemberId, end: Option<u64>) -> Option<StreamAction> {
+    pub fn due_stream_action(&mut self, now: Mono, me: MemberId, end: Option<u64>) -> Option<StreamAction> {
         match self.state {
             State::Closed { retry_at, .. } if retry_at <= now && self.wants_stream(end) => {
                 Some(StreamAction::Open)
@@ -179,7 +184,7 @@ impl Link {
                 if self.queue.is_empty()
                     && self.passed <= self.marked
                     && self.skips.is_empty()
-                    && !self.watched
+                    && !self.tracks_topics
                     && self.used_at + IDLE_TIMEOUT <= now =>
             {
                 self.close(me, 0, now);
@@ -197,18 +202,19 @@ impl Link {
         }
     }
 
-    /// Handles the peer's WELCOME, with its uptime `uptime_ms`, its position `next` in this member's log, and
-    /// its subscriptions. Returns a lower bound on the peer's start time.
+    /// Marks the stream as open after the peer's handshake response, which holds its uptime, its position
+    /// `next` in this member's log, and its subscriptions. Returns the earliest time at which the peer may
+    /// have started.
     pub fn open(&mut self, now: Mono, uptime_ms: u64, next: Option<u64>, topics: Vec<u32>) -> Mono {
-        // The WELCOME may have been sent seconds ago. Counting back from the start of the connect errs
-        // towards an earlier start, so no message is missed.
+        // The peer may have measured its uptime seconds ago. Subtracting it from the time of dialing errs
+        // towards an earlier start, so the peer misses no message.
         let dialed_at = if let State::Opening { since, .. } = self.state { since } else { now };
         let started_at = Mono(dialed_at.0.saturating_sub(uptime_ms.saturating_mul(1_000_000)));
         (self.state, self.used_at, self.unsent) = (State::Open, now, 0);
-        // The receiver lacks messages from before it subscribed to their topic. After a reconnect, the time
-        // of that subscription is unknown.
+        // The peer lacks a topic's messages from before it subscribed. After a reconnect, the time of a new
+        // subscription is unknown, so assume the latest: the peer's current position.
         let since = if std::mem::replace(&mut self.was_open, true) { next.unwrap_or(0) } else { 0 };
-        self.peer_topics.renew(topics, since);
+        self.peer_topics.replace_topics(topics, since);
         self.started_at = self.started_at.max(Some(started_at));
         started_at
     }
@@ -225,28 +231,32 @@ impl Link {
         is_backup: bool,
     ) -> u64 {
         if direct {
-            self.queue.remove_own(me);
+            self.queue.remove_own_chunks(me);
         }
         let end = local.end();
-        let until = self.queue.first_own(me).unwrap_or(end);
-        let from = next.unwrap_or_else(|| local.retained.first_since(started_at)).min(end);
+        let until = self.queue.first_own_message(me).unwrap_or(end);
+        let from = next.unwrap_or_else(|| local.retained.first_number_since(started_at)).min(end);
         self.queue.resume_at(from);
         if from == end && local.retained.is_empty() {
             self.settled = end;
         }
         if next.is_none() {
-            // The peer starts reading here, so nothing has been skipped for it.
+            // The peer is new to this log and starts reading here, so no message was filtered out for it.
             self.skipped = None;
         }
         let retained = local.retained.iter().next().map_or(end, |chunk| chunk.name.first);
         if from < retained {
-            // These messages are no longer retained, because of their age or the size limit.
-            self.queue.lose(from, retained, if self.peer_topics.len() == 0 { 0 } else { retained - from });
+            // The peer needs messages that were already evicted, so report them as lost.
+            self.queue.record_lost(
+                from,
+                retained,
+                if self.peer_topics.len() == 0 { 0 } else { retained - from },
+            );
         }
         let (mut base, mut missing) = (from.max(retained), Vec::new());
         for chunk in local.retained.since(from).filter(|chunk| chunk.name.first < until) {
             if !direct || is_backup || self.peer_topics.has_any(&chunk.topics) {
-                missing.push(QueuedChunk::plain(chunk, base));
+                missing.push(QueuedChunk::new(chunk, base));
                 base = chunk.name.end();
             } else {
                 self.skipped.get_or_insert(chunk.name.first);
@@ -258,7 +268,8 @@ impl Link {
         from
     }
 
-    /// Takes the senders whose logs the peer requested before the stream was open.
+    /// Takes the retransmission requests that the peer made before the stream was open. Each is identified by
+    /// the sender of the requested log.
     pub fn take_deferred_repairs(&mut self) -> BTreeSet<MemberId> {
         std::mem::take(&mut self.deferred_repairs)
     }
@@ -279,26 +290,26 @@ impl Link {
     fn close(&mut self, me: MemberId, failures: u32, retry_at: Mono) {
         (self.state, self.unsent) = (State::Closed { retry_at, failures }, 0);
         self.queue.lost = None;
-        self.queue.remove_own(me);
+        self.queue.remove_own_chunks(me);
         self.peer_topics.block = None;
         (self.base, self.synced) = (None, self.settled);
         self.repeated.clear();
         self.skips.remove(&me);
-        self.skipped = self.filling.take().or(self.skipped);
+        self.skipped = self.skipped_before_backfill.take().or(self.skipped);
     }
 
-    /// Called when the cluster switches between direct and relayed broadcasts. `base` only applies to direct
-    /// ones.
-    pub fn forget_base(&mut self) {
+    /// Resets the tracking of filtered-out messages when the cluster switches between direct and relayed
+    /// broadcasts, because the two modes report them differently.
+    pub fn reset_skip_tracking(&mut self) {
         (self.base, self.marked) = (None, self.passed);
     }
 
     /// The next frame to write.
-    pub fn next(&mut self, now: Mono, me: MemberId) -> Option<Frame> {
+    pub fn next_frame(&mut self, now: Mono, me: MemberId) -> Option<Frame> {
         self.used_at = now;
-        let frame = self.queue.next(now, me);
+        let frame = self.queue.next_frame(now, me);
         if !self.queue.has_items() {
-            self.filling = None;
+            self.skipped_before_backfill = None;
         }
         frame
     }
@@ -317,9 +328,16 @@ impl Link {
         self.queue.bytes <= bytes_max
     }
 
-    /// Queues a new chunk of this member in direct mode. Without an open stream, the peer gets it from the
-    /// log later. False if the chunk was skipped.
-    pub fn offer(&mut self, me: MemberId, chunk: &Arc<Chunk>, is_backup: bool, bytes_max: usize) -> bool {
+    /// Queues a new chunk of this member for the peer, in a cluster that needs no relays. If no stream is
+    /// open, the peer gets the chunk from the log once one opens. Returns false if the chunk was filtered out
+    /// because the peer subscribes to none of its topics.
+    pub fn queue_own_chunk(
+        &mut self,
+        me: MemberId,
+        chunk: &Arc<Chunk>,
+        is_backup: bool,
+        bytes_max: usize,
+    ) -> bool {
         let (first, end) = (chunk.name.first, chunk.name.end());
         if !self.is_open() {
             self.unsent += chunk.sealed.len();
@@ -330,13 +348,14 @@ impl Link {
             self.skipped.get_or_insert(first);
             return false;
         }
-        self.add(me, QueuedChunk::plain(chunk, self.base.unwrap_or(first)), bytes_max);
+        self.add(me, QueuedChunk::new(chunk, self.base.unwrap_or(first)), bytes_max);
         (self.base, self.marked) = (Some(end), end);
         true
     }
 
-    /// Queues a chunk for a peer that wants it, or that relays to members of `span` that do. False if it was
-    /// skipped.
+    /// Queues a chunk in a cluster that uses relays. `span` is the range of members to which the peer must
+    /// relay the chunk. Returns false if the chunk was filtered out, which happens if none of the recipients
+    /// subscribes to it and `must` is false.
     pub fn forward(
         &mut self,
         me: MemberId,
@@ -351,13 +370,13 @@ impl Link {
         }
         if must || self.may_want(chunk, span.is_some()) {
             let skipped = self.take_skipped(sender);
-            self.add(me, QueuedChunk { span, skipped, ..QueuedChunk::plain(chunk, first) }, bytes_max);
+            self.add(me, QueuedChunk { span, skipped, ..QueuedChunk::new(chunk, first) }, bytes_max);
             return true;
         }
         if sender == me {
             self.skipped.get_or_insert(first);
         }
-        self.skip(sender, Skipped::new(chunk, span));
+        self.skip(sender, SkippedRange::new(chunk, span));
         false
     }
 
@@ -365,12 +384,13 @@ impl Link {
         !self.is_open() || self.peer_topics.may_want(&chunk.topics, block)
     }
 
-    /// Backfills a new backup replica with the chunks that were skipped for it, optionally only those before
-    /// `until`. Returns the number of chunks queued; `None` if nothing was skipped or no stream is open.
+    /// Sends a peer that has become a backup replica the chunks that were filtered out for it earlier,
+    /// optionally only those before `until`. Returns the number of chunks queued; `None` if nothing was
+    /// filtered out or no stream is open.
     pub fn backfill(
         &mut self,
         me: MemberId,
-        local: &Retained,
+        local: &RetainedChunks,
         until: Option<u64>,
         bytes_max: usize,
     ) -> Option<usize> {
@@ -389,17 +409,18 @@ impl Link {
                 if bytes > RETRANSMIT_BYTES_MAX {
                     break;
                 }
-                missing.push(QueuedChunk::plain(chunk, chunk.name.first));
+                missing.push(QueuedChunk::new(chunk, chunk.name.first));
             }
         }
         let count = missing.len();
-        self.filling = (count > 0).then_some(since);
+        self.skipped_before_backfill = (count > 0).then_some(since);
         missing.into_iter().rev().for_each(|queued| self.add(me, queued, bytes_max));
         Some(count)
     }
 
-    /// Queues a MARK with the end of the log, if chunks were skipped for the peer. False if none were.
-    pub fn mark(&mut self) -> bool {
+    /// Queues a MARK frame, which tells the peer that the latest messages were filtered out for it and are
+    /// not missing. Returns false if there is nothing to report.
+    pub fn send_mark(&mut self) -> bool {
         let Some(base) = self.base.filter(|_| self.is_open() && self.passed > self.marked) else {
             return false;
         };
@@ -409,9 +430,9 @@ impl Link {
         true
     }
 
-    /// Records that messages of `sender` were skipped for the peer. They are reported by
-    /// [`Link::send_skipped`], or before the next chunk.
-    pub fn skip(&mut self, sender: MemberId, skipped: Skipped) {
+    /// Records that messages of `sender` were filtered out for the peer. The peer learns of them from
+    /// [`Link::send_skipped`], or before its next chunk of that sender.
+    pub fn skip(&mut self, sender: MemberId, skipped: SkippedRange) {
         let left = match self.skips.get_mut(&sender) {
             Some(before) => before.join(skipped),
             None => Some(skipped),
@@ -425,11 +446,11 @@ impl Link {
 
     /// Whether the stream is open and the peer keeps up with it.
     pub fn has_spare_capacity(&self) -> bool {
-        self.is_open() && self.queue.frames < FRAMES_MAX && self.queue.bytes < BUSY_BYTES
+        self.is_open() && self.queue.frames < BUSY_QUEUE_FRAMES && self.queue.bytes < BUSY_QUEUE_BYTES
     }
 
-    /// The peer's backlog in bytes. A closed link counts as 0, so that a peer that may be gone causes no
-    /// backpressure.
+    /// The bytes waiting to be sent to the peer. A closed link counts as 0, so that a peer that may have
+    /// crashed causes no backpressure.
     pub fn backlog_bytes(&self) -> usize {
         match self.state {
             State::Closed { .. } => 0,
@@ -437,44 +458,46 @@ impl Link {
         }
     }
 
-    /// Whether the backlog is so large that the peer gets no retransmissions.
+    /// Whether so many bytes are queued for the peer that its retransmission requests are ignored.
     pub fn is_behind(&self) -> bool {
-        self.queue.bytes > BUSY_BYTES
+        self.queue.bytes > BUSY_QUEUE_BYTES
     }
 
-    /// The frame to send before the next chunk of this sender, if something was skipped.
+    /// If messages of `sender` were filtered out, takes the SKIPPED frame that must precede that sender's
+    /// next chunk.
     fn take_skipped(&mut self, sender: MemberId) -> Option<Vec<u8>> {
         let skipped = self.skips.remove(&sender).filter(|skipped| !skipped.is_empty())?;
         Some(frames::skipped(sender, skipped))
     }
 
-    pub fn has_skips(&self) -> bool {
+    pub fn has_unreported_skips(&self) -> bool {
         !self.skips.is_empty()
     }
 
-    /// Queues SKIPPED for all unreported skips. Returns whether there were any.
+    /// Queues SKIPPED frames for all filtered-out messages that the peer does not know of yet. Returns
+    /// whether there were any.
     pub fn send_skipped(&mut self) -> bool {
-        let has_skips = self.has_skips();
+        let has_unreported_skips = self.has_unreported_skips();
         for sender in self.skips.keys().copied().collect::<Vec<_>>() {
             if let Some(frame) = self.take_skipped(sender) {
                 self.queue.push_frame(frame);
             }
         }
-        has_skips
+        has_unreported_skips
     }
 
-    /// A lower bound on the peer's start time. If it is not known yet, returns `None` and defers the peer's
-    /// repair request for the log of `sender`.
+    /// The earliest time at which the peer may have started. While that is unknown, returns `None` and defers
+    /// the peer's request to retransmit the log of `sender`.
     pub fn started_at(&mut self, sender: MemberId) -> Option<Mono> {
-        if self.started_at.is_none() && self.deferred_repairs.len() < HELD_MAX {
+        if self.started_at.is_none() && self.deferred_repairs.len() < POSITIONS_PER_DATAGRAM_MAX {
             self.deferred_repairs.insert(sender);
         }
         self.started_at
     }
 
-    /// Retransmits `chunks` of a sender's log from number `next`. Unless `all` is set, chunks that the peer
-    /// does not want are skipped. `late` counts the chunks that arrived out of order. Returns the number of
-    /// chunks queued.
+    /// Retransmits `chunks` of a sender's log from number `next`, and returns how many were queued. Unless
+    /// `all` is set, chunks that the peer does not subscribe to are filtered out. `late` is the number of
+    /// chunks that this member has received out of order.
     pub fn retransmit<'a>(
         &mut self,
         me: MemberId,
@@ -489,8 +512,8 @@ impl Link {
         let repeated = repeated.map_or(0, |before| before.until);
         let (mut base, mut bytes, mut count) = (next, 0, 0);
         for chunk in chunks.filter(|chunk| chunk.name.end() > next) {
-            // After a gap in this copy the base is the chunk itself, so that the requester does not mistake
-            // the gap for skipped messages.
+            // If this member itself lacks the preceding messages, `begin` must not cover them. The requester
+            // would otherwise take them as filtered out, and stop requesting them.
             let begin = if chunk.name.first <= base { base } else { chunk.name.first };
             base = chunk.name.end();
             if base <= repeated {
@@ -498,11 +521,11 @@ impl Link {
             }
             if all || chunk.topics.is_empty() || self.may_want(chunk, false) {
                 let skipped = self.take_skipped(sender);
-                self.add(me, QueuedChunk { skipped, ..QueuedChunk::plain(chunk, begin) }, bytes_max);
+                self.add(me, QueuedChunk { skipped, ..QueuedChunk::new(chunk, begin) }, bytes_max);
                 count += 1;
                 bytes += chunk.sealed.len();
             } else {
-                self.skip(sender, Skipped::new(chunk, None));
+                self.skip(sender, SkippedRange::new(chunk, None));
             }
             if bytes > RETRANSMIT_BYTES_MAX {
                 break;
@@ -521,7 +544,7 @@ impl Link {
         &mut self,
         me: MemberId,
         (topic, turn, since): (u32, u32, u64),
-        local: &Retained,
+        local: &RetainedChunks,
         bytes_max: usize,
     ) -> Result<(), Malformed> {
         if self.peer_topics.len() >= 2 * TOPICS_MAX || self.queue.frames >= QUEUED_ACKS_MAX {
@@ -529,20 +552,20 @@ impl Link {
         }
         self.repeated.clear();
         self.peer_topics.subscribe(topic, since);
-        // The topic may be among the skipped ones.
+        // Messages that were filtered out earlier may have the new topic, so report them now.
         self.send_skipped();
-        // Report all skips before the ack, because afterwards the peer assumes that skipped messages were
-        // unwanted.
-        self.mark();
+        // Report all filtered-out messages before the ack. After the ack, the peer assumes that such messages
+        // do not have the new topic.
+        self.send_mark();
         for chunk in local.since(since).filter(|chunk| chunk.topics.contains(&topic)) {
             let again = Some((topic, turn));
-            self.add(me, QueuedChunk { again, ..QueuedChunk::plain(chunk, 0) }, bytes_max);
+            self.add(me, QueuedChunk { again, ..QueuedChunk::new(chunk, 0) }, bytes_max);
         }
         self.queue.push_frame(Head::Answered { topic, turn }.encode());
         Ok(())
     }
 
-    /// Handles a batch of subscriptions, without a replay.
+    /// Records a batch of the peer's subscriptions, without replaying earlier messages of these topics.
     ///
     /// # Errors
     /// [`Malformed`] if the peer has too many topics.

@@ -9,48 +9,49 @@ use hearsay_proto::messenger_interface::Peer;
 
 /// Number of backup replicas, which are the members after the sender on the ring. They receive the whole log
 /// regardless of their subscriptions, so that it survives a crash of the sender.
-const BACKUPS: usize = 2;
+const BACKUP_REPLICA_COUNT: usize = 2;
 
 /// A clockwise range of member IDs on the ring, including both ends.
 pub type Span = (u64, u64);
-/// A member that gets a chunk, and the span of the ring to which it forwards the chunk.
-type Target = (MemberId, Option<Span>);
+/// A recipient of a chunk, and the range of member IDs to which that recipient must relay the chunk, if any.
+type ChunkRecipient = (MemberId, Option<Span>);
 
-/// This member and its live peers.
+/// The live members, including this one, arranged in a circle by ID. It determines who relays a chunk to
+/// whom.
 pub struct Ring {
     me: MemberId,
     others: BTreeMap<MemberId, Peer>,
     /// The IDs of all live members, including this one, sorted.
     ids: Vec<u64>,
-    /// Maximum cluster size for direct mode.
+    /// Maximum cluster size in which each member sends its chunks to all others itself, without relays.
     fanout: usize,
-    /// The recipients of this member's own chunks in relayed mode.
-    plan: Arc<[Target]>,
+    /// The members to which this member sends its own chunks when the cluster uses relays.
+    own_recipients: Arc<[ChunkRecipient]>,
 }
 
-/// The membership changes caused by [`Ring::set`].
+/// The membership changes caused by [`Ring::set_peers`].
 pub struct RingChange {
     pub gone: Vec<MemberId>,
     pub added: Vec<Peer>,
-    /// Whether the set of IDs has changed.
+    /// Whether any member was added or removed.
     pub ids_changed: bool,
-    /// Whether the cluster has switched between direct and relayed mode, in either direction.
+    /// Whether the cluster has become large enough to need relays, or small enough to do without them.
     pub mode_changed: bool,
 }
 
 impl Ring {
     pub fn new(me: MemberId, fanout: usize) -> Ring {
-        Ring { me, others: BTreeMap::new(), ids: vec![me.0], fanout, plan: Arc::default() }
+        Ring { me, others: BTreeMap::new(), ids: vec![me.0], fanout, own_recipients: Arc::default() }
     }
 
     /// Switches to a new member ID, and clears the peers.
-    pub fn renew(&mut self, me: MemberId) {
+    pub fn reset_with_id(&mut self, me: MemberId) {
         self.me = me;
         self.others.clear();
     }
 
-    /// Sets the live peers. `None` if they are unchanged.
-    pub fn set(&mut self, others: Vec<Peer>) -> Option<RingChange> {
+    /// Replaces the live peers, and returns what has changed; `None` if nothing has.
+    pub fn set_peers(&mut self, others: Vec<Peer>) -> Option<RingChange> {
         let others: BTreeMap<MemberId, Peer> = others.into_iter().map(|peer| (peer.id, peer)).collect();
         if others == self.others {
             return None;
@@ -62,7 +63,7 @@ impl Ring {
         let ids_changed = ids != self.ids;
         if ids_changed {
             self.ids = ids;
-            self.plan = divide(&self.ids, self.me.0, None, self.fanout).into();
+            self.own_recipients = plan_recipients(&self.ids, self.me.0, None, self.fanout).into();
         }
         Some(RingChange {
             gone: was.keys().filter(|id| !self.has(**id)).copied().collect(),
@@ -96,7 +97,8 @@ impl Ring {
         self.others.get(&id).copied()
     }
 
-    /// Whether waits and backpressure take this peer into account: it is alive and not suspect.
+    /// Whether the peer is alive and not suspect. Only such peers cause backpressure or delay this member's
+    /// leave.
     pub fn is_awaited(&self, id: MemberId) -> bool {
         self.others.get(&id).is_some_and(|peer| !peer.suspect)
     }
@@ -106,39 +108,41 @@ impl Ring {
         self.others.keys().copied()
     }
 
-    /// The backup replicas of a sender's log.
+    /// The members that follow `sender` on the ring, and so receive its whole log as backup replicas.
     pub fn backups(&self, sender: MemberId) -> impl Iterator<Item = MemberId> {
         let at = self.ids.partition_point(|other| *other <= sender.0);
         let (before, after) = self.ids.split_at(at);
         let others = after.iter().chain(before).map(|id| MemberId(*id)).filter(move |id| *id != sender);
-        others.take(BACKUPS)
+        others.take(BACKUP_REPLICA_COUNT)
     }
 
-    /// The other members of this member's block: half a block on each side.
+    /// The members that this one relays to: the nearest `fanout / 2` on each side of the ring.
     pub fn neighbours(&self) -> BTreeSet<MemberId> {
         let reach = (self.fanout / 2).max(1).min(self.len());
-        let near = (1..=reach).flat_map(|far| [far, self.len() - far]).filter_map(|far| self.at(far));
+        let near = (1..=reach)
+            .flat_map(|far| [far, self.len() - far])
+            .filter_map(|far| self.member_at_distance(far));
         near.filter(|id| *id != self.me).collect()
     }
 
     /// The member `distance` steps clockwise from this one.
-    pub fn at(&self, distance: usize) -> Option<MemberId> {
+    pub fn member_at_distance(&self, distance: usize) -> Option<MemberId> {
         let me = self.ids.partition_point(|id| *id < self.me.0);
         self.ids.get((me + distance) % self.len()).map(|id| MemberId(*id))
     }
 
-    /// The recipients of this member's chunks in relayed mode.
-    pub fn plan(&self) -> Arc<[Target]> {
-        Arc::clone(&self.plan)
+    /// The members to which this member sends its own chunks when the cluster uses relays.
+    pub fn own_recipients(&self) -> Arc<[ChunkRecipient]> {
+        Arc::clone(&self.own_recipients)
     }
 
-    /// The recipients when this member forwards a chunk to a span.
-    pub fn divide(&self, span: Span) -> Vec<Target> {
-        divide(&self.ids, self.me.0, Some(span), self.fanout)
+    /// The members to which this member must send a chunk, so that it reaches all IDs in `span`.
+    pub fn plan_recipients(&self, span: Span) -> Vec<ChunkRecipient> {
+        plan_recipients(&self.ids, self.me.0, Some(span), self.fanout)
     }
 
-    /// Whether a span has more members than a block.
-    pub fn exceeds_block(&self, (first, last): Span) -> bool {
+    /// Whether this range of IDs has more members than one relay can reach directly.
+    pub fn exceeds_fanout(&self, (first, last): Span) -> bool {
         let (from, to) =
             (self.ids.partition_point(|id| *id < first), self.ids.partition_point(|id| *id <= last));
         let count = if first <= last { to - from } else { self.len() - from + to };
@@ -146,9 +150,9 @@ impl Ring {
     }
 }
 
-/// Splits one side of the ring, nearest member first, into blocks whose size grows by a factor of `fanout`.
-/// Each block's middle member becomes a target, with the block as its span.
-fn blocks(side: &[u64], clockwise: bool, fanout: usize, out: &mut Vec<Target>) {
+/// Splits one side of the ring, nearest member first, into groups whose size grows by a factor of `fanout`.
+/// Appends each group's middle member to `out`, as the relay for that group's range of IDs.
+fn assign_relays(side: &[u64], clockwise: bool, fanout: usize, out: &mut Vec<ChunkRecipient>) {
     let (mut rest, mut size) = (side, 1usize);
     while !rest.is_empty() {
         for _ in 0..(fanout / 2).max(1) {
@@ -166,9 +170,9 @@ fn blocks(side: &[u64], clockwise: bool, fanout: usize, out: &mut Vec<Target>) {
     }
 }
 
-/// Plans how `me` sends a chunk to `span`, or to the whole sorted ring. Returns each recipient with the span
-/// to which it must forward the chunk. With at most `fanout` members, all are direct recipients.
-fn divide(ring: &[u64], me: u64, span: Option<Span>, fanout: usize) -> Vec<Target> {
+/// Plans how `me` sends a chunk to the ID range `span`, or to the whole sorted ring. Returns each recipient
+/// with the range to which it must relay the chunk. With at most `fanout` members, no relays are needed.
+fn plan_recipients(ring: &[u64], me: u64, span: Option<Span>, fanout: usize) -> Vec<ChunkRecipient> {
     let mut targets = Vec::new();
     let at = ring.partition_point(|id| *id <= me);
     let (before, after) = ring.split_at(at);
@@ -183,8 +187,8 @@ fn divide(ring: &[u64], me: u64, span: Option<Span>, fanout: usize) -> Vec<Targe
         let left = others.iter().rev().take(others.len() - right.len()).take_while(inside).copied().collect();
         (right, left)
     };
-    blocks(&right, true, fanout, &mut targets);
-    blocks(&left, false, fanout, &mut targets);
+    assign_relays(&right, true, fanout, &mut targets);
+    assign_relays(&left, false, fanout, &mut targets);
     targets
 }
 
@@ -197,7 +201,7 @@ mod tests {
     /// Simulates a broadcast. Returns how many copies each member receives, and the maximum number of hops.
     fn spread(ring: &[u64], from: u64, fanout: usize) -> (BTreeMap<MemberId, usize>, usize) {
         let mut got = BTreeMap::new();
-        let mut hop: Vec<_> = divide(ring, from, None, fanout);
+        let mut hop: Vec<_> = plan_recipients(ring, from, None, fanout);
         let mut hops = 0;
         while !hop.is_empty() {
             hops += 1;
@@ -205,7 +209,7 @@ mod tests {
             for (to, span) in hop {
                 *got.entry(to).or_insert(0) += 1;
                 if span.is_some() {
-                    next.extend(divide(ring, to.0, span, fanout));
+                    next.extend(plan_recipients(ring, to.0, span, fanout));
                 }
             }
             hop = next;
@@ -234,7 +238,8 @@ mod tests {
                 assert!(got.values().all(|count| *count == 1));
                 assert!(hops <= hops_max, "{hops} hops for {members} members");
                 assert!(
-                    divide(&ring, from, None, fanout).len() <= 2 * (fanout - 1).max(members.ilog2() as usize)
+                    plan_recipients(&ring, from, None, fanout).len()
+                        <= 2 * (fanout - 1).max(members.ilog2() as usize)
                 );
             }
         }

@@ -12,19 +12,20 @@ use hearsay_base::rng::Rng;
 use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
-use crate::frames::HELD_MAX;
+use crate::frames::POSITIONS_PER_DATAGRAM_MAX;
 use crate::ring::Ring;
 
-/// How many times a log is announced after it grows.
+/// How many times this member announces its position in a log to peers after that log grows.
 const ANNOUNCE_ROUNDS: u8 = 4;
-/// Interval between announcements.
+/// Interval between announcements of log positions to peers.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which every log with retained chunks is announced, for members that were partitioned when it
 /// grew.
-const REMIND_INTERVAL: Duration = Duration::from_secs(10);
-/// The average number of members that send a catch-up to a joining or returning member.
+const REANNOUNCE_INTERVAL: Duration = Duration::from_secs(10);
+/// When a member joins or returns, about this many peers send it their positions in all logs.
 const CATCH_UP_SENDERS: f64 = 8.0;
-/// Delays after which a catch-up is resent, because the recipient ignores it until it knows this member.
+/// Delays after which log positions are sent again to a member that has joined or returned. That member
+/// ignores datagrams from peers that it does not know yet.
 const CATCH_UP_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(4)];
 
 /// An announcement of log positions to a member that has joined or returned.
@@ -32,25 +33,27 @@ const CATCH_UP_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_s
 pub struct CatchUp {
     pub to: MemberId,
     pub age: Duration,
-    /// Whether it covers this member's log, and whether it covers all others.
+    /// Whether to announce the end of this member's own log, and whether to announce its positions in the
+    /// logs of other members.
     pub own: bool,
     pub others: bool,
-    /// Whether it requests a catch-up in return.
+    /// Whether the recipient is asked to announce its own log positions in return.
     pub wants_reply: bool,
 }
 
 pub struct Announcer {
-    /// Logs that grew, each with its number of remaining announcements.
+    /// The senders whose logs have grown, each with the number of announcements that remain.
     changed: BTreeMap<MemberId, u8>,
     /// When the next announcement is due.
     announce_at: Mono,
     /// When all retained logs are next announced.
-    pub remind_at: Mono,
-    /// The last sender in the previous announcement. The next one continues after it.
+    pub reannounce_at: Mono,
+    /// The last sender listed in the previous announcement. If not all logs fit one datagram, the next
+    /// announcement continues after this sender.
     last: MemberId,
-    /// Number of announcements so far; it selects the next distance on the ring.
+    /// Number of announcements so far. It rotates the recipient through four distances on the ring.
     round: usize,
-    /// Catch-ups that are to be resent, by due time.
+    /// Announcements to joining or returning members that must be sent again, ordered by due time.
     catch_ups: BTreeSet<(Mono, CatchUp)>,
 }
 
@@ -59,7 +62,7 @@ impl Announcer {
         Announcer {
             changed: BTreeMap::new(),
             announce_at: now,
-            remind_at: now + REMIND_INTERVAL,
+            reannounce_at: now + REANNOUNCE_INTERVAL,
             last: MemberId::NONE,
             round: 0,
             catch_ups: BTreeSet::new(),
@@ -75,26 +78,27 @@ impl Announcer {
         self.changed.is_empty() && self.catch_ups.is_empty()
     }
 
-    /// Decides at random whether this member sends a joining or returning member a catch-up of all logs.
+    /// Decides at random whether this member is one of the few that send their log positions to a joining or
+    /// returning member.
     pub fn should_catch_up(ring: &Ring, rng: &mut Rng) -> bool {
         rng.chance(CATCH_UP_SENDERS / ring.len() as f64)
     }
 
-    /// Schedules the resends of a catch-up.
+    /// Schedules two repetitions of an announcement to a joining or returning member.
     pub fn schedule_catch_ups(&mut self, now: Mono, catch_up: CatchUp) {
         self.catch_ups.extend(CATCH_UP_DELAYS.map(|after| (now + after, catch_up)));
     }
 
-    /// Takes a catch-up that is due.
+    /// Takes the next announcement to a joining or returning member whose repetition is due.
     pub fn next_catch_up(&mut self, now: Mono) -> Option<CatchUp> {
         self.catch_ups.first().filter(|(at, _)| *at <= now)?;
         self.catch_ups.pop_first().map(|(_, catch_up)| catch_up)
     }
 
     /// The senders whose logs are due to be announced. `retained` lists all senders with retained chunks.
-    pub fn due(&mut self, now: Mono, retained: impl Iterator<Item = MemberId>) -> Vec<MemberId> {
-        if self.remind_at <= now {
-            self.remind_at = now + REMIND_INTERVAL;
+    pub fn take_due_senders(&mut self, now: Mono, retained: impl Iterator<Item = MemberId>) -> Vec<MemberId> {
+        if self.reannounce_at <= now {
+            self.reannounce_at = now + REANNOUNCE_INTERVAL;
             retained.for_each(|id| {
                 self.changed.entry(id).or_insert(1);
             });
@@ -105,7 +109,7 @@ impl Announcer {
         self.announce_at = now + ANNOUNCE_INTERVAL;
         let behind = self.changed.range((Excluded(self.last), Unbounded));
         let batch = behind.chain(self.changed.range(..=self.last)).map(|(id, _)| *id);
-        let batch: Vec<MemberId> = batch.take(HELD_MAX).collect();
+        let batch: Vec<MemberId> = batch.take(POSITIONS_PER_DATAGRAM_MAX).collect();
         self.last = batch.last().copied().unwrap_or(self.last);
         for id in &batch {
             self.changed.entry(*id).and_modify(|left| *left -= 1);
@@ -113,18 +117,22 @@ impl Announcer {
         batch
     }
 
-    /// Whether announcements of this log remain.
-    pub fn has(&self, sender: MemberId) -> bool {
+    /// Whether the log of `sender` is still scheduled for announcement.
+    pub fn is_scheduled(&self, sender: MemberId) -> bool {
         self.changed.contains_key(&sender)
     }
 
     /// The recipients of an announcement: one at a fixed distance on the ring, and a random one.
-    pub fn targets(&mut self, ring: &Ring, rng: &mut Rng) -> impl Iterator<Item = MemberId> + use<> {
+    pub fn choose_recipients(
+        &mut self,
+        ring: &Ring,
+        rng: &mut Rng,
+    ) -> impl Iterator<Item = MemberId> + use<> {
         self.changed.retain(|_, left| *left > 0);
         let rounds = usize::from(ANNOUNCE_ROUNDS);
         let distance = (ring.len() * (1 + self.round % rounds) / (rounds + 1)).max(1);
         self.round = self.round.wrapping_add(1);
-        let fixed = ring.at(distance);
+        let fixed = ring.member_at_distance(distance);
         let random = ring.others().nth(rng.below(ring.others().len()));
         fixed.into_iter().chain(random.filter(|id| Some(*id) != fixed))
     }

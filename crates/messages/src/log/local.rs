@@ -5,11 +5,11 @@ use std::sync::Arc;
 use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
-use super::Retained;
+use super::RetainedChunks;
 use crate::chunk::{Chunk, ChunkBuilder, Seal};
 use crate::context::{CONTEXT_TOPIC, is_sendable, shortened};
 
-/// A chunk that reaches this size is closed without waiting for the next flush.
+/// A chunk that reaches this size is sent immediately, without waiting for the end of the event loop turn.
 const CHUNK_FLUSH_BYTES: usize = 64 << 10;
 
 #[derive(Default)]
@@ -18,19 +18,20 @@ pub struct LocalLog {
     next: u64,
     /// The chunk that is being written.
     open: ChunkBuilder,
-    pub retained: Retained,
+    pub retained: RetainedChunks,
     /// Bytes of all retained chunks.
     pub bytes: usize,
 }
 
 impl LocalLog {
-    /// Adds a message, after its trace context unless that is empty (`O3`). Returns its number, and whether
-    /// its chunk is full.
+    /// Appends a message, preceded by its trace context if it has one (`O3`). Returns the message's number,
+    /// and whether the current chunk has reached its size limit.
     pub fn add(&mut self, name: &str, topic: &str, payload: &[u8], context: &[u8]) -> (u64, bool) {
         if is_sendable(context) {
             self.next += 1;
             self.open.add(name, CONTEXT_TOPIC, context);
-            // Older members read only the last context before a message, and reject a long one.
+            // Older releases reject a long context, but read only the last one before a message. So append a
+            // shortened copy for them.
             let short = shortened(context);
             if short.len() < context.len() {
                 self.next += 1;
@@ -43,8 +44,8 @@ impl LocalLog {
         (number, self.open.len() >= CHUNK_FLUSH_BYTES)
     }
 
-    /// Closes and retains the open chunk, if it has any message. Over `bytes_max`, the oldest chunks are
-    /// evicted.
+    /// Encrypts the buffered messages as a chunk, and retains it for retransmissions; `None` if no message is
+    /// buffered. Evicts the oldest chunks while the log exceeds `bytes_max`.
     pub fn close(
         &mut self,
         me: MemberId,
@@ -63,23 +64,23 @@ impl LocalLog {
 
     fn drop_oldest(&mut self) {
         let first = self.retained.iter().next().map(|chunk| chunk.name.first);
-        self.bytes -= first.map_or(0, |first| self.retained.drop(first));
+        self.bytes -= first.map_or(0, |first| self.retained.evict(first));
     }
 
     /// Drops chunks written before `since`.
     pub fn expire(&mut self, since: Mono) {
-        while self.oldest().is_some_and(|created_at| created_at < since) {
+        while self.oldest_chunk_time().is_some_and(|created_at| created_at < since) {
             self.drop_oldest();
         }
     }
 
     /// When the oldest retained chunk was written.
-    pub fn oldest(&self) -> Option<Mono> {
+    pub fn oldest_chunk_time(&self) -> Option<Mono> {
         self.retained.iter().next().map(|chunk| chunk.created_at)
     }
 
     /// When the newest retained chunk was written.
-    pub fn newest(&self) -> Option<Mono> {
+    pub fn newest_chunk_time(&self) -> Option<Mono> {
         self.retained.iter().next_back().map(|chunk| chunk.created_at)
     }
 
@@ -88,14 +89,15 @@ impl LocalLog {
         self.next - u64::from(self.open.count)
     }
 
-    /// Whether peers may lack something: a chunk is retained, or being written.
+    /// Whether the log holds any message that peers may still lack, in a retained chunk or in the current
+    /// one.
     pub fn has_any(&self) -> bool {
         self.open.count > 0 || !self.retained.is_empty()
     }
 
     /// Starts a new log, keeping the unflushed messages as its first chunk. Returns the old log's end and its
     /// retained chunks.
-    pub fn renew(&mut self) -> (u64, Retained) {
+    pub fn start_new_log(&mut self) -> (u64, RetainedChunks) {
         let end = self.end();
         (self.next, self.bytes) = (u64::from(self.open.count), 0);
         (end, std::mem::take(&mut self.retained))

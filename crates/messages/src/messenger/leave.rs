@@ -11,25 +11,26 @@ use super::Messenger;
 use crate::chunk::Seal;
 use crate::drain::Drain;
 use crate::frames::DatagramMessage;
-use crate::incoming::Incoming;
+use crate::incoming::IncomingStream;
 use crate::link::Link;
 
-/// This long after the last progress in the log of a member that has left, its missing messages count as
-/// lost.
-const LOST_TIMEOUT: Duration = Duration::from_secs(2);
-/// Replaces [`LOST_TIMEOUT`] while that member's stream is still open, because the stream may hold unread
-/// messages.
-const LOST_OPEN_STREAM_TIMEOUT: Duration = Duration::from_secs(15);
-/// A member that sent a request within this time may have another one in flight.
+/// When the log of a member that has left makes no progress for this long, its missing messages are reported
+/// as lost.
+const LOSS_REPORT_DELAY: Duration = Duration::from_secs(2);
+/// Used instead of [`LOSS_REPORT_DELAY`] while the departed member's stream is still open, because the stream
+/// may hold unread messages.
+const OPEN_STREAM_LOSS_REPORT_DELAY: Duration = Duration::from_secs(15);
+/// A peer that sent an RPC request within this time may have another one in flight, so a leaving member stays
+/// to reject it.
 const RECENT_REQUEST_TTL: Duration = Duration::from_secs(1);
-/// Maximum departed members to remember whose logs this member never saw. Their datagrams are still accepted.
-/// Beyond this, the oldest is evicted.
-const LEFT_MAX: usize = 1_024;
+/// Maximum number of departed members to remember whose logs this member never saw. They may still announce
+/// late broadcasts, so their datagrams are accepted. Beyond this limit, the oldest is forgotten.
+const DEPARTED_MEMBERS_MAX: usize = 1_024;
 
 impl Messenger {
-    /// Starts this member's leave, to finish within `timeout`. Running requests may finish; later ones are
-    /// rejected. Returns whether answers or messages are in flight. The engine must get the resulting
-    /// [`Messenger::take_for_engine`] before it leaves.
+    /// Starts this member's graceful leave, to finish within `timeout`. Running requests may finish; later
+    /// ones are rejected. Returns whether answers or messages are in flight. The host must pass
+    /// [`Messenger::take_for_engine`] to the gossip engine before it tells the engine to leave.
     pub fn leave(&mut self, now: Mono, timeout: Duration) -> bool {
         if self.drain.is_none() {
             let is_draining = !self.ring.is_alone() && self.local.has_any();
@@ -42,7 +43,8 @@ impl Messenger {
         is_busy
     }
 
-    /// Checks whether the peers have all of this member's messages.
+    /// During this member's leave, checks whether the peers have all its messages, and reports the progress
+    /// to the gossip engine.
     pub(super) fn tick_drain(&mut self, now: Mono, seal: &dyn Seal) {
         if self.drain.is_some() {
             self.flush(now, seal);
@@ -51,17 +53,17 @@ impl Messenger {
         let (end, may_write) = (self.local.end(), drain.may_write(now));
         let step = drain.step(now, end, &mut self.delivery_acks, &self.ring);
         if step.begins {
-            self.mark();
+            self.send_marks();
             self.flush_skipped();
         }
         for id in step.targets {
             self.send_datagram(id, &DatagramMessage::Held(vec![(self.me, end)]));
         }
         self.for_engine.extend(step.is_over.then_some(ToEngine::Draining(false)));
-        let waits = |(id, link): (&MemberId, &Link)| self.ring.is_awaited(*id) && link.has_unwritten();
-        // A requester closes its stream when it learns of the leave. Requests sent until then must be
-        // rejected explicitly, or they count as possibly run.
-        let may_send_request = |(id, incoming): (&MemberId, &Incoming)| {
+        let waits = |(id, link): (&MemberId, &Link)| self.ring.is_awaited(*id) && link.has_unwritten_frames();
+        // A peer may keep sending requests until it learns of the leave and closes its stream. Stay to reject
+        // them explicitly, because the peer must otherwise assume that they may have run.
+        let may_send_request = |(id, incoming): (&MemberId, &IncomingStream)| {
             self.ring.is_awaited(*id)
                 && incoming.last_request_at.is_some_and(|at| now < at + RECENT_REQUEST_TTL)
         };
@@ -76,7 +78,7 @@ impl Messenger {
             log.has_left = true;
         }
         if self.remote.next(id).is_none() {
-            self.left.truncate(LEFT_MAX - 1);
+            self.left.truncate(DEPARTED_MEMBERS_MAX - 1);
             self.left.push_front(id);
         }
     }
@@ -87,9 +89,9 @@ impl Messenger {
         let mut gaps = self.remote.gaps();
         gaps.retain(|sender| !self.ring.has(*sender));
         for sender in gaps {
-            let is_open = self.incoming.get(&sender).is_some_and(Incoming::is_open);
-            let pause = if is_open { LOST_OPEN_STREAM_TIMEOUT } else { LOST_TIMEOUT };
-            let lost = self.remote.get_mut(sender).map_or(0, |log| log.report(now, pause));
+            let is_open = self.incoming.get(&sender).is_some_and(IncomingStream::is_open);
+            let pause = if is_open { OPEN_STREAM_LOSS_REPORT_DELAY } else { LOSS_REPORT_DELAY };
+            let lost = self.remote.get_mut(sender).map_or(0, |log| log.take_loss_to_report(now, pause));
             self.report_lagged(lost);
         }
     }

@@ -28,20 +28,20 @@ use crate::drain::Drain;
 use crate::exchange::{DeferredEvent, Exchange};
 use crate::frames::DatagramMessage;
 use crate::host::{Delivery, MessengerAction, Sink};
-use crate::incoming::Incoming;
-use crate::interest::Block;
+use crate::incoming::IncomingStream;
+use crate::interest::RelayTopics;
 use crate::link::Link;
 use crate::log::{Announcer, LocalLog, RemoteLog, RemoteLogs};
 use crate::ring::Ring;
 use crate::settings::Settings;
-use crate::subscriptions::{QUERIES, Subscriptions};
+use crate::subscriptions::{QUERY_TOPIC, Subscriptions};
 
-/// Interval of [`Messenger::tick`] while work is pending, and the shorter one during a delivery wait or
-/// throttling.
+/// Interval of [`Messenger::tick`] while work is pending. The shorter interval applies while a caller waits
+/// for a broadcast's delivery, or the rate limit has paused the streams.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
 const SHORT_TICK_INTERVAL: Duration = Duration::from_millis(20);
-/// Time for a live sender to deliver a message itself, before it is requested from members that already have
-/// it.
+/// How long a receiver waits for a missing message to arrive from its sender, before it requests the message
+/// from peers.
 const SENDER_GRACE_DELAY: Duration = Duration::from_secs(1);
 
 /// All messaging of one member: its own log, the logs of its peers, and the point-to-point exchange.
@@ -59,20 +59,20 @@ pub struct Messenger {
     /// Recently departed members whose logs were unknown when they left. Their request handlers may still
     /// broadcast.
     left: VecDeque<MemberId>,
-    /// The outgoing and the incoming streams. `streams` is the number of the newest.
+    /// The outgoing and the incoming stream of each peer. `streams` is the last stream ID issued.
     links: BTreeMap<MemberId, Link>,
-    incoming: BTreeMap<MemberId, Incoming>,
+    incoming: BTreeMap<MemberId, IncomingStream>,
     streams: u64,
     /// Members with queued frames, until the host takes this list.
     ready: Vec<MemberId>,
     bucket: Bucket,
-    /// Whether streams are paused by the rate limit. They resume at the first tick after the bucket has
-    /// refilled.
+    /// Whether the rate limit has paused all streams. They resume at the first tick after the token bucket
+    /// has refilled.
     throttled: bool,
     backlogged: bool,
     topics: Subscriptions,
-    block: Block,
-    /// When the next SKIPPED frames are due.
+    block: RelayTopics,
+    /// When peers are next told which messages were filtered out for them.
     skipped_at: Mono,
     announcer: Announcer,
     delivery_acks: DeliveryAcks,
@@ -105,12 +105,13 @@ impl Messenger {
             incoming: BTreeMap::new(),
             streams: 0,
             ready: Vec::new(),
-            // A single frame may overdraw the bucket.
+            // One large frame may exceed the remaining budget. Sending then pauses until the bucket has
+            // refilled.
             bucket: Bucket::new(rate, rate / 4.0, now),
             throttled: false,
             backlogged: false,
             topics: Subscriptions::default(),
-            block: Block::default(),
+            block: RelayTopics::default(),
             skipped_at: Mono::FAR,
             announcer: Announcer::new(now),
             delivery_acks: DeliveryAcks::default(),
@@ -126,7 +127,7 @@ impl Messenger {
             rng,
         };
         // The first subscription cannot exceed the limit.
-        let _ = messenger.subscribe(QUERIES);
+        let _ = messenger.subscribe(QUERY_TOPIC);
         messenger
     }
 
@@ -140,21 +141,21 @@ impl Messenger {
         self.ring.is_direct()
     }
 
-    /// Applies the engine's view of the members.
+    /// Updates the list of live members, and this member's own ID, from the gossip engine.
     pub fn set_view(&mut self, view: View) {
         let now = view.now.mono;
         if view.me != self.me {
-            self.renew(now, view.me);
+            self.restart_as_new_member(now, view.me);
         }
         self.exchange.set_view(&view);
-        let Some(change) = self.ring.set(view.peers) else { return };
+        let Some(change) = self.ring.set_peers(view.peers) else { return };
         for id in change.gone {
             self.handle_member_gone(now, id);
         }
         if change.ids_changed {
             self.block.schedule_rebuild(now);
             if change.mode_changed {
-                self.links.values_mut().for_each(Link::forget_base);
+                self.links.values_mut().for_each(Link::reset_skip_tracking);
             }
             self.ring.others().collect::<Vec<_>>().into_iter().for_each(|id| self.backfill(id, None));
         }
@@ -173,13 +174,15 @@ impl Messenger {
     /// Cleans up after a member that has died or left.
     fn handle_member_gone(&mut self, now: Mono, id: MemberId) {
         self.delivery_acks.handle_member_gone(id);
-        // Requests that are still queued for its stream were never sent.
-        let unsent = self.links.get(&id).into_iter().flat_map(|link| link.queue.requests()).collect();
+        // Requests that are still queued for the departed member were never sent, so they have not run.
+        let unsent =
+            self.links.get(&id).into_iter().flat_map(|link| link.queue.queued_request_numbers()).collect();
         self.exchange.outbound.fail_unsent(&mut self.exchange.common, unsent);
-        // The engine reports this too, but perhaps just before the last message was sent.
+        // The gossip engine also reports the departure, but a message may have been sent to the member after
+        // that report.
         self.exchange.handle_member_gone(now, id, true);
         if self.remote.get(id).is_some_and(RemoteLog::has_chunks) {
-            // The departed member no longer serves its log, so this one announces it.
+            // The departed member no longer serves its log, so tell the peers that this member has a copy.
             self.announcer.schedule(id);
         }
         self.repair_tail(now, id);
@@ -188,19 +191,19 @@ impl Messenger {
         }
     }
 
-    /// Continues as a new instance with a new ID and an empty log. The old log is retained like that of any
-    /// other sender.
-    fn renew(&mut self, now: Mono, me: MemberId) {
+    /// Continues under a new member ID, with an empty log. The old log is retained like that of any other
+    /// sender, so that peers can still request its messages.
+    fn restart_as_new_member(&mut self, now: Mono, me: MemberId) {
         let old = std::mem::replace(&mut self.me, me);
-        let (end, retained) = self.local.renew();
+        let (end, retained) = self.local.start_new_log();
         if end > 0 {
-            self.remote.adopt(now, old, end, retained, self.settings.log_bytes_max);
+            self.remote.adopt_own_log(now, old, end, retained, self.settings.log_bytes_max);
             self.announcer.schedule(old);
         }
         for (to, link) in std::mem::take(&mut self.links) {
             self.actions.push_back(MessengerAction::Close { to, stream: link.stream });
         }
-        self.ring.renew(me);
+        self.ring.reset_with_id(me);
     }
 
     /// Closes this member's log: [`Messenger::publish`] rejects all messages from now on.
@@ -213,8 +216,8 @@ impl Messenger {
         self.next_tick_at
     }
 
-    /// Whether [`Messenger::tick`] is due sooner than [`Messenger::deadline`] said, or has something for the
-    /// host to do.
+    /// Whether the host must call [`Messenger::tick`] now, because work has arisen since it last read
+    /// [`Messenger::deadline`].
     pub fn needs_tick(&self, now: Mono) -> bool {
         self.is_urgent()
             || !self.deferred_events.is_empty()
@@ -230,17 +233,20 @@ impl Messenger {
 
     /// Whether pending work needs [`Messenger::tick`] at short intervals.
     fn is_busy(&self) -> bool {
-        let end = self.direct_end();
+        let end = self.log_end_if_direct();
         !self.delivery_acks.is_empty()
             || !self.announcer.is_empty()
             || self.throttled
             || self.links.values().any(|link| link.is_busy(end))
             || self.remote.has_gaps()
-            || self.incoming.values().any(|incoming| incoming.is_pending() || incoming.can_send_topics())
+            || self
+                .incoming
+                .values()
+                .any(|incoming| incoming.has_pending_subscriptions() || incoming.can_send_topics())
     }
 
-    /// Runs the timers, and returns the actions for the host. Gaps are skipped here, so messages may be
-    /// delivered.
+    /// Runs the timers, and returns the actions for the host. This may deliver messages to `sink`, because
+    /// giving up on missing messages releases the later ones.
     pub fn tick(&mut self, now: Mono, seal: &dyn Seal, sink: &mut dyn Sink) -> Vec<MessengerAction> {
         self.tick_drain(now, seal);
         self.urgent = false;
@@ -248,9 +254,9 @@ impl Messenger {
         let since = Mono(now.0.saturating_sub(retention));
         self.remote.expire(since);
         self.local.expire(since);
-        self.reread_stuck(now);
+        self.rewind_stalled_logs(now);
         self.send_remaining_topics();
-        self.tick_block(now);
+        self.tick_relay_topics(now);
         self.tick_links(now);
         self.tick_skipped(now);
         self.tick_gaps(now);
@@ -265,7 +271,8 @@ impl Messenger {
         self.actions.drain(..).collect()
     }
 
-    /// When the next tick is due, ignoring the exchange.
+    /// When the next tick is due for broadcasts and streams. The timers of requests and queries are not
+    /// included.
     fn next_tick(&self, now: Mono) -> Mono {
         if !self.delivery_acks.is_empty() || self.throttled {
             return now + SHORT_TICK_INTERVAL;
@@ -273,11 +280,14 @@ impl Messenger {
         if self.is_busy() {
             return now + TICK_INTERVAL;
         }
-        let oldest = self.local.oldest().into_iter().chain(self.remote.oldest()).min();
+        let oldest = self.local.oldest_chunk_time().into_iter().chain(self.remote.oldest_chunk_time()).min();
         let retained =
-            oldest.map(|created_at| (created_at + self.settings.retention).min(self.announcer.remind_at));
+            oldest.map(|created_at| (created_at + self.settings.retention).min(self.announcer.reannounce_at));
         let idle = self.links.values().filter_map(Link::idle_at);
-        idle.chain(retained).chain(self.block.due()).min().map_or(Mono::FAR, |at| at.max(now + TICK_INTERVAL))
+        idle.chain(retained)
+            .chain(self.block.next_deadline())
+            .min()
+            .map_or(Mono::FAR, |at| at.max(now + TICK_INTERVAL))
     }
 
     fn send_datagram(&mut self, to: MemberId, datagram: &DatagramMessage) {
@@ -295,14 +305,15 @@ impl Messenger {
         }
     }
 
-    /// Waits until all live members have message `number` of this member's log. Returns the ID of the wait,
-    /// which [`Event::Confirmed`] reports at the latest after `timeout`; `None` if there are too many waits.
+    /// Starts waiting until all live members have message `number` of this member's log. Returns the ID of
+    /// the wait; `None` if there are too many waits. [`Event::Confirmed`] reports the result, at the latest
+    /// after `timeout`.
     pub fn wait_for_delivery(&mut self, now: Mono, number: u64, timeout: Duration) -> Option<u64> {
         if self.delivery_acks.len() >= WAITS_MAX {
             return None;
         }
         let wait = self.delivery_acks.wait(number, self.ring.others().collect(), now + timeout);
-        self.mark();
+        self.send_marks();
         self.flush_skipped();
         self.next_tick_at = Mono::FAR;
         Some(wait)
@@ -328,7 +339,7 @@ impl Messenger {
         }
     }
 
-    /// Counters and gauges.
+    /// The counters and gauges for broadcasts and streams.
     pub fn metrics(&self) -> LogMetrics {
         LogMetrics {
             streams_open: self.links.values().filter(|link| link.is_open()).count() as i64,

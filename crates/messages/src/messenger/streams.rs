@@ -11,19 +11,20 @@ use crate::link::{Link, StreamAction};
 use crate::subscriptions::TOPICS_MAX;
 
 impl Messenger {
-    /// The end of this member's log in direct mode; `None` otherwise. A peer that is behind it needs a stream
-    /// even if the messages were evicted, to learn how many it lost.
-    pub(super) fn direct_end(&self) -> Option<u64> {
+    /// The end of this member's log; `None` if the cluster uses relays. A stream is opened to each peer that
+    /// is behind this position, even if the messages were evicted, so that the peer learns how many it lost.
+    pub(super) fn log_end_if_direct(&self) -> Option<u64> {
         self.is_direct().then(|| self.local.end())
     }
 
-    /// Opens the streams that are needed, closes idle ones, and sends MARKs.
+    /// Opens the streams that are needed, closes idle ones, and tells peers which messages were filtered out
+    /// for them.
     pub(super) fn tick_links(&mut self, now: Mono) {
         let is_freed = self.throttled && self.bucket.fill(now) >= 0.0;
         self.throttled &= !is_freed;
-        let (end, mut wake) = (self.direct_end(), Vec::new());
+        let (end, mut wake) = (self.log_end_if_direct(), Vec::new());
         for (&id, link) in &mut self.links {
-            match link.due(now, self.me, end) {
+            match link.due_stream_action(now, self.me, end) {
                 Some(StreamAction::Open) => {
                     let Some(peer) = self.ring.get(id) else { continue };
                     self.streams += 1;
@@ -38,16 +39,18 @@ impl Messenger {
             }
         }
         wake.into_iter().for_each(|id| self.wake(id));
-        self.mark();
+        self.send_marks();
     }
 
-    /// Sends the end of this member's log to the members for which chunks were skipped.
-    pub(super) fn mark(&mut self) {
-        let marked = self.links.iter_mut().filter_map(|(id, link)| link.mark().then_some(*id));
+    /// Sends a MARK frame to each peer whose latest chunks were filtered out, so that the peer can advance
+    /// its position past them.
+    pub(super) fn send_marks(&mut self) {
+        let marked = self.links.iter_mut().filter_map(|(id, link)| link.send_mark().then_some(*id));
         marked.collect::<Vec<_>>().into_iter().for_each(|id| self.wake(id));
     }
 
-    /// Handles the WELCOME on a new stream, and resumes this member's log from the receiver's position.
+    /// Handles the peer's handshake response (WELCOME) on a stream that this member opened, and resumes
+    /// sending this member's log from the peer's position.
     ///
     /// # Errors
     /// [`Malformed`]: close the stream.
@@ -67,21 +70,21 @@ impl Messenger {
             return Err(Malformed);
         }
         let started_at = link.open(now, uptime_ms, next, topics);
-        if link.watched {
+        if link.tracks_topics {
             self.urgent |= self.block.add(&link.peer_topics.topics().collect::<Vec<_>>());
             self.block.schedule_rebuild(now);
         }
         let from = link.resume(self.me, &self.local, next, started_at, direct, is_backup);
         self.backfill(to, Some(from));
         let deferred = self.links.get_mut(&to).map(Link::take_deferred_repairs).unwrap_or_default();
-        deferred.into_iter().for_each(|sender| self.handle_repeat(now, to, sender, None));
+        deferred.into_iter().for_each(|sender| self.handle_retransmit_request(now, to, sender, None));
         self.wake(to);
         self.update_backlog();
         Ok(())
     }
 
-    /// Handles a reverse frame on a stream that this member opened. Such frames carry the receiver's
-    /// subscriptions.
+    /// Handles a control frame that the peer sent back on a stream that this member opened. These frames
+    /// carry the peer's subscriptions.
     ///
     /// # Errors
     /// [`Malformed`]: close the stream.
@@ -99,7 +102,8 @@ impl Messenger {
         if let Head::Interest { scope, words } = head {
             if scope != Scope::Unknown {
                 link.peer_topics.apply(scope, &words);
-                // The block may want some of the skipped messages.
+                // Members that the peer relays to may subscribe to messages that were filtered out, so report
+                // these now.
                 link.send_skipped();
                 self.wake(from);
             }
@@ -108,7 +112,7 @@ impl Messenger {
         link.used_at = now;
         match head {
             Head::Topics(topics) => {
-                self.urgent |= link.watched && self.block.add(&topics);
+                self.urgent |= link.tracks_topics && self.block.add(&topics);
                 link.subscribe_many(topics)
             }
             Head::Topic { wanted: false, topic, .. } => {
@@ -117,7 +121,7 @@ impl Messenger {
                 Ok(())
             }
             Head::Topic { wanted: true, topic, turn, since } => {
-                self.urgent |= link.watched && self.block.add(&[topic]);
+                self.urgent |= link.tracks_topics && self.block.add(&[topic]);
                 let max = self.settings.queue_bytes_max;
                 link.subscribe(self.me, (topic, turn, since), &self.local.retained, max)?;
                 self.wake(from);
