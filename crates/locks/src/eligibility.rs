@@ -7,11 +7,11 @@ use hearsay_base::MemberId;
 use crate::placement::{Domains, VoterCandidate};
 use crate::types::{SECOND, Time};
 
-/// How long a member counts as unsynced after it reports so. The mark must expire, because in a large cluster
-/// no later message from that member may ever arrive.
+/// How long a member stays ineligible to vote after it reports that it lacks the full cluster state. The
+/// report must expire, because in a large cluster that member may never send this one another message.
 const UNSYNCED_TTL: Time = 5 * SECOND;
 
-/// Where a member runs, and whether it can be retired as a voter.
+/// Where a member runs, and whether the coordinator may move its vote to a better-placed member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Placement {
@@ -28,9 +28,10 @@ pub struct Eligibility {
     pub unwatched: BTreeSet<MemberId>,
     /// This member has not received the full cluster state yet.
     pub lacks_state: bool,
-    /// Peers that reported being unsynced, each with the expiry of its report.
+    /// Peers that reported that they lack the full cluster state, each with the time at which its report
+    /// expires.
     unsynced: BTreeMap<MemberId, Time>,
-    /// The placement of this member and of each peer.
+    /// Where this member and each peer run (zone, host and address).
     pub placements: BTreeMap<MemberId, Placement>,
 }
 

@@ -11,8 +11,8 @@ pub struct Peer {
     pub since: Time,
     /// The member has announced that it is leaving.
     pub is_leaving: bool,
-    /// A revival may exclude this member: it has exited, and this voter has ruled out that the voters had
-    /// changed before (`L15`).
+    /// The surviving voters may exclude this member from the quorum: it has exited, and this voter has ruled
+    /// out that other voters were elected before the exit (`L15`).
     pub is_excludable: bool,
     /// An operator declared the exit, with `forceLeave` or `locks.presumeDeadAfterMs` (`L14`).
     pub is_removed: bool,

@@ -30,7 +30,7 @@ pub struct Request {
     pub is_try_lock: bool,
     /// The lock's current holder, as last reported by the coordinator.
     pub holder: Option<MemberId>,
-    /// When the next LOCK or DONE for the request is due.
+    /// When to next send the request (LOCK) or its release (DONE) to the coordinator.
     pub resend_at: Time,
     pub tries: u32,
 }
@@ -44,7 +44,8 @@ impl Request {
         matches!(self.state, State::Waiting { .. })
     }
 
-    /// This request's contribution to the checksum in a BEAT.
+    /// This request's contribution to the checksum with which the member and the coordinator compare their
+    /// lists of requests.
     pub fn checksum_part(&self, id: u64) -> u64 {
         match self.state {
             State::Finished => 0,

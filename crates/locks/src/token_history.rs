@@ -7,17 +7,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::types::*;
 
-/// Maximum keys in a member's history. When it is full, the key with the smallest token is evicted.
+/// Maximum number of locks for which a member remembers its fencing token. Beyond this, the lock with the
+/// smallest token is forgotten.
 const HISTORY_MAX: usize = 1_024;
-/// Maximum keys that a coordinator records from the histories of other groups' members.
+/// Maximum number of locks for which a coordinator records the fencing tokens that other groups issued before
+/// a merge.
 const FOREIGN_MAX: usize = 65_536;
 
-/// The keys that this member has held, each with its largest token.
+/// The locks that this member has held, each with its largest fencing token.
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct TokenHistory {
     tokens: BTreeMap<LockKey, u64>,
-    /// Index by token. It includes the key, because separate groups may have issued the same token.
+    /// The entries of `tokens`, ordered by token. The lock's key is included because separate groups may have
+    /// issued the same token.
     order: BTreeSet<(u64, LockKey)>,
 }
 
@@ -39,15 +42,15 @@ impl TokenHistory {
         }
     }
 
-    /// Returns the tokens of at least `least` as SYNC entries. Request number 0, which no real request uses,
-    /// marks them as history.
+    /// Returns the remembered tokens that are at least `least`, as entries for a SYNC message to the
+    /// coordinator. Request number 0, which no real request uses, marks the entries as history.
     pub fn above(&self, least: u64) -> impl Iterator<Item = SyncEntry> {
         self.order.range((least, 0)..).map(|(token, key)| SyncEntry { request: 0, key: *key, token: *token })
     }
 }
 
-/// The largest token that other groups issued for each key. Buffered until the coordinator knows its own
-/// group's holders.
+/// For each lock, the largest fencing token that another group issued before a merge. The coordinator buffers
+/// these tokens until it knows which locks are held in its own group.
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct ForeignTokens(BTreeMap<LockKey, u64>);

@@ -21,10 +21,11 @@ pub(crate) const SECOND: Time = 1_000 * MS;
 
 /// Number of fencing tokens available in each term (`L11`).
 pub(crate) const TOKENS_PER_TERM: u64 = 1 << 17;
-/// Term numbers that a revival skips, because the exited voters may have decided terms that no survivor knows
-/// (`L15`).
+/// How many term numbers the surviving voters skip when they continue after losing their quorum. The exited
+/// voters may have decided terms that no survivor knows (`L15`).
 pub(crate) const TERMS_SKIPPED: u64 = 1 << 20;
-/// Minimum number of tokens that a revival skips, to avoid reusing tokens of such unknown terms.
+/// Minimum number of fencing tokens that the surviving voters skip when they continue after losing their
+/// quorum. The exited voters may have issued tokens in terms that no survivor knows.
 pub(crate) const TOKENS_SKIPPED: u64 = TOKENS_PER_TERM << 6;
 
 /// Maximum voters in a term.
@@ -33,7 +34,8 @@ pub const VOTERS_MAX: usize = 5;
 pub const REQUESTS_MAX: usize = 65_536;
 /// Maximum requests that a coordinator tracks for all members together.
 pub const COORDINATOR_REQUESTS_MAX: usize = 1 << 20;
-/// Maximum members on the holder list. With more holders, a failover waits for a full session lease (`L9`).
+/// Maximum length of the list of lock holders that the voters store. With more holders, a new coordinator
+/// cannot ask them all, and waits for a full session lease instead (`L9`).
 pub const HOLDERS_MAX: usize = 128;
 
 /// Adds 5 % to a wait for another member's lease or session to expire, to allow for clock drift (`L20`).
@@ -156,13 +158,15 @@ pub enum LockRule {
     AgreedChange,
     /// The coordinator's own locks expire before its lease does (`L7`).
     OwnLocksExpireFirst,
-    /// A voter revives a group only if it is certain that the voters have not changed (`L15`).
+    /// The surviving voters continue without a lost quorum only if they are certain that the voters have not
+    /// changed (`L15`).
     FreshRevival,
     /// Expired locks are dropped before any input is processed (`L6`).
     ExpireFirst,
     /// A voter with storage saves a proposal to disk before acknowledging it (`L22`).
     SaveFirst,
-    /// The ack of a SYNC covers only the requests listed in that SYNC (`L10`).
+    /// The coordinator's ack of a member's list of requests (SYNC) covers only the requests on that list
+    /// (`L10`).
     AckOnlyListed,
     /// A member that becomes coordinator keeps its locks while it waits for its first lease (`L7`).
     KeepOwn,
@@ -173,19 +177,20 @@ pub enum LockRule {
     NewTokens,
     /// Members query their peers for an existing group before joining a new one (`L17`).
     Newcomers,
-    /// A new group grants no lock until a majority has joined it and its coordinator knows no rival group
+    /// A new group grants no lock until a majority has joined it and its coordinator knows no competing group
     /// (`L23`).
     Probation,
     /// Repeating a previously accepted proposal gives the coordinator no lease (`L3`).
     FirstLease,
-    /// A revival ignores an exited proposed voter only if it cannot have elected further voters (`L15`).
+    /// When the surviving voters continue without a lost quorum, they ignore an exited proposed voter only if
+    /// it cannot have elected further voters (`L15`).
     FreshHeirs,
-    /// A proposed voter's promise to a revival has no timeout (`L15`).
+    /// A proposed voter's promise not to adopt a term of the exited voters has no timeout (`L15`).
     LastingPromise,
     /// A restarted member reports the term and the accepted proposal saved in its storage directory (`L22`).
     SavedTerms,
-    /// After an operator removes a voter, the live members are queried for a later term before a revival
-    /// (`L15`).
+    /// After an operator removes a voter, the remaining voters ask the live members for a later term before
+    /// they continue (`L15`).
     Poll,
     /// An unknown voter counts as exited only if it was a voter when this member joined (`L17`).
     UnknownVoters,
@@ -197,10 +202,11 @@ pub enum LockRule {
     LocalRefusal,
     /// Members that know a group send HELLO to each seed address that has no live member (`L17`).
     CallSeeds,
-    /// A member waits for such HELLOs before it bootstraps a group (`L17`).
+    /// Before a member bootstraps a group, it gives the members of an existing group time to contact it
+    /// (`L17`).
     AwaitCalls,
-    /// After a restart of all members, updates wait for the voters of the newest saved term (`U12`). Locks do
-    /// not need it.
+    /// After a restart of all members, atomic updates wait for the voters of the newest saved term (`U12`).
+    /// Locks do not need this rule.
     SavedVoters,
 }
 
@@ -280,7 +286,8 @@ impl Term {
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Ballot(pub u32, pub MemberId);
 
-/// One request in a SYNC message. `token` is 0 while the request is waiting.
+/// One lock request in the full list that a member sends to the coordinator (SYNC). `token` is 0 while the
+/// request is waiting.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct SyncEntry {
@@ -336,7 +343,7 @@ pub enum VoteRow {
     Remove(MemberId),
 }
 
-/// Why a request failed.
+/// Why a lock request failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub enum Refusal {

@@ -11,14 +11,14 @@ use hearsay_proto::CallError;
 pub enum Error {
     /// The sockets cannot be bound to this address.
     Bind {
-        /// `host:port` as given.
+        /// The `host:port` that the user configured.
         address: String,
         /// The operating system's error.
         source: io::Error,
     },
     /// An option is malformed.
     Option {
-        /// Name as users write it, such as `storage.path`.
+        /// The option's name as users write it, such as `storage.path`.
         path: &'static str,
         /// The requirement. It completes the sentence "`path` must be ...".
         must: String,
@@ -27,7 +27,7 @@ pub enum Error {
     Keys(&'static str),
     /// The name in `bind` or `advertise` does not resolve.
     Resolve {
-        /// `host:port` as given.
+        /// The `host:port` that the user configured.
         name: String,
         reason: String,
     },

@@ -24,7 +24,7 @@ use crate::stream::handshake::{Accepted, Opened, accept, open};
 const LABEL: &str = "x";
 const KEYS: &[[u8; 32]] = &[[1; 32], [2; 32]];
 const OPENER: MemberId = MemberId(1);
-/// Maximum plaintext length of a frame in these targets.
+/// Maximum plaintext length of a frame in the fuzz targets.
 pub const FRAME_BYTES_MAX: usize = 2_048;
 
 /// How a stream is protected.
@@ -32,8 +32,8 @@ pub const FRAME_BYTES_MAX: usize = 2_048;
 pub enum Protection {
     /// A cluster without keys.
     Checksum,
-    /// A downgrade attempt: the salted handshake against an acceptor with keys. A [`MessageStream`] treats it
-    /// as `Checksum`.
+    /// A downgrade attempt: the unencrypted handshake against a member that has keys. A [`MessageStream`]
+    /// treats this case as `Checksum`.
     Salted,
     Noise,
 }
@@ -98,16 +98,16 @@ impl MessageStream {
 /// The outcome of a handshake.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Handshaken {
-    /// The acceptor accepted the stream.
+    /// The listening side accepted the stream.
     pub is_accepted: bool,
-    /// The acceptor wrote something.
+    /// The listening side wrote a response.
     pub is_answered: bool,
-    /// The opener read the acceptor's first frame.
+    /// The connecting side read the first frame from the listening side.
     pub is_open: bool,
 }
 
-/// Fixtures for all handshakes. A member needs a bound address and the shared thread, and timeouts need a
-/// runtime.
+/// Fixtures that all handshakes share: bound sockets and a running `hearsay` thread, which creating a member
+/// requires, and a tokio runtime for the timeouts.
 static HOST: LazyLock<(Sockets, Arc<Shared>, tokio::runtime::Runtime)> = LazyLock::new(|| {
     let sockets = bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
     let shared = without_driver(&sockets, &[]);
@@ -122,8 +122,8 @@ fn poll_once<T>(future: Pin<&mut impl Future<Output = T>>) -> Option<T> {
     }
 }
 
-/// Runs both sides of a handshake. `on_offer` and `on_answer` may corrupt the bytes of each direction, which
-/// is then closed.
+/// Runs both sides of a handshake in memory. `on_offer` may corrupt the connecting side's bytes, and
+/// `on_answer` the listening side's. Each direction is closed after those bytes.
 pub fn handshake(
     protection: Protection,
     is_for_messages: bool,

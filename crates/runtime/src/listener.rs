@@ -56,7 +56,8 @@ pub trait Listener: Send + Sync + 'static {
         false
     }
 
-    /// Called when the send backlog has mostly drained, after a call returned `backlogged`.
+    /// Signals the end of backpressure: after a send returned `backlogged`, the queue of outgoing messages
+    /// has mostly drained.
     fn drained(&self) {}
 
     /// Offers the listener ownership of a stream's file descriptor. If it returns true, the listener must
@@ -67,7 +68,7 @@ pub trait Listener: Send + Sync + 'static {
         false
     }
 
-    /// Whether [`Listener::adopt`] would take a stream.
+    /// Whether the listener reads streams itself, so that [`Listener::adopt`] would return true.
     fn adopts(&self) -> bool {
         false
     }

@@ -10,7 +10,7 @@ use hearsay_proto::member::Tags;
 pub struct Options {
     /// The protocol's configuration; [`crate::start()`] sets its `seal_bytes`.
     pub config: Config,
-    /// 1..=128 bytes of printable UTF-8.
+    /// The member's name: 1 to 128 bytes of printable UTF-8.
     pub name: String,
     /// `host:port` for UDP and TCP, with IPv6 addresses in brackets. Port 0 picks a free port.
     pub bind: String,
@@ -27,8 +27,8 @@ pub struct Options {
     /// Whether [`Handle::set_seeds`](crate::Handle::set_seeds) will provide the seeds within `join_timeout`.
     /// Until then, this member does not assume that it is the first in the cluster.
     pub seeds_follow: bool,
-    /// The directory in which this member persists its generation and replica. It is created if it does not
-    /// exist.
+    /// The directory in which this member saves its copy of the shared state and its restart counter
+    /// (generation). The directory is created if it does not exist.
     pub storage: Option<PathBuf>,
 }
 

@@ -33,7 +33,7 @@ pub(crate) enum Phase {
 /// Progress of the store on disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Saved {
-    /// Changes up to this number are durable. Mirrors `Gossip::persisted`.
+    /// All state changes up to this sequence number are on disk. Mirrors `Gossip::persisted`.
     pub(crate) through: u64,
     /// The error message, while the disk is failing.
     pub(crate) failure: Option<Arc<str>>,
@@ -76,7 +76,8 @@ pub(crate) struct Shared {
 #[derive(Clone, Default)]
 pub(crate) struct SeedNames {
     pub(crate) names: Vec<String>,
-    /// Number of leading `names` that the latest call provided. The rest were kept from earlier calls.
+    /// How many of the first `names` came from the latest `set_seeds` call. The remaining names were kept
+    /// from earlier calls.
     pub(crate) requested: usize,
 }
 
@@ -103,7 +104,8 @@ fn mono_since(origin: Instant) -> Mono {
 
 impl Shared {
     pub(crate) fn new(parts: Parts) -> Shared {
-        // Entries that expired during the downtime count as changes, but a flush need not wait for them.
+        // Entries that expired while the member was down count as unsaved changes, but a flush need not wait
+        // for them.
         let saved = Saved { through: parts.gossip.persisted(), failure: None };
         Shared {
             gossip: FairMutex::new(parts.gossip),
@@ -156,7 +158,8 @@ impl Shared {
         }
     }
 
-    /// Yields the engine's lock to a starved caller. The driver calls this between inputs.
+    /// Pauses briefly if another thread has waited too long for the engine's lock. The driver calls this
+    /// between inputs.
     pub(crate) fn yield_if_starved(&self) {
         self.gossip.yield_if_starved();
     }

@@ -11,16 +11,16 @@ use crate::types::*;
 
 /// Time for which a member must have been alive before it can become a voter (`L12`).
 const VOTER_SETTLE_DELAY: Time = 2 * SECOND;
-/// With fewer voters than this, one exit may cost the quorum. A new member then skips [`VOTER_SETTLE_DELAY`],
-/// and only needs a liveness connection.
+/// With fewer voters than this, a single exit may cost the quorum. A new member may then become a voter
+/// without waiting for [`VOTER_SETTLE_DELAY`], provided that it has a liveness connection.
 const SAFE_VOTERS_MIN: usize = 3;
-/// Minimum interval between searches for better voters. A search scans all members, and the coordinator ticks
-/// on every message.
+/// Minimum interval between searches for a better set of voters. A search scans all members, which is too
+/// slow to repeat for every message.
 const REVIEW_INTERVAL: Time = 100 * MS;
-/// Time for all current and future voters to agree to a change. After it, the coordinator aborts the change
-/// and retries later.
+/// Time that the current and the proposed voters have to agree to a change of voters. After this time, the
+/// coordinator aborts the change and retries later.
 const CHANGE_TIMEOUT: Time = 1_500 * MS;
-/// Delay before that retry, unless all voters respond earlier.
+/// Delay before a timed-out change of voters is retried. The retry comes earlier if all voters respond.
 const CHANGE_RETRY_DELAY: Time = SECOND;
 /// How long a member that did not respond is excluded from becoming a voter.
 const UNRESPONSIVE_TTL: Time = 10 * SECOND;
@@ -29,8 +29,8 @@ const UNRESPONSIVE_TTL: Time = 10 * SECOND;
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Change {
     pub since: Time,
-    /// The future voters. If the group is to be dissolved, the coordinator names only itself, so that no
-    /// voter that agreed can revive it later (`L15`).
+    /// The proposed voters. If the group is about to merge into another, the coordinator lists only itself,
+    /// so that no voter that agreed can later continue the old group on its own (`L15`).
     pub voters: Vec<MemberId>,
     pub dissolves_group: bool,
 }
@@ -69,9 +69,9 @@ impl Coordinator {
         Some(wanted)
     }
 
-    /// Whether every current voter knows that the voters may change. `replied` tests whether a voter has
-    /// confirmed it; a voter that has exited or was silent for `hold` also counts (`L13`). A presumed exit
-    /// does not count: that voter may still run and be certain of the voters.
+    /// Whether no current voter can be surprised by a change of voters (`L13`). Each voter must have
+    /// confirmed the change (which `replied` tests), have exited, or have been silent for `config.hold`. An
+    /// exit that is only presumed does not count, because that voter may still be running.
     fn all_voters_informed(&self, context: &Context<'_>, replied: impl Fn(&Progress) -> bool) -> bool {
         if context.config.lacks(LockRule::AgreedChange) {
             return true;
@@ -85,10 +85,11 @@ impl Coordinator {
         })
     }
 
-    /// The term to propose now, if any. Also starts and aborts reconfigurations.
+    /// Returns the term that the coordinator should propose now, if any. Also starts and aborts changes of
+    /// voters.
     pub fn next_term(&mut self, context: &Context<'_>) -> Option<Term> {
         if context.is_leaving {
-            // The next coordinator chooses the voters.
+            // This coordinator is leaving, so its successor will choose the voters.
             self.change = None;
         }
         if context.is_proposing || context.is_leaving || !self.has_lease(context) {
@@ -113,8 +114,9 @@ impl Coordinator {
             self.progress.retain(|id, _| term.voters.contains(id));
         }
         if let Some(change) = &self.change {
-            // The outgoing voters must be informed, and the new ones must be in this group and have
-            // responded. A member of an older release agrees even while unsynced, so check that separately.
+            // Before the change is proposed, the current voters must know of it and each new voter must have
+            // agreed. A new voter also needs the full cluster state. Older releases agree without having that
+            // state, so it is checked here.
             let lacks_state = |id: &MemberId| context.eligibility.is_unsynced(context.now, *id);
             let ready = |id: &MemberId| {
                 term.voters.contains(id)
@@ -124,8 +126,8 @@ impl Coordinator {
                 let voters = if survivor.is_some() { term.voters.clone() } else { change.voters.clone() };
                 return Some(Term { voters, merged_into: survivor.map(Box::new), ..next });
             }
-            // If an invited voter is gone or unsynced, abort early: a change without it may succeed
-            // immediately.
+            // If a proposed new voter is not alive or lacks the cluster state, abort the change without
+            // waiting for the timeout. A change without that member may succeed immediately.
             let mut invited = change.voters.iter().filter(|id| !term.voters.contains(id));
             let is_futile = invited.any(|id| !context.is_alive(*id) || lacks_state(id));
             if !is_futile && context.now < change.since + CHANGE_TIMEOUT {
@@ -140,20 +142,22 @@ impl Coordinator {
             self.change = None;
             self.progress.retain(|id, _| term.voters.contains(id));
         }
-        // The retry delay is cut short once all voters have responded: one may have exited since, and must be
-        // replaced immediately.
+        // After a failed change of voters, wait before retrying. Stop waiting once all current voters have
+        // responded, so that a voter that has exited in the meantime is replaced immediately.
         let tried = self.change_after.saturating_sub(CHANGE_RETRY_DELAY + CHANGE_TIMEOUT);
         if context.now < self.change_after
             && !self.all_voters_informed(context, |s| s.ack_received_at > tried)
         {
             return None;
         }
-        // New voters would not know about the probation (`L23`).
+        // While a new group still checks that it has a majority (its probation, `L23`), keep the voters. New
+        // voters would not know that this check is unfinished.
         let voters = self.wanted_voters(context).filter(|_| !context.is_blocked_by_probation);
         if survivor.is_none() && voters.is_none() {
             return None;
         }
-        // A change starts only if all voters can agree soon.
+        // Start a change of voters only if no voter would stall it: each must be alive, have exited, or have
+        // been silent long enough to be replaced without its consent.
         let hold = with_drift_margin(context.config.hold);
         let reachable =
             self.progress.iter().filter(|(id, _)| term.voters.contains(id)).all(|(id, progress)| {
@@ -169,8 +173,9 @@ impl Coordinator {
             for id in &voters {
                 self.progress.entry(*id).or_default();
             }
-            // Acks are matched by the send time of their RENEW, and a RENEW for the previous change may have
-            // been sent at this same instant.
+            // A voter's ack identifies its RENEW only by the send time. If a RENEW for the previous change
+            // was sent at this very instant, start this change 1 µs later, so that the old ack does not count
+            // as agreement.
             let was_just_sent =
                 self.progress.values().any(|s| s.renew_sent_at == context.now && !s.sent_steady);
             let since = context.now + Time::from(was_just_sent);

@@ -1,4 +1,4 @@
-//! Grants: a FIFO queue for each key, and a new fencing token for each grant.
+//! Grants locks. Each lock has a FIFO queue of waiting requests, and each grant gets a new fencing token.
 
 use std::collections::VecDeque;
 
@@ -9,19 +9,21 @@ use super::{Context, Coordinator};
 use crate::message::Body;
 use crate::types::*;
 
-/// A waiter that sent a message within this time is granted the lock immediately. Any other may have crashed,
-/// and must first answer a CALL (`L5`).
+/// A waiting member that sent a message within this time is assumed to be running, and gets its lock
+/// immediately. A member that was silent for longer may have crashed, so it must first answer a CALL message
+/// (`L5`).
 const LIVENESS_TTL: Time = 500 * MS;
 
-/// Time for a waiter to answer a CALL before it is dropped from the queue (`L5`).
+/// Time that a waiting member has to answer a liveness check (CALL) before its request is dropped from the
+/// lock's queue (`L5`).
 const CALL_TIMEOUT: Time = 400 * MS;
 
-/// Up to this many keys are scanned on every input. Above it, the interval between scans grows with the
-/// number of keys: a burst of thousands of requests arrives as thousands of inputs, and scanning on each
-/// would be quadratic.
+/// While at most this many locks have a pending grant, all of them are scanned on every input. With more,
+/// scans are rate-limited: a burst of thousands of requests arrives as thousands of inputs, and a scan for
+/// each would take quadratic time.
 const SCAN_ALWAYS_MAX: usize = 64;
 
-/// The scan interval per key in microseconds, and the cap on the total interval.
+/// How the interval between scans of pending grants grows: microseconds per lock, and the maximum interval.
 const SCAN_INTERVAL: (Time, Time) = (20, 100 * MS);
 
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
@@ -29,7 +31,8 @@ pub struct Holder {
     pub member: MemberId,
     pub request: u64,
     pub token: u64,
-    /// When the GRANT was last sent, and the number of resends; `None` if no confirmation (GOT) is expected.
+    /// While the holder has yet to confirm the grant: when the GRANT was last sent, and the number of
+    /// resends. `None` if no confirmation is expected.
     pub(super) unconfirmed: Option<(Time, u32)>,
 }
 
@@ -44,7 +47,7 @@ impl Holder {
 pub struct Lock {
     pub holder: Option<Holder>,
     pub(super) queue: VecDeque<(MemberId, u64)>,
-    /// When the head of the queue was sent its first CALL, and its latest.
+    /// When the first and the latest liveness check (CALL) were sent to the member at the head of the queue.
     pub(super) called_at: Option<(Time, Time)>,
 }
 
@@ -53,7 +56,7 @@ impl Coordinator {
         self.locks.get(key)?.holder.as_ref()
     }
 
-    /// Sets or clears the holder of a lock, and updates the checksums of the sessions involved.
+    /// Sets or clears the holder of a lock, and updates the request checksums of the old and the new holder.
     pub(super) fn set_holder(&mut self, key: LockKey, holder: Option<Holder>) {
         let Some(lock) = self.locks.get_mut(&key) else { return };
         let (before, after) = (lock.holder.take(), holder);
@@ -80,7 +83,8 @@ impl Coordinator {
             && self.next_token < context.term.base + context.config.tokens
     }
 
-    /// Scans the keys that may be grantable, unless nothing has changed since a recent scan.
+    /// Grants the free locks that members are waiting for. Skips the scan if the last one was recent, and
+    /// neither the coordinator's lease nor the committed holder list has changed since.
     pub(super) fn grant_pending(&mut self, context: &mut Context<'_>) {
         if self.grantable.is_empty() {
             return;
@@ -101,8 +105,9 @@ impl Coordinator {
         }
     }
 
-    /// Grants a free lock to the head of its queue. `requester` is the request that triggered this call: its
-    /// member retries until it gets a response, so it need not confirm the grant.
+    /// Grants a free lock to the first request in its queue. `requester` is the member and request that
+    /// triggered this call, if any. That member retries until it gets a response, so it need not confirm a
+    /// grant.
     pub(super) fn grant_next(
         &mut self,
         context: &mut Context<'_>,
@@ -211,7 +216,7 @@ impl Coordinator {
     }
 }
 
-/// Minimum interval between two scans of `keys` keys.
+/// Minimum interval between two scans for pending grants, given the number of locks to scan.
 fn scan_interval(keys: usize) -> Time {
     if keys <= SCAN_ALWAYS_MAX { 0 } else { (keys as Time * SCAN_INTERVAL.0).min(SCAN_INTERVAL.1) }
 }

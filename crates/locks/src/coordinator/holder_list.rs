@@ -17,10 +17,11 @@ impl Coordinator {
         !matches!(self.recovery, Some(Recovery { missing: None, .. } | Recovery { is_probation: true, .. }))
     }
 
-    /// The members that may hold locks. That includes members that have not reported to this coordinator yet,
-    /// and the coordinator itself while it holds locks from its session with the previous coordinator (`L7`).
-    /// `None` if the list is incomplete: it must not be sent then, because the next coordinator would trust
-    /// it.
+    /// Returns the members that may hold locks. Returns `None` if the list is incomplete, because the next
+    /// coordinator would trust a partial list.
+    ///
+    /// The list includes earlier holders that have not reported their locks to this coordinator yet. It also
+    /// includes the coordinator itself while it holds locks that the previous coordinator granted (`L7`).
     pub fn holders(&self, me: MemberId) -> Option<Holders> {
         let missing = match &self.recovery {
             Some(Recovery { missing: None, .. } | Recovery { is_probation: true, .. }) => return None,
@@ -41,9 +42,9 @@ impl Coordinator {
     pub fn committed_list_version(&self, context: &Context<'_>) -> u64 {
         let none_gone = BTreeSet::new();
         let hold = with_drift_margin(context.config.hold);
-        // With two voters the coordinator is a quorum by itself. If it exits, the other voter continues with
-        // its own copy of the list. That copy must therefore be complete for as long as that voter may
-        // believe that it is still a voter (`L8`).
+        // With two voters, the coordinator is a quorum by itself, but the list must still reach the other
+        // voter. If the coordinator exits, the other voter takes over with its own copy of the list. That
+        // copy must be complete for as long as the other voter may believe that it is still a voter (`L8`).
         let may_lack =
             |s: &Progress| context.term.voters.len() == 2 && context.now < s.ack_received_at + hold;
         let has = |list: u64| {
@@ -60,8 +61,8 @@ impl Coordinator {
         lists.into_iter().rev().find(|list| has(*list)).unwrap_or(0)
     }
 
-    /// Adds a member to the holder list. That version must be committed before the member gets its first lock
-    /// (`L8`).
+    /// Adds a member to the list of possible lock holders. A quorum of voters must store the new list before
+    /// the member gets its first lock (`L8`).
     pub(super) fn list_holder(&mut self, id: MemberId) {
         if let Some(session) = self.sessions.get_mut(&id).filter(|s| s.listed_in.is_none()) {
             self.list_version += 1;

@@ -1,6 +1,6 @@
-//! The coordinator's leader lease. It sends RENEW to the voters, and may grant only while a quorum has
-//! acknowledged a recent one (`L3`). RENEW also carries the holder list (`L8`) and proposed changes of the
-//! voters.
+//! The coordinator's leader lease. The coordinator sends RENEW messages to the voters, and may grant locks
+//! only while a quorum has acknowledged a recent RENEW (`L3`). A RENEW also carries the list of lock holders
+//! (`L8`) and any proposed change of voters.
 
 use std::collections::BTreeSet;
 
@@ -23,13 +23,14 @@ pub struct Progress {
     pub voter_time: Time,
     /// The version of the holder list that the voter has.
     pub list_version: u64,
-    /// The voter has acknowledged a RENEW that names other voters, so it knows that they may change.
+    /// The voter has agreed to the pending change of voters, by acknowledging a RENEW that proposes the
+    /// change.
     pub agrees: bool,
-    /// A RENEW has echoed one of the voter's acks, which confirms to the voter that it has not been replaced
-    /// (`L13`).
+    /// The coordinator has echoed one of the voter's acks in a later RENEW. The echo proves to the voter that
+    /// it has not been replaced (`L13`).
     pub confirmed: bool,
-    /// When the last RENEW was sent to the voter, with which list version, and whether it was steady
-    /// (proposed no change of voters).
+    /// When the last RENEW was sent to the voter. The next two fields describe that RENEW: the version of its
+    /// holder list, and whether it left the voters unchanged.
     pub renew_sent_at: Time,
     pub sent_list_version: u64,
     pub sent_steady: bool,
@@ -64,8 +65,9 @@ impl Coordinator {
         context.now < self.lease_until(context.me, context.term, context.config)
     }
 
-    /// Whether a lease with this expiry leaves time for a lock of the coordinator itself. Such a lock expires
-    /// before the lease does (`L7`), so it must not be granted just before a renewal.
+    /// Whether a coordinator lease that expires at `until` is long enough for the coordinator to grant a lock
+    /// to itself. The coordinator's own locks expire before its lease (`L7`), so a nearly expired lease must
+    /// be renewed first.
     pub fn covers_own_lock(context: &Context<'_>, until: Time) -> bool {
         context.now.saturating_add(context.config.margin) < until
     }
@@ -83,8 +85,8 @@ impl Coordinator {
         context.now >= until || !Coordinator::covers_own_lock(context, until) && waits()
     }
 
-    /// Handles RENEWED, a voter's ack. `sent` and `steady` echo the RENEW, `at` is the voter's clock, and
-    /// `list` is the version of its holder list.
+    /// Handles a voter's ack of a lease renewal (RENEWED). `sent` and `steady` are echoed from the renewal,
+    /// `at` is the time on the voter's clock, and `list` is the version of the voter's holder list.
     pub fn handle_renewed(
         &mut self,
         now: Time,
@@ -103,7 +105,8 @@ impl Coordinator {
         progress.agrees |= !steady && self.change.as_ref().is_some_and(|change| sent >= change.since);
     }
 
-    /// Sends RENEW to the voters: periodically, and immediately if something waits for their acks.
+    /// Sends lease renewals (RENEW) to the voters: periodically, and immediately if pending work needs their
+    /// acks.
     pub fn renew(&mut self, context: &mut Context<'_>) {
         let busy = self.is_busy();
         if !(self.lacks_lease(context) && busy && self.needs_lease()) {
@@ -111,15 +114,15 @@ impl Coordinator {
         } else {
             self.no_lease_since.get_or_insert(context.now);
         }
-        // While the next term is being decided, only that term can extend the lease.
+        // A coordinator that has proposed the next term must not renew its lease in the current term.
         if context.is_proposing {
             return;
         }
         let next = self.change.as_ref().map_or(Vec::new(), |change| change.voters.clone());
         let steady = next.is_empty();
         let knows = self.knows_holders();
-        // Once the lease has expired, another coordinator may replace voters that still respond to this one
-        // (`L13`).
+        // A RENEW assures the voter that it has not been replaced, but only up to the expiry of this lease.
+        // After that, another coordinator may replace voters that still respond to this one (`L13`).
         let leased = self.lease_until(context.me, context.term, context.config).min(context.now);
         let mut holders = None;
         let due = |s: &Progress| {

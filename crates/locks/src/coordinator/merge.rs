@@ -10,18 +10,19 @@ use crate::types::*;
 /// If the older group's coordinator does not respond within this time, the merge is aborted.
 const ABSORB_TIMEOUT: Time = 3 * SECOND;
 
-/// State of a coordinator whose group is merging into an older one, the rival.
+/// State of a coordinator whose group of voters is merging into an older group, called the rival.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct OutgoingMerge {
     rival: Term,
-    /// The rival's coordinator has confirmed that it grants only tokens above those of this group.
+    /// The older group's coordinator has confirmed that it will only grant fencing tokens above those of this
+    /// group.
     absorbed: bool,
     since: Time,
     sent_at: Time,
 }
 
-/// A pending merge of a younger group into this one. Once this group's tokens exceed `above`, the coordinator
-/// confirms that to `from`, the younger group's coordinator.
+/// A pending merge of a younger group of voters into this one. This coordinator must raise its fencing tokens
+/// past `above`, and then confirm to `from`, the younger group's coordinator.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct IncomingMerge {
     pub above: u64,
@@ -29,7 +30,8 @@ pub struct IncomingMerge {
 }
 
 impl Coordinator {
-    /// The surviving group's term, once all locks of this group have been released.
+    /// Returns the current term of the group that this group is merging into. Returns `None` until that group
+    /// has raised its tokens and all locks of this group are released.
     pub fn surviving_term(&self, now: Time) -> Option<Term> {
         let outgoing_merge = self.outgoing_merge.as_ref().filter(|c| c.absorbed)?;
         let held = self.locks.values().any(|l| l.holder.is_some());
@@ -37,10 +39,10 @@ impl Coordinator {
             .then(|| outgoing_merge.rival.clone())
     }
 
-    /// Starts merging into `rival`, a group with a smaller ID.
+    /// Starts merging this group into an older group (one with a smaller ID), whose current term is `rival`.
     pub fn yield_to(&mut self, now: Time, rival: Term) {
-        // A merge into this group must finish first, by raising this group's tokens. The rival will be
-        // encountered again soon.
+        // First finish the pending merge of a younger group into this one. The older group will be
+        // encountered again soon, and that merge can start then.
         if self.incoming_merge.is_some() {
             return;
         }
@@ -63,7 +65,8 @@ impl Coordinator {
             self.absorb(context, from, above);
         }
         self.revoke_outdated(context);
-        // A rival whose voters have all exited cannot take over the locks of this group.
+        // Cancel the merge if all voters of the other group have exited, because that group cannot grant
+        // locks any more.
         let all_voters_exited = |outgoing_merge: &OutgoingMerge| {
             outgoing_merge.rival.voters.iter().all(|v| context.counts_as_exited(*v))
         };
@@ -75,13 +78,15 @@ impl Coordinator {
         }
     }
 
-    /// Revokes locks that were granted before another group merged into this one, if that group granted the
-    /// same key with a larger token. They are granted again with tokens above all of that group's.
+    /// After a merge, revokes each held lock for which the other group had issued a larger fencing token. A
+    /// database that saw the larger token would reject the holder's writes. The next grant has a token above
+    /// all of the other group's.
     fn revoke_outdated(&mut self, context: &mut Context<'_>) {
         if self.recovery.is_none() && self.outgoing_merge.is_none() {
             let foreign = self.foreign_tokens.take();
             if let Some(largest) = foreign.values().max().copied().filter(|token| *token >= self.next_token) {
-                // The other group had no coordinator left to send ABSORB.
+                // Raise this group's tokens now. The other group's coordinator normally requests that with
+                // ABSORB, but that group had no coordinator left.
                 self.absorb(context, context.me, largest);
             }
             for (key, token) in foreign {
@@ -102,8 +107,8 @@ impl Coordinator {
         }
     }
 
-    /// Sends ABSORB until the rival's coordinator has raised its tokens above this group's, then revokes all
-    /// locks of this group.
+    /// Advances the merge into an older group. First asks that group's coordinator (with ABSORB) to raise its
+    /// fencing tokens above this group's. Once it confirms, revokes all locks of this group.
     fn drive_merge(&mut self, context: &mut Context<'_>) {
         let above = self.next_token.max(context.term.base + context.config.tokens);
         let Some(outgoing_merge) = &mut self.outgoing_merge else { return };
@@ -123,11 +128,11 @@ impl Coordinator {
         }
     }
 
-    /// Handles ABSORB: raises the next token past `above`, through a new term if necessary, and then confirms
-    /// it.
+    /// Handles a merging group's request (ABSORB) to issue only fencing tokens greater than `above`. Raises
+    /// the next token, which may take a new term, and then confirms to `from`.
     pub fn absorb(&mut self, context: &mut Context<'_>, from: MemberId, above: u64) {
-        // This group is itself merging, and has reported its highest token to the survivor, so its tokens
-        // must not grow.
+        // This group is itself merging into an older group, and has already reported its highest token to
+        // that group. Its tokens must not grow past the reported one.
         if self.outgoing_merge.is_some() || context.is_dissolving {
             return;
         }

@@ -28,10 +28,11 @@ use merge::{IncomingMerge, OutgoingMerge};
 pub use recovery::Recovery;
 use session::{SESSION_CHECK_INTERVAL, Session};
 
-/// Tick interval of a coordinator that has sessions but no urgent work.
+/// Tick interval of a coordinator whose locks are in use, but that has no urgent work.
 const IDLE_TICK_INTERVAL: Time = 250 * MS;
 
-/// The member state that the [`Coordinator`] reads during one call, and the messages that the call produces.
+/// The arguments of one call into the [`Coordinator`]: a read-only view of the member's state, and an outbox
+/// for the messages that the call produces.
 pub struct Context<'a> {
     pub me: MemberId,
     pub now: Time,
@@ -41,10 +42,12 @@ pub struct Context<'a> {
     pub eligibility: &'a Eligibility,
     /// This member has proposed the next term, and the voters have not decided yet.
     pub is_proposing: bool,
-    /// The proposed term dissolves the group (`L18`), so nothing may be granted any more.
+    /// This member has proposed a final term that merges its group into another (`L18`), so it must not grant
+    /// any more locks.
     pub is_dissolving: bool,
     pub is_leaving: bool,
-    /// The group is on probation, and does not meet the conditions to pass it (`L23`).
+    /// The group is new and must not grant locks yet: a majority of the members has not joined it, or a
+    /// competing group may exist (`L23`).
     pub is_blocked_by_probation: bool,
     pub outbox: Vec<(MemberId, Body)>,
     /// Number of keys that the coordinator examined for a grant or a resend during this call.
@@ -62,7 +65,8 @@ impl Context<'_> {
     pub fn has_exited(&self, id: MemberId) -> bool {
         self.peers.get(&id).is_some_and(Peer::has_exited)
     }
-    /// Whether the member counts as exited, by evidence or by presumption.
+    /// Whether the member has exited or is presumed to have exited. [`Context::has_exited`] requires
+    /// evidence.
     pub fn counts_as_exited(&self, id: MemberId) -> bool {
         self.peers.get(&id).is_some_and(|p| p.presence == Presence::Exited)
     }
@@ -72,24 +76,25 @@ impl Context<'_> {
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Coordinator {
-    /// Expiry of the lease obtained in the election; 0 if there was none.
+    /// When the coordinator lease that came with the election expires; 0 if the election gave no lease.
     pub first_lease_until: Time,
-    /// One entry for each voter, and for each future voter during a reconfiguration.
+    /// The replication progress of each voter, including the proposed voters during a change of voters.
     pub progress: BTreeMap<MemberId, Progress>,
-    /// A voter has promised a higher ballot to a candidate.
+    /// A voter has promised its vote to another candidate with a higher Paxos ballot, and rejects this
+    /// coordinator's lease renewals.
     pub is_preempted: bool,
     /// Since when this coordinator has needed a lease without having one.
     pub no_lease_since: Option<Time>,
     pub sessions: BTreeMap<MemberId, Session>,
-    /// Number of requests in all sessions. At most [`COORDINATOR_REQUESTS_MAX`], plus locks that earlier
-    /// coordinators granted.
+    /// Number of held and waiting lock requests of all members. Only locks granted by earlier coordinators
+    /// can take it above [`COORDINATOR_REQUESTS_MAX`].
     request_count: usize,
     /// Members whose last message is not acknowledged yet.
     pub pending_acks: BTreeSet<MemberId>,
-    /// Version of the holder list.
+    /// Version of the list of members that may hold locks. It increases with each change to the list.
     pub list_version: u64,
     pub locks: BTreeMap<LockKey, Lock>,
-    /// Keys that may be free and have waiters.
+    /// The locks to check for a possible grant: they may be free, and members may be waiting for them.
     pub grantable: BTreeSet<LockKey>,
     /// When `grantable` was last scanned, with the lease expiry and the committed list version at that time.
     last_scan: (Time, Time, u64),
@@ -101,26 +106,29 @@ pub struct Coordinator {
     pub next_token: u64,
     pub recovery: Option<Recovery>,
     pub change: Option<Change>,
-    /// No reconfiguration is retried before this time, unless all voters respond.
+    /// Earliest time to retry a change of voters that timed out. The retry comes earlier if all voters
+    /// respond.
     pub change_after: Time,
-    /// When to next search for better voters. Applies only while there are at least three voters and all are
-    /// alive.
+    /// When to next search for a better set of voters. With fewer than three voters, or a voter that is not
+    /// alive, the search runs on every tick instead.
     review_at: Time,
     /// Members that did not respond when they were proposed as voters, and until when they are excluded.
     pub unresponsive: BTreeMap<MemberId, Time>,
     /// Set while this group merges into an older one. Nothing is granted meanwhile.
     pub outgoing_merge: Option<OutgoingMerge>,
-    /// Set while a merge into this group waits for a term with higher tokens. Nothing is granted meanwhile.
+    /// Set while a younger group waits to merge into this one, until a new term has raised this group's
+    /// fencing tokens. No lock is granted meanwhile.
     pub incoming_merge: Option<IncomingMerge>,
-    /// Until when this member holds locks from its session with the previous coordinator; 0 if it holds none
-    /// (`L7`).
+    /// When the locks expire that the previous coordinator granted to this member; 0 if this member holds
+    /// none (`L7`).
     pub own_locks_until: Time,
-    /// Maximum members on the holder list.
+    /// Maximum length of the list of lock holders that is replicated to the voters.
     pub holders_max: usize,
-    /// The tokens that a merged group granted, by key, as its members report them.
+    /// For each lock, the largest fencing token issued by a group that merged into this one, as reported by
+    /// that group's former members.
     pub foreign_tokens: ForeignTokens,
-    /// Locks to revoke, with member and request, because a merged group granted the same key with a larger
-    /// token (`L18`).
+    /// Locks to revoke, because a group that merged into this one had issued a larger fencing token for them
+    /// (`L18`). The value is the holder and its request number.
     pub outdated: BTreeMap<LockKey, (MemberId, u64)>,
     /// When the revocations in `outdated` were last sent.
     pub revoked_at: Time,
@@ -148,8 +156,8 @@ impl Coordinator {
         coordinator
     }
 
-    /// Continues as coordinator of the next term, with the same lock table. The holder list is replicated
-    /// again, to the voters of that term.
+    /// Continues as coordinator in the next term, keeping the lock table. The list of lock holders is
+    /// replicated again, because the new term may have other voters.
     pub fn continue_in(&mut self, now: Time, term: &Term, first_lease_until: Time) {
         self.first_lease_until = first_lease_until;
         let last_ack_at = |id: &MemberId| self.progress.get(id).map_or(now, |s| s.ack_received_at);
@@ -168,8 +176,8 @@ impl Coordinator {
         self.review_at = 0;
     }
 
-    /// Advances recovery, expires sessions, grants locks, resends grants, acknowledges members, and renews
-    /// the lease.
+    /// Does the coordinator's pending work: advances the recovery after a failover, expires sessions, grants
+    /// locks, resends unconfirmed grants, sends acks, and renews the coordinator lease.
     pub fn tick(&mut self, context: &mut Context<'_>) {
         if self.own_locks_until > 0 && context.now >= self.own_locks_until {
             self.own_locks_until = 0;
@@ -205,7 +213,7 @@ impl Coordinator {
         }
     }
 
-    /// Whether work is pending that needs the lease.
+    /// Whether any pending grant, ack or recovery needs a valid coordinator lease to proceed.
     pub fn needs_lease(&self) -> bool {
         !self.grantable.is_empty() || !self.pending_acks.is_empty() || self.recovery.is_some()
     }

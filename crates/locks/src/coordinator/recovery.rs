@@ -12,33 +12,36 @@ use crate::types::*;
 /// What a new coordinator waits for before its first grant.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Recovery {
-    /// Possible holders that have not reported yet; `None` if the holder list is unknown.
+    /// Members that may hold locks and have not reported them to this coordinator yet. `None` if the
+    /// coordinator does not know which members may hold locks.
     pub missing: Option<BTreeSet<MemberId>>,
     /// By this time every lock that an earlier coordinator granted has expired.
     pub until: Time,
-    /// When the missing members were last queried. A member that no longer holds a lock would not report
-    /// unprompted.
+    /// When the members in `missing` were last asked for their locks. They must be asked, because a member
+    /// that holds no lock any more would never report by itself.
     pub queried_at: Time,
-    /// Nothing is granted before this time, by which the wall clock has reached the first token (`L11`).
+    /// No lock is granted before this time. The wait lets the wall clock catch up with the term's first
+    /// fencing token, so that a later group, which derives its tokens from the clock, starts higher (`L11`).
     pub grant_from: Time,
-    /// When this coordinator bootstrapped the group. Set only if the sole possible holders are processes at
-    /// seeds that were unaccounted for then.
+    /// When this coordinator bootstrapped the group. Set only if older locks can be held by no member except
+    /// unknown processes at the seed addresses. Checking those addresses can then shorten the recovery.
     pub bootstrapped_at: Option<Time>,
-    /// The group is on probation. No holder list is sent, because voters would take it as the end of the
-    /// probation (`L23`).
+    /// The group is new, and must still confirm that it has a majority (its probation, `L23`). Meanwhile the
+    /// voters are sent no holder list, because they would take a list as proof that the probation is over.
     pub is_probation: bool,
 }
 
 impl Recovery {
-    /// Whether the coordinator knows all locks of earlier coordinators that are still held.
+    /// Whether the recovery can finish: all possible holders have reported their locks, or all earlier locks
+    /// have expired.
     pub(super) fn is_complete(&self, now: Time) -> bool {
         self.missing.as_ref().is_some_and(BTreeSet::is_empty) || now >= self.until
     }
 }
 
 impl Coordinator {
-    /// Requests a SYNC from the possible holders that have not reported yet, and finishes the recovery once
-    /// it is complete.
+    /// Asks the possible holders that have not reported yet for their locks, and finishes the recovery when
+    /// none is left to wait for.
     pub(super) fn tick_recovery(&mut self, context: &mut Context<'_>) {
         if let Some(recovery) = &mut self.recovery {
             if let Some(missing) = &mut recovery.missing {
@@ -59,8 +62,9 @@ impl Coordinator {
         }
     }
 
-    /// Takes the holder list from the previous coordinator's HANDOVER, if that arrives after another member
-    /// announced the new term.
+    /// Applies a list of lock holders that arrives after this coordinator has started its recovery. This
+    /// happens if another member announces the new term before the previous coordinator's HANDOVER message
+    /// arrives.
     pub fn learn_holders(&mut self, holders: Holders) {
         if let Some(recovery) = self.recovery.as_mut().filter(|c| c.missing.is_none())
             && let Holders::These(holders) = holders

@@ -21,13 +21,14 @@ pub struct Session {
     pub(super) client_time: Time,
     /// When the member's last message arrived.
     pub(super) received_at: Time,
-    /// Until when the member may believe that it holds its locks; 0 if it was never sent a grant or an
-    /// extension.
+    /// When the member's session lease expires. Until then, the member may believe that it holds its locks. 0
+    /// if the member was never granted a lock or sent a lease extension.
     pub(super) expires_at: Time,
     /// The first version of the holder list that includes this member; `None` if it is not listed.
     pub listed_in: Option<u64>,
     pub(super) requests: BTreeMap<u64, LockKey>,
-    /// Checksum over the member's requests, to compare with the one in its BEAT.
+    /// Checksum of the member's requests. The member sends its own checksum with each heartbeat (BEAT), and a
+    /// mismatch triggers a full resync.
     pub(super) checksum: u64,
     pub(super) held_count: usize,
     /// Timestamp of the member's message that is not acknowledged yet.
@@ -74,7 +75,8 @@ impl Coordinator {
         }
     }
 
-    /// Handles SYNC, which replaces the coordinator's record of a member's requests.
+    /// Handles SYNC, in which a member lists all its held and waiting requests. The list replaces the
+    /// coordinator's record of that member.
     fn handle_sync(
         &mut self,
         context: &mut Context<'_>,
@@ -98,7 +100,8 @@ impl Coordinator {
         }
         for live in live {
             if live.request == 0 {
-                // Not a request: it reports a token that a merged group granted for this key (`L18`).
+                // Request number 0 marks a history entry: a fencing token that the member held for this lock
+                // in another group, before a merge (`L18`).
                 self.foreign_tokens.record(live.key, live.token);
             } else {
                 self.sync_request(context, from, *live);
@@ -109,8 +112,8 @@ impl Coordinator {
         }
     }
 
-    /// Applies one request of a SYNC. A held lock that this coordinator does not know is accepted only during
-    /// recovery.
+    /// Applies one request from a member's full list of requests (SYNC). If the member claims a lock that
+    /// this coordinator did not grant, the claim is accepted only during the recovery after a failover.
     fn sync_request(&mut self, context: &mut Context<'_>, from: MemberId, live: SyncEntry) {
         let SyncEntry { request, key, token } = live;
         let holder = self.locks.get_mut(&key).and_then(|l| l.holder.as_mut());
@@ -118,7 +121,7 @@ impl Coordinator {
             if token > 0 {
                 self.handle_got(from, request);
             } else if let Some(holder) = holder.filter(|h| h.is(from, request)) {
-                // The grant was lost.
+                // The member still waits for a lock that it was granted, so the GRANT was lost. Resend it.
                 holder.unconfirmed = Some((0, 0));
                 self.unconfirmed.insert(key);
             }
@@ -155,7 +158,8 @@ impl Coordinator {
         match holder {
             Some(holder) if holder.is(from, request) => {
                 if !is_new {
-                    // The grant was lost. From now on it is resent until the member confirms it.
+                    // The member repeated its request, so the GRANT was lost. Resend the GRANT until the
+                    // member confirms it.
                     holder.unconfirmed = Some((0, 0));
                     self.unconfirmed.insert(key);
                 }
@@ -167,8 +171,9 @@ impl Coordinator {
         }
     }
 
-    /// Adds a request to its session. False if a limit is reached. A lock that an earlier coordinator granted
-    /// is exempt from the coordinator's total limit, because its key would otherwise appear free (`L9`).
+    /// Adds a request to the member's session. Returns false if the member or the coordinator has too many
+    /// requests. A lock that is already held is exempt from the coordinator's limit, because dropping it
+    /// would make the lock appear free (`L9`).
     fn add_request(&mut self, from: MemberId, request: u64, key: LockKey, is_held: bool) -> bool {
         if self.request_count >= COORDINATOR_REQUESTS_MAX && !is_held {
             return false;
@@ -251,8 +256,8 @@ impl Coordinator {
         }
     }
 
-    /// Sends the pending acks (ANSWER). An ack extends a holder's session, so a holder gets one only while
-    /// the coordinator has its lease.
+    /// Sends the pending acks (ANSWER) to members. An ack extends a lock holder's session lease, so holders
+    /// are acknowledged only while the coordinator's own lease is valid.
     pub(super) fn send_acks(&mut self, context: &mut Context<'_>) {
         if self.pending_acks.is_empty() {
             return;
@@ -297,7 +302,8 @@ pub(super) fn session_ttl(config: &LocksConfig) -> Time {
     }
 }
 
-/// The contribution of one request to the checksum in a BEAT.
+/// The contribution of one request to the checksum with which a member and the coordinator compare their
+/// lists of requests.
 pub(super) fn checksum_part(request: u64, holds: bool) -> u64 {
     mix(request << 1 | u64::from(holds))
 }

@@ -1,8 +1,8 @@
-//! Bootstraps a new group (`L17`).
+//! Bootstraps a group of voters when the cluster has none (`L17`).
 //!
-//! The first member that needs a lock becomes the *initiator*. It creates a group if all live members that it
-//! knows agree, they are a majority of all known members, and none of them knows a group that could still
-//! reach a quorum.
+//! The first member that needs a lock becomes the *initiator*, and asks all live members for their agreement.
+//! It creates the group if they all agree, if they are a majority of the known members, and if none of them
+//! knows a working group.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,54 +19,66 @@ use crate::types::*;
 const ROUND_INTERVAL: Time = 150 * MS;
 /// How long a member waits for its seeds to respond before it bootstraps without them.
 const SEED_TIMEOUT: Time = SECOND;
-/// How long a member waits for another member's response before it joins a new group.
+/// Before a member joins a new group, it asks its peers whether they know another group. It waits this long
+/// for each answer.
 const RESPONSE_TIMEOUT: Time = 5 * SECOND;
-/// Maximum exited members pinged in one round.
+/// Maximum number of exited members whose addresses the coordinator pings at a time, to find processes that
+/// restarted there.
 const EXITED_PINGS_MAX: usize = 8;
-/// Interval at which the term is piggybacked on a heartbeat.
+/// Interval at which a member attaches its group ID and term number to a heartbeat, so that peers discover
+/// newer terms.
 const PIGGYBACK_INTERVAL: Time = 2 * SECOND;
-/// In a cluster larger than this, an initiator first queries a sample of this size for an existing group, and
-/// only then all members. It also limits how many peers a non-voter queries before joining a new group.
+/// Number of peers to ask whether a group of voters exists, where asking all would be too costly. A member
+/// that wants to bootstrap a group asks this many first, and only then all members. A non-voter asks this
+/// many before it joins a new group.
 const SAMPLE_SIZE: usize = 8;
-/// A lock request that has waited this long for a first group is reported as a problem.
+/// If a lock request has waited this long for a group of voters to be bootstrapped, the delay is reported as
+/// a health problem.
 const STALLED_AFTER: Time = 10 * SECOND;
-/// Maximum wait for the wall clock to catch up with a term's first token. If the token is further ahead, the
-/// coordinator does not wait at all.
+/// Maximum time that a new coordinator delays its grants for the wall clock to catch up with its first
+/// fencing token (`L11`). If the token is even further ahead of the clock, the coordinator does not wait at
+/// all.
 const TOKEN_DELAY_MAX: Time = 20 * SECOND;
-/// The epoch of clock-derived tokens: 2025-01-01T00:00:00Z, in Unix milliseconds (`L11`).
+/// A new group derives its first fencing token from the time since this epoch: 2025-01-01T00:00:00Z, in Unix
+/// milliseconds (`L11`).
 const TOKEN_EPOCH_MS: u64 = 1_735_689_600_000;
 
-/// How long an agreement to a bootstrap stays valid. The initiator counts from when it sent the request.
+/// How long a member's agreement to the bootstrap of a group stays valid. The bootstrapping member counts
+/// from when it sent its request.
 pub const AGREEMENT_TTL: Time = 600 * MS;
 
-/// The coordinator pings exited members at this interval, for [`EXITED_PING_TIMEOUT`].
+/// Interval at which the coordinator pings the address of an exited member, so that a process that restarts
+/// there finds the group. The pings stop after [`EXITED_PING_TIMEOUT`].
 pub const EXITED_PING_INTERVAL: Time = 250 * MS;
 
 pub const EXITED_PING_TIMEOUT: Time = 60 * SECOND;
 
-/// How long to wait after all voters have exited, in case some member knows a newer term.
+/// After all known voters have exited, a member waits this long before it gives up on their group, in case a
+/// peer reports a newer term.
 pub const NEWER_TERM_TIMEOUT: Time = 2 * SECOND;
 
 /// Maximum entries in each of the lists of merged groups and of groups that this member has left.
 pub const GROUPS_MAX: usize = 8;
 
-/// The progress of this member's join, and what it knows about the processes at its seeds.
+/// How far this member has got in joining the cluster, and what it knows about the processes at its seed
+/// addresses.
 #[derive(Clone, Default, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Joined {
-    /// The join has finished, so this member would know of any others. Required for a bootstrap (`L17`).
+    /// This member has finished joining the cluster, so it would know of any other members. Until then it
+    /// must not bootstrap a group of voters (`L17`).
     pub ready: bool,
     /// When this member had first contacted all its seeds.
     pub at: Time,
     /// Members of an existing group may not have had time to contact this member, so a bootstrap must wait
     /// (`L17`).
     pub awaits_calls: bool,
-    /// Every seed was a live member the last time that this member had no group.
+    /// Every seed address had a live member, as of the last time that this member had no group of voters.
     pub sees_all: bool,
-    /// Members that have since appeared at seeds that had no live member at that time.
+    /// Members that have appeared at seed addresses that had no live member when `sees_all` was computed.
     pub joining_members: Vec<MemberId>,
-    /// A time at which all remaining seeds were known to have no process. 0 if unknown; [`Time::MAX`] if
-    /// there are no remaining seeds.
+    /// A time at which no process was running at any seed address that still has no known member. 0 if that
+    /// was never confirmed; [`Time::MAX`] if there are no such addresses.
     pub vacant_at: Time,
 }
 
@@ -76,12 +88,13 @@ pub struct Agreement {
     pub to: MemberId,
     /// When this member agreed.
     pub at: Time,
-    /// The timestamp of the initiator's request.
+    /// When the bootstrapping member sent its request, on its own clock.
     pub requested_at: Time,
 }
 
 impl Agreement {
-    /// Whether the agreement still prevents this member from agreeing to another initiator.
+    /// Whether the agreement is still valid, so that this member must not agree to another member's
+    /// bootstrap.
     pub fn binds(&self, now: Time) -> bool {
         now < self.at + with_drift_margin(AGREEMENT_TTL)
     }
@@ -106,47 +119,50 @@ pub struct Bootstrap {
     pub unknown_seeds: usize,
     pub queried_at: Time,
     pub rounds: u32,
-    /// The members that agreed to this member's bootstrap, each with the timestamp of the request it
-    /// answered.
+    /// The members that agreed to let this member bootstrap a group, each with the send time of the request
+    /// that it answered.
     pub agreements: BTreeMap<MemberId, Time>,
     /// Members that have reported having no group, since this member last adopted a term.
     pub groupless: BTreeSet<MemberId>,
     /// The last terms of groups that merged into another one, for members that missed the merge.
     pub merged_terms: Vec<Term>,
-    /// Groups that this member has left, each with its term number at the time. The member has forgotten its
-    /// Paxos promises there, so it may vote only in later terms.
+    /// The groups that this member has left, as pairs of group ID and last term number. Leaving discards the
+    /// member's Paxos promises, so it may vote in such a group again only in a later term.
     pub left_groups: Vec<(u64, u64)>,
-    /// When this member last requested agreements; 0 if it has since yielded to another initiator.
+    /// When this member last asked its peers to agree to its bootstrap; 0 if it has since withdrawn in favor
+    /// of another member.
     pub proposed_at: Time,
-    /// Agreements to requests sent at or before this time are void.
+    /// Send time of the last bootstrap request that this member withdrew. Agreements to that request or
+    /// earlier ones are ignored.
     pub withdrawn_at: Time,
     pub agreed: Option<Agreement>,
     pub offered: Option<Offer>,
     pub probation: Option<Probation>,
     /// When this voter first and last encountered another group (`L19`).
     pub rival_seen_at: Option<(Time, Time)>,
-    /// The competing initiator with the smallest ID, and when this entry expires. All members agree only to
-    /// that initiator, so competing bootstraps converge quickly.
+    /// Of the members that want to bootstrap a group, the one with the smallest ID, and when this preference
+    /// expires. All members agree only to that member, so competing bootstraps converge quickly.
     pub preferred_initiator: Option<(MemberId, Time)>,
     /// When this member adopted its first term.
     pub first_term_at: Option<Time>,
-    /// The group's voters at the time this member joined. Those without a peer record had already exited
-    /// (`L17`).
+    /// The voters that the group had when this member joined the cluster. If this member never hears of one
+    /// of them, that voter must have exited before the join (`L17`).
     pub early_voters: BTreeSet<MemberId>,
-    /// Lower bound for the first token of a new group, reported by members from their storage directories
-    /// (`L11`).
+    /// Lower bound for the first fencing token of a new group. Members report it from the votes in their
+    /// storage directories, so that tokens keep increasing after a full restart (`L11`).
     pub token_floor: u64,
     /// The coordinator's invitation to become a voter: the term number, the proposed voters, and when this
     /// member first acknowledged it.
     pub invitation: Option<(u64, Vec<MemberId>, Time)>,
     pub next_piggyback_at: Time,
     pub pinged_at: Time,
-    /// Seed checks stay enabled until this time, because a job may be waiting for peer discovery.
+    /// Until this time, keep checking the seed addresses for running processes, because a job may be waiting
+    /// for this member to discover its peers.
     pub seed_checks_until: Time,
     /// When to stop pinging exited members: [`EXITED_PING_TIMEOUT`] after the latest exit.
     pub ping_until: Time,
     pub term_queried_at: Time,
-    /// When this member last saw evidence that its group was operating.
+    /// When this member last saw a sign that its group works: a new term, or a valid coordinator lease.
     pub operating_at: Time,
     /// When the operator's permission for a manual bootstrap expires.
     pub permitted_until: Time,
@@ -161,15 +177,16 @@ impl Bootstrap {
         self.agreed.as_ref().filter(|agreement| agreement.to == initiator).map(|agreement| agreement.at)
     }
 
-    /// Records the voters of a term reported by a peer. Only terms received shortly after the first one are
-    /// assumed to predate this member's join.
+    /// Adds the voters of a term that a peer reported to `early_voters`. This applies only shortly after this
+    /// member's first term, because a term that arrives later may have begun after this member joined.
     pub fn record_early_voters(&mut self, now: Time, term: &Term) {
         if now < *self.first_term_at.get_or_insert(now) + NEWER_TERM_TIMEOUT {
             self.early_voters.extend(&term.merged_into.as_deref().unwrap_or(term).voters);
         }
     }
 
-    /// Handles WITHDRAW: an initiator has yielded, so this member is free to agree to another.
+    /// Handles WITHDRAW: the sender has given up its bootstrap, so this member is free to agree to another
+    /// member's.
     pub fn handle_withdraw(&mut self, from: MemberId, asked: Time) {
         self.agreed.take_if(|agreement| agreement.to == from && agreement.requested_at <= asked);
         self.preferred_initiator.take_if(|(first, _)| *first == from);
@@ -193,14 +210,15 @@ impl Locks {
         Some(LockMessage { group: term.group, term: term.number, body: Body::Known })
     }
 
-    /// The current term, to piggyback on a WELCOME. A joining member that is partitioned right afterwards
-    /// then knows not to bootstrap a second group (`L17`).
+    /// Returns a message with the current term, to attach to the WELCOME that admits a joining member. Even
+    /// if that member is partitioned right afterwards, it then knows not to bootstrap a second group (`L17`).
     pub fn welcome_piggyback(&self) -> Option<LockMessage> {
         let term = self.term.clone()?;
         Some(LockMessage { group: term.group, term: term.number, body: Body::Term(term) })
     }
 
-    /// Handles KNOWN, which names the sender's term.
+    /// Handles KNOWN, which carries the sender's group ID and term number. Sends this member's term to a
+    /// sender that is behind, and requests the sender's term if it is newer or of another group.
     pub(super) fn handle_known(&mut self, from: MemberId, group: u64, number: u64) {
         match &self.term {
             Some(mine) if (mine.group, mine.number) == (group, number) => {}
@@ -216,8 +234,8 @@ impl Locks {
         }
     }
 
-    /// Whether every voter of this term has exited, so that it can never reach a quorum. A voter that this
-    /// member does not know is assumed to have exited before it joined.
+    /// Whether every voter of `term` has exited, so that the term can never reach a quorum. A voter that this
+    /// member does not know is assumed to have exited before this member joined.
     pub(super) fn all_voters_exited(&self, term: &Term) -> bool {
         term.voters.iter().all(|id| match self.peers.get(id) {
             Some(peer) => peer.presence == Presence::Exited && self.now >= peer.since + NEWER_TERM_TIMEOUT,
@@ -228,9 +246,10 @@ impl Locks {
         })
     }
 
-    /// Whether every voter of the current term has exited. Stricter than `all_voters_exited`: an unknown
-    /// voter elected after this member joined may be running behind a partition, so only an operator can
-    /// declare it exited.
+    /// Whether every voter of the current term has exited, so that a new group may replace this one.
+    ///
+    /// This is stricter than `all_voters_exited` about unknown voters. One that was elected after this member
+    /// joined may be running behind a partition, so only an operator can declare it exited.
     pub(super) fn is_abandoned(&self) -> bool {
         let Some(term) = self.term.as_ref().filter(|term| self.all_voters_exited(term)) else { return false };
         let is_accounted_for = |id: &MemberId| {
@@ -243,8 +262,8 @@ impl Locks {
             || self.config.lacks(LockRule::UnknownVoters)
     }
 
-    /// Whether, at time `now`, this member knows no group that can still reach a quorum. It may then
-    /// bootstrap one.
+    /// Whether, at time `now`, this member knows no group of voters that can still reach a quorum. Only then
+    /// may the member bootstrap a new group.
     pub fn lacks_group_at(&mut self, now: Time) -> bool {
         self.now = self.now.max(now);
         self.lacks_group()
@@ -264,26 +283,28 @@ impl Locks {
         self.config.is_bootstrap_manual && self.now >= self.bootstrap.permitted_until && self.lacks_group()
     }
 
-    /// Whether lock requests are stuck waiting for a group: for [`STALLED_AFTER`], or because a new group
-    /// lacks a majority.
+    /// Whether lock requests are stuck for lack of a group of voters. Either they have waited for
+    /// [`STALLED_AFTER`], or a new group has too few live members to start granting.
     pub fn is_bootstrap_stalled(&self) -> bool {
         let is_stalled = |(first, last)| last >= first + STALLED_AFTER && self.now < last + STALLED_AFTER;
         self.bootstrap.searched.is_some_and(is_stalled) || self.client.is_waiting() && self.lacks_majority()
     }
 
-    /// Whether this member is the coordinator and has finished its recovery.
+    /// Whether this member is the coordinator and has finished collecting the locks that earlier coordinators
+    /// granted.
     pub fn is_granting(&self) -> bool {
         self.coordinator.as_ref().is_some_and(|coordinator| coordinator.recovery.is_none())
     }
 
-    /// A first token that is safe even if unknown terms followed `last` (`L11`).
+    /// Returns a first fencing token that exceeds all earlier tokens, even if `last` was followed by terms
+    /// that this member never saw (`L11`).
     pub(super) fn safe_token_after(&self, last: &Term) -> u64 {
         (last.base + TOKENS_SKIPPED).max(self.first_token())
     }
 
-    /// Time until the clock-derived token catches up with `token`. From then on, any new group starts with
-    /// larger tokens, even if all members have forgotten this one (`L11`). Returns 0 if the gap is so large
-    /// that the clock must have been set back.
+    /// Time until a token derived from the wall clock would reach `token`. From then on, a new group starts
+    /// with larger fencing tokens even if no member remembers the current group (`L11`). Returns 0 if `token`
+    /// is so far ahead that the clock must have been set back.
     pub(super) fn time_until_token(&self, token: u64) -> Time {
         let ahead = (token.saturating_sub(self.first_token()) * MS) >> 12;
         if ahead <= TOKEN_DELAY_MAX { ahead } else { 0 }
@@ -302,8 +323,8 @@ impl Locks {
         bootstrap_at: Option<Time>,
     ) {
         let is_behind = |term: &Term| {
-            // Report even an abandoned group to a member that has none, because that group's locks may still
-            // be held.
+            // Send the term to a member that has no group even if all its voters have exited, because locks
+            // granted in that term may still be held.
             let is_older = term.number > number && (term.group == group || group == 0);
             is_older || !self.is_abandoned() || bootstrap_at.is_none()
         };
@@ -318,8 +339,8 @@ impl Locks {
             && self.client.is_waiting()
             && self.id < from
             && !self.awaits_operator();
-        // With manual bootstrap, accept only an operator's (urgent) request, so that a differently configured
-        // member cannot bootstrap the cluster.
+        // With manual bootstrap, agree only to a bootstrap that an operator started, which `urgent` marks. A
+        // member that is configured for automatic bootstrap then cannot create a group.
         let bootstrap_at =
             bootstrap_at.filter(|_| self.is_alive(from) && (urgent || !self.config.is_bootstrap_manual));
         let is_first = self
@@ -363,16 +384,17 @@ impl Locks {
         }
     }
 
-    /// The live peers that have yet to report whether they know another group. The timeout counts rounds as
-    /// well as time, because time also passes while this process is paused with their responses unread.
+    /// The live peers that have not yet reported whether they know a group other than the offered one. The
+    /// timeout counts query rounds as well as time, because time also passes while this process is paused and
+    /// cannot read responses.
     fn unanswered(&self, offer: &Offer) -> Vec<MemberId> {
         let voters = &offer.term.voters;
         let is_other =
             |(id, peer): &(&MemberId, &Peer)| peer.presence == Presence::Alive && !voters.contains(id);
         let mut others: Vec<_> = self.peers.iter().filter(is_other).collect();
         if !voters.contains(&self.id) && others.len() > SAMPLE_SIZE {
-            // All-to-all queries would be quadratic. Query the most recently discovered peers, which the
-            // initiator is most likely to have missed.
+            // If every member queried every other, the traffic would be quadratic. Query only the most
+            // recently discovered peers, which the bootstrapping member is most likely to have missed.
             others.select_nth_unstable_by_key(SAMPLE_SIZE, |(id, peer)| (Reverse(peer.since), **id));
             others.truncate(SAMPLE_SIZE);
         }
@@ -384,8 +406,8 @@ impl Locks {
         others.into_iter().filter(is_awaited).map(|(id, _)| *id).collect()
     }
 
-    /// Whether to postpone joining a new group until this member's peers have responded. They may know a
-    /// group that the initiator cannot see.
+    /// Whether to postpone adopting the first term of a new group until this member has queried its peers.
+    /// The peers may know an existing group that the bootstrapping member cannot see.
     pub(super) fn should_defer_term(&mut self, from: MemberId, term: &Term) -> bool {
         // If all voters of the reported group have exited, the sender effectively has no group.
         if self.bootstrap.offered.is_some() && self.is_abandoned() && self.all_voters_exited(term) {
@@ -405,7 +427,8 @@ impl Locks {
         self.bootstrap.offered.is_some()
     }
 
-    /// Queries the peers, and adopts the offered term once all have responded.
+    /// Before joining a new group, asks the peers whether they know another one. Adopts the new group's term
+    /// once all have responded.
     fn tick_offer(&mut self) {
         let Some(offer) = &self.bootstrap.offered else { return };
         let unanswered = self.unanswered(offer);
@@ -421,7 +444,7 @@ impl Locks {
         }
     }
 
-    /// Whether the host should check the seeds that have no live member for running processes.
+    /// Whether the caller should check for running processes at the seed addresses that have no live member.
     pub fn needs_seed_check(&self) -> bool {
         let wants_group = self.lacks_group()
             && self.client.is_waiting()
@@ -434,15 +457,18 @@ impl Locks {
             || self.now < self.bootstrap.seed_checks_until
     }
 
-    /// Enables seed checks for one second, because a job is waiting for this member to discover its peers.
+    /// Makes [`Locks::needs_seed_check`] return true for one second. Called while a job waits for this member
+    /// to discover its peers.
     pub fn request_seed_check(&mut self, now: Time) {
         self.now = self.now.max(now);
         self.bootstrap.seed_checks_until = self.now + SECOND;
     }
 
-    /// Shortens the recovery of a group that was bootstrapped while some seeds were unaccounted for. Once the
-    /// remaining seeds are known to be vacant, only members that have since appeared at a seed can hold an
-    /// earlier group's locks, so recovery waits only for their reports.
+    /// Lets a new group grant locks sooner if it was bootstrapped while unknown processes might have been
+    /// running at some seed addresses.
+    ///
+    /// Once each of those addresses is known to be vacant or to have a member, only those members can hold an
+    /// earlier group's locks. The coordinator then waits for their reports instead of a full session lease.
     fn narrow_recovery(&mut self) {
         let joined = &self.bootstrap.joined;
         let Some(coordinator) = &mut self.coordinator else { return };
@@ -468,7 +494,8 @@ impl Locks {
         let ongoing = self.bootstrap.searched.filter(|(_, last)| self.now < *last + STALLED_AFTER);
         self.bootstrap.searched = Some((ongoing.map_or(self.now, |(first, _)| first), self.now));
         if self.awaits_operator() {
-            // No query is needed: a new group announces itself, and heartbeats carry its term.
+            // This member may not bootstrap, and need not ask for a group either: a new group announces
+            // itself, and heartbeats carry its term.
             self.bootstrap.queried_at = self.now;
             return;
         }
@@ -476,8 +503,9 @@ impl Locks {
         let bound = self.bootstrap.agreed.as_ref().is_some_and(|agreement| agreement.binds(self.now));
         let first =
             self.bootstrap.preferred_initiator.filter(|(first, until)| *first < self.id && self.now < *until);
-        // Allow time for discovery. Members that start together may find each other before the rest, and a
-        // lone member may be the only seed of others that have not contacted it yet.
+        // Before bootstrapping, allow time to discover the other members. Members that start together may
+        // find each other before they find the rest. A lone member may be the only seed of members that have
+        // not contacted it yet.
         let joined = &self.bootstrap.joined;
         let is_vacant = joined.joining_members.is_empty() && joined.vacant_at > joined.at;
         let knows_rest =
@@ -507,11 +535,12 @@ impl Locks {
         }
     }
 
-    /// Whether `here` plus this member are a majority of all processes that may be running, including unknown
-    /// ones at its seeds.
+    /// Whether this member and the peers in `here` are a majority of all processes that may be running,
+    /// including unknown processes at seed addresses.
     ///
-    /// Exactly half is enough if that half has the smallest ID, and all others are dead and in `groupless`.
-    /// Without such a report, a member that started earlier may have a group.
+    /// Exactly half is enough if that half includes the smallest member ID, and all other members are dead
+    /// and had reported knowing no group (`groupless`). A dead member without that report may have a group
+    /// already.
     pub(super) fn is_majority(&self, here: &[MemberId], groupless: &BTreeSet<MemberId>) -> bool {
         let known = self.peers.iter().filter(|(_, p)| p.presence != Presence::Exited).map(|(id, _)| *id);
         let unknown_seeds = self.bootstrap.unknown_seeds;

@@ -1,6 +1,6 @@
-//! Elections. The voters of the current term decide the next one by single-decree Paxos (`L1`). The
-//! coordinator proposes without a PREPARE (ballot 0). Any other voter must first collect promises, and is
-//! rejected while the coordinator has its lease (`L4`).
+//! Elections. The voters of the current term decide the next term by single-decree Paxos (`L1`). The
+//! coordinator may skip the prepare phase by using ballot 0. Any other voter must first collect promises,
+//! which the voters refuse while the coordinator's lease is valid (`L4`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,18 +20,19 @@ const CAMPAIGN_TIMEOUT: Time = 600 * MS;
 /// Time allowed for the news of an exit to reach all voters.
 const EXIT_SPREAD_DELAY: Time = 100 * MS;
 
-/// The content of a PROMISE: the voter's accepted proposal, its holder list with the version, and whether it
-/// has lost a newer list.
+/// A voter's reply to a Paxos prepare request: the proposal that it last accepted, its versioned list of lock
+/// holders, and whether it may have lost a newer list.
 pub type PromiseReply = (Option<(Ballot, Term)>, Option<(u64, Holders)>, bool);
 
 /// Phase 1 of Paxos: this member collects promises.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Campaign {
     pub ballot: Ballot,
-    /// Exited voters that the quorum excludes in a revival (`L15`). Empty in an ordinary campaign.
+    /// Exited voters that do not count towards the quorum. Empty unless so many voters have exited that the
+    /// rest must continue without them (a revival, `L15`).
     pub gone: BTreeSet<MemberId>,
-    /// Proposed voters of a later term that the voters in `gone` may have decided. Each must confirm that it
-    /// knows no such term.
+    /// Members that were proposed as future voters. The exited voters in `gone` may have elected them in a
+    /// later term, so each must confirm that it knows no such term.
     pub heirs: BTreeSet<MemberId>,
     pub promises: BTreeMap<MemberId, PromiseReply>,
     pub sent_at: Time,
@@ -52,8 +53,8 @@ pub struct Proposal {
 }
 
 impl Locks {
-    /// Whether this voter should try to replace the coordinator: the coordinator is gone, or locks are in
-    /// demand.
+    /// Whether this voter should try to replace the coordinator once the coordinator's lease has expired.
+    /// True if the coordinator is gone, or if some member holds or needs a lock.
     fn should_campaign(&self) -> bool {
         let Some(term) = &self.term else { return false };
         self.coordinator.is_none()
@@ -100,7 +101,8 @@ impl Locks {
     fn begin_campaign(&mut self, term: &Term) {
         let gone = self.lost_voters();
         let heirs = if gone.is_empty() { BTreeSet::new() } else { self.possible_heirs(term) };
-        // Ballot 0 is a pre-vote, as in Raft: other voters may still be reaching the coordinator (`L4`).
+        // Start with a non-binding pre-vote (ballot 0), as in Raft. The other voters may still reach the
+        // coordinator, and a real ballot would disrupt it (`L4`).
         let ballot = Ballot(0, self.id);
         let until = self.now + CAMPAIGN_TIMEOUT;
         self.campaign =
@@ -108,8 +110,8 @@ impl Locks {
         self.send_prepare();
     }
 
-    /// The exited voters that a revival must exclude because the rest can never form a quorum (`L15`). Empty
-    /// if a quorum is still possible.
+    /// Returns the exited voters if the remaining voters can never form a quorum, and so must continue
+    /// without them (`L15`). Empty if a quorum is still possible.
     pub(super) fn lost_voters(&self) -> BTreeSet<MemberId> {
         let Some(term) = &self.term else { return BTreeSet::new() };
         let lost = |v: &MemberId| {
@@ -167,12 +169,13 @@ impl Locks {
         let revived = !campaign.gone.is_empty();
         let complete = term.voters.iter().all(|v| has_promised(*v) || campaign.gone.contains(v));
         if revived && !complete {
-            // Wait for every survivor: the exited voters may have elected the silent one, which would then
-            // continue alone.
+            // To continue without the exited voters, every remaining voter must promise. The exited voters
+            // may have elected a silent voter as coordinator, which would then continue on its own.
             return;
         }
         let Some(campaign) = self.campaign.take() else { return };
-        // A revival saved on disk may have been decided, so no proposal with a lower number may replace it
+        // An exited voter's storage may hold a proposal that already skips ahead in term numbers (an earlier
+        // revival). That proposal may have been decided, so never replace it with a lower-numbered term
         // (`L22`).
         let saved = || self.vote.saved.values().filter(|_| revived);
         let least = saved().map(|(_, next)| next.number).max().unwrap_or(0);
@@ -192,8 +195,8 @@ impl Locks {
             }
         };
         if revived && next.number < term.number + TERMS_SKIPPED {
-            // Skip ahead: the old coordinator may itself have revived the group, and exited before this voter
-            // learned of that term.
+            // Skip far ahead in term numbers and fencing tokens. The old coordinator may have started later
+            // terms with fewer voters, and exited before this voter learned of them.
             next.number += TERMS_SKIPPED + self.rng.below(TERMS_SKIPPED as usize / 2) as u64;
             next.base = saved()
                 .map(|(_, other)| self.safe_token_after(other))
@@ -206,9 +209,10 @@ impl Locks {
                 next.voters.retain(|v| !campaign.gone.contains(v) && !self.counts_as_exited(*v));
             }
         }
-        // The newest holder list is complete, unless a voter has lost a newer one. In a revival the newest
-        // list may have existed only on exited voters, unless there were just two voters and this one is
-        // certain that it has not been replaced (`L8`).
+        // The newest list of lock holders among the promises is complete, with two exceptions (`L8`). A voter
+        // may have lost a newer list. Or, if this election excludes exited voters, only they may have had the
+        // newest list. The latter is ruled out if there were just two voters and this one is certain that it
+        // was not replaced.
         let any_heir_exited = campaign.heirs.iter().any(|id| self.counts_as_exited(*id));
         let unknown = revived && (term.voters.len() > 2 || any_heir_exited || !self.is_certain_of_voters());
         let forgotten = campaign.promises.values().any(|(_, _, forgot)| *forgot);
@@ -222,15 +226,16 @@ impl Locks {
         };
         let holders = holders.filter(|_| !unknown && !forgotten);
         let until = self.now + with_drift_margin(self.config.session);
-        // A previously accepted term may have been decided long ago, and its voters may have elected another
-        // coordinator since.
+        // Only a new proposal gives its coordinator a lease. A repeated proposal may have been decided long
+        // ago, and its voters may have elected another coordinator since.
         let is_new = earlier.is_none_or(|(_, accepted)| *accepted != next);
         let first = if is_new || self.config.lacks(LockRule::FirstLease) { self.now } else { 0 };
         let start = TermStart { proposed_at: first, holders, old_locks_until: until, keeps_state: false };
         self.propose(ballot, next, campaign.gone, start);
     }
 
-    /// Sends ACCEPT for the next term to the current voters. The coordinator uses ballot 0, once per term.
+    /// Starts phase 2 of Paxos: asks the current voters to accept `term` as the next term. The coordinator
+    /// may use ballot 0, once per term.
     pub(super) fn propose(&mut self, ballot: Ballot, term: Term, gone: BTreeSet<MemberId>, start: TermStart) {
         let until = if ballot.0 == 0 { Time::MAX } else { self.now + CAMPAIGN_TIMEOUT };
         let proposal = Proposal {
@@ -278,13 +283,15 @@ impl Locks {
         if !term.decides(&proposal.gone, |v| proposal.accepted.contains(&v)) && !half {
             return;
         }
-        // Every survivor must accept a revival, so that a later revival knows which tokens to skip.
+        // If the proposal excludes exited voters, every remaining voter must accept it. Any of them may later
+        // continue alone, and must then know which fencing tokens to skip.
         let has_accepted = |v: &MemberId| proposal.accepted.contains(v) || proposal.gone.contains(v);
         if !proposal.gone.is_empty() && !proposal.start.keeps_state && !term.voters.iter().all(has_accepted) {
             return;
         }
         if proposal.start.keeps_state && self.now >= self.lease_until() {
-            // Without the lease, another coordinator may have been elected meanwhile.
+            // This coordinator's lease expired during the vote, so another coordinator may have been elected.
+            // Drop the proposal.
             self.proposal = None;
             return;
         }
@@ -299,8 +306,8 @@ impl Locks {
         self.adopt_term(next, start);
         self.announce();
         if let (Some(holders), Some(term)) = (listed, self.term.clone()) {
-            // This member completed another candidate's proposal, so the new coordinator lacks the holder
-            // list.
+            // The decided term names another candidate as coordinator. That candidate did not see the voters'
+            // promises, so send it the list of lock holders.
             self.send(to, Body::Handover(term, Holders::These(holders)));
         }
         if let Some(holders) = own_list.filter(|_| hands_over) {

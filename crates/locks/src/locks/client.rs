@@ -1,5 +1,5 @@
-//! The client role: the locks that this member holds or waits for. This is the only lasting record of them,
-//! so a new coordinator queries the holders (`L9`).
+//! The client role: the locks that this member holds or waits for. No other record of a lock survives a
+//! failover, so a new coordinator asks the holders for their locks (`L9`).
 //!
 //! A holder counts its session lease from the time it sent a message, not from the ack. A slow ack can
 //! therefore only expire a lock early (`L6`).
@@ -16,7 +16,8 @@ use crate::types::*;
 
 /// A coordinator that does not respond within this time is reported to the voters.
 const COORDINATOR_SILENCE_TIMEOUT: Time = 400 * MS;
-/// Maximum recipients of such a report: the voters and one random peer.
+/// Maximum number of members to notify that the coordinator is not responding: the voters and one random
+/// peer.
 const SILENCE_REPORTS_MAX: usize = VOTERS_MAX + 1;
 /// How many times per `blocked_max` the event loop must call [`Locks::report_event_loop`].
 const EVENT_LOOP_REPORTS: Time = 8;
@@ -33,19 +34,22 @@ pub struct Client {
     pub held_until: Time,
     /// Timestamp of the newest message to the coordinator. Timestamps increase strictly.
     pub last_timestamp: Time,
-    /// The coordinator's view of this member's requests may be stale, so a SYNC is required.
+    /// The coordinator's record of this member's requests may be stale, so the member must send the full list
+    /// (SYNC).
     pub needs_sync: bool,
     pub synced_at: Time,
-    /// Number of the first request made after the last SYNC was sent.
+    /// Number of the first request that was made after the full list of requests (SYNC) was last sent.
     pub synced_next: u64,
-    /// When the last SYNC was sent; 0 if it is outdated and the next one is due immediately.
+    /// When the full list of requests (SYNC) was last sent; 0 if that list is outdated and must be sent again
+    /// immediately.
     pub sync_sent_at: Time,
-    /// When the coordinator was last sent a checksum or a SYNC, or when the first of the current requests was
-    /// made.
+    /// When this member last sent the coordinator the checksum or the full list of its requests. Also reset
+    /// when a member without requests makes a new one.
     pub checksum_sent_at: Time,
-    /// When this member last sent a BEAT or was granted a lock.
+    /// When this member last renewed its session lease, by sending a heartbeat (BEAT) or by being granted a
+    /// lock.
     pub beat_at: Time,
-    /// The last BEAT has not been acknowledged yet.
+    /// The coordinator has not acknowledged the last session heartbeat (BEAT) yet.
     pub is_beat_pending: bool,
     /// Send time of the oldest message to which the coordinator has not responded; `None` if there is none.
     pub unanswered_since: Option<Time>,
@@ -108,7 +112,7 @@ impl Locks {
         self.client.event_loop_seen_at = self.now;
         if self.client.is_empty() {
             self.client.checksum_sent_at = self.now;
-            // The coordinator may have forgotten this member.
+            // After this long without contact, the coordinator may have dropped this member's session.
             self.client.needs_sync |= self.now >= self.client.received_at + self.config.session;
         }
         let is_try_lock = timeout == 0;
@@ -135,8 +139,9 @@ impl Locks {
         self.config.blocked_max / EVENT_LOOP_REPORTS
     }
 
-    /// When the event loop counts as blocked for too long. One report interval is added, because the block
-    /// may have begun that long after the last report.
+    /// The time at which this member gives up its locks unless its event loop reports again. This is
+    /// `blocked_max` plus one report interval after the last report, because the loop may have run for that
+    /// interval before it blocked.
     fn event_loop_deadline(&self) -> Time {
         let longest = self.config.blocked_max.saturating_add(self.config.blocked_max / EVENT_LOOP_REPORTS);
         self.client.event_loop_seen_at.saturating_add(longest)
@@ -155,9 +160,9 @@ impl Locks {
 
     fn held_until(&self) -> Time {
         if self.coordinator.is_some() && !self.config.lacks(LockRule::OwnLocksExpireFirst) {
-            // The next coordinator does not query its predecessor, so the coordinator's own locks must expire
-            // before its lease (`L7`). They may outlast the lease only while the session with the previous
-            // coordinator runs, because this member is then on the holder list.
+            // The coordinator's own locks must expire before its lease, because the next coordinator does not
+            // ask it for them (`L7`). The exception is while its session with the previous coordinator lasts:
+            // it is then still on the list of holders, and will be asked.
             let by_session = if self.config.lacks(LockRule::KeepOwn) { 0 } else { self.client.held_until };
             return self.lease_until().saturating_sub(self.config.margin / 2).max(by_session);
         }
@@ -172,8 +177,8 @@ impl Locks {
         }
     }
 
-    /// Returns when the locks granted by the previous coordinator expire, or 0 if this member holds none.
-    /// Called when it becomes coordinator.
+    /// Returns when the locks that the previous coordinator granted to this member expire, or 0 if it holds
+    /// none. Called when this member becomes coordinator.
     pub(super) fn inherited_locks_until(&mut self) -> Time {
         if !self.client.holds() {
             self.client.held_until = 0;
@@ -181,10 +186,11 @@ impl Locks {
         self.client.held_until
     }
 
-    /// The tokens that this member held in other groups, if the coordinator has not received them yet.
+    /// The fencing tokens that this member held before it switched groups, unless the new group's coordinator
+    /// has already received them.
     fn unsent_history(&self) -> impl Iterator<Item = SyncEntry> {
-        // A group in its first term has granted no token below that term's base, so smaller tokens cannot
-        // conflict.
+        // A group in its first term has granted no token below `base`, the term's first token. Smaller tokens
+        // from other groups cannot conflict, so they are omitted.
         let least = self.term.as_ref().filter(|t| t.number == 1).map_or(0, |t| t.base);
         let capacity = REQUESTS_MAX.saturating_sub(self.client.requests.all.len());
         self.client.token_history.above(least).take(if self.client.must_send_history { capacity } else { 0 })
@@ -194,15 +200,16 @@ impl Locks {
         self.client.held_until = 0;
         for request in std::mem::take(&mut self.client.requests.held) {
             self.client.requests.take(request);
-            // A SYNC in flight still lists this lock, so its ack must not count.
+            // A list of requests (SYNC) in flight still includes this lock. Send a new list, and ignore the
+            // ack of the old one.
             (self.client.needs_sync, self.client.sync_sent_at) = (true, 0);
             self.events.push_back(LockEvent::Lost { request });
         }
     }
 
-    /// Called when the coordinator changes: the new one needs a SYNC.
+    /// Resets the client for a new coordinator, which must be sent the full list of this member's requests.
     pub(super) fn switch_coordinator(&mut self) {
-        // The new coordinator never knew the finished requests, so it needs no DONE for them.
+        // The new coordinator never knew the released requests, so it need not be told of their release.
         self.client.requests.drop_finished();
         let has_history = self.unsent_history().next().is_some();
         self.client.must_send_history = has_history;
@@ -277,18 +284,18 @@ impl Locks {
         let client = &self.client;
         let every = if client.holds() { self.config.beat } else { self.config.poll };
         let every = if client.is_beat_pending { self.retry_interval() } else { every };
-        // Each grant extends the session, so a member that takes one lock after another needs no BEAT for
-        // that. The coordinator must still compare checksums. A mismatch costs a full SYNC, so a member with
-        // many requests sends its checksum less often.
+        // Each grant extends the session lease, so a member that takes one lock after another could skip
+        // heartbeats forever. It must still send one now and then, because a heartbeat carries the checksum
+        // of its requests. A mismatch costs a full resync, so the interval grows with the number of requests.
         let compare = client.checksum_sent_at + self.config.poll + client.requests.all.len() as Time * MS;
         let next = (client.beat_at + every).min(compare.max(client.beat_at + self.config.retry));
-        // While LOCK or DONE messages are in flight, the checksum in a BEAT would differ from the
-        // coordinator's.
+        // Delay the heartbeat while a request or release is in flight, because its checksum would differ from
+        // the coordinator's.
         if client.requests.unacked.is_empty() { next } else { next + self.retry_interval() }
     }
 
-    /// Reports to the voters that the coordinator does not respond. They may elect another one, or already
-    /// know a newer term.
+    /// Reports to the voters that the coordinator does not respond. The voters may then elect another
+    /// coordinator, or reply with a newer term.
     fn report_silent_coordinator(&mut self, coordinator: MemberId) {
         self.client.silence_reported_at = self.now;
         let mut targets = self.term.as_ref().map_or(Vec::new(), |t| t.voters.clone());
@@ -318,8 +325,8 @@ impl Locks {
         self.send(coordinator, Body::Sync { at, next: self.client.next, live });
     }
 
-    /// Sends LOCK or DONE for each request whose state the coordinator has not acknowledged, with exponential
-    /// backoff.
+    /// Sends each lock request (LOCK) and release (DONE) that the coordinator has not acknowledged, retrying
+    /// with exponential backoff.
     fn send_unacked(&mut self, coordinator: MemberId) {
         while let Some((due, id)) = self.client.requests.unacked.first().copied()
             && due <= self.now
@@ -378,8 +385,8 @@ impl Locks {
                 Some(State::Finished) => {
                     self.client.requests.take(request);
                 }
-                // This member missed the CALL for its request and was dropped from the queue, so it requests
-                // the lock again.
+                // The coordinator dropped this waiting request, because this member missed a liveness check
+                // (CALL). Request the lock again.
                 Some(State::Waiting { .. }) => self.client.requests.edit(request, |r| {
                     (r.state, r.resend_at, r.tries) = (State::Waiting { queued: false }, 0, 0);
                 }),
@@ -410,7 +417,8 @@ impl Locks {
                 if self.config.lacks(LockRule::AckOnlyListed) { u64::MAX } else { self.client.synced_next };
             let open = self.client.requests.unacked.iter().map(|(_, id)| *id);
             for id in open.filter(|id| *id < synced_below).collect::<Vec<_>>() {
-                // A try-lock stays unacknowledged, so that its LOCK makes the coordinator report the holder.
+                // Leave a try-lock unacknowledged, so that it is sent again as a LOCK. Only the response to a
+                // LOCK reports whether another member holds the lock.
                 self.client.requests.edit(id, |r| {
                     if r.is_waiting() && !r.is_try_lock {
                         r.state = State::Waiting { queued: true };
@@ -435,8 +443,8 @@ impl Locks {
             let at = self.client.next_timestamp(self.now);
             return self.send(from, Body::Done { at, request });
         };
-        // A grant from an earlier session may arrive after the coordinator has granted the lock to another
-        // member (`L10`).
+        // Ignore a grant that predates the last full list of requests (SYNC). It may belong to an expired
+        // session, and another member may hold the lock by now (`L10`).
         let stale = at < self.client.synced_at && !self.config.lacks(LockRule::OldMessages);
         match state {
             State::Waiting { .. } if !stale => {
@@ -446,8 +454,8 @@ impl Locks {
                 let counts = from != self.id && !self.config.lacks(LockRule::CountFromSend);
                 let late = counts && self.now >= at + self.config.session - self.config.margin;
                 if late || self.now >= self.held_until() {
-                    // The lock would expire immediately. A BEAT makes the coordinator resend the grant with a
-                    // newer timestamp.
+                    // The grant is so old that the lock would expire immediately. Send a heartbeat, so that
+                    // the coordinator resends the grant with a newer timestamp.
                     if from != self.id {
                         self.send_beat(from);
                     }

@@ -10,8 +10,8 @@ use crate::types::*;
 /// leaving at the same time.
 pub(super) const SUCCESSOR_DELAY: Time = 20 * MS;
 
-/// A leaving coordinator resends the holder list to its successor until it receives the successor's first
-/// RENEW.
+/// The list of lock holders that a leaving coordinator passes to its successor. The list is resent until the
+/// successor's first lease renewal (RENEW) shows that it has taken over.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Handover {
     pub to: MemberId,
@@ -42,7 +42,7 @@ impl Locks {
 
     pub(super) fn tick_leave(&mut self) {
         let Some(until) = self.leave_by else { return };
-        // HANDOVER is resent until the successor acts as coordinator.
+        // Resend the list of lock holders until the successor acts as coordinator.
         if let Some(handover) = &mut self.handover {
             let known = self.term.clone().filter(|t| t.coordinator == handover.to);
             match known {
@@ -62,8 +62,8 @@ impl Locks {
         if self.now >= until || !is_coordinator && self.client.is_done() {
             self.leave_by = None;
             self.has_left = true;
-            // Step down but keep voting: this member may be the only voter in the next quorum that has the
-            // holder list.
+            // Stop being coordinator, but keep voting. This member may be the only voter in the next quorum
+            // that has the list of lock holders.
             self.step_down();
             self.events.push_back(LockEvent::Left);
         }

@@ -8,16 +8,19 @@ use super::terms::TermStart;
 use crate::message::Body;
 use crate::types::*;
 
-/// A voter that has had no coordinator for this long may switch to a rival group (`L19`).
+/// A voter that has had no coordinator for this long may leave its group for another group that it encounters
+/// (`L19`).
 const ORPHAN_TIMEOUT: Time = 30 * SECOND;
-/// How long such a voter still waits for its own group after it encounters an older rival. The wait doubles
-/// for a younger rival, so that the voters of two groups do not swap places.
+/// After a voter without a coordinator encounters another group, it waits this long for its own group to
+/// recover before it switches. The wait doubles if the other group is younger, so that the voters of two
+/// groups do not swap places.
 const ORPHAN_GRACE_DELAY: Time = 3 * SECOND;
 /// After this time without a message from another group, the next one counts as a new encounter.
 const RIVAL_TTL: Time = 10 * SECOND;
 
 impl Locks {
-    /// Handles a term of a rival group. The group with the smaller ID survives (`L18`).
+    /// Handles a term from a separately bootstrapped group, and starts merging the two groups. The group with
+    /// the smaller ID survives (`L18`).
     pub(super) fn handle_rival_term(&mut self, from: MemberId, group: u64, term: Term) {
         let theirs = term.merged_into.as_deref().unwrap_or(&term).clone();
         let Some(mine) = self.term.clone() else { return };
@@ -31,11 +34,11 @@ impl Locks {
         if self.all_voters_exited(&theirs) {
             return;
         }
-        // A group that has permanently lost its quorum cannot decide to dissolve. Its members leave it one by
-        // one, voters first, and immediately if all voters have exited.
+        // A group that has permanently lost its quorum cannot vote to merge, so its members switch to the
+        // other group one by one. Voters switch first. If all voters have exited, members switch immediately.
         let may_switch = if self.is_voter() {
-            // The partition has healed, so this group's own voters may be back too, and may need this vote
-            // for a quorum.
+            // Meeting another group suggests that a partition has healed. Wait a little, because this group's
+            // other voters may be back too, and may need this vote for a quorum.
             self.now
                 >= self.record_rival()
                     + if theirs.group < mine.group { ORPHAN_GRACE_DELAY } else { 2 * ORPHAN_GRACE_DELAY }
@@ -66,7 +69,8 @@ impl Locks {
         }
     }
 
-    /// Records a message from another group, and returns when this encounter began.
+    /// Records that a message from another group arrived. Returns when the current series of such messages
+    /// began.
     fn record_rival(&mut self) -> Time {
         let ongoing = self.bootstrap.rival_seen_at.filter(|(_, last)| self.now < *last + RIVAL_TTL);
         let began = ongoing.map_or(self.now, |(began, _)| began);
@@ -83,8 +87,8 @@ impl Locks {
         if self.coordinator.is_some() {
             self.with_coordinator(|coordinator, context| coordinator.absorb(context, from, above));
         } else if self.bootstrap.proposed_at > 0 {
-            // A member that agreed to this member's bootstrap reports the highest token in its storage
-            // directory (`L11`).
+            // This member is bootstrapping a group, and the sender reports the highest fencing token in its
+            // storage directory. The new group must start above that token (`L11`).
             self.bootstrap.token_floor = self.bootstrap.token_floor.max(above);
         } else if let Some(mine) = self.term.clone() {
             self.send(from, Body::Term(mine));

@@ -36,9 +36,11 @@ use saved_votes::SavedVotes;
 pub use state::{LocksState, VoterState};
 use voter::Vote;
 
-/// Maximum members that receive a new term directly. The others learn it from heartbeats.
+/// Maximum number of members to which a new term is announced directly. The others learn of the term from
+/// heartbeats.
 const ANNOUNCED_MAX: usize = 64;
-/// Maximum rounds of loopback messages per input. Only a bug could reach this limit.
+/// Maximum number of times that one input may loop to handle the messages that this member sends to itself.
+/// Only a bug could reach this limit.
 const ROUNDS_MAX: u32 = 10_000;
 
 /// The lock state machine of one member, covering its roles as client, voter and coordinator.
@@ -48,8 +50,8 @@ pub struct Locks {
     config: LocksConfig,
     rng: Rng,
     now: Time,
-    /// When this member last ran its ticks. Inputs that run none, such as [`Locks::report_event_loop`], must
-    /// not postpone the next deadline.
+    /// When the timers of all roles last ran. Deadlines count from this time rather than from `now`, so that
+    /// an input that runs no timers, such as [`Locks::report_event_loop`], does not postpone them.
     ticked_at: Time,
     wall_ms: u64,
     peers: BTreeMap<MemberId, Peer>,
@@ -65,7 +67,8 @@ pub struct Locks {
     saved_votes: SavedVotes,
     /// The deadline of this member's leave; `None` if it is not leaving.
     leave_by: Option<Time>,
-    /// This member has released its locks, and never becomes coordinator again.
+    /// This member has finished its graceful leave: it has released its locks, and never becomes coordinator
+    /// again.
     has_left: bool,
     handover: Option<Handover>,
     inbox: VecDeque<(MemberId, LockMessage)>,
@@ -139,13 +142,14 @@ impl Locks {
         self.process();
     }
 
-    /// Sets the wall clock in milliseconds. Group IDs and first tokens are derived from it (`L11`).
+    /// Sets the wall clock, in Unix milliseconds. A new group derives its ID and its first fencing token from
+    /// this clock (`L11`).
     pub fn set_wall(&mut self, ms: u64) {
         self.wall_ms = ms;
     }
 
-    /// Reports the progress of the join. `unknown_seeds` is the number of seeds at which an unknown process
-    /// may be running.
+    /// Reports how far this member has got in joining the cluster. `unknown_seeds` is the number of seed
+    /// addresses at which an unknown process may be running.
     pub fn set_joined(&mut self, joined: Joined, unknown_seeds: usize) {
         self.bootstrap.joined = joined;
         self.bootstrap.unknown_seeds = unknown_seeds;
@@ -168,7 +172,8 @@ impl Locks {
         self.events.pop_front()
     }
 
-    /// Number of keys that this member has examined as coordinator. Tests use it as a measure of work.
+    /// Number of times that this member, as coordinator, has examined a lock for a grant or a resend. Tests
+    /// use it as a measure of work.
     pub fn keys_visited(&self) -> u64 {
         self.keys_visited
     }

@@ -21,9 +21,9 @@ impl Locks {
         }
     }
 
-    /// Reports that the expected liveness connection to a peer is missing, or has opened. Without it the
-    /// peer's exit would go undetected, which delays its promotion to voter (`L12`). For a new peer, call
-    /// this before [`Locks::handle_peer`].
+    /// Reports that the expected liveness connection to a peer is missing, or has opened. Without that
+    /// connection the peer's exit would go undetected, so the peer must wait longer to become a voter
+    /// (`L12`). For a new peer, call this before [`Locks::handle_peer`].
     pub fn set_unwatched(&mut self, id: MemberId, is_unwatched: bool) {
         if is_unwatched {
             self.eligibility.unwatched.insert(id);
@@ -42,7 +42,8 @@ impl Locks {
     /// declines to become a voter (`L12`).
     pub fn set_synced(&mut self, is_synced: bool) {
         let had_lacked = std::mem::replace(&mut self.eligibility.lacks_state, !is_synced);
-        // The coordinator may be waiting for a voter. Any message shows it that the sender is synced.
+        // The coordinator may be waiting to make this member a voter. Any message will do, because each
+        // datagram shows whether its sender has the full state.
         if had_lacked
             && is_synced
             && let Some(coordinator) =
@@ -152,7 +153,7 @@ impl Locks {
         id == self.id || self.peers.get(&id).is_some_and(|p| p.presence == Presence::Alive)
     }
 
-    /// Whether member `id` counts as exited, by evidence or by presumption.
+    /// Whether member `id` has exited or is presumed to have exited. [`Locks::has_exited`] requires evidence.
     pub fn counts_as_exited(&self, id: MemberId) -> bool {
         self.peers.get(&id).is_some_and(|p| p.presence == Presence::Exited)
     }
@@ -166,15 +167,19 @@ impl Locks {
         live.get(self.rng.below(live.len())).copied()
     }
 
-    /// Presumes that member `id` has exited, because another instance responded at its address at `since` and
-    /// all leases from that time have expired. The presumption allows a revival (`L15`), but does not shorten
-    /// a lease that the member still renews.
+    /// Presumes that member `id` has exited, without direct evidence. Called when another process responded
+    /// at the member's address at time `since`, and all leases from that time have expired.
+    ///
+    /// The remaining voters may then continue without the member (`L15`). If the member still renews its
+    /// lease, it keeps its locks.
     pub fn presume_exit(&mut self, now: Time, id: MemberId, since: Time) {
         self.begin_input(now);
         if self.counts_as_exited(id) || !self.record_peer(id, Presence::Exited) {
             return;
         }
-        // Check certainty as of `since`, because waiting for the leases has used up part of it (`L13`).
+        // The member may be excluded from the quorum if this voter was certain that the voters had not
+        // changed (`L13`). Check that as of `since`, because the certainty may have lapsed during the wait
+        // for the leases.
         let was_certain = since < self.certain_until();
         if let Some(peer) = self.peers.get_mut(&id) {
             peer.presumed = true;
@@ -194,7 +199,7 @@ impl Locks {
         }
     }
 
-    /// The members that count as exited, by evidence or by presumption.
+    /// The members that have exited or are presumed to have exited.
     pub fn exited(&self) -> impl Iterator<Item = MemberId> + '_ {
         self.peers.iter().filter(|(_, p)| p.presence == Presence::Exited).map(|(id, _)| *id)
     }

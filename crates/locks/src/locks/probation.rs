@@ -10,23 +10,26 @@ use crate::message::{Body, LockMessage};
 use crate::peer::Peer;
 use crate::types::*;
 
-/// Interval between queries to a member that is not known to be in the group.
+/// Interval at which the coordinator of a new group queries the members that do not count towards its
+/// majority yet.
 const QUERY_INTERVAL: Time = 300 * MS;
-/// Responses needed from a member, at least [`RESPONSE_INTERVAL_MIN`] apart, to show that it has had time to
-/// find a group through its other seeds. A timer would not do, because it also runs while either process is
-/// paused.
+/// Number of responses, at least [`RESPONSE_INTERVAL_MIN`] apart, before a member counts towards a new
+/// group's majority. This gives the member time to find an existing group through its seeds. A timer would
+/// not do, because it also runs while either process is paused.
 const RESPONSES_NEEDED: u32 = 8;
 const RESPONSE_INTERVAL_MIN: Time = 250 * MS;
-/// Time allowed for the gossip layer to report a rival group's voters, whose term may arrive first.
+/// Another group's term may arrive before gossip has reported that group's voters. An unknown voter is
+/// therefore assumed to be alive for this long.
 const RIVAL_VOTER_TIMEOUT: Time = 5 * SECOND;
 
-/// A first-term voter's probation state. It is dropped once a coordinator of the group knows who may hold
-/// locks (`L23`).
+/// A voter's state while its new group is on probation: the group grants no locks until a majority of the
+/// members has joined it (`L23`). Dropped when the coordinator finishes its recovery or sends a list of lock
+/// holders.
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Probation {
-    /// Members that have sent messages under a term of this group: the number of counted responses, and the
-    /// time of the last.
+    /// The members that have joined this group, each with the number of its responses and the time of the
+    /// last one.
     pub responses: BTreeMap<MemberId, (u32, Time)>,
     /// Members that had reported having no group when this group was bootstrapped.
     pub groupless: BTreeSet<MemberId>,
@@ -44,8 +47,9 @@ impl Probation {
 }
 
 impl Locks {
-    /// Starts or ends the probation after this member adopts a term. `knows_holders` is true if an earlier
-    /// coordinator of the group has sent a holder list.
+    /// Starts or ends the probation of a new group after this member adopts a term. `knows_holders` is true
+    /// if an earlier coordinator of the group has sent a list of lock holders, which proves that the
+    /// probation is over.
     pub(super) fn update_probation(&mut self, is_other_group: bool, knows_holders: bool) {
         let groupless = std::mem::take(&mut self.bootstrap.groupless);
         let is_first = self.term.as_ref().is_some_and(|term| term.number == 1);
@@ -56,7 +60,8 @@ impl Locks {
         }
     }
 
-    /// Counts a message as a response if its header names this member's group.
+    /// During a new group's probation, records that the sender has joined the group, if the message header
+    /// names this group.
     pub(super) fn record_probation_response(&mut self, from: MemberId, group: u64) {
         if let Some(probation) = &mut self.bootstrap.probation
             && self.term.as_ref().is_some_and(|term| term.group == group)
@@ -69,15 +74,16 @@ impl Locks {
         }
     }
 
-    /// Whether the message asks for this member's support for a new group. If so, the host must check its
-    /// seeds for an older group.
+    /// Whether the message asks this member to support a new group of voters. If so, the caller must check
+    /// this member's seeds for an older group.
     pub fn is_bootstrap_query(&self, from: MemberId, message: &LockMessage) -> bool {
         let is_coordinator =
             self.term.as_ref().is_some_and(|term| (term.coordinator, term.group) == (from, message.group));
         matches!(message.body, Body::Ask { bootstrap_at, .. } if bootstrap_at.is_some() || is_coordinator)
     }
 
-    /// Remembers a rival group's term during probation.
+    /// Remembers the term of a competing group while this member's new group is on probation. The new group
+    /// grants no locks as long as the competing group can.
     pub(super) fn record_probation_rival(&mut self, term: &Term) {
         let is_newer =
             self.rival().is_none_or(|known| known.group == term.group && known.number < term.number);
@@ -90,8 +96,9 @@ impl Locks {
         }
     }
 
-    /// The rival group encountered during probation, if it may still grant locks. It may as long as its
-    /// voters that have not joined this group could form a quorum, if necessary through a revival (`L15`).
+    /// The term of a competing group that was encountered during the probation, if that group may still grant
+    /// locks. It may while its voters that have not joined this group could form a quorum, not counting
+    /// exited voters (`L15`).
     pub(super) fn rival(&self) -> Option<&Term> {
         let probation = self.bootstrap.probation.as_ref()?;
         let (rival, seen_at) = probation.rival.as_ref()?;
@@ -103,20 +110,22 @@ impl Locks {
         rival.decides(&gone, |id| id != self.id && !probation.has_joined(id)).then_some(rival)
     }
 
-    /// Whether the group is on probation, and does not meet the conditions to pass it.
+    /// Whether this member's new group must not grant locks yet, because a majority of the members has not
+    /// joined it or a competing group may still grant locks.
     pub(super) fn is_blocked_by_probation(&self) -> bool {
         let Some(probation) = &self.bootstrap.probation else { return false };
         let (counted, _) = self.partition_by_responses(probation);
         self.rival().is_some() || !self.is_majority(&counted, &probation.groupless)
     }
 
-    /// Splits the live peers into those that count towards the majority and the rest. If an unknown process
-    /// could have a group, a peer counts only after it has had time to find that group.
+    /// Splits the live peers into those that count towards a new group's majority and those that do not yet.
+    /// If another group could exist, a peer counts only after enough responses to show that it had time to
+    /// find that group.
     fn partition_by_responses(&self, probation: &Probation) -> (Vec<MemberId>, Vec<MemberId>) {
         let has_none = |(id, peer): (&MemberId, &Peer)| {
             peer.presence == Presence::Exited || probation.has_joined(*id) || probation.groupless.contains(id)
         };
-        // A seed name without an address cannot be contacted.
+        // A seed whose name does not resolve cannot be contacted, so waiting would not reveal a group there.
         let sees_all = self.bootstrap.unknown_seeds == 0 || self.bootstrap.joined.sees_all;
         let is_sure = sees_all && self.peers.iter().all(has_none);
         let needed = if is_sure || self.config.lacks(LockRule::Newcomers) { 1 } else { RESPONSES_NEEDED };
@@ -124,19 +133,21 @@ impl Locks {
         self.live_peers().into_iter().partition(counts)
     }
 
-    /// Whether the group is on probation, and too few members are alive to pass it.
+    /// Whether this member's group is new, and cannot start granting locks because the live members are not a
+    /// majority.
     pub(super) fn lacks_majority(&self) -> bool {
         self.bootstrap.probation.as_ref().is_some_and(|p| !self.is_majority(&self.live_peers(), &p.groupless))
     }
 
-    /// Whether [`Locks::set_joined`] needs an accurate count of unknown seeds: this member may bootstrap a
-    /// group, or has one on probation.
+    /// Whether [`Locks::set_joined`] needs an accurate count of the seeds at which an unknown process may be
+    /// running. The count matters only while this member may bootstrap a group, or its new group must still
+    /// confirm its majority.
     pub fn needs_unknown_seeds_at(&mut self, now: Time) -> bool {
         self.lacks_group_at(now) || self.bootstrap.probation.is_some()
     }
 
-    /// The coordinator announces its term and queries the members for theirs, until a majority has responded
-    /// with this group.
+    /// As coordinator of a new group, announces the term and asks the members for theirs, until a majority
+    /// has confirmed that it joined this group.
     pub(super) fn tick_probation(&mut self) {
         let (Some(coordinator), Some(term)) = (&self.coordinator, &self.term) else { return };
         if coordinator.recovery.is_none() {
@@ -147,7 +158,7 @@ impl Locks {
         }
         let (term, rival, live) = (term.clone(), self.rival().cloned(), self.live_peers());
         let Some(probation) = &self.bootstrap.probation else { return };
-        // Any voter may become the next coordinator, so all must know of the rival.
+        // Any voter may become the next coordinator, so all voters must know of a competing group.
         let voters = live.iter().filter(|id| term.voters.contains(id) && probation.has_joined(**id));
         let (voters, (_, uncounted)) = (voters.copied().collect(), self.partition_by_responses(probation));
         if let Some(probation) = &mut self.bootstrap.probation {

@@ -1,7 +1,8 @@
 //! Revival: the surviving voters continue a group that has permanently lost its quorum (`L15`).
 //!
-//! They must first rule out a later term, whose voters could still be granting locks. An *heir* is a proposed
-//! voter, which may have become a voter of such a term.
+//! The survivors must first rule out that the exited voters elected a later term, whose coordinator could
+//! still be granting locks. An *heir* is a member that was proposed as a voter, and so may be a voter of such
+//! a term.
 
 use std::collections::BTreeSet;
 
@@ -12,15 +13,15 @@ use crate::message::Body;
 use crate::peer::Peer;
 use crate::types::*;
 
-/// Interval between the rounds of a poll.
+/// Interval between the rounds in which a voter asks the live members whether they know a later term.
 const POLL_INTERVAL: Time = 150 * MS;
-/// Rounds after which a poll stops waiting for silent members. This takes longer than the failure detector
-/// needs to declare them dead. Rounds are counted instead of time, which also passes while this process is
-/// paused.
+/// Number of rounds after which a voter stops asking silent members whether they know a later term. By then
+/// the failure detector would have declared them dead. Rounds are counted instead of time, which also passes
+/// while this process is paused.
 const POLL_ROUNDS: u32 = 100;
 
-/// A check that no live member knows a later term. It precedes a revival that relies on an operator's removal
-/// of a voter (`L15`).
+/// A check that no live member knows a later term. After an operator removes voters, the remaining voters run
+/// this check before they continue without the removed ones (`L15`).
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Poll {
@@ -31,19 +32,21 @@ pub struct Poll {
     pub rounds: u32,
 }
 
-/// An heir's promise not to adopt any term that a revival overrules (`L15`).
+/// The promise that a proposed voter (an heir) gives when the surviving voters continue without a lost quorum
+/// (`L15`). The heir will not adopt a term that the exited voters may have decided before they exited.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct HeirPromise {
-    /// The term whose voters revive the group.
+    /// The term that lost its quorum, and whose surviving voters continue the group.
     pub term: Term,
     /// The voters that have received the promise and may still rely on it.
     pub candidates: BTreeSet<MemberId>,
-    /// Until this time only the candidates can release the promise.
+    /// Until this time, the promise is released only if all voters in `candidates` abandon their attempt.
     pub firm_until: Time,
 }
 
 impl Locks {
-    /// Marks the exited voters and heirs that a revival may exclude.
+    /// Marks the exited voters and proposed voters that may be excluded from the quorum, once this voter has
+    /// ruled out that they elected a later term (`L15`).
     pub(super) fn tick_revival(&mut self) {
         if !self.lacks_voters() || !self.term.as_ref().is_some_and(|term| self.is_removed_by_operator(term)) {
             self.vote.poll = None;
@@ -56,11 +59,12 @@ impl Locks {
         if !is_certain && !self.is_proven_by_saved_votes(term) {
             return;
         }
-        // The voters' saved votes do not show what the heirs did afterwards.
+        // Saved votes cover only the current voters, so they do not justify excluding a proposed voter.
         let heirs = if is_certain { self.vote.heirs(term) } else { BTreeSet::new() };
-        // An unknown voter may be running behind a partition. It can revive the group on its own until
-        // `alone_until` (`L13`), and after that only with other evidence about the lost voters. Presume its
-        // exit only then, and only if the unknown voters are not a quorum by themselves.
+        // A voter that this member has never met may be running behind a partition. Until `alone_until`, that
+        // voter could continue the group on its own (`L13`); afterwards it would need other evidence. So
+        // presume its exit only after that time, and only if the unknown voters are not a quorum by
+        // themselves.
         let exited_at =
             |id| self.peers.get(id).filter(|p| p.presence == Presence::Exited).map_or(0, |p| p.since);
         let last_active_at =
@@ -82,8 +86,8 @@ impl Locks {
         }
     }
 
-    /// Whether an operator has removed a voter or heir of this term, and every unreachable member is known to
-    /// have exited.
+    /// Whether an operator has removed a voter or proposed voter of this term, and every unreachable member
+    /// is known to have exited.
     pub(super) fn is_removed_by_operator(&self, term: &Term) -> bool {
         let is_removed_by_operator = |id: &MemberId| self.peers.get(id).is_some_and(|peer| peer.is_removed);
         term.voters.iter().chain(&self.vote.heirs(term)).any(is_removed_by_operator) && !self.knows_dead()
@@ -93,8 +97,8 @@ impl Locks {
         self.peers.values().any(|peer| peer.presence == Presence::Dead)
     }
 
-    /// Queries the live members for their term. An operator's removal proves that a voter has exited, but not
-    /// that it elected no later term.
+    /// Asks the live members whether they know a later term. An operator's removal proves that a voter has
+    /// exited, but the voter may have helped to elect a later term first.
     fn tick_poll(&mut self) {
         let mut poll = self.vote.poll.take().unwrap_or_default();
         if self.now >= poll.sent_at + POLL_INTERVAL {
@@ -111,14 +115,15 @@ impl Locks {
         self.vote.poll = Some(poll);
     }
 
-    /// The live members that the poll still waits for.
+    /// The live members that have not yet confirmed that they know no later term.
     fn unpolled<'a>(&'a self, poll: &'a Poll) -> impl Iterator<Item = MemberId> {
         let waits = poll.rounds < POLL_ROUNDS && !self.config.lacks(LockRule::Poll);
         let live = self.peers.iter().filter(move |(_, peer)| waits && peer.presence == Presence::Alive);
         live.map(|(id, _)| *id).filter(|id| !poll.answered.contains(id))
     }
 
-    /// Counts a message as a response to the poll, unless its header names a later term of this group.
+    /// While this voter polls the members for a later term, records that the sender knows none, if the
+    /// message header shows that.
     pub(super) fn record_poll_response(&mut self, from: MemberId, group: u64, number: u64) {
         if let (Some(poll), Some(term)) = (&mut self.vote.poll, &self.term)
             && (group != term.group || number <= term.number)
@@ -133,8 +138,9 @@ impl Locks {
         open.map_or(Time::MAX, |poll| poll.sent_at + POLL_INTERVAL)
     }
 
-    /// The heirs that a revival must consult. If the saved votes show all accepted proposals, only the voters
-    /// of those proposals qualify.
+    /// The proposed voters that must confirm that they know no later term before the group continues without
+    /// its exited voters. If the exited voters' storage shows all accepted proposals, only the voters named
+    /// in those proposals are needed.
     pub(super) fn possible_heirs(&self, term: &Term) -> BTreeSet<MemberId> {
         let mut heirs = self.vote.heirs(term);
         if self.is_proven_by_saved_votes(term) {
@@ -143,8 +149,9 @@ impl Locks {
         heirs
     }
 
-    /// Whether an heir exited before it could elect further voters. That is proven if it exited while this
-    /// voter was certain of the voters, or if its saved vote shows no later term.
+    /// Whether the proposed voter `id` exited before it could help to elect further voters. That is proven if
+    /// it exited while this member was certain that the voters had not changed, or if its saved vote shows no
+    /// later term.
     pub(super) fn had_no_successors(&self, id: MemberId, term: &Term) -> bool {
         let Some(peer) = self.peers.get(&id).filter(|peer| peer.presence == Presence::Exited) else {
             return false;
@@ -154,7 +161,8 @@ impl Locks {
             || self.config.lacks(LockRule::FreshHeirs)
     }
 
-    /// Promises a revival's candidate that this member will adopt no term that the revival overrules.
+    /// Promises `candidate`, which wants to continue the group without its exited voters, that this member
+    /// will not adopt a term that those voters may have decided.
     pub(super) fn promise_as_heir(&mut self, candidate: MemberId) {
         let Some(term) = self.term.clone().filter(|term| term.voters.contains(&candidate)) else { return };
         let mut candidates = self.promise.take().map_or_else(BTreeSet::new, |promise| promise.candidates);
@@ -162,9 +170,9 @@ impl Locks {
         self.promise = Some(HeirPromise { term, candidates, firm_until: self.now + self.config.hold });
     }
 
-    /// Whether this member's promise as an heir forbids adopting `term`, which was reported by `from`, a
-    /// member of `group`. The promise has no timeout, because the revival may have succeeded behind a
-    /// partition.
+    /// Whether this member has promised not to adopt `term` (see [`HeirPromise`]). `from` is the member that
+    /// reported the term, and `group` is that member's group. The promise has no timeout, because the voters
+    /// that rely on it may have succeeded behind a partition.
     pub(super) fn is_bound_against(&mut self, from: MemberId, group: u64, term: &Term) -> bool {
         let Some(promise) = self.promise.as_mut().filter(|promise| promise.term.group == term.group) else {
             return false;
@@ -172,18 +180,19 @@ impl Locks {
         if !(promise.term.number + 1..promise.term.number + TERMS_SKIPPED).contains(&term.number) {
             return false;
         }
-        // A candidate that has adopted the term has abandoned its revival.
+        // A voter that received the promise, but has now adopted this term itself, does not rely on the
+        // promise any more.
         let has_adopted = group == term.group;
         promise.candidates.retain(|candidate| !(has_adopted && *candidate == from));
         let Some(promise) = self.promise.as_ref().filter(|promise| !promise.candidates.is_empty()) else {
             return false;
         };
-        // A revival needs the promise of every live heir, so it has failed if one of them has adopted the
-        // term.
+        // The surviving voters need the promise of every live proposed voter. If another proposed voter has
+        // adopted this term, their attempt has failed and the promise is void.
         let is_heir = term.voters.contains(&from) && !promise.term.voters.contains(&from);
         let has_failed = has_adopted && is_heir && self.is_alive(from);
-        // Without this release, a candidate that crashes during its revival would block the heirs
-        // permanently.
+        // The promise is also void once all voters that received it have exited. Otherwise their crash would
+        // block this member forever.
         let is_orphaned =
             promise.candidates.iter().all(|id| self.counts_as_exited(*id)) && !self.knows_dead();
         self.now < promise.firm_until

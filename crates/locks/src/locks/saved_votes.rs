@@ -1,7 +1,8 @@
 //! Saves votes to disk, and reports them after a restart (`L22`).
 //!
-//! An instance that opens its predecessor's storage directory knows that the predecessor has exited, and how
-//! it last voted. Its report lets the surviving voters check whether their term is the newest.
+//! A process that opens its predecessor's storage directory knows that the predecessor has exited, and how it
+//! last voted. The process reports that vote, so that the surviving voters can check whether their term is
+//! the newest.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -11,35 +12,38 @@ use super::{ANNOUNCED_MAX, Locks};
 use crate::message::{Body, LockMessage, TOKEN_MAX};
 use crate::types::*;
 
-/// Interval between reports of earlier instances' votes, while other members need them.
+/// Interval at which a restarted member reports the votes of its predecessors, while other members need those
+/// votes.
 const REPORT_INTERVAL: Time = 2 * SECOND;
 
-/// Maximum earlier instances whose votes a storage directory keeps.
+/// Maximum number of earlier processes whose votes a storage directory keeps.
 const INSTANCES_MAX: usize = 8;
 
-/// The votes of this instance and of earlier instances in the same storage directory.
+/// The last vote of this process, and of the earlier processes that used the same storage directory.
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct SavedVotes {
     /// Whether this member has storage.
     pub has_storage: bool,
-    /// The votes of earlier instances.
+    /// The votes of the earlier processes that used this storage directory.
     pub instances: Vec<SavedVote>,
-    /// This instance's last vote; `None` without storage.
+    /// The last vote of this process; `None` without storage.
     pub mine: Option<SavedVote>,
     pub unsaved: Vec<VoteRow>,
-    /// How many changes were made, and how many of them are on disk.
+    /// The number of changes to the saved votes so far, and how many of those changes are on disk.
     pub changes_made: u64,
     pub changes_saved: u64,
-    /// The value that `changes_saved` must reach before this instance may send ACCEPTED.
+    /// The value that `changes_saved` must reach before this member may acknowledge a Paxos proposal (with
+    /// ACCEPTED).
     pub changes_required: u64,
-    /// ACCEPTED messages held back until `changes_saved` reaches the given number.
+    /// Acks of Paxos proposals (ACCEPTED) that wait for a disk write, each with the required value of
+    /// `changes_saved` and its recipient.
     pub deferred: VecDeque<(u64, MemberId, LockMessage)>,
     pub next_report_at: Time,
 }
 
 impl SavedVotes {
-    /// Records this instance's latest vote, and queues it for saving.
+    /// Records the latest vote of this process, and queues it for saving.
     pub fn record(&mut self, saved: SavedVote) {
         if self.mine.as_ref() == Some(&saved) {
             return;
@@ -47,8 +51,8 @@ impl SavedVotes {
         self.unsaved.retain(|row| !matches!(row, VoteRow::Put(known) if known.vote.id == saved.vote.id));
         self.unsaved.push(VoteRow::Put(saved.clone()));
         self.changes_made += 1;
-        // Each retry of a proposal has a new ballot. Do not wait for that write, or a disk slower than the
-        // election timeout would fail every election.
+        // A retry of the same proposal differs only in its ballot, so its ack need not wait for the disk
+        // again. Otherwise a disk that is slower than the election timeout would fail every election.
         let is_retry = |mine: &SavedVote| mine.vote == saved.vote && proposal(mine) == proposal(&saved);
         if !self.mine.as_ref().is_some_and(is_retry) {
             self.changes_required = self.changes_made;
@@ -61,7 +65,8 @@ impl SavedVotes {
         self.instances.push(saved);
     }
 
-    /// Evicts the instances with the oldest votes until [`INSTANCES_MAX`] remain. Never evicts `last`.
+    /// Evicts the oldest votes of earlier processes until [`INSTANCES_MAX`] remain. Never evicts the vote of
+    /// the process with ID `last`.
     pub fn trim(&mut self, last: MemberId) {
         self.instances.sort_by_key(|instance| {
             (instance.vote.id == last, token_bound(instance), instance.vote.group, instance.vote.number)
@@ -72,7 +77,8 @@ impl SavedVotes {
         }
     }
 
-    /// The newest term of the same group that an earlier instance saved, if it is newer than `known`.
+    /// The newest term that an earlier process saved for the group of `known`, if that term is newer than
+    /// `known`.
     pub fn term_after(&self, known: &Term) -> Option<&Term> {
         let saved = self.instances.iter().filter_map(|instance| Some(&instance.terms.as_ref()?.current));
         saved
@@ -80,8 +86,8 @@ impl SavedVotes {
             .max_by_key(|term| term.number)
     }
 
-    /// An upper bound on the tokens of all terms that earlier instances voted in or accepted; 0 if there are
-    /// none (`L11`).
+    /// An upper bound on the fencing tokens of all terms that earlier processes voted in or accepted; 0 if
+    /// there are none (`L11`).
     pub fn token_bound(&self) -> u64 {
         self.instances.iter().map(token_bound).max().unwrap_or(0)
     }
@@ -97,8 +103,8 @@ impl Locks {
         self.saved_votes.record(SavedVote { vote, terms: None });
     }
 
-    /// Restores a vote from the storage directory, which proves that the instance that cast it has exited.
-    /// Votes may be restored in any order.
+    /// Restores a vote from the storage directory. The process that cast the vote must have exited, because
+    /// this process now has its directory. Votes may be restored in any order.
     pub fn restore_vote(&mut self, mut saved: SavedVote) {
         saved.terms.take_if(|_| self.config.lacks(LockRule::SavedTerms));
         if saved.vote.id != self.id {
@@ -106,24 +112,24 @@ impl Locks {
         }
     }
 
-    /// Finishes restoring votes. `last` is the instance that last used this directory, or the directory from
-    /// which it was copied.
+    /// Finishes restoring votes from storage. `last` is the member ID of the process that last used this
+    /// directory, or the directory that this one was copied from.
     pub fn end_restore(&mut self, last: MemberId) {
         self.saved_votes.trim(last);
     }
 
-    /// Returns whether any rows are unsaved, and the total number of changes so far.
+    /// Returns whether any changes to the votes still need saving, and the total number of changes so far.
     pub fn unsaved_votes(&self) -> (bool, u64) {
         (self.saved_votes.has_storage && !self.saved_votes.unsaved.is_empty(), self.saved_votes.changes_made)
     }
 
-    /// The rows that have changed since the last call.
+    /// Takes the changes to the votes that must be written to storage.
     pub fn take_unsaved_votes(&mut self) -> Vec<VoteRow> {
         std::mem::take(&mut self.saved_votes.unsaved)
     }
 
-    /// Reports that the first `changes` changes are on disk, and sends the messages that were waiting for
-    /// them.
+    /// Reports that the first `changes` changes to the votes are on disk, and sends the acks that were
+    /// waiting for that write.
     pub fn handle_saved(&mut self, changes: u64) {
         self.saved_votes.changes_saved = self.saved_votes.changes_saved.max(changes);
         while self.saved_votes.deferred.front().is_some_and(|(change, ..)| *change <= changes)
@@ -144,7 +150,8 @@ impl Locks {
             .record(SavedVote { vote, terms: Some(VotedTerms { current: term.clone(), accepted }) });
     }
 
-    /// Sends ACCEPTED once the acceptance is on disk.
+    /// Acknowledges a Paxos proposal (with ACCEPTED). With storage, the ack waits until the proposal is on
+    /// disk.
     pub(super) fn send_accepted(&mut self, to: MemberId, ballot: Ballot) {
         let body = Body::Accepted { ballot };
         if !self.saved_votes.has_storage
@@ -185,8 +192,9 @@ impl Locks {
         self.is_voter() && self.term.as_ref().is_some_and(|term| self.lacks_quorum(term))
     }
 
-    /// The earlier instances whose votes must be reported: voters of this term and, if the quorum is lost,
-    /// any instance that may have been proposed as a voter of the next term.
+    /// The saved votes that other members need: those of earlier processes that are voters of `term`. If the
+    /// quorum is lost, also those of earlier processes that may have been proposed as voters of the next
+    /// term.
     fn votes_to_report<'a>(&'a self, term: &'a Term) -> impl Iterator<Item = &'a SavedVote> {
         let can_revive = || self.lacks_quorum(term) && term.voters.iter().any(|id| self.is_alive(*id));
         let is_needed = move |instance: &&SavedVote| {
@@ -196,8 +204,8 @@ impl Locks {
         self.saved_votes.instances.iter().filter(is_needed)
     }
 
-    /// Adopts and announces a later term that an earlier instance saved, because no running member may know
-    /// that term.
+    /// Adopts and announces a later term that an earlier process saved in this storage directory, because no
+    /// running member may know that term.
     fn adopt_saved_term(&mut self) {
         let Some(saved) = self.term.as_ref().and_then(|term| self.saved_votes.term_after(term)).cloned()
         else {
@@ -209,8 +217,8 @@ impl Locks {
         }
     }
 
-    /// Reports earlier instances' votes to the members that need them, and prompts peers for theirs if the
-    /// quorum is lost.
+    /// Reports the votes of earlier processes to the members that need them. If the quorum is lost, also
+    /// prompts the peers to report the votes in their storage directories.
     pub(super) fn tick_saved_votes(&mut self) {
         if self.now < self.saved_votes.next_report_at {
             return;
@@ -239,7 +247,8 @@ impl Locks {
             others.truncate(ANNOUNCED_MAX);
         }
         if lacks_voters {
-            // KNOWN prompts a member that has an exited voter's directory to report its vote.
+            // KNOWN tells the peers of this term. A peer that has the storage directory of an exited voter
+            // then reports that voter's last vote.
             self.send_all(others.clone(), &Body::Known);
         }
         // If no voter survives, all other members must learn of the exits.
@@ -247,8 +256,8 @@ impl Locks {
         for (vote, accepted) in reports {
             if let Some(accepted) = accepted {
                 self.handle_saved_proposal(vote.id, accepted.clone());
-                // An exited voter cannot accept anything else, so its saved vote is as good as a promise.
-                // Older releases ignore this message.
+                // An exited voter cannot accept anything else, so its saved proposal is sent as a Paxos
+                // promise on its behalf. Older releases ignore this message.
                 let (ballot, accepted) = (Ballot(0, vote.id), Some(accepted));
                 self.send_all(
                     voters.clone(),
@@ -268,8 +277,8 @@ impl Locks {
         if is_needed || self.lacks_voters() { self.saved_votes.next_report_at } else { Time::MAX }
     }
 
-    /// Handles FORMER: the sender has opened another instance's storage directory, so that instance has
-    /// exited (`L14`).
+    /// Handles FORMER, which reports the last vote of an earlier process. The sender has opened that
+    /// process's storage directory, which proves that the process has exited (`L14`).
     pub(super) fn handle_former(&mut self, vote: LastVote) {
         let is_needed =
             |term: &Term| term.voters.contains(&vote.id) || self.vote.heirs(term).contains(&vote.id);
@@ -291,14 +300,15 @@ impl Locks {
             && self.term.as_ref().is_some_and(follows)
             && self.vote.saved.insert(voter, (ballot, next)).is_none()
         {
-            // A revival in progress does not query the voters of this proposal, so it must restart.
+            // An election that excludes exited voters must consult the voters named in this proposal. One
+            // that is already running does not, so restart it.
             self.campaign.take_if(|campaign| !campaign.gone.is_empty());
         }
     }
 
-    /// Whether saved votes account for every voter of this term that is not alive: it has exited, and its
-    /// directory shows which next term it accepted, if any. Only the live voters and the voters of those
-    /// proposals can then know a later term.
+    /// Whether every voter of `term` is either alive, or has exited and left a saved vote that shows which
+    /// proposal it accepted, if any. If so, only the live voters and the voters named in those proposals can
+    /// know a later term.
     pub(super) fn is_proven_by_saved_votes(&self, term: &Term) -> bool {
         let is_reported = |vote: LastVote| {
             let is_same = (vote.group, vote.number) == (term.group, term.number);

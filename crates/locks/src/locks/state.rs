@@ -7,7 +7,7 @@ use hearsay_base::MemberId;
 use super::Locks;
 use crate::types::*;
 
-/// The group as one member sees it.
+/// The lock coordinator and its voters, as one member sees them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LocksState {
     pub group: u64,
@@ -39,8 +39,8 @@ pub struct VoterState {
 
 impl Locks {
     /// Returns the coordinator and the voters with their liveness. `None` if this member has no group, or its
-    /// new group lacks a majority. While a rival group blocks the probation, returns the rival's state
-    /// (`L23`).
+    /// group is new and lacks a majority. While a competing group keeps this member's new group from granting
+    /// locks, returns the competing group's state (`L23`).
     pub fn state(&self) -> Option<LocksState> {
         let term = self.rival().or(self.term.as_ref().filter(|_| !self.lacks_majority()))?;
         let voter = |&id: &MemberId| {

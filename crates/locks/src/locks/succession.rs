@@ -1,5 +1,5 @@
-//! The terms that a coordinator proposes itself: the first term, a reconfiguration, a revival, or a handover
-//! to its successor.
+//! The terms that a coordinator proposes itself: to start a group, to change the voters, to continue without
+//! exited voters, or to hand over to a successor.
 
 use std::collections::BTreeSet;
 
@@ -18,15 +18,16 @@ impl Locks {
     /// Chooses the voters of a new group from this member and the `live` peers that agreed to the bootstrap
     /// (`L12`).
     pub(super) fn first_voters(&self, live: Vec<MemberId>) -> Vec<MemberId> {
-        // An unsynced initiator has established that no member has more state, so unsynced peers qualify too
-        // (`J1`).
+        // A voter normally needs the full cluster state. But a member that bootstraps without that state has
+        // established that no member has more, so its peers qualify too (`J1`).
         let has_state =
             |id: &MemberId| self.eligibility.lacks_state || !self.eligibility.is_unsynced(self.now, *id);
         let candidate =
             |id| self.eligibility.candidate(id, self.peers.get(&id).map_or(0, |p| p.since), id == self.id);
         let mut pool: Vec<VoterCandidate> = live.into_iter().filter(has_state).map(candidate).collect();
-        // With two voters, an undetected exit of the second would delay new holders (`L8`). An unwatched peer
-        // is therefore added later, by a reconfiguration.
+        // Do not pick a peer without a liveness connection as the only other voter. Its exit would go
+        // undetected, and would delay each member's first lock (`L8`). A later change of voters adds that
+        // peer.
         if matches!(pool[..], [only] if self.eligibility.unwatched.contains(&only.id)) {
             pool.clear();
         }
@@ -75,17 +76,17 @@ impl Locks {
         }
     }
 
-    /// Whether this coordinator has lost its lease and its quorum, and the surviving voters could revive the
-    /// group (`L15`). They do so even without a lock request, so that health reports do not show a
-    /// recoverable problem.
+    /// Whether this coordinator has lost its lease and its quorum, but the surviving voters could continue
+    /// without the exited ones (`L15`). They do so even if no lock is requested, so that health reports do
+    /// not show a problem that can be fixed automatically.
     fn can_revive(&self) -> bool {
         let gone = self.lost_voters();
         let Some(term) = self.term.as_ref().filter(|_| !gone.is_empty()) else { return false };
         self.now >= self.lease_until() && term.decides(&gone, |id| self.is_alive(id))
     }
 
-    /// The next term without the exited voters, if the rest can never form a quorum. This coordinator still
-    /// has its lease, so it continues without a gap (`L15`).
+    /// If so many voters have exited that a quorum is impossible, returns a next term without them, and their
+    /// IDs. This requires a valid coordinator lease, so that locks are granted without a gap (`L15`).
     fn term_without_exited(&self) -> Option<(Term, BTreeSet<MemberId>)> {
         let term = self.term.as_ref().filter(|_| self.now < self.lease_until())?;
         let gone = self.lost_voters();
@@ -93,15 +94,16 @@ impl Locks {
             return None;
         }
         let mut next = Term { number: term.number + 1 + TERMS_SKIPPED, merged_into: None, ..term.clone() };
-        // No other coordinator has granted anything since this term began.
+        // No fencing tokens need to be skipped: the valid lease proves that no other coordinator has granted
+        // locks since this term began.
         next.base =
             (term.base + self.config.tokens).max(self.coordinator.as_ref().map_or(0, |k| k.next_token));
         next.voters.retain(|v| !gone.contains(v));
         Some((next, gone))
     }
 
-    /// The term that follows this coordinator's leave (`L16`). The successor is the longest-known live voter,
-    /// or else a non-voter. Synced members are preferred.
+    /// The term in which a successor replaces this leaving coordinator (`L16`). The successor is a live voter
+    /// if possible, then preferably a member with the full cluster state, then the longest-known member.
     fn successor(&self) -> Option<Term> {
         let term = self.term.as_ref()?;
         let others = self.peers.iter().filter(|(_, p)| p.presence == Presence::Alive && !p.is_leaving);
@@ -109,8 +111,8 @@ impl Locks {
         let lacks_state = |id: &MemberId| self.eligibility.is_unsynced(self.now, *id);
         let (is_non_voter, _, _, coordinator) =
             others.map(|(id, p)| (is_non_voter(id), lacks_state(id), p.since, *id)).min()?;
-        // A non-voter can become coordinator only if no other voter is left, and not during a probation,
-        // which it would not know about (`L23`).
+        // A non-voter can become coordinator only if no other voter is left. It also cannot while a new group
+        // must still confirm its majority, because only voters know of that check (`L23`).
         let is_last = term.voters.iter().all(|id| *id == self.id || self.counts_as_exited(*id));
         let decides = term.decides(&BTreeSet::new(), |id| id == self.id);
         if is_non_voter && !(is_last && decides && !self.is_blocked_by_probation()) {
@@ -129,7 +131,8 @@ impl Locks {
             old_locks_until: until,
             keeps_state: !gone.is_empty(),
         };
-        // A revival uses ballot 1, because this coordinator may already have used ballot 0 for another term.
+        // A proposal that excludes exited voters uses ballot 1, because this coordinator may already have
+        // used ballot 0 for another proposal.
         self.propose(Ballot(u32::from(!gone.is_empty()), self.id), next, gone, start);
     }
 }

@@ -11,14 +11,15 @@ use crate::types::*;
 /// What a new coordinator knows when its term begins.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct TermStart {
-    /// When this member proposed the term. If it is the new coordinator, its first lease starts then. 0 gives
-    /// no first lease, because the term may have been decided earlier.
+    /// When this member proposed the term. If this member is the new coordinator, its first lease starts at
+    /// that time. 0 means no first lease, because the term may have been decided long ago.
     pub proposed_at: Time,
     /// Members that may hold locks; `None` if that is unknown.
     pub holders: Option<Vec<MemberId>>,
     /// By this time every lock that an earlier coordinator granted has expired.
     pub old_locks_until: Time,
-    /// The previous coordinator proposed this term while it still had its lease, so it keeps its lock table.
+    /// The coordinator proposed this term for itself while its lease was valid, so it keeps its lock table
+    /// although the term number skips ahead.
     pub keeps_state: bool,
 }
 
@@ -57,8 +58,8 @@ impl Locks {
 
     /// Switches to a new term, and starts or stops acting as coordinator.
     pub(super) fn adopt_term(&mut self, term: Term, start: TermStart) {
-        // A coordinator keeps its lock table only in direct succession: in a term that it missed, another
-        // coordinator may have granted locks (`L9`).
+        // A coordinator keeps its lock table only if the new term directly follows its own. In a term that it
+        // missed, another coordinator may have granted locks (`L9`).
         let follows = |t: &Term| {
             let is_next = t.number + 1 == term.number || start.keeps_state;
             t.coordinator == self.id && t.group == term.group && is_next
@@ -66,7 +67,8 @@ impl Locks {
         let keeps_state = self.term.as_ref().is_some_and(follows);
         let certain_until = self.certain_until_in(&term);
         self.vote.begin_term(self.now, &term, &self.config, certain_until);
-        // The holders of a dissolved group are not those of the surviving group.
+        // Keep the list of lock holders for the new coordinator, unless this term merges the group into
+        // another, to which the list does not apply.
         if term.coordinator != self.id && term.merged_into.is_none() {
             self.vote.inherited.clone_from(&start.holders);
         }
@@ -94,7 +96,7 @@ impl Locks {
         self.promise = None;
         self.term = Some(begun);
         self.update_probation(is_other_group, start.holders.is_some());
-        // Report earlier instances' votes again in the new term.
+        // Report the votes that earlier processes saved in this storage directory again in the new term.
         self.saved_votes.next_report_at = 0;
         if self.is_voter() {
             self.save_vote();
@@ -136,8 +138,8 @@ impl Locks {
         }
     }
 
-    /// The recipients of an announcement: all live members or, in a large cluster, the voters and a random
-    /// sample.
+    /// The members to notify of a new term or a leave: all live members or, in a large cluster, the voters
+    /// and a random sample.
     pub(super) fn announce_targets(&mut self) -> Vec<MemberId> {
         let mut targets = self.live_peers();
         if targets.len() > ANNOUNCED_MAX {
@@ -151,7 +153,7 @@ impl Locks {
         targets
     }
 
-    /// Announces the current term.
+    /// Sends the current term to the other members.
     pub(super) fn announce(&mut self) {
         let Some(term) = self.term.clone() else { return };
         let targets = self.announce_targets();

@@ -18,7 +18,8 @@ pub struct Vote {
     /// The highest ballot number that this voter has seen.
     pub highest_ballot: u32,
     pub accepted: Option<(Ballot, Term)>,
-    /// When the coordinator of the accepted term last sent ACCEPT for it. `None` if only other members did.
+    /// When the member that the accepted proposal names as coordinator last sent that proposal. Its first
+    /// lease starts no later than this. `None` if only other members sent the proposal.
     pub coordinator_proposed_at: Option<Time>,
     /// This voter does not campaign before this time, because the coordinator may have a lease (`L3`).
     pub lease_until: Time,
@@ -28,14 +29,14 @@ pub struct Vote {
     /// Until this time, the voters of this term cannot have been replaced without this voter's knowledge
     /// (`L13`).
     pub certain_until: Time,
-    /// Members that the coordinator has named as future voters, and that may have replaced the current ones
-    /// (`L13`).
+    /// Members that the coordinator has proposed as future voters. They may have replaced the current voters
+    /// since (`L13`).
     pub named_voters: Vec<MemberId>,
-    /// When the coordinator last proposed a change of voters, on its own clock. RENEWs sent earlier do not
-    /// extend `certain_until`.
+    /// When the coordinator last proposed a change of voters, on the coordinator's clock. Lease renewals that
+    /// were sent before that time do not extend `certain_until`.
     pub change_requested_at: Time,
-    /// Set while the coordinator proposes to retire this voter. Until this time, losing the vote does not
-    /// imply that the voter was unreachable.
+    /// Set while the coordinator proposes to give this voter's vote to a better-placed member. If this member
+    /// loses its vote before this time, the cause is that plan, and not that it was unreachable.
     pub retiring_until: Option<Time>,
     /// The coordinator has reported that locks are in use.
     pub busy: bool,
@@ -43,10 +44,11 @@ pub struct Vote {
     pub wanted_until: Time,
     /// The last holder list from the coordinator, with its version.
     pub holders: Option<(u64, Holders)>,
-    /// The holder list from the start of this term, if this voter completed the election of another
-    /// coordinator, which may have exited.
+    /// The list of lock holders from the start of this term. Set if this voter completed the election of
+    /// another member as coordinator, which may have exited without receiving the list.
     pub inherited: Option<Vec<MemberId>>,
-    /// This voter may have lost a newer holder list than `holders`.
+    /// This voter may have lost a list of lock holders that is newer than `holders`, so a new coordinator
+    /// must not rely on the older lists.
     pub forgot: bool,
     /// When this voter will try to replace the coordinator.
     pub campaign_at: Option<Time>,
@@ -85,8 +87,9 @@ impl Vote {
             .filter(|_| self.accepted.as_ref().is_some_and(|(_, accepted)| accepted == term))
     }
 
-    /// Resets the vote for a new term. The coordinator's first lease counts from its proposal, which it sent
-    /// before this voter received it (`L3`).
+    /// Resets the voter's state for a new term. The voter respects the new coordinator's first lease,
+    /// counting from when the proposal arrived. The coordinator counts from when it sent the proposal, so its
+    /// lease expires first (`L3`).
     pub fn begin_term(&mut self, now: Time, term: &Term, config: &LocksConfig, certain_until: Time) {
         let proposed_at = self.proposal_time(term).filter(|_| term.merged_into.is_none());
         let first_until = proposed_at.unwrap_or(now) + with_drift_margin(config.lease);
@@ -110,8 +113,8 @@ impl Locks {
         term.voters.contains(&self.id) && !self.bootstrap.left_groups.iter().any(left)
     }
 
-    /// Whether this voter has just agreed to retire while in contact with the coordinator, as opposed to
-    /// being dropped for its silence (`L12`).
+    /// Whether this voter has just agreed to give up its vote to a better-placed member (`L12`). False if it
+    /// is being replaced because it was unreachable.
     pub fn is_retiring(&self, now: Time) -> bool {
         self.vote.retiring_until.is_some_and(|until| now < until)
     }
@@ -124,35 +127,37 @@ impl Locks {
     /// Until when this member is certain that it has not been replaced as a voter.
     pub(super) fn certain_until(&self) -> Time {
         if self.coordinator.is_some() && self.is_voter() {
-            // A new coordinator is elected only after this lease, and cannot replace this voter before `hold`
-            // has passed. Only this coordinator's own proposal can do so earlier, if it hands over the role
-            // or dissolves the group.
+            // This coordinator stays a voter for at least `config.hold` after its lease: no successor is
+            // elected during the lease, and a successor must wait that long to replace a silent voter. The
+            // exception is if this coordinator itself proposes a handover or a merge.
             let keeps_role = |next: &Term| next.coordinator == self.id && next.merged_into.is_none();
             let changes = self.proposal.as_ref().is_some_and(|p| !keeps_role(&p.term));
-            // A coordinator that is a quorum by itself can be replaced as soon as it steps down, so its lease
-            // counts only up to now. A coordinator without a lease yet is as certain as it was as a voter.
+            // Count the lease only up to now, because a coordinator that is a quorum by itself has an
+            // unlimited lease, but can be replaced as soon as it steps down. A coordinator that has no lease
+            // yet keeps the deadline that it had as a voter.
             let leased = self.lease_until().min(self.now) + self.config.hold;
             return if changes { 0 } else { leased.max(self.vote.certain_until) };
         }
         self.vote.certain_until
     }
 
-    /// Until when this member is certain of the voters of a newly adopted term, before any RENEW arrives
-    /// (`L13`).
+    /// Until when this member can be certain that the voters of the newly adopted `term` have not been
+    /// replaced (`L13`). The coordinator's lease renewals extend this time later.
     pub(super) fn certain_until_in(&self, term: &Term) -> Time {
         match &self.term {
-            // Certainty about the dissolved group says nothing about the surviving one.
+            // This term merges the group into another, and this member knows nothing about changes to that
+            // group's voters.
             _ if term.merged_into.is_some() => 0,
-            // An existing voter cannot be replaced until `hold` after its last ack.
+            // An existing voter cannot be replaced until `config.hold` after its last ack.
             Some(mine) if mine.group == term.group && self.is_voter() => self.certain_until(),
-            // A new voter cannot be replaced until `hold` after it accepted the invitation.
+            // A new voter cannot be replaced until `config.hold` after it agreed to become a voter.
             Some(mine) if mine.group == term.group => match &self.bootstrap.invitation {
                 Some((number, voters, at)) if *number + 1 == term.number && *voters == term.voters => {
                     at + self.config.hold
                 }
                 _ => 0,
             },
-            // A new group cannot be older than this member's agreement to its bootstrap.
+            // A new group began after this member agreed to its bootstrap, so count from that agreement.
             _ if term.number == 1 => {
                 self.bootstrap.agreed_at(term.coordinator).map_or(0, |at| at + self.config.hold)
             }
@@ -169,13 +174,13 @@ impl Locks {
         self.handover = None;
         if !self.is_voter() {
             if self.eligibility.lacks_state && !self.config.lacks(LockRule::SyncedVoters) {
-                // Any message shows the coordinator that this member is not synced, so it can choose another
-                // one immediately (`L12`).
+                // This member lacks the full cluster state, so it declines to become a voter. Any message
+                // shows that to the coordinator, which can then choose another member immediately (`L12`).
                 return self.send(from, Body::Known);
             }
-            // The coordinator invites this member to vote. Acknowledge only once the gossip layer has
-            // reported all proposed voters, because this member could not revive the group after an unknown
-            // voter's exit (`L15`).
+            // The coordinator invites this member to become a voter. Accept only once gossip has reported all
+            // proposed voters. If an unknown voter exited, this member would not notice, and could not
+            // continue the group without it (`L15`).
             if next.iter().any(|id| *id != self.id && !self.peers.contains_key(id)) {
                 return;
             }
@@ -201,8 +206,8 @@ impl Locks {
         if let (None, None, Some(inherited), Some(term)) =
             (&holders, &self.vote.holders, &self.vote.inherited, &self.term)
         {
-            // Another voter started this term for an unreachable coordinator, which may have missed the
-            // holder list.
+            // This voter completed the coordinator's election while the coordinator was unreachable. Send it
+            // the list of lock holders, which it may have missed.
             let holders = Holders::These(inherited.clone());
             self.send(from, Body::Handover(term.clone(), holders));
         }
@@ -214,8 +219,9 @@ impl Locks {
             self.bootstrap.probation = None;
         }
         if !steady && !next.contains(&self.id) {
-            // A voter that is dropped for its silence is no longer certain at this point, so it does not
-            // count as retiring (`L13`).
+            // The proposed voters exclude this member. That counts as a planned retirement only if the member
+            // was recently in contact with the coordinator. Otherwise it is being replaced for its silence
+            // (`L13`).
             let until = if self.now < self.vote.certain_until { self.now + self.config.hold } else { 0 };
             self.vote.retiring_until.get_or_insert(until);
         }
@@ -241,8 +247,8 @@ impl Locks {
 
     pub(super) fn handle_prepare(&mut self, from: MemberId, ballot: Ballot, gone: &[MemberId]) {
         if !self.is_voter() && !gone.is_empty() {
-            // A revival's candidate is checking whether this heir knows a later term. Promise not to adopt
-            // one that is still in flight.
+            // The sender wants to continue the group without its exited voters, and asks whether this
+            // proposed voter knows a later term. Promise not to adopt such a term if it is still in flight.
             self.promise_as_heir(from);
             return self.send(from, Body::Promise { ballot, accepted: None, holders: None, forgot: false });
         }
@@ -253,12 +259,14 @@ impl Locks {
         if ballot < self.vote.promised && !is_pre_vote {
             return self.send(from, Body::Refuse { ballot: self.vote.promised, wait: 0 });
         }
-        // The coordinator's lease does not matter if the coordinator has exited or is the candidate. `gone`
-        // is not used, as it may hold presumed exits (`L14`).
+        // The coordinator's lease does not block the election if the coordinator has exited or is itself the
+        // candidate. Do not rely on the candidate's `gone` list for this, because it may include exits that
+        // are only presumed (`L14`).
         let free = from == coordinator || self.has_exited(coordinator);
         let lease_until = if self.coordinator.is_some() { self.lease_until() } else { self.vote.lease_until };
-        // A voter that never acknowledged the lease need not enforce it, because each candidate waits out the
-        // first lease itself. Voters that learned of the term late therefore do not delay the election.
+        // A voter that never acknowledged the coordinator's lease need not enforce it, because each candidate
+        // waits for the first lease of a term to expire anyway. A voter that learned of the term late
+        // therefore does not delay the election.
         let is_bound = self.coordinator.is_some() || self.vote.is_bound || from == self.id;
         if self.now < lease_until && is_bound && !free && !self.config.lacks(LockRule::Lease) {
             let wait = (lease_until - self.now).min(SECOND);
@@ -294,12 +302,13 @@ impl Locks {
 
     /// Stops acting as coordinator. This member can be elected again.
     pub(super) fn step_down(&mut self) {
-        // The coordinator's certainty about the voters carries over to its role as a voter.
+        // As a plain voter, this member stays certain that it has not been replaced for as long as it was as
+        // coordinator.
         let certain_until = self.certain_until();
         if let Some(coordinator) = self.coordinator.take() {
             self.vote.certain_until = certain_until;
-            // This member counted towards the quorum that has the holder list, so it must keep the list
-            // (`L8`).
+            // This member counted towards the quorum that stores the list of lock holders, so it must keep
+            // the list (`L8`).
             self.vote.holders =
                 coordinator.holders(self.id).map(|holders| (coordinator.list_version, holders));
             self.vote.forgot = self.vote.holders.is_none();

@@ -16,16 +16,16 @@ use crate::net::socket::{DATAGRAM_MAX, Udp};
 
 /// Received datagrams are passed to the engine in batches of about this many bytes.
 const ARRIVED_BYTES: usize = 8 * 1024;
-/// A driver that cannot drain its socket within this time is overloaded, and drops incoming entries until it
-/// catches up (`D17`).
+/// If the driver has been reading datagrams for this long without emptying the socket, the member is
+/// overloaded. It then drops incoming state entries until it catches up (`D17`).
 const BEHIND_AFTER: Duration = Duration::from_millis(250);
 /// Maximum outgoing datagrams queued while the kernel's send buffer is full.
 const QUEUE_MAX: usize = 1_024;
 /// Maximum datagrams delayed by injected faults.
 const DELAYED_MAX: usize = 16_384;
 
-/// A datagram delayed by an injected fault. Outgoing ones are not sealed yet, and incoming ones are not
-/// opened yet.
+/// A datagram that is held back by an injected network delay. An outgoing datagram is stored before
+/// encryption, and an incoming one before decryption.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Delayed {
     pub(super) due: Instant,
@@ -108,7 +108,8 @@ impl Driver {
         is_empty
     }
 
-    /// Passes the buffered datagrams to the engine in one turn, so that its replies can share datagrams.
+    /// Passes all buffered datagrams to the engine in one batch, so that the replies can be packed into fewer
+    /// datagrams.
     fn deliver_received(&mut self) {
         if self.buffers.arrived.is_empty() {
             return;

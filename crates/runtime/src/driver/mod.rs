@@ -46,19 +46,20 @@ use outputs::gather;
 
 /// Maximum datagrams to read before running timers.
 const DATAGRAMS_PER_TURN: usize = 256;
-/// The same limit after a stall. Queued heartbeats must be read before any peer is suspected (`D4`).
+/// Maximum datagrams to read before running timers, after the process has stalled. The limit is high because
+/// the queued heartbeats must be read before any peer is suspected (`D4`).
 const DATAGRAMS_AFTER_STALL: usize = 16_384;
 /// The process has stalled if a timer is this late.
 const STALL_THRESHOLD: Duration = Duration::from_millis(100);
-/// Records per second at which a member becomes busy. It then polls every [`POLL_INTERVAL`] instead of waking
-/// for each datagram.
+/// A member that handles this many records (state entries and member updates) per second counts as busy. A
+/// busy member polls its socket every [`POLL_INTERVAL`] instead of waking for each datagram.
 const BUSY_ENTER_RATE: f64 = 250.0;
-/// Records per second below which a member stops being busy.
+/// A busy member stops polling, and wakes for each datagram again, below this many records per second.
 const BUSY_EXIT_RATE: f64 = 150.0;
-/// Polling interval of a busy member.
+/// Interval at which a busy member polls for datagrams and writes, instead of waking for each.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// How long [`Shared::each_second`] may be postponed to share another wakeup. Default heartbeats arrive
-/// within this time.
+/// How long the once-a-second housekeeping may wait for another event to wake the driver, which saves a
+/// wakeup. With default settings, a heartbeat arrives within this time.
 const SECOND_SLACK: Duration = Duration::from_millis(1_100);
 /// Retry delay when the kernel's send buffer is full.
 const SEND_RETRY_DELAY: Duration = Duration::from_millis(1);
@@ -80,17 +81,17 @@ pub(crate) struct Driver {
     socket_errors: SocketErrors,
     streams: HashMap<StreamId, mpsc::Sender<Vec<u8>>>,
     stream_context: Streams,
-    /// The store on disk, if there is one.
+    /// Saves state changes to disk; `None` if the member has no storage.
     writer: Option<Writer>,
     stream_events: mpsc::Receiver<Box<StreamEvent>>,
     liveness: LivenessConnections,
-    /// Streams that are open, and background tasks.
+    /// The tasks of the outgoing streams, and the member's background tasks.
     tasks: JoinSet<()>,
     accepting: JoinHandle<()>,
     stop_accepting: watch::Sender<bool>,
     /// Number of outgoing gossip streams that are still open.
     opened: usize,
-    /// Streams that failed to open or write, and whose closure the engine has yet to receive.
+    /// Streams that failed to open or to queue a frame. The engine has yet to be told that they are closed.
     broken: Vec<StreamId>,
     /// The engine's next timer deadline.
     deadline: Mono,
@@ -101,9 +102,9 @@ pub(crate) struct Driver {
     poll_at: Option<Instant>,
     /// When the driver started reading, if it has not drained the socket since.
     reading_since: Option<Instant>,
-    /// The rate of records that this member handles.
+    /// How many records (state entries and member updates) this member currently handles per second.
     records_per_second: f64,
-    /// Sealed datagrams that are waiting for space in the kernel's send buffer.
+    /// Datagrams that are ready to send, and wait for space in the kernel's send buffer.
     send_queue: VecDeque<(SocketAddr, Vec<u8>)>,
     delayed: BinaryHeap<Reverse<Delayed>>,
     /// Sequence counter that preserves the order of delayed datagrams with equal deadlines.
@@ -123,7 +124,7 @@ struct Buffers {
     gathered: Vec<u8>,
     /// The engine's outputs, each with the range of its payload in `gathered`.
     outputs: Vec<(Output, Range<usize>)>,
-    /// The engine's outputs for the messenger.
+    /// The engine's outputs for the messenger, which handles broadcasts and direct messages.
     for_messenger: Vec<FromEngine>,
     output: Vec<u8>,
     sealed: Vec<u8>,
@@ -204,7 +205,7 @@ impl Driver {
         }
     }
 
-    /// Returns an acceptor that passes its streams to this driver.
+    /// Returns an [`Acceptor`] that passes incoming TCP connections to this driver.
     pub(crate) fn acceptor(&self) -> Acceptor {
         Acceptor { streams: self.stream_context.clone(), messages: Arc::clone(&self.messages) }
     }
@@ -242,8 +243,8 @@ impl Driver {
         if woken.is_called {
             let messages = Arc::clone(&self.messages);
             self.turn(|gossip, now| {
-                // Hold the engine's lock, as `Handle::begin_leave` does, so that the engine receives these
-                // outputs in order.
+                // Pass the messenger's outputs on while holding the engine's lock. `Handle::begin_leave` does
+                // the same from another thread, and the lock keeps the outputs in order.
                 messages
                     .take_for_engine()
                     .into_iter()
@@ -253,7 +254,8 @@ impl Driver {
                 self.transmit(to, &plain);
             }
         }
-        // While this task is busy with frames, tokio does not update the socket's readiness.
+        // Bypass tokio's readiness tracking when it may be stale: while the driver polls, or is so busy with
+        // frames that tokio does not get to update it.
         let next = if self.poll_at.is_some() || hit_frame_limit { Udp::receive_direct } else { Udp::receive };
         let mut is_empty = self.receive(DATAGRAMS_PER_TURN, next);
         self.flush_queue();
@@ -324,15 +326,16 @@ impl Driver {
         .await
     }
 
-    /// Switches between wakeups and polling. A wakeup costs as much as handling several records, so a busy
-    /// member sleeps for [`POLL_INTERVAL`] and then handles all datagrams, writes and timers in one batch.
+    /// Switches between waking for each input and polling, depending on the load. A wakeup costs as much as
+    /// handling several records. A busy member therefore sleeps for [`POLL_INTERVAL`], and then handles all
+    /// datagrams, writes and timers in one batch.
     fn update_polling(&mut self, now: Instant, is_empty: bool) {
         let was_busy = self.poll_at.is_some();
         let is_busy = self.records_per_second >= if was_busy { BUSY_EXIT_RATE } else { BUSY_ENTER_RATE };
         if was_busy && !is_busy && self.udp.watch().is_ok() {
             self.poll_at = None;
             self.shared.is_polling.store(false, Ordering::SeqCst);
-            // Writes did not wake the driver while it was polling.
+            // Pick up the latest writes, which did not wake the driver while it was polling.
             self.turn(|_, _| ());
         } else if was_busy || is_busy {
             self.poll_at = Some(if is_empty { now + POLL_INTERVAL } else { now });
@@ -348,7 +351,8 @@ impl Driver {
         Instant::now().checked_duration_since(self.shared.instant(self.deadline)?)
     }
 
-    /// Applies `input` to the engine, then executes its outputs outside the lock until it returns `Wait`.
+    /// Applies `input` to the engine under the engine's lock, then executes the resulting outputs outside the
+    /// lock until none are left.
     fn turn(&mut self, input: impl FnOnce(&mut Gossip, Now)) {
         let mut input = Some(input);
         loop {
@@ -374,8 +378,8 @@ impl Driver {
         }
     }
 
-    /// Releases this member's locks at the coordinator, so that waiters need not wait for the lease to
-    /// expire.
+    /// Releases this member's distributed locks when it stops, so that other members need not wait for its
+    /// lease to expire.
     fn release_locks(&mut self) {
         let Buffers { output, gathered, outputs, .. } = &mut self.buffers;
         let has_output = self.shared.with_while_stopping(|gossip, now| {

@@ -15,9 +15,9 @@ use crate::shared::Phase;
 use crate::sync::lock::panic_text;
 use crate::tasks::liveness;
 
-/// Maximum output bytes to collect before releasing the lock.
+/// Maximum bytes of output to collect from the engine before releasing the engine's lock.
 const GATHER_BYTES: usize = 256 * 1024;
-/// Maximum outputs to collect before releasing the lock.
+/// Maximum number of outputs to collect from the engine before releasing the engine's lock.
 const GATHER_MAX: usize = 1_024;
 
 impl Driver {
@@ -30,7 +30,8 @@ impl Driver {
                 Output::Transmit { to } => self.transmit(to, plain),
                 Output::Open { stream, to } => self.open(stream, to),
                 Output::Send { stream } => self.send_frame(stream, plain.to_vec()),
-                // The task writes its queued frames and then closes. Its further events are ignored.
+                // Dropping the sender makes the stream's task write its queued frames and close. Later events
+                // from that task are ignored.
                 Output::Close { stream } => drop(self.streams.remove(&stream)),
                 Output::Persist(batch) => {
                     if let Some(writer) = &self.writer {
@@ -73,8 +74,8 @@ impl Driver {
     }
 }
 
-/// Polls the engine, appending outputs to `outputs` and their payloads to `gathered`. Returns the deadline of
-/// `Wait`, or `None` if a limit was reached first and more outputs remain.
+/// Collects the engine's pending outputs into `outputs`, and their payloads into `gathered`. Returns the
+/// engine's next timer deadline, or `None` if a limit was reached and more outputs remain.
 pub(super) fn gather(
     gossip: &mut Gossip,
     now: Now,

@@ -39,7 +39,8 @@ impl Driver {
         }
     }
 
-    /// Handles `first` and any queued events. Returns true if it stopped at [`FRAME_BYTES_PER_TURN`].
+    /// Handles the stream event `first` and all queued stream events. Returns true if it stopped early, after
+    /// [`FRAME_BYTES_PER_TURN`] bytes of frames.
     pub(super) fn stream_events(&mut self, first: Option<Box<StreamEvent>>) -> bool {
         let (mut first, mut bytes) = (first, 0);
         for _ in 0..=EVENTS_MAX {

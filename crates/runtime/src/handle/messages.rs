@@ -41,12 +41,13 @@ impl Handle {
         name: &str,
         call: impl Fn(&mut Messenger, Mono, &Member) -> Result<R, CallError>,
     ) -> Result<R, Error> {
-        // The messenger's view lags behind the engine, so it would still accept a message for a member that
-        // is gone.
+        // Look the member up in the engine. The messenger's copy of the member list lags behind, and may
+        // still include a member that is gone.
         let member = self.shared.with(|gossip, _| gossip.request_target(name))??;
         let mut called = self.with_messenger_deferred(|messenger, now| call(messenger, now, &member))?;
         if called == Err(CallError::UnknownMember) {
-            // The member has just joined, or this is the first message and the messenger has no view yet.
+            // The messenger does not know the member yet, because it has just joined or this is the first
+            // message. Update the messenger's member list and retry.
             self.messages.refresh_view();
             called = self.with_messenger_deferred(|messenger, now| call(messenger, now, &member))?;
         }
@@ -68,12 +69,13 @@ impl Handle {
     /// As [`Handle::publish`].
     pub fn publish_traced(&self, topic: &str, message: (&[u8], &[u8])) -> Result<Published, Error> {
         let seal = &self.messages.seal;
-        // A message that fills a chunk is sent immediately, and must reach members that have just joined.
+        // Update the member list first. A message that fills the current batch is sent immediately, and must
+        // also reach members that have just joined.
         self.messages.renew_view();
         Ok(self.with_messenger(|messenger, now| messenger.publish_traced(now, topic, message, seal))??)
     }
 
-    /// Sends the broadcasts queued since the last call, as one chunk.
+    /// Sends the broadcasts that were queued since the last call, as one batch (a chunk).
     ///
     /// # Errors
     /// [`Error::Stopped`].
@@ -82,8 +84,8 @@ impl Handle {
         self.with_messenger(|messenger, now| messenger.flush(now, &self.messages.seal))
     }
 
-    /// Starts waiting until all live members have the broadcast `number`. `Event::Confirmed` with the
-    /// returned number follows within `timeout`.
+    /// Starts waiting until all live members have received the broadcast with sequence number `number`.
+    /// Returns an ID for the wait. An `Event::Confirmed` with that ID follows within `timeout`.
     ///
     /// # Errors
     /// [`Error::Call`] if too many waits are pending; [`Error::Stopped`].
@@ -94,8 +96,9 @@ impl Handle {
         Ok(wait.ok_or(CallError::TooMany { what: "calls waiting for acknowledgements", max })?)
     }
 
-    /// Queries every live member with these tags. `Event::AnswerReceived` and `Event::QueryEnded` with the
-    /// returned number follow. `message` is the payload with its trace context, which may be empty.
+    /// Sends a query to every live member whose tags match `filter`, and returns the query's ID.
+    /// `Event::AnswerReceived` and `Event::QueryEnded` follow with that ID. `message` is the payload and its
+    /// trace context, which may be empty.
     ///
     /// # Errors
     /// [`Error::Call`] for an invalid topic, payload or filter, for too many queries, or after leaving;
@@ -108,7 +111,8 @@ impl Handle {
         timeout: Duration,
     ) -> Result<u32, Error> {
         let members = self.shared.with(|gossip, _| gossip.query_targets(filter))??;
-        // With a current view, the messenger is notified of each of these members that exits later.
+        // Update the messenger's member list, so that the messenger notices if one of the queried members
+        // exits later.
         self.messages.refresh_view();
         let seal = &self.messages.seal;
         Ok(self.with_messenger(|messenger, now| {
@@ -116,14 +120,15 @@ impl Handle {
         })??)
     }
 
-    /// Rejects incoming requests and queries from now on, because this member leaves within `timeout`.
-    /// [`Handle::leave`] does so too, but may start later. Returns whether answers or messages of this member
-    /// are still in flight.
+    /// Prepares to leave within `timeout`, by rejecting incoming requests and queries from now on.
+    /// [`Handle::leave`] does so too, but may be called later. Returns whether this member still has answers
+    /// or messages in flight.
     ///
     /// # Errors
     /// [`Error::Stopped`].
     pub fn begin_leave(&self, timeout: Duration) -> Result<bool, Error> {
-        // The engine's lock is held so that the engine cannot receive "finished" before "busy".
+        // The messenger tells the engine that it is busy, and later that it has finished. Hold the engine's
+        // lock, so that the driver cannot deliver the second notice first.
         self.update(|gossip, now| {
             let is_busy = self.with_messenger_deferred(|messenger, now| messenger.leave(now, timeout))?;
             self.messages
@@ -134,13 +139,15 @@ impl Handle {
         })?
     }
 
-    /// Handles bytes read from an adopted stream. Returns false if they are malformed, and the listener must
-    /// then close the stream.
+    /// Handles bytes from a stream that the listener took over with
+    /// [`Listener::adopt`](crate::Listener::adopt). Returns false if the bytes are malformed, and the
+    /// listener must then close the stream.
     pub fn received(&self, stream: u32, bytes: &[u8]) -> bool {
         self.messages.received(stream, bytes)
     }
 
-    /// Reports that a stream that the listener adopted is closed.
+    /// Reports that a stream that the listener took over with [`Listener::adopt`](crate::Listener::adopt) has
+    /// closed.
     pub fn stream_closed(&self, stream: u32) {
         self.messages.stream_closed(stream);
     }

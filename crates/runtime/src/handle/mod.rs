@@ -20,8 +20,8 @@ use crate::net::resolve::check_seeds;
 use crate::shared::{Phase, SeedNames, Shared};
 use crate::sync::lock::lock;
 
-/// Grace period after a leave's timeout. The engine normally finishes on time, so this matters only if the
-/// driver is stuck.
+/// Extra time to wait for a graceful leave beyond its timeout. The engine normally finishes on time, so this
+/// matters only if the member's event loop is stuck.
 const LEAVE_SLACK: Duration = Duration::from_millis(250);
 
 /// Stops the member when the last handle is dropped.
@@ -79,8 +79,8 @@ impl Handle {
         self.shared.with(|gossip, now| f(gossip, now))
     }
 
-    /// A copy of the value of a state key. Cheaper than [`Handle::read`], which also reads the clocks that
-    /// leases need.
+    /// Returns a copy of the value of a state key. Cheaper than [`Handle::read`], which also checks whether
+    /// the machine was suspended.
     ///
     /// # Errors
     /// As [`Handle::update`].
@@ -106,8 +106,8 @@ impl Handle {
         Ok(health::check(&self.shared)?.0)
     }
 
-    /// Replaces the seeds, then resolves and joins them in the background. `kept` are seeds from earlier
-    /// calls. They are contacted too, but do not affect when this join completes.
+    /// Replaces the seeds, then resolves and joins them in the background. `kept` lists seeds from earlier
+    /// calls, which are contacted too, but which this join does not wait for.
     ///
     /// # Errors
     /// [`Error::Stopped`]; [`Error::Option`] for a seed that is not `host:port`.
@@ -122,8 +122,8 @@ impl Handle {
         Ok(())
     }
 
-    /// Replaces the cluster keys: the first one encrypts, all of them decrypt. Streams of a removed key are
-    /// closed, and this member reopens its own streams under a new first key.
+    /// Replaces the cluster keys: the first one encrypts, all of them decrypt. Streams that use a removed key
+    /// are closed. If the first key changes, this member reopens its outgoing streams with the new key.
     ///
     /// # Errors
     /// [`Error::Keys`] if the keys are invalid or the member was started without keys; [`Error::Stopped`].

@@ -1,4 +1,5 @@
-//! Splits the bytes of a message stream into frames and the chunks behind them, without I/O.
+//! Parses the bytes of a message stream, without I/O. The stream is a sequence of frames. A frame may
+//! announce a *chunk*, a batch of broadcasts, which follows it directly.
 
 use std::borrow::Cow;
 use std::mem::take;
@@ -8,12 +9,13 @@ use hearsay_proto::wire::{HEADER_BYTES, peek_header};
 
 use crate::seal::{DropCause, FrameOpener, Sealer};
 
-/// Header flag of a frame that ends with the BLAKE3 digest of the following chunk (`H4`). Only encrypted
-/// streams use it.
+/// Header flag for a frame whose last bytes are the BLAKE3 digest of the chunk of broadcasts that follows it
+/// (`H4`). Only encrypted streams use the flag.
 pub(super) const HAS_DIGEST: u8 = 0x80;
 /// Size of a frame's length prefix.
 const LENGTH_BYTES: usize = 4;
-/// The buffer for a partial frame or chunk grows by this multiple of the bytes received so far.
+/// The buffer for a partly received frame or chunk reserves at most this multiple of the bytes received so
+/// far, so that a false length cannot force a large allocation.
 const GROWTH: usize = 3;
 
 /// An incremental parser for the frames and chunks of a message stream.
@@ -25,16 +27,16 @@ pub(crate) struct Frames {
     rest: Vec<u8>,
     frame: Vec<u8>,
     chunk: Option<Announced>,
-    /// The digest in the latest frame.
+    /// The digest that the next chunk must have, if the latest frame contained one.
     digest: Option<[u8; blake3::OUT_LEN]>,
 }
 
-/// A whole frame or chunk.
+/// One complete item of a message stream: a frame, or a chunk of broadcasts.
 pub enum Piece<'a> {
     /// An authenticated frame, without its header.
     Frame(&'a [u8]),
-    /// A chunk that is still sealed. `needs_current_key` is set if the stream is encrypted and the chunk's
-    /// frame had no digest.
+    /// A chunk of broadcasts that is not decrypted or verified yet. `needs_current_key` forbids decrypting it
+    /// with a removed key, because no digest on the encrypted stream vouches for it.
     Chunk { announced: Announced, sealed: Cow<'a, [u8]>, needs_current_key: bool },
 }
 
@@ -43,11 +45,11 @@ impl Frames {
         Frames { opener, frame_bytes_max, rest: Vec::new(), frame: Vec::new(), chunk: None, digest: None }
     }
 
-    /// Parses received bytes and calls `each` for every complete piece. `each` returns the chunk that a frame
-    /// announces, if any. Only pieces that span several reads are copied.
+    /// Parses received bytes, and calls `each` for every complete frame or chunk. If a frame announces a
+    /// chunk, `each` must return that announcement. Only items that span several reads are copied.
     ///
     /// # Errors
-    /// The stream must be closed. The cause is `None` if `each` failed.
+    /// Any error means that the stream must be closed. The error is `None` if `each` failed.
     pub(crate) fn take(
         &mut self,
         sealer: &Sealer,
@@ -112,8 +114,8 @@ impl Frames {
         Ok(body)
     }
 
-    /// Length of the frame or chunk that starts here, including a frame's length prefix. `None` if the prefix
-    /// is incomplete.
+    /// Length of the frame or chunk at the start of `bytes`, including a frame's length prefix. `None` if the
+    /// prefix is incomplete.
     fn length(&self, sealer: &Sealer, bytes: &[u8]) -> Result<Option<usize>, DropCause> {
         if let Some(announced) = self.chunk {
             return Ok(Some(announced.bytes));

@@ -29,15 +29,18 @@ use crate::sync::lock::lock;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time without write progress while data is queued.
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
-/// Maximum sealed pieces waiting to be written, and maximum frames taken from the messenger per batch.
+/// Maximum number of encrypted batches that wait to be written to a stream, and maximum number of frames
+/// taken from the messenger at a time.
 const READY_MAX: usize = 32;
 const FRAMES_MAX: usize = 1_024;
-/// Maximum sealed bytes waiting to be written. A single frame with its chunk may exceed this.
+/// Maximum encrypted bytes that wait to be written to a stream. A single frame with its chunk of broadcasts
+/// may exceed this.
 const READY_BYTES: usize = 1 << 20;
-/// Frames are sealed into one piece until it has this many bytes.
+/// Consecutive frames are encrypted into the same buffer until it has this many bytes.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Consecutive sealed frames, and the chunk that the last one announces.
+/// Consecutive encrypted frames that are written together, followed by the chunk of broadcasts that the last
+/// frame announces, if any.
 #[derive(Default)]
 struct Piece {
     frames: Vec<u8>,
@@ -58,13 +61,13 @@ impl Piece {
 struct Writer {
     sealer: FrameSealer,
     ready: VecDeque<Piece>,
-    /// Bytes of the first piece that have been written.
+    /// How many bytes of the first batch in `ready` have already been written to the socket.
     written_bytes: usize,
     /// Whether the last write would have blocked.
     is_full: bool,
 }
 
-/// One open stream.
+/// A message stream that this member opened to a peer.
 pub(super) struct Outgoing {
     to: MemberId,
     me: MemberId,
@@ -82,7 +85,8 @@ impl Writer {
     fn fill(&mut self, messages: &Messages, out: &Outgoing) -> io::Result<()> {
         let mut bytes: usize = self.ready.iter().map(Piece::len).sum();
         let mut pieces = self.ready.len();
-        // After a rotation, further frames wait for the stream that replaces this one.
+        // After a key rotation, take no more frames. They stay queued for the new stream that replaces this
+        // one.
         if pieces >= READY_MAX || bytes >= READY_BYTES || out.keys.is_outdated() {
             return Ok(());
         }
@@ -281,8 +285,8 @@ pub(super) async fn open(messages: Arc<Messages>, peer: Peer, stream: u64) {
     });
     let opened = messages.with_messenger(|messenger, now| {
         messenger.handle_opened(now, peer.id, stream, &answer)?;
-        // The stream is registered only after the messenger accepts it, because it must not replace a newer
-        // one.
+        // Register the stream only after the messenger has accepted it. Otherwise an outdated stream could
+        // replace a newer stream to the same peer.
         lock(&messages.outgoing).insert(peer.id, Arc::clone(&out));
         Ok::<(), Malformed>(())
     });
@@ -307,12 +311,12 @@ struct Connected {
     sealer: FrameSealer,
     keys: StreamKeys,
     frames: Frames,
-    /// The WELCOME frame, without its header.
+    /// The peer's response to the handshake (a WELCOME frame), without its header.
     answer: Vec<u8>,
 }
 
-/// Connects and runs the handshake. Returns `None` unless the peer is the instance `to`, as opposed to a
-/// successor at its address.
+/// Connects to the peer `to` and runs the handshake. Returns `None` on failure, or if another process now
+/// responds at the peer's address.
 async fn connect(messages: &Messages, to: &Peer) -> Option<Connected> {
     let shared = &*messages.shared;
     let mut socket = socket::connect(to.address).await.ok()?;

@@ -12,22 +12,24 @@ use crate::sync::lock::lock;
 /// Minimum undecryptable packets to report. The count resets after [`MISMATCH_TTL`] without one.
 const MISMATCHES_MIN: u64 = 3;
 const MISMATCH_TTL: Duration = Duration::from_secs(60);
-/// Maximum example addresses per cause.
+/// Maximum number of sender addresses to keep as examples for each kind of key or label mismatch.
 const EXAMPLES_MAX: usize = 4;
-/// Maximum addresses with recorded failures or inquiries. The least recently updated one is evicted.
+/// Maximum number of addresses for which connection failures and probe results are kept. The least recently
+/// updated address is evicted.
 const PEERS_MAX: usize = 64;
 /// How long streams to an address must fail before that is reported.
 const FAILING_TIMEOUT: Duration = Duration::from_secs(4);
-/// An address's record expires after this long without an update.
+/// The recorded failures and probe result of an address expire after this long without an update.
 const PEERS_TTL: Duration = Duration::from_secs(120);
-/// Number of recent samples in which overload is detected.
+/// Overload detection considers this many recent samples of the dropped-packet count.
 const SAMPLES: u32 = 12;
-/// A member is overloaded if it dropped packets in at least this many of those samples.
+/// A member is overloaded if it dropped packets in at least this many of the last [`SAMPLES`] sampling
+/// intervals.
 const OVERLOADED_MIN: u32 = 3;
-/// Time between two samples.
+/// Time between two samples of the dropped-packet count.
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Statistics of the undecryptable packets with one cause.
+/// Statistics of the packets that were rejected for one kind of key or label mismatch.
 #[derive(Clone, Debug)]
 pub(crate) struct MismatchStats {
     pub(crate) count: u64,
@@ -35,7 +37,7 @@ pub(crate) struct MismatchStats {
     last_at: Instant,
 }
 
-/// What a TCP inquiry found at an address.
+/// What a diagnostic TCP probe found at an address.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Diagnosis {
     /// No member is reachable, for the given reason.
@@ -177,7 +179,7 @@ impl SocketDiagnostics {
         failing.collect()
     }
 
-    /// Records the result of an inquiry.
+    /// Records the result of a diagnostic TCP probe of `address`.
     pub(crate) fn record_diagnosis(&self, now: Instant, address: SocketAddr, diagnosis: Diagnosis) {
         let connected = !matches!(diagnosis, Diagnosis::Unreachable(_) | Diagnosis::EmptyProxy);
         {
@@ -190,19 +192,21 @@ impl SocketDiagnostics {
         self.record_connect(now, address, connected);
     }
 
-    /// Returns the latest diagnosis of `address` and how long it has held, unless it has expired.
+    /// Returns the latest probe result for `address`, and for how long probes have had that result. `None` if
+    /// there is no recent result.
     pub(crate) fn diagnosis(&self, now: Instant, address: SocketAddr) -> Option<(Duration, Diagnosis)> {
         let inner = lock(&self.0);
         let peer = inner.peers.get(&address).filter(|peer| peer.updated_at + PEERS_TTL >= now)?;
         peer.diagnosis.clone().map(|(since, diagnosis)| (now.saturating_duration_since(since), diagnosis))
     }
 
-    /// Whether the latest inquiry found a proxy without a member at this address.
+    /// Whether the latest probe of `address` found a proxy with no member behind it.
     pub(crate) fn is_empty_proxy(&self, now: Instant, address: SocketAddr) -> bool {
         matches!(self.diagnosis(now, address), Some((_, Diagnosis::EmptyProxy)))
     }
 
-    /// Samples the total of packets dropped for overload. Must be called every [`SAMPLE_INTERVAL`].
+    /// Records the total number of packets dropped because of overload so far. Must be called every
+    /// [`SAMPLE_INTERVAL`].
     pub(crate) fn sample(&self, dropped: u64) {
         let load = &mut lock(&self.0).load;
         let grew = dropped.saturating_sub(load.dropped.replace(dropped).unwrap_or(dropped));

@@ -52,9 +52,9 @@ struct State {
     random: u64,
 }
 
-/// The injected faults of one member, for both UDP and TCP. A partition closes streams and rejects new ones.
-/// Packet loss delays frames, as retransmission would. Without faults, the overhead is one relaxed load per
-/// datagram.
+/// The injected network faults of one member, for both UDP and TCP. A partition closes streams and rejects
+/// new ones. On a stream, packet loss delays frames, as TCP retransmission would. Without faults, the
+/// overhead is one atomic load per datagram.
 pub struct Faults {
     /// Whether any fault is active.
     active: AtomicBool,

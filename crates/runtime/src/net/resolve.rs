@@ -149,9 +149,10 @@ pub(crate) fn check_seeds(seeds: &[String]) -> Result<(), Error> {
 
 /// Resolves all seeds concurrently, each within `timeout`, and returns them in their original order.
 ///
-/// Keeps only addresses that a socket bound to `local` can reach: the same address family and, from loopback,
-/// the same machine. This member's own addresses are replaced with loopback. Datagrams sent there also arrive
-/// from there, so the engine recognizes them as its own.
+/// Keeps only addresses that a socket bound to `local` can reach: those of the same IP version and, if
+/// `local` is loopback, on the same machine. This member's own addresses are replaced with loopback. A
+/// datagram sent to loopback also arrives from there, so the engine can recognize that seed as this member
+/// itself.
 pub(crate) async fn resolve_seeds(seeds: &[String], timeout: Duration, local: SocketAddr) -> Vec<Seed> {
     let mut tasks = JoinSet::new();
     let own = interfaces::own(local);

@@ -17,7 +17,7 @@ use crate::os::poll::ReadInterest;
 /// Requested buffer size for each direction of the UDP socket. The default buffer of Linux holds 256 small
 /// datagrams, which is too few when a partition of 100 members heals.
 const BUFFER_BYTES: usize = 4 << 20;
-/// Ports to try when binding port 0. A port that is free for UDP may be in use for TCP.
+/// Number of ports to try when binding port 0. A port that is free for UDP may be in use for TCP.
 const TRIES: usize = 32;
 /// Start of the dynamic port range (RFC 6335).
 const DYNAMIC_PORT_MIN: u16 = 49_152;
@@ -56,8 +56,9 @@ pub(crate) fn bind(address: SocketAddr) -> Result<Sockets, Error> {
     })
 }
 
-/// Calls `bind`, and retries with random ports if the port is 0. Windows assigns ports sequentially, and
-/// Hyper-V, WSL and Docker reserve whole blocks for one protocol, so its next choice would probably fail too.
+/// Calls `bind`. If any port will do (port 0) and the system's choice is taken, retries with random ports.
+/// The system's next choice would probably fail too: Windows assigns ports sequentially, and Hyper-V, WSL and
+/// Docker reserve whole ranges for one protocol.
 fn bind_free<T>(mut address: SocketAddr, bind: impl Fn(SocketAddr) -> io::Result<T>) -> io::Result<T> {
     let retries = if address.port() == 0 { TRIES - 1 } else { 0 };
     for _ in 0..retries {
@@ -70,7 +71,8 @@ fn bind_free<T>(mut address: SocketAddr, bind: impl Fn(SocketAddr) -> io::Result
     bind(address)
 }
 
-/// Windows refuses a reserved port with "permission denied".
+/// Whether a bind error means that the port is taken. Windows refuses a reserved port with "permission
+/// denied".
 fn is_port_taken(kind: ErrorKind) -> bool {
     matches!(kind, ErrorKind::AddrInUse | ErrorKind::PermissionDenied)
 }
@@ -114,7 +116,8 @@ fn bind_once(address: SocketAddr) -> io::Result<Sockets> {
     }
     let tcp = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     prepare(&tcp, address)?;
-    // On Unix this only ignores closed connections in TIME_WAIT; on Windows it would share the port.
+    // On Unix, `SO_REUSEADDR` only allows binding despite closed connections in TIME_WAIT. On Windows it
+    // would let two sockets share the port.
     #[cfg(unix)]
     tcp.set_reuse_address(true)?;
     limit_segments(&tcp, local);
@@ -217,8 +220,8 @@ impl Udp {
         received.map(canonical)
     }
 
-    /// Receives a datagram with an unconditional system call. After a stall, tokio's readiness is out of date
-    /// (`D4`).
+    /// Receives a datagram, even if tokio does not consider the socket readable. After the process has
+    /// stalled, tokio's readiness state is out of date (`D4`).
     pub(crate) fn receive_direct(&self, buf: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
         self.directly(|socket| socket.recv_from(buf)).map(canonical)
     }
@@ -319,7 +322,8 @@ pub(crate) fn tune_stream(stream: &TcpStream) {
     let keepalive = socket2::TcpKeepalive::new()
         .with_time(Duration::from_secs(20))
         .with_interval(Duration::from_secs(10));
-    // Errors are harmless: frames are sent slightly later, and timeouts still detect dead peers.
+    // Errors are ignored: without these options, frames are sent slightly later, and timeouts still detect
+    // dead peers.
     let _ = socket.set_tcp_nodelay(true);
     let _ = socket.set_tcp_keepalive(&keepalive);
 }

@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 
 use hearsay_base::Backoff;
 
-/// Consecutive errors that trigger a pause.
+/// After this many consecutive errors, reads from the socket are paused.
 const ERRORS_MAX: u32 = 64;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
-/// Consecutive pauses before the socket is declared broken, which takes about four seconds.
+/// After this many consecutive pauses without a successful read (about four seconds), the socket is declared
+/// broken.
 const TRIES_MAX: u32 = 11;
 
 /// A socket's errors since its last successful read.

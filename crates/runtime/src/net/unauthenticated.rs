@@ -17,7 +17,8 @@ const TOTAL_MAX: usize = 256;
 pub(crate) const PER_ADDRESS_MAX: usize = 128;
 /// A connection counts as idle when it has not authenticated for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Minimum idle or evicted connections to report. The count resets after [`REPORT_TTL`] without an eviction.
+/// Number of idle or evicted unauthenticated connections at which a health problem is reported. The count
+/// resets after [`REPORT_TTL`] without an eviction.
 const REPORTED_MIN: u64 = 32;
 const REPORT_TTL: Duration = Duration::from_secs(60);
 
@@ -28,7 +29,7 @@ struct Connection {
     evict: oneshot::Sender<()>,
 }
 
-/// Connections that were evicted or timed out.
+/// Statistics of the unauthenticated connections that were evicted or timed out.
 #[derive(Clone, Copy)]
 struct Closed {
     count: u64,
@@ -48,13 +49,15 @@ struct Table {
 #[derive(Clone, Default)]
 pub(crate) struct Unauthenticated(Arc<Mutex<Table>>);
 
-/// The slot of one connection. Drop it when the connection has authenticated or is closed.
+/// A connection's place in the table of unauthenticated connections. Drop it when the connection has
+/// authenticated or is closed.
 pub(crate) struct Slot {
     table: Unauthenticated,
     number: u64,
 }
 
-/// The address by which connections are counted. One IPv6 host usually has a whole /64.
+/// The address under which a connection from `ip` counts towards the per-address limit. IPv6 addresses are
+/// grouped by /64, because one host usually has a whole /64.
 fn source(ip: IpAddr) -> IpAddr {
     match ip {
         IpAddr::V6(v6) if !v6.is_loopback() => Ipv6Addr::from_bits(v6.to_bits() >> 64 << 64).into(),

@@ -48,15 +48,16 @@ pub(crate) fn send_syn_once(socket: &Socket) {
     control(socket, SIO_TCP_INITIAL_RTO, &once);
 }
 
-/// Borrows a tokio socket to bypass its readiness tracking. A cloned handle would be inherited by child
-/// processes, which would keep the port open.
+/// Runs `act` on a tokio socket as a standard socket, bypassing tokio's readiness tracking. The socket is
+/// borrowed rather than cloned, because child processes would inherit a cloned handle and keep the port open.
 pub(crate) fn directly<T>(socket: &tokio::net::UdpSocket, act: impl FnOnce(&UdpSocket) -> T) -> T {
     // SAFETY: the socket stays open while it is borrowed, and `ManuallyDrop` never closes it.
     let borrowed = ManuallyDrop::new(unsafe { UdpSocket::from_raw_socket(socket.as_raw_socket()) });
     act(&borrowed)
 }
 
-/// Errors are ignored: a system that lacks one of these controls only detects a crash later.
+/// Sets a socket option with `WSAIoctl`. Errors are ignored: without these options, crash detection is merely
+/// slower.
 fn control<T: Copy>(socket: &Socket, code: u32, input: &T) {
     let (input, bytes, mut returned) = ((&raw const *input).cast(), size_of::<T>() as u32, 0);
     // SAFETY: the socket is open, the call reads `bytes` bytes of `input`, and it completes before it

@@ -10,11 +10,11 @@ use std::ops::Range;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Block sizes whose pages may be discarded. Smaller blocks may contain no whole page, and musl maps larger
-/// ones separately.
+/// Sizes of the allocations whose pages may be returned to the system when they are freed. A smaller
+/// allocation may contain no whole page, and musl maps a larger one separately.
 const BLOCK_BYTES: Range<usize> = 8 << 10..128 << 10;
-/// Freed blocks keep their pages up to this total, so that a steady workload reuses them without system calls
-/// and page faults.
+/// Up to this many bytes of freed allocations keep their pages, so that a steady workload reuses them without
+/// system calls and page faults.
 const SPARE_BYTES_MAX: usize = 4 << 20;
 
 /// Wraps the system allocator, and discards the pages of freed blocks while the heap shrinks.

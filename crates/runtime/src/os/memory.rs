@@ -13,19 +13,20 @@ use hearsay_proto::gossip::Gossip;
 use crate::os::reclaim::trim;
 use crate::sync::lock::lock;
 
-/// Memory usage is read again after this many bytes of writes.
+/// The container's memory usage is checked again each time that this many bytes were written to the state.
 const CHECK_BYTES: u64 = 512 << 10;
-/// Approximate overhead of an entry, besides its key and value.
+/// Approximate memory overhead of a state entry, besides its key and value.
 const ENTRY_BYTES: u64 = 200;
-/// The headroom is the limit divided by this, clamped to [`HEADROOM_MIN`] and [`HEADROOM_MAX`].
+/// The memory that should stay free (the headroom) is the container's limit divided by this, clamped to
+/// [`HEADROOM_MIN`] and [`HEADROOM_MAX`].
 const HEADROOM_DIVISOR: u64 = 10;
 const HEADROOM_MIN: u64 = 16 << 20;
 const HEADROOM_MAX: u64 = 512 << 20;
-/// How long health checks cache a reading: with a memory limit, and without one.
+/// How long health checks cache the container's memory usage: if it has a memory limit, and if it has none.
 const READ_INTERVAL: Duration = Duration::from_secs(2);
 const LIMIT_READ_INTERVAL: Duration = Duration::from_secs(10);
-/// Multiplies the cache time while the store's size is constant and at least half of the memory is free. A
-/// reading costs as much CPU as a second of idling.
+/// The memory usage is cached this many times longer while the state's size is constant and at least half of
+/// the memory is free. Reading the usage costs as much CPU as an idle member uses in a second.
 const IDLE_FACTOR: u32 = 6;
 /// cgroup v1 reports "unlimited" as a number above this.
 const NO_LIMIT: u64 = 1 << 60;
@@ -49,12 +50,14 @@ impl Memory {
         (self.limit / HEADROOM_DIVISOR).clamp(HEADROOM_MIN, HEADROOM_MAX).min(self.limit / 4)
     }
 
-    /// Whether less than the headroom remains, which is reported as a health problem.
+    /// Whether the free memory is below the safety margin (the headroom), which is reported as a health
+    /// problem.
     pub fn is_low(&self) -> bool {
         self.left() < self.headroom()
     }
 
-    /// Whether less than half of the headroom remains, so that new keys are rejected.
+    /// Whether the free memory is below half of the safety margin (the headroom), so that new state keys are
+    /// rejected.
     pub fn is_out(&self) -> bool {
         self.left() < self.headroom() / 2
     }
@@ -124,7 +127,7 @@ fn tightest(root: &Path, groups: &str) -> Option<Memory> {
     found.min_by_key(Memory::left)
 }
 
-/// The latest reading and its time.
+/// When the container's memory was last read, and the result.
 static LAST_READING: Mutex<Option<(Instant, Option<Memory>)>> = Mutex::new(None);
 
 /// Reads the container's memory. Returns `None` if it has no limit. The limit can change at run time.
@@ -135,10 +138,11 @@ fn read() -> Option<Memory> {
     memory
 }
 
-/// The store's size when a health check last triggered a reading.
+/// The size of the state when a health check last read the container's memory.
 static STORE_BYTES: AtomicUsize = AtomicUsize::new(0);
 
-/// How long a reading stays cached. `is_idle` means that the store's size has not changed since the reading.
+/// How long to cache the container's memory usage. `is_idle` means that the size of the state has not changed
+/// since the usage was read.
 fn cache_ttl(memory: Option<Memory>, is_idle: bool) -> Duration {
     let time = if memory.is_some() { READ_INTERVAL } else { LIMIT_READ_INTERVAL };
     if is_idle && memory.is_none_or(|memory| memory.used <= memory.left()) {
@@ -148,8 +152,8 @@ fn cache_ttl(memory: Option<Memory>, is_idle: bool) -> Duration {
     }
 }
 
-/// Returns a recent reading, from a cache that all members of the process share. `store_bytes` is the size of
-/// the caller's store.
+/// Returns the container's recent memory usage, from a cache that all members of the process share.
+/// `store_bytes` is the size of the calling member's state.
 pub(crate) fn recent(store_bytes: usize) -> Option<Memory> {
     let before = *lock(&LAST_READING);
     let is_idle = STORE_BYTES.load(Ordering::Relaxed) == store_bytes;
@@ -160,11 +164,12 @@ pub(crate) fn recent(store_bytes: usize) -> Option<Memory> {
     fresh.map_or_else(read, |(_, memory)| memory)
 }
 
-/// Bytes written by all members of the process since the last successful check.
+/// Bytes that all members of the process have stored since the last memory check that found enough free
+/// memory.
 static WRITTEN: AtomicU64 = AtomicU64::new(0);
 
-/// Accounts for stored entries, and checks the memory after every [`CHECK_BYTES`]. After a failed check, the
-/// next call checks again.
+/// Counts newly stored entries, and checks the container's memory after every [`CHECK_BYTES`]. Fails if
+/// memory is exhausted, in which case the next call checks again.
 fn account(entries: usize, bytes: usize) -> Result<(), Memory> {
     let bytes = bytes as u64 + entries as u64 * ENTRY_BYTES;
     let written = WRITTEN.fetch_add(bytes, Ordering::Relaxed) + bytes;
@@ -178,11 +183,11 @@ fn account(entries: usize, bytes: usize) -> Result<(), Memory> {
     Ok(())
 }
 
-/// Checks that the container has memory for an entry whose key and value total `bytes`. Tries a trim before
-/// it fails.
+/// Checks that the container has memory for an entry whose key and value total `bytes`. Before failing, tries
+/// to return the allocator's free pages to the system.
 ///
 /// # Errors
-/// The current reading, if memory is exhausted.
+/// The container's memory limit and usage, if memory is exhausted.
 pub fn check_capacity(bytes: usize) -> Result<(), Memory> {
     account(1, bytes).or_else(|memory| if trim() { account(0, 0) } else { Err(memory) })
 }

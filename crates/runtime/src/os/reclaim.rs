@@ -1,8 +1,9 @@
 //! Returns freed memory to the system. glibc and musl keep what the store has freed, and a container counts
 //! it as used.
 //!
-//! glibc needs `malloc_trim`. musl has no equivalent, so `allocator.rs` returns the pages of large blocks,
-//! and defragmenting the store empties the groups of small ones.
+//! With glibc, a *trim* (`malloc_trim`) returns the free pages. musl has no equivalent. There, `allocator.rs`
+//! returns the pages of large allocations, and defragmenting the store lets musl unmap the pages of small
+//! ones.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -11,21 +12,22 @@ use hearsay_proto::store::HeapUse;
 
 use crate::sync::lock::lock;
 
-/// Minimum change in size that justifies a trim.
+/// The store's size must change by at least this much before free memory is returned to the system.
 const CHANGE_BYTES_MIN: usize = 1 << 20;
-/// A store counts as shrunk when it has lost its peak size divided by this.
+/// Free memory is returned to the system once the store has shrunk by its peak size divided by this.
 const SHRUNK_SHARE: usize = 64;
-/// A store counts as grown when it has gained its previous size divided by this. Growth leaves freed indexes
-/// and queues behind.
+/// Free memory is also returned once the store has grown by its previous size divided by this, because
+/// growing frees the smaller indexes and queues.
 const GROWN_SHARE: usize = 4;
-/// Minimum gain between two samples for a store to count as still growing.
+/// A store that grew by at least this much between two samples is still growing, so returning free memory is
+/// postponed.
 const GROWING_BYTES_MIN: usize = 256 << 10;
-/// A trim blocks other threads' allocations, so the next one waits this multiple of its duration, and at
-/// least [`PAUSE_MIN`].
+/// `malloc_trim` blocks other threads' allocations. The pause before the next call is therefore this multiple
+/// of the last call's duration, and at least [`PAUSE_MIN`].
 const PAUSE_FACTOR: u32 = 50;
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 
-/// When the process may trim again.
+/// Earliest time at which the process may return free memory to the system again.
 static NEXT_TRIM: Mutex<Option<Instant>> = Mutex::new(None);
 
 /// Returns the free pages of the allocator to the system. Returns false if the previous call was too recent.
@@ -46,7 +48,8 @@ pub(crate) fn trim() -> bool {
     true
 }
 
-/// Tracks a store's size, and decides when to trim. A store of constant size never triggers a trim.
+/// Tracks a store's size, and decides when to return free memory to the system (a trim). A store of constant
+/// size never triggers a trim.
 #[derive(Default)]
 pub(crate) struct TrimSchedule {
     /// The size in bytes at the last trim, the peak since then, and the latest sample.
@@ -60,8 +63,8 @@ pub(crate) struct TrimSchedule {
 }
 
 impl TrimSchedule {
-    /// Takes a sample. Returns whether the store has shrunk since the last trim, or has grown and stopped
-    /// growing.
+    /// Records the store's current size, and returns whether to return free memory to the system now. That is
+    /// due if the store has shrunk since the last time, or has grown and stopped growing.
     pub(crate) fn is_due(&mut self, heap: HeapUse) -> bool {
         let is_growing = heap.bytes >= std::mem::replace(&mut self.latest, heap.bytes) + GROWING_BYTES_MIN;
         self.peak = self.peak.max(heap.peak_bytes);
@@ -70,8 +73,8 @@ impl TrimSchedule {
         !is_growing && (has_shrunk || has_grown)
     }
 
-    /// Takes a sample, and starts a defragmentation once the store has halved. Copying the rest then costs
-    /// less than the deletes did.
+    /// Records the store's current size, and starts a defragmentation once the store has shrunk to half of
+    /// its peak. Copying the remaining entries then costs less than the deletes did.
     pub(crate) fn plan_defragmentation(&mut self, heap: HeapUse) {
         self.fragmented_peak = self.fragmented_peak.max(heap.peak_bytes);
         if self.fragmented_peak - heap.bytes >= CHANGE_BYTES_MIN.max(heap.bytes) {

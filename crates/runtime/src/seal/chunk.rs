@@ -3,12 +3,14 @@
 //!
 //! - The key is derived with BLAKE3 from the cluster key and the sender ID.
 //! - The nonce is the number of the chunk's first message, which a sender never reuses under one ID.
-//! - The associated data is the hash of the cluster label, followed by the chunk's name.
+//! - The associated data is the hash of the cluster label, followed by the chunk's name: its sender, first
+//!   message number and message count.
 //!
 //! A cluster without keys uses a checksum instead.
 //!
-//! A chunk travels between the frames of its stream, so the stream's session key does not protect it. A
-//! removed key may therefore decrypt a chunk only if the preceding frame contains the chunk's digest (`H4`).
+//! A chunk is sent between the frames of a stream, so the stream's session key does not protect it. A removed
+//! cluster key may therefore decrypt a chunk only if the preceding frame, which is protected, contains the
+//! chunk's digest (`H4`).
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -51,7 +53,8 @@ fn cipher(key: &[u8; 32], sender: u64) -> Cipher {
 }
 
 impl ChunkSealer {
-    /// `keys` must already be validated. `retention` is how long chunks are kept for repair.
+    /// `keys` must already be validated. `retention` is how long members keep broadcasts for peers that
+    /// missed them.
     pub(crate) fn new(label: &str, keys: &[[u8; 32]], retention: Duration) -> ChunkSealer {
         let ring = ChunkKeys {
             keys: keys.to_vec(),
@@ -67,7 +70,8 @@ impl ChunkSealer {
         }
     }
 
-    /// Replaces the keys. A removed key still decrypts chunks for the retention time.
+    /// Replaces the cluster keys. A removed key still decrypts chunks for as long as members keep old
+    /// broadcasts (`retention`).
     pub(crate) fn set_keys(&self, keys: &[[u8; 32]]) {
         let Some(ring) = &self.ring else { return };
         let mut ring = lock(ring);
@@ -85,15 +89,16 @@ impl ChunkSealer {
         ring.peer_ciphers.clear();
     }
 
-    /// Whether this member may still send chunks under a key that the receiver has removed. The window is
-    /// twice the retention time, because a chunk can stay in a send queue after its retention expires.
+    /// Whether frames must carry the digest of their chunk, because a chunk may be encrypted with a key that
+    /// the receiver has removed. This holds for twice `retention` after different keys were last in use,
+    /// because a chunk can stay in a send queue after its retention expires.
     pub(crate) fn needs_digests(&self) -> bool {
         let mixed_at = self.ring.as_ref().and_then(|ring| lock(ring).mixed_at);
         mixed_at.is_some_and(|at| at.elapsed() < self.retention.saturating_mul(2))
     }
 
-    /// Returns a view that decrypts the chunk `unverified` with current keys only. Other chunks were verified
-    /// on arrival.
+    /// Returns a sealer that does not accept removed keys for the chunk named `unverified`, which arrived
+    /// without a digest. Other chunks were verified on arrival, so removed keys may still decrypt them.
     pub(crate) fn strict_for(&self, unverified: Option<ChunkName>) -> impl Seal {
         StrictSealer { sealer: self, unverified }
     }

@@ -16,14 +16,15 @@ use super::stream::{FrameOpener, FrameSealer, Session};
 use super::{DropCause, Sealer, Unsealable};
 use crate::sync::lock::lock;
 
-/// Bytes of an offer after its preamble.
+/// Length of the first handshake message (the offer), excluding its preamble.
 pub(crate) const OFFER_BYTES: usize = noise::MESSAGE_BYTES;
-/// Bytes of a reply.
+/// Length of the second handshake message, the reply.
 pub(crate) const REPLY_BYTES: usize = 1 + noise::MESSAGE_BYTES + 8;
-/// First byte of a reply. It distinguishes a reply from the preamble that a member without keys sends.
+/// First byte of a handshake reply. It distinguishes a reply from the unencrypted preamble with which a
+/// member without keys responds.
 pub(crate) const REPLY: u8 = 2;
 
-/// A handshake that waits for the acceptor's reply.
+/// The connecting side of a Noise handshake, after it has sent its offer and while it waits for the reply.
 pub(crate) struct Offer {
     initiator: Initiator,
     key: Arc<Key>,
@@ -67,7 +68,8 @@ impl Sealer {
         Ok((Offer { initiator, key, sender, receiver }, bytes))
     }
 
-    /// Accepts an offer under any current key, and returns the reply to write. `me` is this member's ID.
+    /// Accepts the first message of a Noise handshake (the offer) if any current key authenticates it.
+    /// Returns the session and the reply to write. `me` is this member's ID.
     ///
     /// # Errors
     /// [`DropCause::Replay`] if the offer is a duplicate, or is authentic but addressed to another process.
@@ -87,8 +89,8 @@ impl Sealer {
             .into_iter()
             .find_map(|key| Some((Responder::start(&prologue, &psk(&key), offer)?, key)))
             .ok_or_else(|| self.rejection_cause(preamble.label))?;
-        // An offer contains no randomness from the acceptor. The receiver ID and the counter prevent its
-        // replay.
+        // An offer contains no randomness from the listening side, so it could be replayed. Checking the
+        // receiver's ID and the counter prevents that.
         if receiver != me && (receiver != 0 || preamble.purpose == Purpose::Messages) {
             return Err(DropCause::Replay);
         }

@@ -12,7 +12,7 @@ pub(crate) struct Key {
 }
 
 impl Key {
-    /// Whether this is the first key of the ring, which is used for encryption.
+    /// Whether this is the first of the cluster keys, which is used for encryption.
     pub(super) fn is_primary(&self) -> bool {
         self.is_primary.load(Ordering::Acquire)
     }
@@ -22,8 +22,8 @@ impl Key {
     }
 }
 
-/// Builds the ring that replaces `before`, without duplicates. Keys missing from `keys` are marked as
-/// removed.
+/// Builds the list of installed keys that replaces `before`, without duplicates. Old keys that are missing
+/// from `keys` are marked as removed.
 pub(super) fn replace(before: &[Arc<Key>], keys: &[[u8; 32]]) -> Vec<Arc<Key>> {
     let mut after: Vec<Arc<Key>> = Vec::with_capacity(keys.len());
     for bytes in keys {

@@ -40,25 +40,25 @@ pub(crate) use preamble::{PREAMBLE_BYTES, Preamble, Purpose};
 pub(crate) use stream::{FrameOpener, FrameSealer, Session, StreamKeys};
 use window::Window;
 
-/// Maximum keys in a ring. A rotation needs at most three.
+/// Maximum number of cluster keys that can be installed at once. A key rotation needs at most three.
 pub const KEYS_MAX: usize = 16;
 /// Bytes that encryption adds to a datagram.
 pub(crate) const SEALED_BYTES: usize = COUNTER_BYTES + TAG_BYTES;
-/// Bytes a checksum adds.
+/// Bytes that the checksum adds to a packet in a cluster without keys.
 pub(crate) const CHECKSUM_BYTES: usize = 8;
 
 const COUNTER_BYTES: usize = 8;
-/// Bytes of the label's hash and the header.
+/// Length of a datagram's associated data: the hash of the cluster label, and the header.
 const AAD_BYTES: usize = 32 + HEADER_BYTES;
 
 /// Why an incoming packet was dropped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum DropCause {
-    /// Too short for header and seal.
+    /// The packet is too short for its header and its tag or checksum, or is oversized.
     Size,
-    /// Another cluster's label.
+    /// The packet has another cluster's label.
     Label,
-    /// No key decrypts it, or its checksum is wrong.
+    /// No key decrypts the packet, or its checksum is wrong.
     Unauthentic,
     /// A duplicate, older than the replay window, or addressed to another process.
     Replay,
@@ -67,9 +67,9 @@ pub(crate) enum DropCause {
 /// How a sender's configuration differs from this member's.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Mismatch {
-    /// Another cluster's label.
+    /// The sender has another cluster's label.
     Label,
-    /// The sender's key is not in the ring.
+    /// The sender encrypts with a key that this member does not have.
     Key,
     /// The sender has no keys, but this member has.
     Unsealed,
@@ -82,7 +82,8 @@ pub(crate) enum Mismatch {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Unsealable;
 
-/// Seals outgoing packets and opens incoming ones.
+/// Encrypts (seals) outgoing packets and decrypts (opens) incoming ones. In a cluster without keys, it adds
+/// and verifies checksums instead.
 pub(crate) struct Sealer {
     label: [u8; 32],
     label_hash: u16,
@@ -97,8 +98,8 @@ struct KeyRing {
     counter: u64,
     /// This member's ID, and the cipher for its datagrams.
     own: Option<(u64, Cipher)>,
-    /// Sender ID of the last outgoing datagram. Peers learn IDs only from datagrams, so they bind their
-    /// datagrams to this ID.
+    /// This member's ID in its last outgoing datagram. A peer may authenticate a datagram for one specific
+    /// receiver, and then uses this ID, because peers learn IDs only from datagrams.
     own_id: u64,
     peers: SenderCache,
     /// Counter of the last Noise handshake that this member started.
@@ -241,8 +242,8 @@ impl Sealer {
             if id == 0 { None } else { ring.open(id, counter, aad, text, tag)? }
         };
         if key.is_none() {
-            // Datagrams bound to the previous process still arrive after a restart. They do not indicate a
-            // wrong key.
+            // After a restart, datagrams that were authenticated for the previous process still arrive. Count
+            // them as replays, because they do not indicate a wrong key.
             return Err(match self.rejection_cause_of(header) {
                 DropCause::Unauthentic if is_bound(header) => DropCause::Replay,
                 cause => cause,
@@ -279,7 +280,8 @@ impl Sealer {
         *blake3::keyed_hash(&self.label, plain).as_bytes().first_chunk().unwrap_or(&[0; CHECKSUM_BYTES])
     }
 
-    /// Returns a datagram's associated data and its length. Only bound datagrams include the receiver ID.
+    /// Returns a datagram's associated data and its length. The receiver's ID is included only if the header
+    /// has the [`HEADER_BOUND`] flag.
     fn aad(&self, header: &[u8], receiver: u64) -> ([u8; AAD_BYTES + 8], usize) {
         let mut aad = [0; AAD_BYTES + 8];
         let (label, rest) = aad.split_at_mut(32);

@@ -83,7 +83,8 @@ impl Responder {
     }
 }
 
-/// The specification's SymmetricState. It has no nonce: in this pattern each key encrypts one payload.
+/// The `SymmetricState` of the Noise specification. It needs no nonce, because in this handshake pattern each
+/// key encrypts only one payload.
 struct Symmetric {
     chaining_key: Hash,
     hash: Hash,
@@ -110,7 +111,8 @@ impl Symmetric {
         [self.chaining_key, self.key] = hkdf(&self.chaining_key, input);
     }
 
-    /// The `e` token. Patterns with a PSK also mix the public key into the cipher key.
+    /// Mixes an ephemeral public key into the state (the Noise `e` token). With a pre-shared key, Noise also
+    /// mixes it into the cipher key.
     fn mix_ephemeral(&mut self, public: &[u8; PUBLIC_KEY_BYTES]) {
         self.mix_hash(public);
         self.mix_key(public);
@@ -124,7 +126,7 @@ impl Symmetric {
         Some(private)
     }
 
-    /// The `ee` token.
+    /// Mixes the Diffie-Hellman secret of the two ephemeral keys into the state (the Noise `ee` token).
     fn mix_shared_secret(&mut self, own: EphemeralPrivateKey, remote: &[u8; PUBLIC_KEY_BYTES]) -> Option<()> {
         agree_ephemeral(own, &UnparsedPublicKey::new(&X25519, remote), |secret| self.mix_key(secret)).ok()
     }

@@ -5,7 +5,7 @@
 //! salted handshake   kind u8 | 0 u8      | label hash u16 | port u16 | sender id u64 | salt 16
 //! ```
 
-/// Bytes of a preamble.
+/// Length of the unencrypted header (the preamble) that starts every stream.
 pub(crate) const PREAMBLE_BYTES: usize = 30;
 
 /// The first byte of a preamble encodes the stream's purpose and its handshake.
@@ -35,8 +35,8 @@ impl Purpose {
 /// The handshake that a preamble starts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Handshake {
-    /// `receiver` is 0 if the opener does not know which member has the address. `counter` numbers the
-    /// opener's handshakes.
+    /// An encrypted handshake. `receiver` is 0 if the connecting member does not know which member has the
+    /// address. `counter` numbers the connecting member's handshakes, to detect replays.
     Noise { receiver: u64, counter: u64 },
     /// For clusters without keys. The salt is part of the wire format, but receivers ignore it.
     Salted { salt: [u8; 16] },

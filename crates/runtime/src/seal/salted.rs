@@ -8,8 +8,8 @@ use super::stream::{FrameOpener, FrameSealer};
 use super::{DropCause, Mismatch, Sealer, Unsealable};
 
 impl Sealer {
-    /// Starts the sending direction of a stream, and returns the preamble to write. Fails if this member has
-    /// keys.
+    /// Starts the sending direction of an unencrypted stream, and returns the preamble to write. Fails if
+    /// this member has keys.
     pub(crate) fn begin_salted(
         &self,
         purpose: Purpose,
@@ -24,8 +24,8 @@ impl Sealer {
         Ok((FrameSealer::new(id, None), preamble.encode()))
     }
 
-    /// Verifies the first frame after the peer's preamble, and returns the opener for later frames. Fails if
-    /// either side has keys.
+    /// Verifies the checksum of the first frame on an unencrypted stream, and returns the state for reading
+    /// later frames. Fails if either side has keys.
     pub(crate) fn open_salted(
         &self,
         preamble: &Preamble,
@@ -52,9 +52,9 @@ impl Sealer {
         }
     }
 
-    /// The preamble that shows a mismatched opener how this member is configured, so that the opener can
-    /// report the difference. Returns `None` if this member has keys, because it then reveals nothing to
-    /// unauthenticated senders.
+    /// The preamble to send to a connecting peer whose configuration differs, so that the peer can report the
+    /// difference. Returns `None` if this member has keys, because it then reveals nothing to unauthenticated
+    /// senders.
     pub(crate) fn mismatch_preamble(&self, port: u16) -> Option<[u8; PREAMBLE_BYTES]> {
         self.begin_salted(Purpose::Gossip, (0, port), [0; 16]).ok().map(|(_, preamble)| preamble)
     }

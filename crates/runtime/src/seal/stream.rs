@@ -20,7 +20,7 @@ pub(crate) struct Session {
     pub(crate) opener: FrameOpener,
 }
 
-/// Seals the outgoing frames of a stream.
+/// The state for encrypting or checksumming the outgoing frames of one stream.
 pub(crate) struct FrameSealer {
     /// This member's ID, which the header of every frame must contain.
     pub(crate) id: u64,
@@ -28,7 +28,7 @@ pub(crate) struct FrameSealer {
     counter: u64,
 }
 
-/// Opens the incoming frames of a stream.
+/// The state for decrypting or verifying the incoming frames of one stream.
 pub(crate) struct FrameOpener {
     /// The peer's ID, which the header of every frame must contain.
     pub(crate) id: u64,
@@ -54,7 +54,8 @@ impl StreamKeys {
         [&self.send, &self.receive].into_iter().flatten().any(|key| key.is_removed())
     }
 
-    /// Whether the opener should reconnect, because its key is not the primary key or a key was removed.
+    /// Whether the member that opened the stream should reconnect after a key rotation: it sends with a key
+    /// that is not the primary key any more, or one of the stream's keys was removed.
     pub(crate) fn is_outdated(&self) -> bool {
         self.is_removed() || self.send.as_ref().is_some_and(|key| !key.is_primary())
     }

@@ -113,7 +113,8 @@ async fn begin(
         let resolved = seed_lookup.resolved.as_deref().unwrap_or_default();
         found = address::choose(&advertise, &text, local, resolved)?;
     }
-    // If another member owns the configured port, the advertised port would reach that member.
+    // If another member owns the configured port, advertise this member's actual port. The configured one
+    // would lead peers to that other member.
     let is_own = |port: u16| port != 0 && port_owner.is_none();
     let fixed_port = |address: SocketAddr| if is_own(address.port()) { address.port() } else { local.port() };
     let address = fixed.map(|address| SocketAddr::new(address.ip(), fixed_port(address)));
@@ -141,7 +142,8 @@ async fn begin(
             Some(store)
         }
     };
-    // Boxed, because a future reserves memory for every variable that the value moves through.
+    // Boxed to keep this future small: it would otherwise reserve space for the engine once per variable that
+    // holds it.
     let mut gossip = Box::new(Gossip::new(
         config,
         Identity { name, generation_stored, address, tags },
@@ -212,7 +214,8 @@ async fn blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(act).await.map_err(|error| Error::Failed(error.to_string()))?
 }
 
-/// Loads the stored state into the engine, and persists this instance's record before any peer learns of it.
+/// Loads the stored state into the engine, and saves this process's ID and generation before any peer learns
+/// of them.
 fn restore(
     mut gossip: Box<Gossip>,
     mut store: DiskStore,

@@ -22,18 +22,21 @@ use crate::shared::Shared;
 use crate::tasks::accept::Acceptor;
 use crate::tasks::liveness;
 
-/// How long to wait for the port's owner. It may still be starting, or may be leaving and about to free the
-/// port.
+/// How long to wait for a response from the process that owns the configured port. That process may still be
+/// starting, or may be leaving and about to free the port.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
-/// Interval between HELLOs to the owner.
+/// Interval between the HELLO datagrams that test whether a member owns the configured port.
 const HELLO_INTERVAL: Duration = Duration::from_millis(100);
-/// Retries for a port that is in use but refuses datagrams. Its owner may have just exited.
+/// How often to retry binding a port that is in use but refuses datagrams. The port's owner may have just
+/// exited.
 const TRIES: u32 = 6;
 const TRY_INTERVAL: Duration = Duration::from_millis(50);
-/// Interval between attempts to take over the port, if no liveness connection reports the owner's exit.
+/// Interval between attempts to bind the configured port while another member owns it. Used only if no
+/// liveness connection can report that member's exit.
 const TAKE_OVER_INTERVAL: Duration = Duration::from_secs(2);
 
-/// First ID for streams accepted on the taken-over port. IDs on this member's original port start at 1.
+/// First ID for streams that are accepted on the configured port, after this member has taken it over. The ID
+/// is large so that it cannot collide with IDs on this member's original port, which start at 1.
 const FIRST_STREAM: u64 = (1 << 62) + 1;
 
 /// What listens on the configured port.
@@ -84,8 +87,9 @@ fn may_have_owner(kind: ErrorKind) -> bool {
     kind == ErrorKind::AddrInUse || cfg!(windows) && kind == ErrorKind::PermissionDenied
 }
 
-/// Identifies the port's owner with a HELLO that has no cookie. A member replies statelessly, with a
-/// CHALLENGE to the address in the HELLO.
+/// Finds out whether a member of this cluster owns the port, by sending it a join request (HELLO) without a
+/// cookie. A member keeps no state for such a request, and replies with a CHALLENGE to the address in the
+/// HELLO.
 ///
 /// The HELLO is sent from a connected socket, which receives ICMP errors. A second, unconnected socket
 /// receives the reply, which may come from another port (see [`take_over_port`]).
@@ -160,8 +164,9 @@ fn is_challenge(datagram: &mut [u8], sealer: &Sealer) -> bool {
 /// Binds the configured port when its owner exits, so that joining members can still use it as a seed. This
 /// member keeps its own port too, and replies from there.
 ///
-/// A liveness connection reports the exit before a replacement process can start. Otherwise the replacement
-/// would get the port, consider itself the first process, and could use a name that is already taken.
+/// A liveness connection to the owner reports its exit, so that this member gets the port before a
+/// replacement process starts. Otherwise the replacement would get the port, consider itself the first
+/// process, and could use a name that is already taken.
 pub(crate) async fn take_over_port(acceptor: Acceptor, port: SocketAddr, has_liveness_connections: bool) {
     let sockets = 'free: loop {
         let shared = &acceptor.streams.shared;
@@ -208,7 +213,8 @@ async fn receive(shared: &Shared, messages: &Messages, udp: &UdpSocket, port: u1
             Ok(plain) if Messages::is_for_messenger(plain) => messages.handle_datagram(from, plain),
             Ok(plain) => {
                 let taken = shared.with(|gossip, now| {
-                    // A datagram from this member itself proves that no other member has the port.
+                    // This member has contacted itself through the port that it took over. Report that port
+                    // as the source, so that the engine learns that no other member is there.
                     let is_own = wire::peek_header(plain)
                         .is_ok_and(|h| gossip.me().is_some_and(|me| me.id() == h.sender));
                     let from = if is_own { SocketAddr::new(from.ip(), port) } else { from };

@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::shared::now_since;
 use crate::storage::DiskStore;
 
-/// Maximum chunks buffered between the two threads.
+/// Maximum number of batches of rows that the reading thread may buffer ahead of the inserting thread.
 const CHUNKS_AHEAD: usize = 2;
 
 /// Reads all rows into the engine. Blocks.
@@ -22,7 +22,8 @@ const CHUNKS_AHEAD: usize = 2;
 pub(crate) fn restore_rows(gossip: &mut Gossip, store: &mut DiskStore, origin: Instant) -> Result<(), Error> {
     let hasher = gossip.hasher().clone();
     let (to_insert, hashed) = sync_channel(CHUNKS_AHEAD);
-    // Freeing memory is cheapest on the thread that allocated it.
+    // Inserted rows are sent back to the reading thread, because memory is cheapest to free on the thread
+    // that allocated it.
     let (to_free, inserted) = channel();
     let read = move || {
         store.read(|rows| {

@@ -15,8 +15,8 @@ use crate::error::Error;
 
 /// Maximum processes that can share a storage path.
 const SHARED_MAX: u32 = 1_024;
-/// How long to wait for a locked directory. A process that was just killed may release its port before its
-/// lock.
+/// How long to wait for a storage directory that another process has locked. A process that was just killed
+/// may release its port before it releases the directory.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 

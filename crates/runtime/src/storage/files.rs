@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use super::{FILE, Failure};
 
-/// Locking this file grants the use of its directory. The file is empty and never removed.
+/// Name of the lock file. The process that locks this file owns the directory. The file is empty and never
+/// removed.
 pub(super) const LOCK: &str = "hearsay.lock";
 
 /// One open file.
@@ -64,7 +65,8 @@ fn full_or_plain(full: io::Result<()>, plain: impl FnOnce() -> io::Result<()>) -
     }
 }
 
-/// `ENODEV`, `EINVAL`, `ENOTTY`, `ENOTSUP`, `ENOSYS` and `EOPNOTSUPP` of macOS.
+/// The error codes with which macOS rejects `F_FULLFSYNC`: `ENODEV`, `EINVAL`, `ENOTTY`, `ENOTSUP`, `ENOSYS`
+/// and `EOPNOTSUPP`.
 const FULL_SYNC_REFUSED: [i32; 6] = [19, 22, 25, 45, 78, 102];
 
 #[cfg(target_vendor = "apple")]
@@ -109,7 +111,8 @@ fn copy_access(replaced: &Path, file: &File) -> io::Result<()> {
     let mode = fs::metadata(replaced).map_or(0o600, |old| {
         // Only root can change a file's owner.
         drop(fchown(file, Some(old.uid()), None));
-        // Access that was granted to one group must not pass to another.
+        // If the group cannot be preserved, drop the group's permissions, so that another group does not gain
+        // them.
         let has_group = fchown(file, None, Some(old.gid())).is_ok();
         old.mode() & if has_group { 0o777 } else { 0o707 }
     });
@@ -194,7 +197,8 @@ impl Files for Directory {
     }
     fn create(&self, name: &str) -> io::Result<Box<dyn OpenFile>> {
         let file = self.open_with(name, private_file().create(true).truncate(true))?;
-        // File systems without modes, such as FAT and some network mounts, reject this.
+        // Errors are ignored, because file systems without permissions, such as FAT and some network mounts,
+        // reject this call.
         drop(copy_access(&self.path.join(FILE), &file));
         Ok(Box::new(file))
     }
@@ -205,7 +209,8 @@ impl Files for Directory {
         fs::remove_file(self.path.join(name))
     }
     fn has(&self, name: &str) -> io::Result<bool> {
-        // Another process may have recreated and locked a directory at this path.
+        // Check the lock file first: if the directory was deleted, another process may have created a new one
+        // at this path.
         match is_at(&self.lock, &self.path.join(LOCK)) {
             Ok(true) => self.path.join(name).try_exists(),
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),

@@ -21,7 +21,8 @@ pub(crate) fn identity(path: &Path) -> Option<u64> {
     Some((created.as_nanos() as u64).wrapping_add(inode.wrapping_mul(0x9e37_79b9_7f4a_7c15)))
 }
 
-/// The standard library calls `statx` only with glibc, so with musl it never knows the creation time.
+/// Returns the creation time of a file. Calls `statx` directly, because the standard library does so only
+/// with glibc, not with musl.
 #[cfg(target_os = "linux")]
 fn created(file: &Path) -> Option<Duration> {
     use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
@@ -36,8 +37,8 @@ fn created(file: &Path) -> Option<Duration> {
     file.metadata().ok()?.created().ok()?.duration_since(std::time::UNIX_EPOCH).ok()
 }
 
-/// For file systems without creation times. No copy can preserve the ctime. `chown` and `chmod` change it,
-/// which only makes the directory count as a copy.
+/// Returns a file's ctime, for file systems without creation times. No copy can preserve the ctime. `chown`
+/// and `chmod` also change it, which merely makes the directory count as a copy.
 #[cfg(unix)]
 fn changed(metadata: &Metadata) -> Option<Duration> {
     use std::os::unix::fs::MetadataExt;

@@ -25,11 +25,11 @@ const MAGIC: &[u8; 8] = b"hearsay\n";
 const VERSION: u32 = 1;
 /// Length of the header that the first checksum covers.
 const HEAD_BYTES: usize = 512;
-/// Offsets of the two marks.
+/// File offsets of the two commit marks, which record how much of the file is durable.
 const MARKS_AT: [u64; 2] = [4_096, 8_192];
 /// Offset of the first batch.
 pub(super) const FIRST_BATCH_AT: u64 = 12_288;
-/// Size of a batch's length and check fields.
+/// Size of the length and checksum fields that precede each batch.
 const FRAME_BYTES: usize = 12;
 /// Prefix of the failure text for another cluster's store.
 pub(super) const OTHER_CLUSTER: &str = "belongs to cluster";
@@ -68,11 +68,12 @@ pub(super) struct Log {
     bytes: Box<dyn OpenFile>,
     /// Offset of the next batch. Everything before it is durable, and any garbage after it is overwritten.
     pub(super) end: u64,
-    /// Check of the last batch.
+    /// Checksum of the last batch, from which the next batch's checksum is chained.
     last_check: u64,
-    /// Check of the header.
+    /// Checksum of the file header, from which the checksums of the first batch and of the commit marks are
+    /// chained.
     head_check: u64,
-    /// Index of the mark to be written next.
+    /// Which of the two alternating commit marks to overwrite next.
     next_mark: usize,
     /// End of the allocated disk space, which can be beyond `end`.
     allocated: u64,
@@ -127,9 +128,9 @@ impl Log {
         if end < mark {
             return Err(damaged_batch(end));
         }
-        // Bytes from a failed sync may be readable without being durable, and later syncs do not report that.
-        // Rewrite the mark and all data after it, before a newer mark covers that data or the other mark is
-        // overwritten.
+        // If an earlier fsync failed, some bytes may be readable without being durable, and later fsyncs will
+        // not report that. So write the newest commit mark and all data after it again, before a later mark
+        // declares that data durable or overwrites the other mark.
         let mut tail = Vec::new();
         ReadFrom { bytes: &mut *bytes, at: mark }.take(end - mark).read_to_end(&mut tail)?;
         bytes.write(mark, &tail)?;
@@ -156,8 +157,8 @@ impl Log {
         Ok(())
     }
 
-    /// Like [`Log::append`], but also allocates `spare` bytes after the batch, or fails. They are zeros,
-    /// which never parse as a batch.
+    /// Like [`Log::append`], but also preallocates `spare` bytes of disk space after the batch, or fails. The
+    /// space is filled with zeros, which never parse as a batch.
     pub(super) fn append_with_spare(&mut self, body: &[u8], spare: u64) -> io::Result<()> {
         let end = self.end + (FRAME_BYTES + body.len()) as u64;
         let mut allocated = self.allocated;
@@ -178,7 +179,7 @@ impl Log {
         Ok(())
     }
 
-    /// Writes a mark that covers the whole file, and syncs it.
+    /// Makes the whole file durable, with a commit mark that covers all its batches.
     pub(super) fn settle(&mut self) -> io::Result<()> {
         self.mark()?;
         self.sync()
@@ -190,14 +191,15 @@ impl Log {
             .write(MARKS_AT[self.next_mark], &[mark, check(self.head_check, &mark).to_le_bytes()].concat())
     }
 
-    /// Syncs the file and switches marks. A mark may be overwritten only when the other one is durable.
+    /// Syncs the file, and switches to the other commit mark. A mark may be overwritten only when the other
+    /// mark is durable.
     fn sync(&mut self) -> io::Result<()> {
         self.bytes.sync()?;
         self.next_mark = 1 - self.next_mark;
         Ok(())
     }
 
-    /// Writes a batch at the end of the file. Returns the new end and the check of the batch.
+    /// Writes a batch at the end of the file, without syncing. Returns the new end and the batch's checksum.
     fn put(&mut self, body: &[u8]) -> io::Result<(u64, u64)> {
         let length = u32::try_from(body.len()).map_err(|_| io::Error::from(io::ErrorKind::FileTooLarge))?;
         let sum = check(self.last_check, body);
@@ -211,7 +213,8 @@ fn damaged_batch(at: u64) -> Failure {
     Failure::damaged(format!("the batch at byte {at}"))
 }
 
-/// Reads batches until one is invalid. Returns its offset, and the check of the last valid batch.
+/// Reads batches until one is invalid. Returns the offset at which the valid batches end, and the checksum of
+/// the last one.
 fn scan(
     bytes: &mut dyn OpenFile,
     head_check: u64,

@@ -54,7 +54,8 @@ impl StoreSummary {
     }
 }
 
-/// Whether `left` was last used so long before `other` that it may have missed deletes.
+/// Whether the store described by `left` was last used so long before `other` that it may have missed deletes
+/// whose tombstones have expired.
 fn is_stale(left: &Own, other: &Own, tombstone_lifetime: Duration) -> bool {
     let half = u32::try_from(tombstone_lifetime.as_secs() / 2).unwrap_or(u32::MAX);
     left.seen.second() < other.seen.second().minus(half)
@@ -73,7 +74,7 @@ impl DiskStore {
         let (mut mine, mut theirs) = (StoreSummary::default(), StoreSummary::default());
         let at = self.path.to_path_buf();
         other.singleton_rows()?.iter().for_each(|row| theirs.index_row(row));
-        // A store without an own row has never been used.
+        // Every member saves a row that describes itself, so a store without that row has never been used.
         let Some(their_own) = theirs.own.clone() else { return Ok(()) };
         self.read(|rows| rows.iter().for_each(|row| mine.index_row(row)))?;
         let synced = mine.synced_with(&theirs);
@@ -111,14 +112,15 @@ impl DiskStore {
                 .filter(|(key_hash, version)| !key_hashes.contains(key_hash) && was_known(version));
             gone.for_each(|(&key_hash, _)| rows::put(&Write::NoEntry { key_hash }, &mut body));
         }
-        // The comparison above depends on these rows, so write them last, atomically with the remaining
-        // entries.
+        // Write the member rows last, atomically with the remaining entries. They decide which store counts
+        // as stale, so they must not change before a retry of this merge.
         put_members(mine, &theirs, &their_own, &mut body);
         failure.map_or_else(|| self.add(&body), Err).map_err(|failure| failure.at(&at))
     }
 }
 
-/// Appends the merged own row, sync history and saved peers to `body`.
+/// Merges the rows of two stores that are not state entries, and appends them to `body`: the description of
+/// this member, the sync history and the saved peers.
 fn put_members(mut mine: StoreSummary, theirs: &StoreSummary, their_own: &Own, body: &mut Vec<u8>) {
     theirs.synced.iter().for_each(|(id, second)| mine.raise(*id, *second));
     let my_own = mine.own.as_ref().unwrap_or(their_own);

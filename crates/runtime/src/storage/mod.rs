@@ -41,15 +41,15 @@ pub(crate) use writer::Writer;
 const FILE: &str = "hearsay.log";
 /// Name of the new file during a compaction, until it replaces [`FILE`].
 const NEXT: &str = "hearsay.next";
-/// Rows per chunk when reading the store.
+/// Number of rows that are passed to the caller at a time when the store is read.
 const ROWS_PER_READ: usize = 1_024;
-/// Batch size during a compaction.
+/// Size of the batches in which a compaction copies rows to the new file.
 const COPY_BYTES: usize = 256 << 10;
-/// The file is compacted when it exceeds this plus twice the size of its valid rows at the last read or
-/// compaction.
+/// The file is compacted when it exceeds twice the size of its current rows by this many bytes. The current
+/// rows are measured at each full read and compaction.
 const SLACK_BYTES: u64 = 1 << 20;
 
-/// Appends rows to a compacted file before it replaces the old one.
+/// A callback that appends further rows to a compacted file before that file replaces the old one.
 type Append<'a> = &'a dyn Fn(&mut Log) -> Result<(), Failure>;
 
 /// Why the file cannot be used. The text completes a sentence that starts with its path.
@@ -84,15 +84,16 @@ pub(crate) struct DiskStore {
     files: Box<dyn Files>,
     /// `None` if an error requires the file to be reopened.
     log: Option<Log>,
-    /// Index of the valid rows. A write discards it, and it is rebuilt on demand.
+    /// The offsets of the rows that no later row replaces or removes. A write discards this index, and it is
+    /// rebuilt on demand.
     index: Option<Index>,
     /// File size that triggers the next compaction.
     compact_at: u64,
     reserve: Reserve,
     /// Whether this member is a lock voter, so that the file must reserve space for further votes.
     has_voted: bool,
-    /// Whether the directory must be synced before the next write, because the file's entry may not be
-    /// durable.
+    /// Whether the directory must be synced before the next write, because the file's name in the directory
+    /// may not be durable yet.
     needs_directory_sync: bool,
 }
 
@@ -146,8 +147,8 @@ impl DiskStore {
     fn adopt_log(&mut self, log: &Log) {
         self.compact_at = log.end * 2 + SLACK_BYTES;
         self.reserve = Reserve::default();
-        // An existing file needs the sync too: the process that renamed it may have been killed before
-        // syncing.
+        // Sync the directory even for an existing file, because the process that renamed the file may have
+        // been killed before it synced.
         self.needs_directory_sync = true;
     }
 
@@ -160,7 +161,7 @@ impl DiskStore {
         Ok(self.log.insert(log))
     }
 
-    /// Takes the index of valid rows, rebuilding it from the file if necessary.
+    /// Takes the index of the current rows, rebuilding it from the file if necessary.
     fn take_index(&mut self) -> Result<Index, Failure> {
         self.log()?;
         if let Some(index) = self.index.take() {
@@ -171,7 +172,7 @@ impl DiskStore {
         Ok(index)
     }
 
-    /// Returns the row that describes this member's previous instance, if any. Blocks.
+    /// Returns the row that describes the last process that used this store, if any. Blocks.
     ///
     /// # Errors
     /// [`Error::Storage`].
@@ -182,7 +183,8 @@ impl DiskStore {
         }))
     }
 
-    /// Returns the own row and the history row, of which a store has at most one each.
+    /// Returns the two rows that a store has at most once: the description of its member, and its sync
+    /// history.
     fn singleton_rows(&mut self) -> Result<Vec<Write>, Error> {
         let index = self.take_index().map_err(|failure| failure.at(&self.path))?;
         let rows = index.singleton_rows();
@@ -190,7 +192,8 @@ impl DiskStore {
         Ok(rows)
     }
 
-    /// Passes all valid rows to `chunk` in batches, starting with the own row. Blocks.
+    /// Passes all current rows to `chunk` in batches, starting with the row that describes this member.
+    /// Blocks.
     ///
     /// # Errors
     /// [`Error::Storage`].
@@ -298,7 +301,7 @@ impl DiskStore {
         Ok(is_done)
     }
 
-    /// Copies the valid rows to a new file, which then replaces the old one.
+    /// Copies the rows that are still current to a new file, which then replaces the old one.
     fn compact(&mut self, index: &Index, replaced: &HashSet<u64>, append: Append<'_>) -> Result<(), Failure> {
         let mut next = Log::create(self.files.create(NEXT)?, &self.label)?;
         let mut body = Vec::new();
@@ -327,8 +330,8 @@ impl DiskStore {
 impl Drop for DiskStore {
     fn drop(&mut self) {
         if let Some(log) = &mut self.log {
-            // The final mark distinguishes corruption of the last batch from a torn write. An error is
-            // harmless, because all batches are already durable.
+            // Write a final commit mark, so that later damage to the last batch is detected as corruption and
+            // not taken for a torn write. An error is harmless, because all batches are already durable.
             drop(log.settle());
         }
     }

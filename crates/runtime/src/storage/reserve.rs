@@ -1,12 +1,12 @@
 //! Reserves enough free disk space for a compaction, which is the only way to shrink the file.
 //!
-//! A batch that would use up the reserve is not appended. It is written as part of a compaction instead,
-//! together with all queued changes, so deletes and overwrites need no extra space. Deletes must not overtake
-//! other writes: a program that moves a value writes the new key and deletes the old one, and would lose
-//! both.
+//! A batch that would use up this reserve is not appended. It is written as part of a compaction instead,
+//! together with all queued changes, so deletes and overwrites need no extra space. Deletes are never saved
+//! ahead of earlier writes: a program that moves a value writes the new key and deletes the old one, and
+//! could lose both.
 //!
-//! Lock votes do overtake, because locks are unavailable without them. They use space that other rows must
-//! leave free.
+//! Lock votes are saved ahead of other writes, because locks are unavailable without them. Votes use space
+//! that other rows must leave free.
 
 use std::collections::HashSet;
 
@@ -18,25 +18,27 @@ use super::{DiskStore, Failure};
 
 /// Overhead of a compacted file: its batch headers and the rest of its last block.
 const COMPACTION_EXTRA_BYTES: u64 = 16 << 10;
-/// Bytes kept free beyond the reserve, for votes and for the rows that each start writes.
+/// Disk space that stays free in addition to the space for a compaction. It is for lock votes and for the
+/// rows that a member writes at startup.
 const MARGIN_BYTES: u64 = 128 << 10;
 /// Bytes that a voter preallocates after its last batch, so that it can still vote after other programs fill
 /// the disk.
 const VOTES_BYTES: u64 = 32 << 10;
-/// A compaction for lack of space must free an eighth of the state's size. Otherwise a nearly full disk would
-/// compact for every batch.
+/// When disk space is short, a compaction runs only if it frees at least the state's size divided by this.
+/// Otherwise a nearly full disk would be compacted for every batch.
 const GAIN_SHARE: u64 = 8;
-/// A compaction that saves queued changes must leave space to append a thirty-second of the state, for the
-/// same reason.
+/// A compaction that saves queued changes must leave room to append the state's size divided by this.
+/// Otherwise a nearly full disk would be compacted for every batch.
 const APPEND_SHARE: u64 = 32;
-/// If the disk is already too full to compact, an eighth of the state's size is reserved, so that deleting
-/// most keys still recovers it.
+/// If the disk is already too full for a compaction, the state's size divided by this is kept free. Deleting
+/// most keys then still makes a compaction possible.
 const LAST_RESERVE_SHARE: u64 = 8;
-/// On such a disk the file is measured again each time it has grown by a sixteenth.
+/// While the disk is too full for a compaction, the state's size is measured again only after the file has
+/// grown by its length divided by this.
 const MEASURE_SHARE: u64 = 16;
 
-/// Returns a page of the changes queued behind a batch, from the given offset. The page is empty at the end,
-/// and `None` if the member has failed.
+/// A callback that returns one page of the changes that are queued behind the batch being saved, starting at
+/// the given offset. The page is empty at the end of the queue, and `None` if the member has failed.
 pub(super) type Waiting<'a> = &'a dyn Fn(usize) -> Option<Vec<Write>>;
 
 /// An estimate of the space that a compaction needs.
@@ -45,7 +47,7 @@ pub(super) struct Reserve {
     /// Size that a compacted file would have had when the log's length was `measured_at`.
     needed: u64,
     measured_at: u64,
-    /// Whether the last batch would have used up the reserve.
+    /// Whether appending the last batch would have left too little disk space for a compaction.
     is_short: bool,
 }
 
@@ -55,8 +57,8 @@ impl Reserve {
         self.needed + end.saturating_sub(self.measured_at)
     }
 
-    /// Whether a compaction still fits after appending a batch. The batch counts twice: in the file and in
-    /// its copy.
+    /// Whether the disk still has room for a compaction after a batch is appended. The batch counts twice: in
+    /// the current file and in the compacted copy.
     fn keeps_reserve(self, end: u64, free: u64, batch: u64) -> bool {
         free >= self.needed_max(end) + 2 * batch + MARGIN_BYTES
     }
@@ -65,8 +67,8 @@ impl Reserve {
         free >= self.needed + COMPACTION_EXTRA_BYTES
     }
 
-    /// Whether a batch may be written to a disk that is too full to compact. Some file systems report no free
-    /// space but accept writes, so the write is attempted if `free` is 0.
+    /// Whether a batch may be written although the disk is already too full for a compaction. Some file
+    /// systems report no free space but accept writes, so the write is also attempted if `free` is 0.
     fn keeps_last_reserve(self, free: u64, batch: u64) -> bool {
         !self.allows_compaction(free) && (free == 0 || free >= batch + self.needed / LAST_RESERVE_SHARE)
     }
@@ -89,10 +91,11 @@ impl DiskStore {
         written
     }
 
-    /// Writes votes into the space that other batches leave free. Blocks.
+    /// Saves lock votes, using the disk space that other batches must leave free. Blocks.
     pub(super) fn write_votes(&mut self, votes: &[Write]) -> Result<(), Failure> {
         self.has_voted |= votes.iter().any(Write::is_cast_vote);
-        // Outdated votes must not use up the reserve, or deleting keys could no longer recover the disk.
+        // Compact before obsolete votes use up the space that a compaction needs. Without that space,
+        // deleting keys could not shrink the file.
         let (end, needed) = (self.log()?.end, self.reserve.needed);
         let is_due = |free| {
             self.reserve.allows_compaction(free) && free < needed + COMPACTION_EXTRA_BYTES + VOTES_BYTES
@@ -144,9 +147,9 @@ impl DiskStore {
         )))
     }
 
-    /// Saves a batch and all queued changes in one compaction, if the result leaves the reserve intact.
-    /// Returns whether it did. The changes are read twice, to measure and to write them, so that only one
-    /// page is in memory.
+    /// Saves a batch and all queued changes as part of one compaction, provided that the disk then still has
+    /// room for the next compaction. Returns whether it did. The changes are read twice, to measure and to
+    /// write them, so that only one page of them is in memory.
     fn compact_with_changes(&mut self, batch: &[Write], waiting: Waiting<'_>) -> Result<bool, Failure> {
         let Some(free) = self.files.free_bytes() else { return Ok(false) };
         let (mut replaced, mut count, mut added) = (HashSet::new(), 0, 0);
@@ -171,8 +174,8 @@ impl DiskStore {
         }
         self.try_compact_with(&replaced, &|next: &mut Log| {
             next.append_lazily(&body)?;
-            // The queue only grows at its end while a batch is unsaved, so it still begins with the keys that
-            // were measured.
+            // While a batch is unsaved, the queue of changes only grows at its end. Its first `count` changes
+            // therefore still have the keys that were measured above.
             let mut from = 0;
             while from < count {
                 let page = waiting(from).filter(|page| !page.is_empty());

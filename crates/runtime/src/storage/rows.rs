@@ -95,7 +95,7 @@ pub(super) fn for_each_row(
     Some(())
 }
 
-/// The offsets of a file's valid rows: the last row of each key, unless a later row removes the key.
+/// The file offsets of the current rows: the last row of each key, unless a later row removes the key.
 #[derive(Default)]
 pub(super) struct Index {
     own: Option<(u64, Write)>,
@@ -133,7 +133,7 @@ impl Index {
         Some(())
     }
 
-    /// Returns the own row and then the history row, if present.
+    /// Returns the row that describes this member and then the sync history row, if present.
     pub(super) fn singleton_rows(&self) -> Vec<Write> {
         [&self.own, &self.history].into_iter().flatten().map(|(_, row)| row.clone()).collect()
     }

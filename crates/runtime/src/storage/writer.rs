@@ -19,14 +19,14 @@ use crate::shared::Shared;
 
 /// Minimum delay before retrying a failed batch.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// An attempt on a full disk can read the whole file, so the retry delay is at least this multiple of its
-/// duration.
+/// The delay before retrying a failed batch is at least this multiple of the failed attempt's duration,
+/// because an attempt on a full disk can read the whole file.
 const RETRY_FACTOR: u32 = 4;
-/// Polling interval for new votes while a batch cannot be saved.
+/// While a batch cannot be saved, new lock votes are polled at this interval and saved separately.
 const VOTES_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum time to save the remaining changes when a member stops.
 const SAVE_REST_MAX: Duration = Duration::from_secs(30);
-/// Maximum time that a stopping member waits for the thread, in case a write hangs.
+/// Maximum time that a stopping member waits for the writer thread, in case a disk write hangs.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(33);
 
 enum Command {
@@ -139,8 +139,8 @@ impl WriterThread {
         Ok(())
     }
 
-    /// Moves the latest votes into a failed batch, replacing their older rows. Returns whether there were
-    /// any.
+    /// Moves the latest lock votes from the engine into a batch that failed to save, replacing older versions
+    /// of those votes. Returns whether there were any.
     fn take_votes(&self, batch: &mut Batch) -> bool {
         let votes = self.shared.with_while_stopping(|gossip, _| gossip.take_votes()).unwrap_or_default();
         let has_votes = !votes.is_empty();
@@ -151,8 +151,8 @@ impl WriterThread {
         has_votes
     }
 
-    /// Saves the votes of a failed batch separately, and removes them from it so that they cannot overwrite
-    /// later votes.
+    /// Saves the lock votes of a failed batch separately. On success, removes them from the batch, so that
+    /// its retry cannot overwrite later votes.
     fn save_votes(&mut self, batch: &mut Batch) {
         let is_vote = |row: &Write| row.vote_name().is_some();
         let votes: Vec<Write> = batch.writes.iter().filter(|row| is_vote(row)).cloned().collect();
@@ -165,7 +165,8 @@ impl WriterThread {
         }
     }
 
-    /// Makes one attempt to write a batch. On a full disk, the queued changes may free enough space.
+    /// Makes one attempt to write a batch. On a full disk, the changes queued behind the batch may be saved
+    /// with it, because their deletes may free enough space.
     fn write(&mut self, batch: &Batch) -> Result<(), Failure> {
         let waiting = |from| self.shared.with_while_stopping(|gossip, _| gossip.peek_unsaved(from));
         self.store.write_within_reserve(&batch.writes, &waiting)

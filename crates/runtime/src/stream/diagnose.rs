@@ -15,17 +15,19 @@ use crate::net::diagnostics::Diagnosis;
 use crate::net::socket::connect;
 use crate::seal::{PREAMBLE_BYTES, Purpose};
 
-/// Timeout for connecting, and separately for the response.
+/// Timeout of a diagnostic probe for connecting, and separately for the response.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Response timeout for an address that was slow in the previous inquiry. It is long enough for a proxy to
-/// try its backends and close.
+/// Response timeout for an address that did not respond in time to the previous probe. It is long enough for
+/// a proxy to try its backends and then close the connection.
 const LATE_TIMEOUT: Duration = Duration::from_secs(11);
-/// A member neither writes nor closes before it receives a handshake. A peer that does so within this time is
-/// not a member.
+/// How long a probe waits before it sends its handshake. A member neither writes nor closes before it
+/// receives a handshake, so a peer that does either is not a member.
 const UNSOLICITED_TIMEOUT: Duration = Duration::from_millis(100);
-/// The second connection of [`explain_close`] is held for twice the duration of the first, plus this margin.
+/// To tell a member from a proxy, [`explain_close`] opens a second connection. It waits twice as long as the
+/// first connection lasted, plus this margin, for the peer to close it.
 const HOLD_MARGIN: Duration = Duration::from_millis(500);
-/// Maximum time to hold that connection. A member closes it after [`crate::net::socket::HANDSHAKE_TIMEOUT`].
+/// Maximum time that [`explain_close`] waits for the peer to close the connection. This must be less than
+/// [`crate::net::socket::HANDSHAKE_TIMEOUT`], after which a member closes it too.
 const HOLD_MAX: Duration = Duration::from_secs(4);
 const OTHER_PROGRAM: &str = "another program or an incompatible version answers there";
 
@@ -43,8 +45,8 @@ impl Streams {
         if let Some(other) = detect_non_member(&socket, UNSOLICITED_TIMEOUT).await {
             return other;
         }
-        // The first inquiry has a short timeout, so that a paused seed is detected before this member becomes
-        // ready alone.
+        // The first probe of an address has a short timeout, so that a paused seed is detected before this
+        // member gives up on joining and becomes ready alone.
         let before = self.shared.diagnostics.diagnosis(connected_at, to);
         let was_late = matches!(before, Some((_, Diagnosis::Unresponsive | Diagnosis::EmptyProxy)));
         match timeout(if was_late { LATE_TIMEOUT } else { TIMEOUT }, self.send_inquiry(socket)).await {
@@ -58,7 +60,7 @@ impl Streams {
         }
     }
 
-    /// Sends INQUIRY and waits for CLOCK_REPORT.
+    /// Sends a probe message (INQUIRY) over the connection, and waits for a member's response (CLOCK_REPORT).
     async fn send_inquiry(&self, mut socket: TcpStream) -> Result<(), Failure> {
         let known = self.shared.with(|gossip, _| (gossip.id(), gossip.inquiry()));
         let (me, plain) = known.map_err(|_| Failure::Refused)?;
@@ -96,11 +98,11 @@ async fn detect_non_member(socket: &TcpStream, within: Duration) -> Option<Diagn
     }
 }
 
-/// Classifies a peer that closed an inquiry after `lasted`, without responding (`H3`). It is either a member
-/// with other keys or a proxy without a backend. Only a member keeps a second connection open during an
-/// incomplete handshake.
+/// Classifies a peer that closed a probe's connection after `lasted`, without responding (`H3`). The peer is
+/// either a member with other keys or a proxy without a backend. A second connection tells them apart,
+/// because only a member keeps it open during an incomplete handshake.
 async fn explain_close(to: SocketAddr, lasted: Duration) -> Diagnosis {
-    // A member rejects a handshake immediately.
+    // A member rejects a handshake immediately, so a slow close indicates a proxy.
     if lasted > UNSOLICITED_TIMEOUT + TIMEOUT {
         return Diagnosis::EmptyProxy;
     }
@@ -108,7 +110,7 @@ async fn explain_close(to: SocketAddr, lasted: Duration) -> Diagnosis {
         Ok(socket) => socket,
         Err(unreachable) => return unreachable,
     };
-    // Only a preamble starts with this byte, so a member waits for the missing last byte.
+    // Send a preamble without its last byte. A member keeps the connection open to wait for that byte.
     if socket.write_all(&[1; PREAMBLE_BYTES - 1]).await.is_err() {
         return Diagnosis::EmptyProxy;
     }

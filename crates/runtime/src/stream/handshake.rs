@@ -13,7 +13,7 @@ use crate::seal::{
 };
 use crate::shared::Shared;
 
-/// Why the opener's handshake failed.
+/// Why the handshake of an outgoing stream failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Failure {
     /// The connection closed, or the response failed authentication.
@@ -27,7 +27,7 @@ pub(crate) enum Failure {
 /// State of the receiving direction of a stream.
 pub(crate) enum Inbound {
     Ready(FrameOpener),
-    /// The acceptor of a salted stream has not sent its preamble yet.
+    /// The stream is unencrypted, and the listening side has not sent its preamble yet.
     AfterPreamble,
 }
 
@@ -41,17 +41,19 @@ pub(crate) struct Opened {
 
 /// An incoming stream whose handshake succeeded.
 pub(crate) struct Accepted {
-    /// The address that the opener listens on.
+    /// The address that the connecting member listens on.
     pub(crate) from: SocketAddr,
     pub(crate) session: Session,
     /// Bytes to write before the first frame.
     pub(crate) unsent: Vec<u8>,
-    /// The opener's first frame, if the handshake was salted.
+    /// The connecting member's first frame. Set only on an unencrypted stream, where that frame is part of
+    /// the handshake.
     pub(crate) first: Option<Vec<u8>>,
 }
 
-/// Runs the opener's handshake: Noise if this member has keys, and salted otherwise. There is no fallback.
-/// `to` is [`MemberId::NONE`] if any member may respond.
+/// Runs the connecting side of the handshake: encrypted (Noise) if this member has keys, and unencrypted
+/// otherwise. There is no fallback from one to the other. `to` is [`MemberId::NONE`] if any member may
+/// respond.
 pub(crate) async fn open(
     shared: &Shared,
     socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
@@ -80,7 +82,7 @@ pub(crate) async fn open(
 }
 
 impl Inbound {
-    /// Reads the peer's first frame, and returns it with the opener for later frames.
+    /// Reads the peer's first frame, and returns it with the state for decrypting later frames.
     pub(crate) async fn read_first(
         self,
         shared: &Shared,
@@ -105,8 +107,8 @@ impl Inbound {
     }
 }
 
-/// Reads the start of the acceptor's response. The first byte is checked early, because another program may
-/// never send a whole preamble.
+/// Reads the start of the listening side's response. The first byte is checked early, because another program
+/// may never send a whole preamble.
 async fn read_response(
     socket: &mut (impl AsyncRead + Unpin),
     bytes: &mut [u8; PREAMBLE_BYTES],
@@ -119,7 +121,8 @@ async fn read_response(
     socket.read_exact(rest).await.map(drop).map_err(|_| Failure::Refused)
 }
 
-/// Decodes the acceptor's preamble, and checks that its configuration matches.
+/// Decodes the listening side's preamble, and checks that its cluster label and use of keys match this
+/// member's.
 fn check_response(shared: &Shared, bytes: &[u8; PREAMBLE_BYTES]) -> Result<Preamble, Failure> {
     let preamble = Preamble::decode(bytes).ok_or(Failure::Foreign)?;
     shared.sealer.mismatch_of(&preamble).map_or(Ok(preamble), |mismatch| Err(Failure::Mismatch(mismatch)))
@@ -130,8 +133,8 @@ fn refused(shared: &Shared, cause: DropCause) -> Failure {
     Failure::Refused
 }
 
-/// Runs the acceptor's handshake. Returns `None` if the connection must be closed. The caller applies the
-/// timeout.
+/// Runs the listening side of the handshake. Returns `None` if the connection must be closed. The caller
+/// applies the timeout.
 pub(crate) async fn accept(
     shared: &Shared,
     socket: &mut (impl AsyncRead + AsyncWrite + Unpin),

@@ -135,9 +135,9 @@ impl Streams {
         }
     }
 
-    /// Serves an incoming stream. The driver is notified only after the first frame is authenticated. An
-    /// unauthenticated peer has five seconds for the handshake, and receives at most the preamble of a member
-    /// without keys. `pending` is dropped after the handshake.
+    /// Serves an incoming gossip stream. The driver learns of the stream only after its first frame is
+    /// authenticated. Until then the peer is sent at most a preamble, and it has five seconds for the
+    /// handshake. `pending` counts the connection as unauthenticated, and is dropped after the handshake.
     pub(crate) async fn accept(
         self,
         stream: StreamId,

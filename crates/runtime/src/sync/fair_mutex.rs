@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 
 use crate::sync::lock::lock;
 
-/// The driver yields to a thread that has waited this long. This is also the minimum time between yields.
+/// Once another thread has waited this long for the mutex, the driver pauses to let it in. This is also the
+/// minimum time between two such pauses.
 const WAIT_MAX: Duration = Duration::from_millis(2);
-/// Duration of a yield, enough for a few hundred calls.
+/// How long the driver pauses for a waiting thread. That thread can make a few hundred calls in this time.
 const PAUSE: Duration = Duration::from_millis(1);
 const NO_WAITER: u64 = u64::MAX;
 
@@ -19,7 +20,7 @@ pub(crate) struct FairMutex<T> {
     origin: Instant,
     /// When the most recent waiter started waiting, in nanoseconds since `origin`.
     waiting_since: AtomicU64,
-    /// When the last pause ended, in the same unit.
+    /// When the driver last finished pausing for a waiter, in nanoseconds since `origin`.
     paused_until: AtomicU64,
 }
 

@@ -6,8 +6,8 @@ use std::task::{Context, Poll, Waker};
 
 use crate::sync::lock::lock;
 
-/// Wakes a single task. A signal without a waiter is kept for the next poll. Unlike `tokio::sync::Notify`, it
-/// has no waiter list, which an idle member would update on every heartbeat.
+/// Wakes a single task. If no task is waiting, the signal stays set until the next poll. This is cheaper than
+/// `tokio::sync::Notify`, whose waiter list an idle member would update on every heartbeat.
 #[derive(Default)]
 pub(crate) struct Signal {
     is_set: AtomicBool,
@@ -19,8 +19,8 @@ impl Signal {
         if self.is_set.swap(true, Ordering::AcqRel) {
             return;
         }
-        // The lock is released first: the woken thread may preempt this one, and would then block on it in
-        // `poll`.
+        // Release the lock before waking. The woken thread may preempt this one, and would then block on the
+        // lock in `poll`.
         let waker = lock(&self.waker).clone();
         if let Some(waker) = waker {
             waker.wake();

@@ -88,7 +88,8 @@ impl Acceptor {
         liveness_slots: Arc<Semaphore>,
     ) {
         let first = messages::first_byte(&socket, HANDSHAKE_TIMEOUT).await;
-        // A liveness connection must stay silent, so it gets no TCP keepalive.
+        // A liveness connection gets no TCP keepalive, because a keepalive packet could provoke a reset from
+        // a firewall.
         if !matches!(first, Some(liveness::MAGIC | liveness::IDENTIFY)) {
             tune_stream(&socket);
         }
@@ -100,7 +101,8 @@ impl Acceptor {
                 liveness::accept(self.streams.shared, socket, pending, liveness_slots).await;
             }
             Some(_) => self.streams.accept(stream, socket, from, pending).await,
-            // The first byte timed out. Waiting for a handshake too would occupy the slot for twice as long.
+            // No byte arrived in time. Close now, because also waiting for a handshake would let an idle
+            // connection occupy its slot for twice as long.
             None => self.streams.shared.counters.streams_refused.one(),
         }
     }

@@ -16,16 +16,16 @@ use crate::shared::Shared;
 /// Interval between checks of the network interfaces.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The option `advertise`.
+/// The parsed `advertise` option, which selects the address that peers use to reach this member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Advertise {
     /// Not set. Uses the bound address, or the best interface if that is a wildcard.
     Any,
     /// An address or DNS name. Port 0, or an IP address without a port, stands for the bound port.
     Fixed(Target),
-    /// The interface of this name.
+    /// The address of the network interface with this name.
     Named(String),
-    /// The interface in this network.
+    /// The address of the network interface that is in this subnet.
     Within(Interface),
 }
 
@@ -106,7 +106,8 @@ pub(crate) async fn watch(shared: Arc<Shared>, advertise: Advertise, mut last: L
     }
 }
 
-/// Picks the best interface. Reports from peers may override the choice later.
+/// Picks the network interface whose address this member should advertise. Reports from peers may override
+/// the choice later.
 fn find_local(advertise: &Advertise, local: SocketAddr, seeds: &[Seed]) -> Local {
     let only = *advertise != Advertise::Any;
     let mut interfaces: Vec<Interface> = interfaces::all()
@@ -160,7 +161,8 @@ fn is_usable(ip: IpAddr, local: SocketAddr) -> bool {
     }
 }
 
-/// Preference, 0 is best: private IPv4, global IPv4, unique local IPv6, global IPv6, link-local IPv4.
+/// Ranks an address for advertising, from 0 (best): private IPv4, global IPv4, unique local IPv6, global
+/// IPv6, link-local IPv4.
 fn rank(ip: IpAddr) -> u8 {
     match ip {
         IpAddr::V4(ip) if ip.is_link_local() => 4,

@@ -28,52 +28,57 @@ use crate::shared::{Phase, Shared};
 
 /// First byte of a liveness connection.
 pub(crate) const MAGIC: u8 = 0xb6;
-/// First byte of a connection that only requests the listener's identity.
+/// First byte of a connection that only asks which member is listening on the port.
 pub(crate) const IDENTIFY: u8 = 0xb7;
 /// Sent before an intentional close, so that the peer does not take it for a crash.
 const BYE: u8 = 0;
-/// Maximum length of a sealed identity message.
+/// Maximum length of the message with which a member identifies itself on a liveness connection, including
+/// encryption.
 const IDENTITY_BYTES_MAX: usize = 256;
 /// Maximum incoming liveness connections. Further ones are closed gracefully.
 pub(crate) const ACCEPTED_MAX: usize = 128;
-/// Delay before connecting to new partners, so that a burst of joins is handled in one pass.
+/// Delay before opening liveness connections to newly chosen peers, so that a burst of joins is handled in
+/// one pass.
 const OPEN_DELAY: Duration = Duration::from_millis(10);
 /// Backoff for reconnecting. The first retries are quick, because the peer may not know a joining member yet.
 const RECONNECT: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(300));
-/// The opener replaces a connection at this interval, because gateways drop idle flows after a few minutes.
+/// The connecting side replaces a liveness connection at this interval, because gateways drop idle flows
+/// after a few minutes.
 const RENEW_INTERVAL: Duration = Duration::from_secs(180);
-/// The acceptor closes a connection at this age. A working opener would have replaced it earlier.
+/// The listening side closes a liveness connection at this age. A working peer would have replaced the
+/// connection earlier.
 const ACCEPTED_TTL: Duration = Duration::from_secs(600);
-/// Delays in ms before successive port checks. Checks are repeated because the kernel closes a process's
-/// sockets one by one, and packets can be lost.
+/// Delays in ms before successive checks of whether a peer's ports have closed. Checks are repeated because
+/// the kernel closes an exiting process's sockets one by one, and packets can be lost.
 pub(crate) const PORT_CHECK_DELAYS: [u64; 8] = [0, 2, 10, 30, 100, 200, 400, 800];
 /// Timeout of one TCP port check.
 const PORT_TIMEOUT: Duration = Duration::from_millis(250);
-/// Timeouts in ms for the ICMP error of successive UDP probes. The port may still be open for the first
-/// probes.
+/// Timeouts in ms for successive UDP probes, each of which waits for the ICMP error that shows a closed port.
+/// An exiting process may still have the port open during the first probes.
 const UDP_PROBE_TIMEOUTS: [u64; 4] = [4, 16, 50, 80];
-/// Whether the OS resets a killed process's connections, as Windows does. Firewalls send resets too, so they
-/// count only between local processes.
+/// Whether the OS resets the connections of a killed process, as Windows does. Firewalls send resets too, so
+/// a reset indicates an exit only between processes on one machine.
 const RESETS_ON_KILL: bool = cfg!(windows);
 
-/// The peer's identity, and the cluster key that authenticated it.
+/// The member at the other end of a liveness connection, and the cluster key that authenticated that member.
 type PeerIdentity = (ConnectionPeer, Option<Arc<Key>>);
 
 /// This member's outgoing liveness connections.
 #[derive(Default)]
 pub(crate) struct LivenessConnections {
     by_partner: HashMap<MemberId, AbortHandle>,
-    /// Deadline for a refresh ahead of the regular one, which runs every second.
+    /// When to next open and close connections, if that is needed before the regular refresh that runs every
+    /// second.
     pub(crate) due: Option<Instant>,
 }
 
 impl LivenessConnections {
-    /// Schedules a refresh within [`OPEN_DELAY`].
+    /// Schedules a call of [`LivenessConnections::refresh`] within [`OPEN_DELAY`].
     pub(crate) fn schedule_refresh(&mut self) {
         self.due.get_or_insert_with(|| Instant::now() + OPEN_DELAY);
     }
 
-    /// Opens a connection to each partner that the engine chose, and closes all others.
+    /// Opens a liveness connection to each peer that the engine wants to monitor, and closes all others.
     pub(crate) fn refresh(&mut self, shared: &Arc<Shared>, tasks: &mut JoinSet<()>) {
         self.due = None;
         let Ok(partners) = shared.with(|gossip, _| gossip.connection_partners()) else { return };
@@ -90,7 +95,7 @@ impl LivenessConnections {
     }
 }
 
-/// Maintains a connection to the partner `id` until this member leaves.
+/// Maintains a liveness connection to the peer `id` until this member leaves.
 async fn maintain(shared: Arc<Shared>, id: MemberId) {
     tokio::select! {
         () = reconnect_forever(&shared, id) => {}
@@ -150,8 +155,9 @@ fn address_of(shared: &Shared, id: MemberId) -> Option<SocketAddr> {
     (!shared.faults.is_cut(at)).then_some(at)
 }
 
-/// Serves an incoming liveness connection or identity request, starting at its first byte. `pending` is
-/// dropped after the handshake. `free` has one permit per available connection slot.
+/// Serves an incoming liveness connection, or a request to identify this member. `pending` counts the
+/// connection as unauthenticated, and is dropped after the handshake. `free` has one permit for each further
+/// liveness connection that may be accepted.
 pub(crate) async fn accept(
     shared: Arc<Shared>,
     mut socket: TcpStream,
@@ -161,7 +167,8 @@ pub(crate) async fn accept(
     let identified = timeout(HANDSHAKE_TIMEOUT, async {
         let first = socket.read_u8().await.ok()?;
         let end = read_identity(&shared, &mut socket).await?;
-        // The opener may have timed out and closed the connection. That must not be taken for a crash.
+        // The peer may have timed out and closed the connection already. Stop here, so that this close is not
+        // taken for a crash.
         if !is_silent(&socket) {
             return None;
         }
@@ -194,13 +201,14 @@ fn is_silent(socket: &TcpStream) -> bool {
     peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
 }
 
-/// Exchanges identities on a new connection, and returns the peer's.
+/// Tells the peer which member this is, and reads the peer's identification. `first` is the byte that selects
+/// the type of connection.
 async fn identify(shared: &Shared, socket: &mut TcpStream, first: u8) -> Option<PeerIdentity> {
     send_identity(shared, socket, &[first]).await?;
     read_identity(shared, socket).await
 }
 
-/// Sends `prefix` and this member's identity in one packet.
+/// Sends `prefix` and the message that identifies this member, in one packet.
 async fn send_identity(shared: &Shared, socket: &mut TcpStream, prefix: &[u8]) -> Option<()> {
     let resets = RESETS_ON_KILL && is_within_machine(socket);
     let plain = shared.with(|gossip, _| gossip.connection_preamble(resets)).ok()?;
@@ -221,8 +229,8 @@ async fn read_identity(shared: &Shared, socket: &mut TcpStream) -> Option<PeerId
     Some((shared.with(|gossip, _| gossip.connection_peer(plain)).ok()??, key))
 }
 
-/// Sends BYE when it is dropped. This also covers a failed handshake, because the peer may already consider
-/// the connection established.
+/// A socket that sends [`BYE`] when it is dropped, so that the peer does not take the close for a crash. This
+/// also covers a failed handshake, because the peer may already consider the connection established.
 struct ByeOnDrop<'a> {
     shared: &'a Shared,
     socket: TcpStream,
@@ -303,13 +311,13 @@ impl Drop for LivenessConnection<'_> {
 enum PortStatus {
     /// Both ports refuse traffic, or another member of the cluster has taken them.
     Exited,
-    /// The member identified itself.
+    /// The member responded on its TCP port, so it is still running.
     Running,
     Unknown,
 }
 
-/// Checks whether a member has exited after its connection closed. If that is unclear, the failure detector
-/// probes the member meanwhile.
+/// Checks whether a member has exited after its liveness connection closed. If the first check is
+/// inconclusive, the failure detector starts probing the member while the checks continue.
 async fn handle_close(shared: &Shared, id: MemberId, reason: CloseReason) {
     if reason == CloseReason::Graceful {
         return;
@@ -362,7 +370,8 @@ async fn check_ports(shared: &Shared, id: MemberId, pauses: &[u64]) -> PortStatu
     PortStatus::Unknown
 }
 
-/// Checks whether any member runs at a seed's address. Locks wait until that is ruled out.
+/// Checks whether a process is running at a seed's address, and tells the engine if none is. Bootstrapping
+/// the locks may have to wait for that result.
 pub(crate) async fn check_seed(shared: Arc<Shared>, check: SeedCheck) {
     if shared.faults.is_cut(check.at) {
         return;

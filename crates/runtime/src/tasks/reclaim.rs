@@ -8,13 +8,13 @@ use crate::shared::Shared;
 
 /// Bytes that one defragmentation step copies under the engine's lock.
 const DEFRAGMENT_STEP_BYTES: usize = 512 << 10;
-/// Pause between steps, so that other work can take the lock.
+/// Pause between defragmentation steps, so that other work can take the engine's lock.
 const DEFRAGMENT_PAUSE: Duration = Duration::from_millis(1);
-/// Maximum steps per tick.
+/// Maximum number of defragmentation steps in one periodic run.
 const DEFRAGMENT_STEPS_MAX: usize = 128;
 
-/// Updates the engine's out-of-memory flag, and trims or defragments if that is due. Called every one to two
-/// seconds.
+/// Tells the engine whether memory is exhausted. If due, also returns free memory to the system and
+/// defragments the store. Called every one to two seconds.
 pub(crate) async fn tick(shared: &Shared, trims: &mut TrimSchedule) {
     let is_exhausted = memory::is_exhausted();
     let heap = shared.with(|gossip, _| {

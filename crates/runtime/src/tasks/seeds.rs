@@ -14,26 +14,29 @@ use crate::shared::{SeedNames, Shared};
 
 /// Timeout of a DNS lookup. The first lookup uses [`SeedLookup::first_timeout`].
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Initial interval between lookups while this member has no peers. It grows by half each time.
+/// Initial interval between DNS lookups of the seeds while this member has no peers. The interval grows by
+/// half each time.
 const ALONE_RESOLVE_DELAY: Duration = Duration::from_secs(5);
-/// Maximum interval while this member has no peers.
+/// Maximum interval between DNS lookups of the seeds while this member has no peers.
 const ALONE_INTERVAL_MAX: Duration = Duration::from_secs(10);
-/// Interval while this member has no peers and a name has no address. DNS may list this member as soon as its
-/// readiness probe passes.
+/// Interval between DNS lookups while this member has no peers and a seed's name has no address yet. It is
+/// short because DNS may list this member as soon as its readiness probe passes.
 const UNLISTED_RESOLVE_INTERVAL: Duration = Duration::from_secs(2);
-/// Minimum interval while this member has peers. Lookups continue in order to find seeds that have moved
-/// (`J4`).
+/// Minimum interval between DNS lookups of the seeds while this member has peers. Lookups continue in order
+/// to find seeds that have moved (`J4`).
 const RESOLVE_INTERVAL_MIN: Duration = Duration::from_secs(10);
-/// The interval grows by this much per live member, which limits the whole cluster to four lookups a second.
+/// The interval between a member's DNS lookups grows by this much per live member, which limits the whole
+/// cluster to four lookups a second.
 const PER_MEMBER_DELAY: Duration = Duration::from_millis(250);
-/// Delay of the lookup after a member dies or leaves. Up to a quarter of the usual interval is added as
-/// jitter.
+/// After a member dies or leaves, the seeds are resolved again after this delay. Up to a quarter of the usual
+/// interval is added as jitter.
 const DEPARTURE_RESOLVE_DELAY: Duration = Duration::from_secs(1);
 
-/// How long to join only through the owner of a shared port, before using the seeds. A single member then
-/// decides which of several identically configured processes gets a name.
+/// If another local member owns the configured port, this member joins only through that member for this
+/// long, before it uses the seeds. One member then decides which of several identically configured processes
+/// gets a name.
 const OWNER_JOIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// Polling interval while joining through the port's owner.
+/// Interval for checking whether the join through the member that owns the configured port has finished.
 const OWNER_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Initial state of the seed lookup task.
@@ -48,8 +51,8 @@ pub(crate) struct SeedLookup {
     pub(crate) seeds_follow: bool,
 }
 
-/// Runs until it is aborted or the member stops. Subscribes before the first poll, so that no change of the
-/// seeds is missed.
+/// Returns the task that resolves the seeds until it is aborted or the member stops. Changes of the seeds are
+/// tracked from this call on, so that none is missed before the task first runs.
 pub(crate) fn run(shared: Arc<Shared>, lookup: SeedLookup) -> impl Future<Output = ()> + Send {
     let seeds = shared.seeds.subscribe();
     follow(shared, lookup, seeds)
@@ -70,8 +73,8 @@ async fn follow(shared: Arc<Shared>, lookup: SeedLookup, mut seeds: watch::Recei
         found
     };
     if port_owner.is_some() && !seeds_follow {
-        // Users expect one `JoinEnded` event, which the join through the port's owner has produced. Do not
-        // start a second join.
+        // Users expect exactly one `JoinEnded` event, and the join through the port's owner has produced it.
+        // So pass the seeds to the engine without starting a second join.
         let SeedNames { names, .. } = seeds.borrow_and_update().clone();
         let found = look_up(&names, first_timeout).await;
         update_engine(&shared, |gossip, now| gossip.refresh_seeds(now, found));
@@ -85,8 +88,8 @@ async fn follow(shared: Arc<Shared>, lookup: SeedLookup, mut seeds: watch::Recei
         let is_urgent = has_names && shared.with(|gossip, _| gossip.has_lost_seeds()).unwrap_or(false);
         let due = async {
             if is_urgent {
-                // Seeds that restart at new addresses wait only about a second to be contacted before they
-                // bootstrap (`L17`).
+                // No seed is alive, so resolve more often. Seeds that restart at new addresses wait only
+                // about a second to be contacted before they bootstrap a second group of lock voters (`L17`).
                 let members = u32::try_from(live_members(&shared)).unwrap_or(u32::MAX);
                 let is_coordinator = |gossip: &mut Gossip, _| {
                     gossip.locks_term().is_some_and(|t| t.coordinator == gossip.id())
@@ -142,8 +145,8 @@ async fn wait_until(shared: &Shared, at: Instant) {
     }
 }
 
-/// Joins through the port's owner. Resolves when a peer is known, the join has failed, or
-/// [`OWNER_JOIN_TIMEOUT`] has passed.
+/// Joins the cluster through the local member that owns the configured port. Resolves when a peer is known,
+/// the join has failed, or [`OWNER_JOIN_TIMEOUT`] has passed.
 async fn join_through(shared: &Shared, port_owner: SocketAddr) {
     update_engine(shared, |gossip, now| gossip.join(now, vec![seed_of(port_owner)]));
     let end = Instant::now() + OWNER_JOIN_TIMEOUT;
