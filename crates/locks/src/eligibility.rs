@@ -9,7 +9,7 @@ use crate::types::{SECOND, Time};
 
 /// How long a member stays ineligible to vote after it reports that it lacks the full cluster state. The
 /// report must expire, because in a large cluster that member may never send this one another message.
-const UNSYNCED_TTL: Time = 5 * SECOND;
+const UNSYNCED_REPORT_TTL: Time = 5 * SECOND;
 
 /// Where a member runs, and whether the coordinator may move its vote to a better-placed member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -45,7 +45,7 @@ impl Eligibility {
         if is_synced {
             return self.unsynced.remove(&id).is_some();
         }
-        let is_new = self.unsynced.insert(id, now + UNSYNCED_TTL).is_none();
+        let is_new = self.unsynced.insert(id, now + UNSYNCED_REPORT_TTL).is_none();
         if is_new {
             self.unsynced.retain(|_, until| now < *until);
         }

@@ -7,7 +7,7 @@ use hearsay_base::MemberId;
 use crate::types::{Time, VOTERS_MAX};
 
 /// Number of voters to use if [`VOTERS_MAX`] would put half of them in one failure domain.
-const VOTERS_REDUCED: usize = 3;
+const REDUCED_VOTER_COUNT: usize = 3;
 
 /// The failure domains of a member. The numbers are hashes, which are only compared for equality.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -37,14 +37,14 @@ pub(crate) struct VoterCandidate {
 }
 
 /// Counts the `voters` in the same zone, on the same host and at the same address as `candidate`.
-fn crowding(voters: &[VoterCandidate], candidate: &VoterCandidate) -> [usize; 3] {
+fn count_voters_sharing_domains(voters: &[VoterCandidate], candidate: &VoterCandidate) -> [usize; 3] {
     let levels = candidate.domains.levels();
     [0, 1, 2].map(|level| voters.iter().filter(|v| v.domains.levels()[level] == levels[level]).count())
 }
 
 /// Counts how many zones, hosts and addresses can fail while more than half of the voters survive. Exactly
 /// half is not enough, because the coordinator that breaks the tie may be among the failed.
-fn tolerance(voters: &[VoterCandidate]) -> [usize; 3] {
+fn tolerated_domain_failures(voters: &[VoterCandidate]) -> [usize; 3] {
     [0, 1, 2].map(|level| {
         let mut domains: Vec<u64> = voters.iter().map(|v| v.domains.levels()[level]).collect();
         domains.sort_unstable();
@@ -60,16 +60,25 @@ fn tolerance(voters: &[VoterCandidate]) -> [usize; 3] {
 }
 
 /// Scores a set of voters by fault tolerance, then by size. Higher is better.
-fn rank(voters: &[VoterCandidate]) -> ([usize; 3], usize) {
-    (tolerance(voters), voters.len())
+fn score_voters(voters: &[VoterCandidate]) -> ([usize; 3], usize) {
+    (tolerated_domain_failures(voters), voters.len())
 }
 
 /// Adds members of `pool` until there are `size` voters, each from the least crowded domain.
-fn fill(mut voters: Vec<VoterCandidate>, pool: &[VoterCandidate], size: usize) -> Vec<VoterCandidate> {
+fn add_voters_up_to(
+    mut voters: Vec<VoterCandidate>,
+    pool: &[VoterCandidate],
+    size: usize,
+) -> Vec<VoterCandidate> {
     while voters.len() < size {
         let free = pool.iter().filter(|candidate| !voters.contains(candidate));
         let best = free.min_by_key(|candidate| {
-            (crowding(&voters, candidate), !candidate.is_voter, candidate.since, candidate.id)
+            (
+                count_voters_sharing_domains(&voters, candidate),
+                !candidate.is_voter,
+                candidate.since,
+                candidate.id,
+            )
         });
         let Some(best) = best else { break };
         voters.push(*best);
@@ -78,10 +87,10 @@ fn fill(mut voters: Vec<VoterCandidate>, pool: &[VoterCandidate], size: usize) -
 }
 
 /// The best set of voters that includes all of `voters`.
-fn grow(voters: Vec<VoterCandidate>, pool: &[VoterCandidate]) -> Vec<VoterCandidate> {
-    let few = fill(voters, pool, VOTERS_REDUCED);
-    let many = fill(few.clone(), pool, VOTERS_MAX);
-    if rank(&few) > rank(&many) { few } else { many }
+fn best_superset(voters: Vec<VoterCandidate>, pool: &[VoterCandidate]) -> Vec<VoterCandidate> {
+    let few = add_voters_up_to(voters, pool, REDUCED_VOTER_COUNT);
+    let many = add_voters_up_to(few.clone(), pool, VOTERS_MAX);
+    if score_voters(&few) > score_voters(&many) { few } else { many }
 }
 
 /// Chooses the voters of the next term, sorted by ID. `pool` contains the live voters, including
@@ -92,18 +101,23 @@ fn grow(voters: Vec<VoterCandidate>, pool: &[VoterCandidate]) -> Vec<VoterCandid
 pub(crate) fn next_voters(coordinator: MemberId, pool: &[VoterCandidate], may_retire: bool) -> Vec<MemberId> {
     let mut current: Vec<VoterCandidate> =
         pool.iter().copied().filter(|candidate| candidate.is_voter).collect();
-    let mut next = grow(current.clone(), pool);
+    let mut next = best_superset(current.clone(), pool);
     if may_retire {
-        let target =
-            grow(current.iter().copied().filter(|candidate| candidate.id == coordinator).collect(), pool);
-        if rank(&target) > rank(&next) {
+        let target = best_superset(
+            current.iter().copied().filter(|candidate| candidate.id == coordinator).collect(),
+            pool,
+        );
+        if score_voters(&target) > score_voters(&next) {
             if current.len() >= target.len() {
                 let spare = current.iter().filter(|candidate| !target.contains(candidate));
-                let retired =
-                    spare.max_by_key(|candidate| (crowding(&current, candidate), candidate.since)).copied();
+                let retired = spare
+                    .max_by_key(|candidate| {
+                        (count_voters_sharing_domains(&current, candidate), candidate.since)
+                    })
+                    .copied();
                 current.retain(|candidate| Some(*candidate) != retired);
             }
-            next = fill(current, &target, target.len());
+            next = add_voters_up_to(current, &target, target.len());
         }
     }
     let mut ids: Vec<MemberId> = next.iter().map(|candidate| candidate.id).collect();
@@ -203,8 +217,8 @@ mod tests {
                     .collect()
             };
             let sets = (1_u32..1 << pool.len()).filter(|bits| bits & 1 == 1 && bits.count_ones() <= 5);
-            let best = sets.map(|bits| rank(&subset(bits))).max();
-            assert_eq!(Some(rank(&settle(pool.clone()).0)), best, "{pool:?}");
+            let best = sets.map(|bits| score_voters(&subset(bits))).max();
+            assert_eq!(Some(score_voters(&settle(pool.clone()).0)), best, "{pool:?}");
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::types::*;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
-pub enum State {
+pub enum RequestState {
     /// `queued`: the coordinator has acknowledged the request.
     Waiting {
         queued: bool,
@@ -23,7 +23,7 @@ pub enum State {
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Request {
     pub key: LockKey,
-    pub state: State,
+    pub state: RequestState,
     /// When the request times out if it is still waiting.
     pub until: Time,
     /// The request is a try-lock, which fails as soon as the coordinator reports another holder.
@@ -37,19 +37,19 @@ pub struct Request {
 
 impl Request {
     pub fn is_unacked(&self) -> bool {
-        matches!(self.state, State::Waiting { queued: false } | State::Finished)
+        matches!(self.state, RequestState::Waiting { queued: false } | RequestState::Finished)
     }
 
     pub fn is_waiting(&self) -> bool {
-        matches!(self.state, State::Waiting { .. })
+        matches!(self.state, RequestState::Waiting { .. })
     }
 
     /// This request's contribution to the checksum with which the member and the coordinator compare their
     /// lists of requests.
     pub fn checksum_part(&self, id: u64) -> u64 {
         match self.state {
-            State::Finished => 0,
-            state => mix(id << 1 | u64::from(matches!(state, State::Held { .. }))),
+            RequestState::Finished => 0,
+            state => splitmix64(id << 1 | u64::from(matches!(state, RequestState::Held { .. }))),
         }
     }
 }
@@ -57,7 +57,7 @@ impl Request {
 /// A member's requests by number, with indexes so that no input has to scan them all.
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
-pub struct Requests {
+pub struct RequestTable {
     pub all: BTreeMap<u64, Request>,
     pub held: BTreeSet<u64>,
     /// Requests whose current state the coordinator has not acknowledged, by resend time.
@@ -67,9 +67,9 @@ pub struct Requests {
     pub checksum: u64,
 }
 
-impl Requests {
+impl RequestTable {
     pub fn put(&mut self, id: u64, request: Request) {
-        if matches!(request.state, State::Held { .. }) {
+        if matches!(request.state, RequestState::Held { .. }) {
             self.held.insert(id);
         }
         if request.is_unacked() {
@@ -98,12 +98,12 @@ impl Requests {
         }
     }
 
-    pub fn state(&self, id: u64) -> Option<State> {
+    pub fn state(&self, id: u64) -> Option<RequestState> {
         self.all.get(&id).map(|request| request.state)
     }
 
     pub fn drop_finished(&mut self) {
-        let over = |(_, id): &(Time, u64)| (self.state(*id) == Some(State::Finished)).then_some(*id);
+        let over = |(_, id): &(Time, u64)| (self.state(*id) == Some(RequestState::Finished)).then_some(*id);
         for id in self.unacked.iter().filter_map(over).collect::<Vec<_>>() {
             self.take(id);
         }

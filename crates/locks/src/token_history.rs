@@ -9,10 +9,10 @@ use crate::types::*;
 
 /// Maximum number of locks for which a member remembers its fencing token. Beyond this, the lock with the
 /// smallest token is forgotten.
-const HISTORY_MAX: usize = 1_024;
+const HISTORY_KEYS_MAX: usize = 1_024;
 /// Maximum number of locks for which a coordinator records the fencing tokens that other groups issued before
 /// a merge.
-const FOREIGN_MAX: usize = 65_536;
+const FOREIGN_TOKENS_MAX: usize = 65_536;
 
 /// The locks that this member has held, each with its largest fencing token.
 #[derive(Default)]
@@ -35,7 +35,7 @@ impl TokenHistory {
         }
         self.tokens.insert(key, token);
         self.order.insert((token, key));
-        if self.order.len() > HISTORY_MAX
+        if self.order.len() > HISTORY_KEYS_MAX
             && let Some((_, oldest)) = self.order.pop_first()
         {
             self.tokens.remove(&oldest);
@@ -44,7 +44,7 @@ impl TokenHistory {
 
     /// Returns the remembered tokens that are at least `least`, as entries for a SYNC message to the
     /// coordinator. Request number 0, which no real request uses, marks the entries as history.
-    pub fn above(&self, least: u64) -> impl Iterator<Item = SyncEntry> {
+    pub fn entries_from_token(&self, least: u64) -> impl Iterator<Item = SyncEntry> {
         self.order.range((least, 0)..).map(|(token, key)| SyncEntry { request: 0, key: *key, token: *token })
     }
 }
@@ -57,7 +57,7 @@ pub struct ForeignTokens(BTreeMap<LockKey, u64>);
 
 impl ForeignTokens {
     pub fn record(&mut self, key: LockKey, token: u64) {
-        if self.0.len() < FOREIGN_MAX || self.0.contains_key(&key) {
+        if self.0.len() < FOREIGN_TOKENS_MAX || self.0.contains_key(&key) {
             let largest = self.0.entry(key).or_default();
             *largest = token.max(*largest);
         }
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     fn entries(history: &TokenHistory, least: u64) -> Vec<(LockKey, u64)> {
-        history.above(least).map(|live| (live.key, live.token)).collect()
+        history.entries_from_token(least).map(|live| (live.key, live.token)).collect()
     }
 
     #[test]
@@ -90,8 +90,8 @@ mod tests {
     #[test]
     fn full_history_evicts_the_smallest_tokens() {
         let mut history = TokenHistory::default();
-        (0..HISTORY_MAX as u64 + 5).for_each(|n| history.record(n.into(), 100 + n / 2));
-        assert_eq!((history.tokens.len(), history.order.len()), (HISTORY_MAX, HISTORY_MAX));
+        (0..HISTORY_KEYS_MAX as u64 + 5).for_each(|n| history.record(n.into(), 100 + n / 2));
+        assert_eq!((history.tokens.len(), history.order.len()), (HISTORY_KEYS_MAX, HISTORY_KEYS_MAX));
         assert_eq!(entries(&history, 0).first(), Some(&(5, 102)));
     }
 }

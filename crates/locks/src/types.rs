@@ -23,10 +23,10 @@ pub(crate) const SECOND: Time = 1_000 * MS;
 pub(crate) const TOKENS_PER_TERM: u64 = 1 << 17;
 /// How many term numbers the surviving voters skip when they continue after losing their quorum. The exited
 /// voters may have decided terms that no survivor knows (`L15`).
-pub(crate) const TERMS_SKIPPED: u64 = 1 << 20;
+pub(crate) const TERMS_SKIPPED_ON_REVIVAL: u64 = 1 << 20;
 /// Minimum number of fencing tokens that the surviving voters skip when they continue after losing their
 /// quorum. The exited voters may have issued tokens in terms that no survivor knows.
-pub(crate) const TOKENS_SKIPPED: u64 = TOKENS_PER_TERM << 6;
+pub(crate) const TOKENS_SKIPPED_ON_REVIVAL: u64 = TOKENS_PER_TERM << 6;
 
 /// Maximum voters in a term.
 pub const VOTERS_MAX: usize = 5;
@@ -272,7 +272,7 @@ impl Term {
 
     /// Whether the voters for which `have` is true are a quorum: more than half, or exactly half with the
     /// coordinator (`L2`). Voters in `gone` do not count.
-    pub(crate) fn decides(&self, gone: &BTreeSet<MemberId>, have: impl Fn(MemberId) -> bool) -> bool {
+    pub(crate) fn is_quorum(&self, gone: &BTreeSet<MemberId>, have: impl Fn(MemberId) -> bool) -> bool {
         let rest = || self.voters.iter().copied().filter(|voter| !gone.contains(voter));
         let (all, yes) = (rest().count(), rest().filter(|voter| have(*voter)).count());
         yes * 2 > all
@@ -388,7 +388,7 @@ pub enum Presence {
 }
 
 /// The SplitMix64 finaliser. Hashes request numbers before they are summed into a checksum.
-pub(crate) fn mix(mut z: u64) -> u64 {
+pub(crate) fn splitmix64(mut z: u64) -> u64 {
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     z ^ (z >> 31)

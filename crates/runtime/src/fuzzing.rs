@@ -13,7 +13,7 @@ use hearsay_proto::member::MemberId;
 use hearsay_proto::wire::{Header, begin, label_hash};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex, join};
 
-use crate::messages::frames::Frames;
+use crate::messages::frames::FrameParser;
 pub use crate::messages::frames::Piece;
 use crate::net::socket::{Sockets, bind};
 use crate::seal::{FrameSealer, Preamble, Purpose, Sealer};
@@ -59,7 +59,7 @@ fn plain(sender: MemberId, flags: u8, body: &[u8]) -> Vec<u8> {
 pub struct MessageStream {
     sealer: Sealer,
     writer: FrameSealer,
-    frames: Frames,
+    frames: FrameParser,
 }
 
 impl MessageStream {
@@ -77,7 +77,7 @@ impl MessageStream {
             let mut first = sealer.seal_frame(&mut writer, &plain(OPENER, 0, &[])).unwrap().split_off(4);
             (writer, sealer.open_salted(&Preamble::decode(&preamble).unwrap(), &mut first).unwrap())
         };
-        MessageStream { sealer, writer, frames: Frames::new(opener, FRAME_BYTES_MAX) }
+        MessageStream { sealer, writer, frames: FrameParser::new(opener, FRAME_BYTES_MAX) }
     }
 
     /// Returns the next sealed frame, with `flags` in its header.

@@ -32,7 +32,7 @@ pub(crate) enum Phase {
 
 /// Progress of the store on disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Saved {
+pub(crate) struct SaveProgress {
     /// All state changes up to this sequence number are on disk. Mirrors `Gossip::persisted`.
     pub(crate) through: u64,
     /// The error message, while the disk is failing.
@@ -68,7 +68,7 @@ pub(crate) struct Shared {
     pub(crate) local: SocketAddr,
     /// Keeps the `hearsay` thread running until the member has stopped.
     pub(crate) process: Mutex<Option<Arc<Process>>>,
-    pub(crate) saved: watch::Sender<Saved>,
+    pub(crate) saved: watch::Sender<SaveProgress>,
     pub(crate) has_storage: bool,
 }
 
@@ -82,7 +82,7 @@ pub(crate) struct SeedNames {
 }
 
 /// The arguments of [`Shared::new`].
-pub(crate) struct Parts {
+pub(crate) struct SharedParts {
     pub(crate) gossip: Gossip,
     pub(crate) origin: Instant,
     pub(crate) seeds: SeedNames,
@@ -103,10 +103,10 @@ fn mono_since(origin: Instant) -> Mono {
 }
 
 impl Shared {
-    pub(crate) fn new(parts: Parts) -> Shared {
+    pub(crate) fn new(parts: SharedParts) -> Shared {
         // Entries that expired while the member was down count as unsaved changes, but a flush need not wait
         // for them.
-        let saved = Saved { through: parts.gossip.persisted(), failure: None };
+        let saved = SaveProgress { through: parts.gossip.persisted(), failure: None };
         Shared {
             gossip: FairMutex::new(parts.gossip),
             origin: parts.origin,
@@ -136,7 +136,7 @@ impl Shared {
         self.locked(|gossip, now| {
             gossip.set_slept(suspended_time());
             let value = f(gossip, now);
-            crate::os::memory::check_intake(gossip);
+            crate::os::memory::record_replicated_entries(gossip);
             value
         })
     }
@@ -204,7 +204,7 @@ impl Shared {
     }
 
     /// Waits until the member reaches `phase` or a later one.
-    pub(crate) async fn reached(&self, phase: Phase) {
+    pub(crate) async fn wait_for_phase(&self, phase: Phase) {
         let _ = self.phase.subscribe().wait_for(|now| *now >= phase).await;
     }
 }
@@ -219,7 +219,7 @@ pub(crate) fn without_driver(sockets: &crate::net::socket::Sockets, keys: &[[u8;
     let identity =
         Identity { name: "m".to_owned(), generation_stored: None, address: sockets.local, tags: Tags::new() };
     let gossip = Gossip::new(Config::lan(), identity, [1; 32], now_since(origin)).unwrap();
-    Arc::new(Shared::new(Parts {
+    Arc::new(Shared::new(SharedParts {
         gossip,
         origin,
         seeds: SeedNames::default(),

@@ -3,7 +3,7 @@
 
 use hearsay_base::MemberId;
 
-use super::lease::Progress;
+use super::lease::VoterProgress;
 use super::{Context, Coordinator};
 use crate::peer::Peer;
 use crate::placement::{VoterCandidate, next_voters};
@@ -16,18 +16,18 @@ const VOTER_SETTLE_DELAY: Time = 2 * SECOND;
 const SAFE_VOTERS_MIN: usize = 3;
 /// Minimum interval between searches for a better set of voters. A search scans all members, which is too
 /// slow to repeat for every message.
-const REVIEW_INTERVAL: Time = 100 * MS;
+const VOTER_REVIEW_INTERVAL: Time = 100 * MS;
 /// Time that the current and the proposed voters have to agree to a change of voters. After this time, the
 /// coordinator aborts the change and retries later.
-const CHANGE_TIMEOUT: Time = 1_500 * MS;
+const VOTER_CHANGE_TIMEOUT: Time = 1_500 * MS;
 /// Delay before a timed-out change of voters is retried. The retry comes earlier if all voters respond.
-const CHANGE_RETRY_DELAY: Time = SECOND;
+const VOTER_CHANGE_RETRY_DELAY: Time = SECOND;
 /// How long a member that did not respond is excluded from becoming a voter.
-const UNRESPONSIVE_TTL: Time = 10 * SECOND;
+const UNRESPONSIVE_EXCLUSION_TIME: Time = 10 * SECOND;
 
 /// A reconfiguration that waits for the agreement of the current and the future voters.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
-pub struct Change {
+pub struct VoterChange {
     pub since: Time,
     /// The proposed voters. If the group is about to merge into another, the coordinator lists only itself,
     /// so that no voter that agreed can later continue the old group on its own (`L15`).
@@ -41,7 +41,7 @@ impl Coordinator {
         let Context { now, term, eligibility, .. } = *context;
         let live = term.voters.iter().filter(|id| context.is_alive(**id)).count();
         let is_intact = live == term.voters.len();
-        if is_intact && live >= SAFE_VOTERS_MIN && now < self.review_at {
+        if is_intact && live >= SAFE_VOTERS_MIN && now < self.next_voter_review_at {
             return None;
         }
         let may_vote = |id: &MemberId, p: &Peer| {
@@ -63,7 +63,7 @@ impl Coordinator {
         };
         let wanted = next_voters(context.me, &pool, is_intact && term.voters.iter().all(is_steady));
         if wanted == term.voters {
-            self.review_at = now + REVIEW_INTERVAL;
+            self.next_voter_review_at = now + VOTER_REVIEW_INTERVAL;
             return None;
         }
         Some(wanted)
@@ -72,7 +72,7 @@ impl Coordinator {
     /// Whether no current voter can be surprised by a change of voters (`L13`). Each voter must have
     /// confirmed the change (which `replied` tests), have exited, or have been silent for `config.hold`. An
     /// exit that is only presumed does not count, because that voter may still be running.
-    fn all_voters_informed(&self, context: &Context<'_>, replied: impl Fn(&Progress) -> bool) -> bool {
+    fn all_voters_informed(&self, context: &Context<'_>, replied: impl Fn(&VoterProgress) -> bool) -> bool {
         if context.config.lacks(LockRule::AgreedChange) {
             return true;
         }
@@ -120,9 +120,9 @@ impl Coordinator {
             let lacks_state = |id: &MemberId| context.eligibility.is_unsynced(context.now, *id);
             let ready = |id: &MemberId| {
                 term.voters.contains(id)
-                    || !lacks_state(id) && self.progress.get(id).is_some_and(|s| s.agrees)
+                    || !lacks_state(id) && self.progress.get(id).is_some_and(|s| s.agrees_to_change)
             };
-            if change.voters.iter().all(ready) && self.all_voters_informed(context, |s| s.agrees) {
+            if change.voters.iter().all(ready) && self.all_voters_informed(context, |s| s.agrees_to_change) {
                 let voters = if survivor.is_some() { term.voters.clone() } else { change.voters.clone() };
                 return Some(Term { voters, merged_into: survivor.map(Box::new), ..next });
             }
@@ -130,22 +130,24 @@ impl Coordinator {
             // waiting for the timeout. A change without that member may succeed immediately.
             let mut invited = change.voters.iter().filter(|id| !term.voters.contains(id));
             let is_futile = invited.any(|id| !context.is_alive(*id) || lacks_state(id));
-            if !is_futile && context.now < change.since + CHANGE_TIMEOUT {
+            if !is_futile && context.now < change.since + VOTER_CHANGE_TIMEOUT {
                 return None;
             }
             if !is_futile {
                 let missing = change.voters.iter().filter(|id| !ready(id)).copied().collect::<Vec<_>>();
                 self.unresponsive.retain(|_, until| context.now < *until);
-                self.unresponsive.extend(missing.into_iter().map(|id| (id, context.now + UNRESPONSIVE_TTL)));
-                self.change_after = context.now + CHANGE_RETRY_DELAY;
+                self.unresponsive
+                    .extend(missing.into_iter().map(|id| (id, context.now + UNRESPONSIVE_EXCLUSION_TIME)));
+                self.retry_voter_change_at = context.now + VOTER_CHANGE_RETRY_DELAY;
             }
             self.change = None;
             self.progress.retain(|id, _| term.voters.contains(id));
         }
         // After a failed change of voters, wait before retrying. Stop waiting once all current voters have
         // responded, so that a voter that has exited in the meantime is replaced immediately.
-        let tried = self.change_after.saturating_sub(CHANGE_RETRY_DELAY + CHANGE_TIMEOUT);
-        if context.now < self.change_after
+        let tried =
+            self.retry_voter_change_at.saturating_sub(VOTER_CHANGE_RETRY_DELAY + VOTER_CHANGE_TIMEOUT);
+        if context.now < self.retry_voter_change_at
             && !self.all_voters_informed(context, |s| s.ack_received_at > tried)
         {
             return None;
@@ -167,7 +169,7 @@ impl Coordinator {
             });
         if reachable || context.config.lacks(LockRule::AgreedChange) {
             for progress in self.progress.values_mut() {
-                progress.agrees = false;
+                progress.agrees_to_change = false;
             }
             let voters = voters.filter(|_| survivor.is_none()).unwrap_or_else(|| vec![context.me]);
             for id in &voters {
@@ -177,9 +179,9 @@ impl Coordinator {
             // was sent at this very instant, start this change 1 µs later, so that the old ack does not count
             // as agreement.
             let was_just_sent =
-                self.progress.values().any(|s| s.renew_sent_at == context.now && !s.sent_steady);
+                self.progress.values().any(|s| s.renew_sent_at == context.now && !s.sent_no_change);
             let since = context.now + Time::from(was_just_sent);
-            self.change = Some(Change { since, voters, dissolves_group: survivor.is_some() });
+            self.change = Some(VoterChange { since, voters, dissolves_group: survivor.is_some() });
         }
         None
     }

@@ -12,19 +12,19 @@ use crate::types::*;
 /// A waiting member that sent a message within this time is assumed to be running, and gets its lock
 /// immediately. A member that was silent for longer may have crashed, so it must first answer a CALL message
 /// (`L5`).
-const LIVENESS_TTL: Time = 500 * MS;
+const WAITER_SILENCE_MAX: Time = 500 * MS;
 
 /// Time that a waiting member has to answer a liveness check (CALL) before its request is dropped from the
 /// lock's queue (`L5`).
-const CALL_TIMEOUT: Time = 400 * MS;
+const WAITER_RESPONSE_TIMEOUT: Time = 400 * MS;
 
 /// While at most this many locks have a pending grant, all of them are scanned on every input. With more,
 /// scans are rate-limited: a burst of thousands of requests arrives as thousands of inputs, and a scan for
 /// each would take quadratic time.
-const SCAN_ALWAYS_MAX: usize = 64;
+const UNTHROTTLED_SCAN_KEYS_MAX: usize = 64;
 
 /// How the interval between scans of pending grants grows: microseconds per lock, and the maximum interval.
-const SCAN_INTERVAL: (Time, Time) = (20, 100 * MS);
+const GRANT_SCAN_INTERVAL: (Time, Time) = (20, 100 * MS);
 
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Holder {
@@ -86,7 +86,7 @@ impl Coordinator {
     /// Grants the free locks that members are waiting for. Skips the scan if the last one was recent, and
     /// neither the coordinator's lease nor the committed holder list has changed since.
     pub(super) fn grant_pending(&mut self, context: &mut Context<'_>) {
-        if self.grantable.is_empty() {
+        if self.grantable_keys.is_empty() {
             return;
         }
         let lease_until = self.lease_until(context.me, context.term, context.config);
@@ -95,12 +95,12 @@ impl Coordinator {
         }
         let (last_scan, committed) = (self.last_scan, self.committed_list_version(context));
         if (lease_until, committed) == (last_scan.1, last_scan.2)
-            && context.now < last_scan.0 + scan_interval(self.grantable.len())
+            && context.now < last_scan.0 + scan_interval(self.grantable_keys.len())
         {
             return;
         }
         self.last_scan = (context.now, lease_until, committed);
-        for key in self.grantable.clone() {
+        for key in self.grantable_keys.clone() {
             self.grant_next(context, key, None);
         }
     }
@@ -119,14 +119,14 @@ impl Coordinator {
         if let Some((next, _)) = free.and_then(|l| l.queue.front()).copied()
             && next != context.me
         {
-            self.list_holder(next);
+            self.add_to_holder_list(next);
         }
         let lease_until = self.lease_until(context.me, context.term, context.config);
         if !self.may_grant(context, lease_until) {
             return;
         }
-        let (committed, covers_own_lock) =
-            (self.committed_list_version(context), Coordinator::covers_own_lock(context, lease_until));
+        let (committed, lease_covers_own_lock) =
+            (self.committed_list_version(context), Coordinator::lease_covers_own_lock(context, lease_until));
         while let Some(lock) = self.locks.get_mut(&key).filter(|l| l.holder.is_none())
             && let Some((member, request)) = lock.queue.front().copied()
         {
@@ -135,9 +135,9 @@ impl Coordinator {
                 continue;
             };
             if member != context.me {
-                if context.now > session.received_at + LIVENESS_TTL {
+                if context.now > session.received_at + WAITER_SILENCE_MAX {
                     let (since, last) = lock.called_at.unwrap_or((context.now, 0));
-                    if context.now >= since + CALL_TIMEOUT {
+                    if context.now >= since + WAITER_RESPONSE_TIMEOUT {
                         lock.queue.pop_front();
                         lock.called_at = None;
                         self.forget_request(member, request);
@@ -150,12 +150,12 @@ impl Coordinator {
                     }
                     return;
                 }
-                if session.listed_in.is_none_or(|list| list > committed)
+                if session.listed_since_version.is_none_or(|list| list > committed)
                     && !context.config.lacks(LockRule::HolderList)
                 {
-                    return self.list_holder(member);
+                    return self.add_to_holder_list(member);
                 }
-            } else if !covers_own_lock {
+            } else if !lease_covers_own_lock {
                 return;
             }
             lock.queue.pop_front();
@@ -172,7 +172,7 @@ impl Coordinator {
             }
             context.send(member, Body::Grant { at, request, token, confirm });
         }
-        self.grantable.remove(&key);
+        self.grantable_keys.remove(&key);
         if self.locks.get(&key).is_some_and(|l| l.holder.is_none() && l.queue.is_empty()) {
             self.locks.remove(&key);
         }
@@ -218,5 +218,9 @@ impl Coordinator {
 
 /// Minimum interval between two scans for pending grants, given the number of locks to scan.
 fn scan_interval(keys: usize) -> Time {
-    if keys <= SCAN_ALWAYS_MAX { 0 } else { (keys as Time * SCAN_INTERVAL.0).min(SCAN_INTERVAL.1) }
+    if keys <= UNTHROTTLED_SCAN_KEYS_MAX {
+        0
+    } else {
+        (keys as Time * GRANT_SCAN_INTERVAL.0).min(GRANT_SCAN_INTERVAL.1)
+    }
 }

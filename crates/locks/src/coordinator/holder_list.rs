@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use hearsay_base::MemberId;
 
-use super::lease::Progress;
+use super::lease::VoterProgress;
 use super::recovery::Recovery;
 use super::{Context, Coordinator};
 use crate::message::Holders;
@@ -28,7 +28,8 @@ impl Coordinator {
             Some(Recovery { missing: Some(missing), .. }) => missing.clone(),
             None => BTreeSet::new(),
         };
-        let listed = self.sessions.iter().filter(|(_, s)| s.listed_in.is_some()).map(|(id, _)| *id);
+        let listed =
+            self.sessions.iter().filter(|(_, s)| s.listed_since_version.is_some()).map(|(id, _)| *id);
         let own = (self.own_locks_until > 0).then_some(me);
         let all: BTreeSet<MemberId> = listed.chain(missing).filter(|id| *id != me).chain(own).collect();
         Some(if all.len() > self.holders_max {
@@ -46,7 +47,7 @@ impl Coordinator {
         // voter. If the coordinator exits, the other voter takes over with its own copy of the list. That
         // copy must be complete for as long as the other voter may believe that it is still a voter (`L8`).
         let may_lack =
-            |s: &Progress| context.term.voters.len() == 2 && context.now < s.ack_received_at + hold;
+            |s: &VoterProgress| context.term.voters.len() == 2 && context.now < s.ack_received_at + hold;
         let has = |list: u64| {
             let knows = |v: MemberId| {
                 v == context.me || self.progress.get(&v).is_some_and(|s| s.list_version >= list)
@@ -54,7 +55,7 @@ impl Coordinator {
             let lacks = |v: &MemberId| {
                 !knows(*v) && !context.has_exited(*v) && self.progress.get(v).is_some_and(may_lack)
             };
-            context.term.decides(&none_gone, knows) && !context.term.voters.iter().any(lacks)
+            context.term.is_quorum(&none_gone, knows) && !context.term.voters.iter().any(lacks)
         };
         let lists: BTreeSet<u64> =
             self.progress.values().map(|s| s.list_version).chain([self.list_version]).collect();
@@ -63,10 +64,10 @@ impl Coordinator {
 
     /// Adds a member to the list of possible lock holders. A quorum of voters must store the new list before
     /// the member gets its first lock (`L8`).
-    pub(super) fn list_holder(&mut self, id: MemberId) {
-        if let Some(session) = self.sessions.get_mut(&id).filter(|s| s.listed_in.is_none()) {
+    pub(super) fn add_to_holder_list(&mut self, id: MemberId) {
+        if let Some(session) = self.sessions.get_mut(&id).filter(|s| s.listed_since_version.is_none()) {
             self.list_version += 1;
-            session.listed_in = Some(self.list_version);
+            session.listed_since_version = Some(self.list_version);
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::types::*;
 /// The coordinator's view of one voter, like `Progress` in Raft.
 #[derive(Clone, Copy, Default)]
 #[cfg_attr(feature = "explore", derive(Hash))]
-pub struct Progress {
+pub struct VoterProgress {
     /// Send time of the newest RENEW that the voter has acknowledged.
     pub acked_sent_at: Time,
     /// When the voter's last ack arrived.
@@ -25,7 +25,7 @@ pub struct Progress {
     pub list_version: u64,
     /// The voter has agreed to the pending change of voters, by acknowledging a RENEW that proposes the
     /// change.
-    pub agrees: bool,
+    pub agrees_to_change: bool,
     /// The coordinator has echoed one of the voter's acks in a later RENEW. The echo proves to the voter that
     /// it has not been replaced (`L13`).
     pub confirmed: bool,
@@ -33,9 +33,9 @@ pub struct Progress {
     /// holder list, and whether it left the voters unchanged.
     pub renew_sent_at: Time,
     pub sent_list_version: u64,
-    pub sent_steady: bool,
+    pub sent_no_change: bool,
     /// The last RENEW reported that locks are in use, so the voter expects the next one soon.
-    pub sent_busy: bool,
+    pub sent_locks_in_use: bool,
 }
 
 impl Coordinator {
@@ -43,7 +43,7 @@ impl Coordinator {
     /// acknowledged (`L3`).
     pub fn lease_until(&self, me: MemberId, term: &Term, config: &LocksConfig) -> Time {
         let none_gone = BTreeSet::new();
-        if term.decides(&none_gone, |v| v == me) {
+        if term.is_quorum(&none_gone, |v| v == me) {
             return Time::MAX;
         }
         let mut acks: Vec<(Time, MemberId)> =
@@ -54,7 +54,7 @@ impl Coordinator {
         for (sent, id) in acks {
             have.insert(id);
             let half = config.lacks(LockRule::Majority) && have.len() * 2 >= term.voters.len();
-            if half || term.decides(&none_gone, |v| have.contains(&v)) {
+            if half || term.is_quorum(&none_gone, |v| have.contains(&v)) {
                 return self.first_lease_until.max(sent + config.lease);
             }
         }
@@ -68,7 +68,7 @@ impl Coordinator {
     /// Whether a coordinator lease that expires at `until` is long enough for the coordinator to grant a lock
     /// to itself. The coordinator's own locks expire before its lease (`L7`), so a nearly expired lease must
     /// be renewed first.
-    pub fn covers_own_lock(context: &Context<'_>, until: Time) -> bool {
+    pub fn lease_covers_own_lock(context: &Context<'_>, until: Time) -> bool {
         context.now.saturating_add(context.config.margin) < until
     }
 
@@ -81,8 +81,8 @@ impl Coordinator {
         let until = self.lease_until(context.me, context.term, context.config);
         let waits = |s: &Session| s.requests.len() > s.held_count;
         let waits =
-            || self.sessions.get(&context.me).is_some_and(waits) && self.grantable.iter().any(is_mine);
-        context.now >= until || !Coordinator::covers_own_lock(context, until) && waits()
+            || self.sessions.get(&context.me).is_some_and(waits) && self.grantable_keys.iter().any(is_mine);
+        context.now >= until || !Coordinator::lease_covers_own_lock(context, until) && waits()
     }
 
     /// Handles a voter's ack of a lease renewal (RENEWED). `sent` and `steady` are echoed from the renewal,
@@ -102,12 +102,13 @@ impl Coordinator {
         progress.acked_sent_at = progress.acked_sent_at.max(sent.min(now));
         progress.ack_received_at = now;
         progress.voter_time = progress.voter_time.max(at);
-        progress.agrees |= !steady && self.change.as_ref().is_some_and(|change| sent >= change.since);
+        progress.agrees_to_change |=
+            !steady && self.change.as_ref().is_some_and(|change| sent >= change.since);
     }
 
     /// Sends lease renewals (RENEW) to the voters: periodically, and immediately if pending work needs their
     /// acks.
-    pub fn renew(&mut self, context: &mut Context<'_>) {
+    pub fn send_lease_renewals(&mut self, context: &mut Context<'_>) {
         let busy = self.is_busy();
         if !(self.lacks_lease(context) && busy && self.needs_lease()) {
             self.no_lease_since = None;
@@ -125,15 +126,15 @@ impl Coordinator {
         // After that, another coordinator may replace voters that still respond to this one (`L13`).
         let leased = self.lease_until(context.me, context.term, context.config).min(context.now);
         let mut holders = None;
-        let due = |s: &Progress| {
+        let due = |s: &VoterProgress| {
             let behind = knows && s.list_version < self.list_version;
-            let lacks = self.no_lease_since.is_some() || !steady && !s.agrees || behind;
+            let lacks = self.no_lease_since.is_some() || !steady && !s.agrees_to_change || behind;
             let answered = s.acked_sent_at >= s.renew_sent_at;
             let confirms = s.voter_time > 0 && !s.confirmed;
             let has_update =
-                s.sent_list_version < self.list_version && behind || s.sent_steady != steady || confirms;
+                s.sent_list_version < self.list_version && behind || s.sent_no_change != steady || confirms;
             let since = self.no_lease_since.is_some_and(|since| s.renew_sent_at < since);
-            let soon = busy || s.sent_busy;
+            let soon = busy || s.sent_locks_in_use;
             let every = if soon { context.config.renew } else { context.config.hold / 3 };
             let next = s.renew_sent_at + if lacks { context.config.retry } else { every };
             (context.now >= next || answered && has_update || since).then_some(behind)
@@ -146,11 +147,11 @@ impl Coordinator {
                 holders = self.holders(context.me);
             }
             let Some(progress) = self.progress.get_mut(&id) else { continue };
-            (progress.renew_sent_at, progress.sent_steady) = (context.now, steady);
+            (progress.renew_sent_at, progress.sent_no_change) = (context.now, steady);
             if knows {
                 progress.sent_list_version = self.list_version;
             }
-            progress.sent_busy = busy;
+            progress.sent_locks_in_use = busy;
             progress.confirmed = progress.voter_time > 0;
             let holders = holders.clone().filter(|_| behind);
             let heard = progress.voter_time.saturating_sub(progress.ack_received_at.saturating_sub(leased));

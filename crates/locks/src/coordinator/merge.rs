@@ -8,7 +8,7 @@ use crate::message::Body;
 use crate::types::*;
 
 /// If the older group's coordinator does not respond within this time, the merge is aborted.
-const ABSORB_TIMEOUT: Time = 3 * SECOND;
+const MERGE_REQUEST_TIMEOUT: Time = 3 * SECOND;
 
 /// State of a coordinator whose group of voters is merging into an older group, called the rival.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
@@ -40,7 +40,7 @@ impl Coordinator {
     }
 
     /// Starts merging this group into an older group (one with a smaller ID), whose current term is `rival`.
-    pub fn yield_to(&mut self, now: Time, rival: Term) {
+    pub fn begin_merge_into(&mut self, now: Time, rival: Term) {
         // First finish the pending merge of a younger group into this one. The older group will be
         // encountered again soon, and that merge can start then.
         if self.incoming_merge.is_some() {
@@ -62,9 +62,9 @@ impl Coordinator {
             && self.next_token > above
         {
             self.incoming_merge = None;
-            self.absorb(context, from, above);
+            self.raise_tokens_above(context, from, above);
         }
-        self.revoke_outdated(context);
+        self.revoke_outdated_locks(context);
         // Cancel the merge if all voters of the other group have exited, because that group cannot grant
         // locks any more.
         let all_voters_exited = |outgoing_merge: &OutgoingMerge| {
@@ -81,28 +81,29 @@ impl Coordinator {
     /// After a merge, revokes each held lock for which the other group had issued a larger fencing token. A
     /// database that saw the larger token would reject the holder's writes. The next grant has a token above
     /// all of the other group's.
-    fn revoke_outdated(&mut self, context: &mut Context<'_>) {
+    fn revoke_outdated_locks(&mut self, context: &mut Context<'_>) {
         if self.recovery.is_none() && self.outgoing_merge.is_none() {
             let foreign = self.foreign_tokens.take();
             if let Some(largest) = foreign.values().max().copied().filter(|token| *token >= self.next_token) {
                 // Raise this group's tokens now. The other group's coordinator normally requests that with
                 // ABSORB, but that group had no coordinator left.
-                self.absorb(context, context.me, largest);
+                self.raise_tokens_above(context, context.me, largest);
             }
             for (key, token) in foreign {
                 if let Some(holder) = self.holder(&key).filter(|h| h.token < token) {
-                    self.outdated.insert(key, (holder.member, holder.request));
+                    self.locks_to_revoke.insert(key, (holder.member, holder.request));
                 }
             }
         }
-        if self.outdated.is_empty() || context.now < self.revoked_at + 2 * context.config.retry {
+        if self.locks_to_revoke.is_empty() || context.now < self.revoked_at + 2 * context.config.retry {
             return;
         }
         self.revoked_at = context.now;
-        let mut outdated = std::mem::take(&mut self.outdated);
-        outdated.retain(|key, (member, request)| self.holder(key).is_some_and(|h| h.is(*member, *request)));
-        self.outdated = outdated;
-        for (member, request) in self.outdated.values() {
+        let mut locks_to_revoke = std::mem::take(&mut self.locks_to_revoke);
+        locks_to_revoke
+            .retain(|key, (member, request)| self.holder(key).is_some_and(|h| h.is(*member, *request)));
+        self.locks_to_revoke = locks_to_revoke;
+        for (member, request) in self.locks_to_revoke.values() {
             context.send(*member, Body::Ended { request: *request });
         }
     }
@@ -118,7 +119,7 @@ impl Coordinator {
         outgoing_merge.sent_at = context.now;
         if !outgoing_merge.absorbed {
             context.send(outgoing_merge.rival.coordinator, Body::Absorb { above });
-            if context.now >= outgoing_merge.since + ABSORB_TIMEOUT {
+            if context.now >= outgoing_merge.since + MERGE_REQUEST_TIMEOUT {
                 self.outgoing_merge = None;
             }
             return;
@@ -130,7 +131,7 @@ impl Coordinator {
 
     /// Handles a merging group's request (ABSORB) to issue only fencing tokens greater than `above`. Raises
     /// the next token, which may take a new term, and then confirms to `from`.
-    pub fn absorb(&mut self, context: &mut Context<'_>, from: MemberId, above: u64) {
+    pub fn raise_tokens_above(&mut self, context: &mut Context<'_>, from: MemberId, above: u64) {
         // This group is itself merging into an older group, and has already reported its highest token to
         // that group. Its tokens must not grow past the reported one.
         if self.outgoing_merge.is_some() || context.is_dissolving {

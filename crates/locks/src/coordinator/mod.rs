@@ -21,9 +21,9 @@ use crate::message::Body;
 use crate::peer::Peer;
 use crate::token_history::ForeignTokens;
 use crate::types::*;
-use change::Change;
+use change::VoterChange;
 use grant::Lock;
-use lease::Progress;
+use lease::VoterProgress;
 use merge::{IncomingMerge, OutgoingMerge};
 pub use recovery::Recovery;
 use session::{SESSION_CHECK_INTERVAL, Session};
@@ -79,7 +79,7 @@ pub struct Coordinator {
     /// When the coordinator lease that came with the election expires; 0 if the election gave no lease.
     pub first_lease_until: Time,
     /// The replication progress of each voter, including the proposed voters during a change of voters.
-    pub progress: BTreeMap<MemberId, Progress>,
+    pub progress: BTreeMap<MemberId, VoterProgress>,
     /// A voter has promised its vote to another candidate with a higher Paxos ballot, and rejects this
     /// coordinator's lease renewals.
     pub is_preempted: bool,
@@ -95,8 +95,9 @@ pub struct Coordinator {
     pub list_version: u64,
     pub locks: BTreeMap<LockKey, Lock>,
     /// The locks to check for a possible grant: they may be free, and members may be waiting for them.
-    pub grantable: BTreeSet<LockKey>,
-    /// When `grantable` was last scanned, with the lease expiry and the committed list version at that time.
+    pub grantable_keys: BTreeSet<LockKey>,
+    /// When `grantable_keys` was last scanned, with the lease expiry and the committed list version at that
+    /// time.
     last_scan: (Time, Time, u64),
     /// Keys whose holder has not confirmed its grant yet.
     unconfirmed: BTreeSet<LockKey>,
@@ -105,13 +106,13 @@ pub struct Coordinator {
     /// The next fencing token.
     pub next_token: u64,
     pub recovery: Option<Recovery>,
-    pub change: Option<Change>,
+    pub change: Option<VoterChange>,
     /// Earliest time to retry a change of voters that timed out. The retry comes earlier if all voters
     /// respond.
-    pub change_after: Time,
+    pub retry_voter_change_at: Time,
     /// When to next search for a better set of voters. With fewer than three voters, or a voter that is not
     /// alive, the search runs on every tick instead.
-    review_at: Time,
+    next_voter_review_at: Time,
     /// Members that did not respond when they were proposed as voters, and until when they are excluded.
     pub unresponsive: BTreeMap<MemberId, Time>,
     /// Set while this group merges into an older one. Nothing is granted meanwhile.
@@ -129,8 +130,8 @@ pub struct Coordinator {
     pub foreign_tokens: ForeignTokens,
     /// Locks to revoke, because a group that merged into this one had issued a larger fencing token for them
     /// (`L18`). The value is the holder and its request number.
-    pub outdated: BTreeMap<LockKey, (MemberId, u64)>,
-    /// When the revocations in `outdated` were last sent.
+    pub locks_to_revoke: BTreeMap<LockKey, (MemberId, u64)>,
+    /// When the revocations in `locks_to_revoke` were last sent.
     pub revoked_at: Time,
     /// When sessions were last checked for expiry. Set to 0 to force a check after a member exits.
     pub sessions_checked_at: Time,
@@ -146,34 +147,34 @@ impl Coordinator {
     ) -> Coordinator {
         let mut coordinator = Coordinator {
             recovery,
-            change_after: now,
+            retry_voter_change_at: now,
             own_locks_until,
             holders_max: HOLDERS_MAX,
             sessions_checked_at: now,
             ..Coordinator::default()
         };
-        coordinator.continue_in(now, term, first_lease_until);
+        coordinator.continue_in_term(now, term, first_lease_until);
         coordinator
     }
 
     /// Continues as coordinator in the next term, keeping the lock table. The list of lock holders is
     /// replicated again, because the new term may have other voters.
-    pub fn continue_in(&mut self, now: Time, term: &Term, first_lease_until: Time) {
+    pub fn continue_in_term(&mut self, now: Time, term: &Term, first_lease_until: Time) {
         self.first_lease_until = first_lease_until;
         let last_ack_at = |id: &MemberId| self.progress.get(id).map_or(now, |s| s.ack_received_at);
         let progress = term
             .voters
             .iter()
-            .map(|id| (*id, Progress { ack_received_at: last_ack_at(id), ..Progress::default() }));
+            .map(|id| (*id, VoterProgress { ack_received_at: last_ack_at(id), ..VoterProgress::default() }));
         self.progress = progress.collect();
         self.next_token = self.next_token.max(term.base);
         self.list_version += 1;
         for session in self.sessions.values_mut() {
-            session.listed_in = session.listed_in.map(|_| self.list_version);
+            session.listed_since_version = session.listed_since_version.map(|_| self.list_version);
         }
         self.is_preempted = false;
         self.change = None;
-        self.review_at = 0;
+        self.next_voter_review_at = 0;
     }
 
     /// Does the coordinator's pending work: advances the recovery after a failover, expires sessions, grants
@@ -188,7 +189,7 @@ impl Coordinator {
         self.grant_pending(context);
         self.resend_grants(context);
         self.send_acks(context);
-        self.renew(context);
+        self.send_lease_renewals(context);
     }
 
     pub fn is_busy(&self) -> bool {
@@ -202,7 +203,7 @@ impl Coordinator {
     pub fn deadline(&self, ticked_at: Time) -> Time {
         let waits = self.needs_lease()
             || !self.unconfirmed.is_empty()
-            || !self.outdated.is_empty()
+            || !self.locks_to_revoke.is_empty()
             || self.change.is_some();
         match () {
             () if waits || self.outgoing_merge.is_some() || self.no_lease_since.is_some() => {
@@ -215,6 +216,6 @@ impl Coordinator {
 
     /// Whether any pending grant, ack or recovery needs a valid coordinator lease to proceed.
     pub fn needs_lease(&self) -> bool {
-        !self.grantable.is_empty() || !self.pending_acks.is_empty() || self.recovery.is_some()
+        !self.grantable_keys.is_empty() || !self.pending_acks.is_empty() || self.recovery.is_some()
     }
 }

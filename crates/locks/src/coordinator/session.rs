@@ -25,7 +25,7 @@ pub struct Session {
     /// if the member was never granted a lock or sent a lease extension.
     pub(super) expires_at: Time,
     /// The first version of the holder list that includes this member; `None` if it is not listed.
-    pub listed_in: Option<u64>,
+    pub listed_since_version: Option<u64>,
     pub(super) requests: BTreeMap<u64, LockKey>,
     /// Checksum of the member's requests. The member sends its own checksum with each heartbeat (BEAT), and a
     /// mismatch triggers a full resync.
@@ -66,7 +66,7 @@ impl Coordinator {
                 let key = session.requests.get(&request).copied();
                 self.end_request(from, request);
                 context.send(from, Body::Ended { request });
-                if let Some(key) = key.filter(|key| self.grantable.contains(key)) {
+                if let Some(key) = key.filter(|key| self.grantable_keys.contains(key)) {
                     self.grant_next(context, key, None);
                 }
             }
@@ -138,7 +138,7 @@ impl Coordinator {
         let lock = self.locks.entry(key).or_default();
         if token == 0 {
             lock.queue.push_back((from, request));
-            self.grantable.insert(key);
+            self.grantable_keys.insert(key);
         } else {
             self.set_holder(key, Some(Holder { member: from, request, token, unconfirmed: None }));
         }
@@ -151,7 +151,7 @@ impl Coordinator {
                 return context.send(from, Body::Full { request });
             }
             self.locks.entry(key).or_default().queue.push_back((from, request));
-            self.grantable.insert(key);
+            self.grantable_keys.insert(key);
             self.grant_next(context, key, Some((from, request)));
         }
         let holder = self.locks.get_mut(&key).and_then(|l| l.holder.as_mut());
@@ -204,10 +204,10 @@ impl Coordinator {
         }
         if lock.holder.is_none() && lock.queue.is_empty() {
             self.locks.remove(&key);
-            self.grantable.remove(&key);
+            self.grantable_keys.remove(&key);
             self.unconfirmed.remove(&key);
         } else {
-            self.grantable.insert(key);
+            self.grantable_keys.insert(key);
         }
     }
 
@@ -244,7 +244,7 @@ impl Coordinator {
             self.end_request(id, request);
         }
         self.pending_acks.remove(&id);
-        if self.sessions.remove(&id).is_some_and(|s| s.listed_in.is_some()) {
+        if self.sessions.remove(&id).is_some_and(|s| s.listed_since_version.is_some()) {
             self.list_version += 1;
         }
     }
@@ -271,14 +271,16 @@ impl Coordinator {
                 self.pending_acks.remove(&id);
                 continue;
             };
-            let holds = (session.listed_in.is_some() || session.held_count > 0) && id != context.me;
+            let holds =
+                (session.listed_since_version.is_some() || session.held_count > 0) && id != context.me;
             if holds {
-                self.list_holder(id);
+                self.add_to_holder_list(id);
             }
             let Some(session) = self.sessions.get_mut(&id) else { continue };
             if holds
                 && !(has_lease
-                    && (is_list_unknown || session.listed_in.is_some_and(|list| list <= committed)))
+                    && (is_list_unknown
+                        || session.listed_since_version.is_some_and(|list| list <= committed)))
             {
                 continue;
             }
@@ -305,5 +307,5 @@ pub(super) fn session_ttl(config: &LocksConfig) -> Time {
 /// The contribution of one request to the checksum with which a member and the coordinator compare their
 /// lists of requests.
 pub(super) fn checksum_part(request: u64, holds: bool) -> u64 {
-    mix(request << 1 | u64::from(holds))
+    splitmix64(request << 1 | u64::from(holds))
 }

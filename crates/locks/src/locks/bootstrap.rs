@@ -16,7 +16,7 @@ use crate::message::{Body, LockMessage};
 use crate::peer::Peer;
 use crate::types::*;
 
-const ROUND_INTERVAL: Time = 150 * MS;
+const GROUP_QUERY_INTERVAL: Time = 150 * MS;
 /// How long a member waits for its seeds to respond before it bootstraps without them.
 const SEED_TIMEOUT: Time = SECOND;
 /// Before a member joins a new group, it asks its peers whether they know another group. It waits this long
@@ -27,14 +27,14 @@ const RESPONSE_TIMEOUT: Time = 5 * SECOND;
 const EXITED_PINGS_MAX: usize = 8;
 /// Interval at which a member attaches its group ID and term number to a heartbeat, so that peers discover
 /// newer terms.
-const PIGGYBACK_INTERVAL: Time = 2 * SECOND;
+const TERM_PIGGYBACK_INTERVAL: Time = 2 * SECOND;
 /// Number of peers to ask whether a group of voters exists, where asking all would be too costly. A member
 /// that wants to bootstrap a group asks this many first, and only then all members. A non-voter asks this
 /// many before it joins a new group.
-const SAMPLE_SIZE: usize = 8;
+const QUERIED_PEERS_MAX: usize = 8;
 /// If a lock request has waited this long for a group of voters to be bootstrapped, the delay is reported as
 /// a health problem.
-const STALLED_AFTER: Time = 10 * SECOND;
+const BOOTSTRAP_STALL_THRESHOLD: Time = 10 * SECOND;
 /// Maximum time that a new coordinator delays its grants for the wall clock to catch up with its first
 /// fencing token (`L11`). If the token is even further ahead of the clock, the coordinator does not wait at
 /// all.
@@ -48,17 +48,17 @@ const TOKEN_EPOCH_MS: u64 = 1_735_689_600_000;
 pub const AGREEMENT_TTL: Time = 600 * MS;
 
 /// Interval at which the coordinator pings the address of an exited member, so that a process that restarts
-/// there finds the group. The pings stop after [`EXITED_PING_TIMEOUT`].
+/// there finds the group. The pings stop after [`EXITED_PING_DURATION`].
 pub const EXITED_PING_INTERVAL: Time = 250 * MS;
 
-pub const EXITED_PING_TIMEOUT: Time = 60 * SECOND;
+pub const EXITED_PING_DURATION: Time = 60 * SECOND;
 
 /// After all known voters have exited, a member waits this long before it gives up on their group, in case a
 /// peer reports a newer term.
 pub const NEWER_TERM_TIMEOUT: Time = 2 * SECOND;
 
 /// Maximum entries in each of the lists of merged groups and of groups that this member has left.
-pub const GROUPS_MAX: usize = 8;
+pub const REMEMBERED_GROUPS_MAX: usize = 8;
 
 /// How far this member has got in joining the cluster, and what it knows about the processes at its seed
 /// addresses.
@@ -84,7 +84,7 @@ pub struct Joined {
 
 /// This member's agreement to let another member bootstrap the group.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
-pub struct Agreement {
+pub struct BootstrapAgreement {
     pub to: MemberId,
     /// When this member agreed.
     pub at: Time,
@@ -92,10 +92,10 @@ pub struct Agreement {
     pub requested_at: Time,
 }
 
-impl Agreement {
+impl BootstrapAgreement {
     /// Whether the agreement is still valid, so that this member must not agree to another member's
     /// bootstrap.
-    pub fn binds(&self, now: Time) -> bool {
+    pub fn is_binding(&self, now: Time) -> bool {
         now < self.at + with_drift_margin(AGREEMENT_TTL)
     }
 }
@@ -103,7 +103,7 @@ impl Agreement {
 /// The first term of a new group. This member adopts it once its peers have confirmed that they know no other
 /// group.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
-pub struct Offer {
+pub struct OfferedTerm {
     pub term: Term,
     /// When the peers were last queried.
     pub queried_at: Time,
@@ -123,7 +123,7 @@ pub struct Bootstrap {
     /// that it answered.
     pub agreements: BTreeMap<MemberId, Time>,
     /// Members that have reported having no group, since this member last adopted a term.
-    pub groupless: BTreeSet<MemberId>,
+    pub peers_without_group: BTreeSet<MemberId>,
     /// The last terms of groups that merged into another one, for members that missed the merge.
     pub merged_terms: Vec<Term>,
     /// The groups that this member has left, as pairs of group ID and last term number. Leaving discards the
@@ -135,8 +135,8 @@ pub struct Bootstrap {
     /// Send time of the last bootstrap request that this member withdrew. Agreements to that request or
     /// earlier ones are ignored.
     pub withdrawn_at: Time,
-    pub agreed: Option<Agreement>,
-    pub offered: Option<Offer>,
+    pub agreed: Option<BootstrapAgreement>,
+    pub offered: Option<OfferedTerm>,
     pub probation: Option<Probation>,
     /// When this voter first and last encountered another group (`L19`).
     pub rival_seen_at: Option<(Time, Time)>,
@@ -147,7 +147,7 @@ pub struct Bootstrap {
     pub first_term_at: Option<Time>,
     /// The voters that the group had when this member joined the cluster. If this member never hears of one
     /// of them, that voter must have exited before the join (`L17`).
-    pub early_voters: BTreeSet<MemberId>,
+    pub voters_at_join: BTreeSet<MemberId>,
     /// Lower bound for the first fencing token of a new group. Members report it from the votes in their
     /// storage directories, so that tokens keep increasing after a full restart (`L11`).
     pub token_floor: u64,
@@ -159,15 +159,16 @@ pub struct Bootstrap {
     /// Until this time, keep checking the seed addresses for running processes, because a job may be waiting
     /// for this member to discover its peers.
     pub seed_checks_until: Time,
-    /// When to stop pinging exited members: [`EXITED_PING_TIMEOUT`] after the latest exit.
+    /// When to stop pinging exited members: [`EXITED_PING_DURATION`] after the latest exit.
     pub ping_until: Time,
     pub term_queried_at: Time,
     /// When this member last saw a sign that its group works: a new term, or a valid coordinator lease.
-    pub operating_at: Time,
+    pub group_active_at: Time,
     /// When the operator's permission for a manual bootstrap expires.
     pub permitted_until: Time,
-    /// When this member first and last searched for a group. A gap of [`STALLED_AFTER`] starts a new search.
-    pub searched: Option<(Time, Time)>,
+    /// When this member first and last searched for a group. A gap of [`BOOTSTRAP_STALL_THRESHOLD`] starts a
+    /// new search.
+    pub group_search_times: Option<(Time, Time)>,
 }
 
 impl Bootstrap {
@@ -177,11 +178,11 @@ impl Bootstrap {
         self.agreed.as_ref().filter(|agreement| agreement.to == initiator).map(|agreement| agreement.at)
     }
 
-    /// Adds the voters of a term that a peer reported to `early_voters`. This applies only shortly after this
-    /// member's first term, because a term that arrives later may have begun after this member joined.
+    /// Adds the voters of a term that a peer reported to `voters_at_join`. This applies only shortly after
+    /// this member's first term, because a term that arrives later may have begun after this member joined.
     pub fn record_early_voters(&mut self, now: Time, term: &Term) {
         if now < *self.first_term_at.get_or_insert(now) + NEWER_TERM_TIMEOUT {
-            self.early_voters.extend(&term.merged_into.as_deref().unwrap_or(term).voters);
+            self.voters_at_join.extend(&term.merged_into.as_deref().unwrap_or(term).voters);
         }
     }
 
@@ -192,13 +193,13 @@ impl Bootstrap {
         self.preferred_initiator.take_if(|(first, _)| *first == from);
     }
 
-    pub fn finish(&mut self) {
+    pub fn clear_attempt(&mut self) {
         self.agreements.clear();
         self.agreed = None;
         self.offered = None;
         self.proposed_at = 0;
         self.rounds = 0;
-        self.searched = None;
+        self.group_search_times = None;
     }
 }
 
@@ -206,7 +207,7 @@ impl Locks {
     /// The message to piggyback on a heartbeat, if one is due: the term that this member knows.
     pub fn heartbeat_piggyback(&mut self, now: Time) -> Option<LockMessage> {
         let term = self.term.as_ref().filter(|_| now >= self.bootstrap.next_piggyback_at)?;
-        self.bootstrap.next_piggyback_at = now + PIGGYBACK_INTERVAL;
+        self.bootstrap.next_piggyback_at = now + TERM_PIGGYBACK_INTERVAL;
         Some(LockMessage { group: term.group, term: term.number, body: Body::Known })
     }
 
@@ -226,7 +227,7 @@ impl Locks {
                 let mine = mine.clone();
                 self.send(from, Body::Term(mine));
             }
-            _ if self.now < self.bootstrap.term_queried_at + ROUND_INTERVAL => {}
+            _ if self.now < self.bootstrap.term_queried_at + GROUP_QUERY_INTERVAL => {}
             _ => {
                 self.bootstrap.term_queried_at = self.now;
                 self.send(from, Body::Ask { urgent: false, bootstrap_at: None });
@@ -241,7 +242,7 @@ impl Locks {
             Some(peer) => peer.presence == Presence::Exited && self.now >= peer.since + NEWER_TERM_TIMEOUT,
             None if *id == self.id => !self.is_voter_in(term),
             None => {
-                self.bootstrap.joined.ready && self.now >= self.bootstrap.operating_at + NEWER_TERM_TIMEOUT
+                self.bootstrap.joined.ready && self.now >= self.bootstrap.group_active_at + NEWER_TERM_TIMEOUT
             }
         })
     }
@@ -250,12 +251,12 @@ impl Locks {
     ///
     /// This is stricter than `all_voters_exited` about unknown voters. One that was elected after this member
     /// joined may be running behind a partition, so only an operator can declare it exited.
-    pub(super) fn is_abandoned(&self) -> bool {
+    pub(super) fn is_group_abandoned(&self) -> bool {
         let Some(term) = self.term.as_ref().filter(|term| self.all_voters_exited(term)) else { return false };
         let is_accounted_for = |id: &MemberId| {
-            *id == self.id || self.peers.contains_key(id) || self.bootstrap.early_voters.contains(id)
+            *id == self.id || self.peers.contains_key(id) || self.bootstrap.voters_at_join.contains(id)
         };
-        let is_presumed = |after: Time| self.now >= self.bootstrap.operating_at.saturating_add(after);
+        let is_presumed = |after: Time| self.now >= self.bootstrap.group_active_at.saturating_add(after);
         term.voters.iter().all(is_accounted_for)
             || self.config.presume_dead_after.is_some_and(is_presumed)
             || self.is_removed_by_operator(term)
@@ -270,7 +271,7 @@ impl Locks {
     }
 
     fn lacks_group(&self) -> bool {
-        self.term.is_none() || self.is_abandoned()
+        self.term.is_none() || self.is_group_abandoned()
     }
 
     /// Permits one bootstrap before `until`, for a cluster that is configured for manual bootstrap.
@@ -284,10 +285,13 @@ impl Locks {
     }
 
     /// Whether lock requests are stuck for lack of a group of voters. Either they have waited for
-    /// [`STALLED_AFTER`], or a new group has too few live members to start granting.
+    /// [`BOOTSTRAP_STALL_THRESHOLD`], or a new group has too few live members to start granting.
     pub fn is_bootstrap_stalled(&self) -> bool {
-        let is_stalled = |(first, last)| last >= first + STALLED_AFTER && self.now < last + STALLED_AFTER;
-        self.bootstrap.searched.is_some_and(is_stalled) || self.client.is_waiting() && self.lacks_majority()
+        let is_stalled = |(first, last)| {
+            last >= first + BOOTSTRAP_STALL_THRESHOLD && self.now < last + BOOTSTRAP_STALL_THRESHOLD
+        };
+        self.bootstrap.group_search_times.is_some_and(is_stalled)
+            || self.client.is_waiting() && self.lacks_majority()
     }
 
     /// Whether this member is the coordinator and has finished collecting the locks that earlier coordinators
@@ -299,18 +303,18 @@ impl Locks {
     /// Returns a first fencing token that exceeds all earlier tokens, even if `last` was followed by terms
     /// that this member never saw (`L11`).
     pub(super) fn safe_token_after(&self, last: &Term) -> u64 {
-        (last.base + TOKENS_SKIPPED).max(self.first_token())
+        (last.base + TOKENS_SKIPPED_ON_REVIVAL).max(self.token_from_wall_clock())
     }
 
     /// Time until a token derived from the wall clock would reach `token`. From then on, a new group starts
     /// with larger fencing tokens even if no member remembers the current group (`L11`). Returns 0 if `token`
     /// is so far ahead that the clock must have been set back.
     pub(super) fn time_until_token(&self, token: u64) -> Time {
-        let ahead = (token.saturating_sub(self.first_token()) * MS) >> 12;
+        let ahead = (token.saturating_sub(self.token_from_wall_clock()) * MS) >> 12;
         if ahead <= TOKEN_DELAY_MAX { ahead } else { 0 }
     }
 
-    fn first_token(&self) -> u64 {
+    fn token_from_wall_clock(&self) -> u64 {
         (self.wall_ms.saturating_sub(TOKEN_EPOCH_MS) << 12).max(1)
     }
 
@@ -326,15 +330,15 @@ impl Locks {
             // Send the term to a member that has no group even if all its voters have exited, because locks
             // granted in that term may still be held.
             let is_older = term.number > number && (term.group == group || group == 0);
-            is_older || !self.is_abandoned() || bootstrap_at.is_none()
+            is_older || !self.is_group_abandoned() || bootstrap_at.is_none()
         };
         if let Some(term) = self.term.clone().filter(is_behind) {
             if urgent && self.is_voter() && self.coordinator.is_none() {
-                self.vote.wanted_until = self.now + 2 * SECOND;
+                self.vote.coordinator_needed_until = self.now + 2 * SECOND;
             }
             return self.send(from, Body::Term(term));
         }
-        let bound = self.bootstrap.agreed.as_ref().is_some_and(|a| a.to != from && a.binds(self.now));
+        let bound = self.bootstrap.agreed.as_ref().is_some_and(|a| a.to != from && a.is_binding(self.now));
         let has_priority = self.bootstrap.joined.ready
             && self.client.is_waiting()
             && self.id < from
@@ -352,8 +356,8 @@ impl Locks {
         }
         let agrees = bootstrap_at.filter(|_| !bound && !has_priority && is_first);
         if let Some(asked) = agrees {
-            self.bootstrap.agreed = Some(Agreement { to: from, at: self.now, requested_at: asked });
-            self.withdraw();
+            self.bootstrap.agreed = Some(BootstrapAgreement { to: from, at: self.now, requested_at: asked });
+            self.withdraw_bootstrap();
             let above = self.saved_votes.token_bound();
             if above > 0 {
                 self.send(from, Body::Absorb { above });
@@ -363,7 +367,7 @@ impl Locks {
     }
 
     /// Cancels this member's bootstrap, and releases the members that agreed to it.
-    fn withdraw(&mut self) {
+    fn withdraw_bootstrap(&mut self) {
         self.bootstrap.agreements.clear();
         let asked = std::mem::take(&mut self.bootstrap.proposed_at);
         if asked > 0 {
@@ -374,7 +378,7 @@ impl Locks {
 
     pub(super) fn handle_nothing(&mut self, from: MemberId, agrees: Option<Time>) {
         if self.peers.contains_key(&from) {
-            self.bootstrap.groupless.insert(from);
+            self.bootstrap.peers_without_group.insert(from);
         }
         if let Some(at) = agrees
             && at > self.bootstrap.withdrawn_at
@@ -387,21 +391,21 @@ impl Locks {
     /// The live peers that have not yet reported whether they know a group other than the offered one. The
     /// timeout counts query rounds as well as time, because time also passes while this process is paused and
     /// cannot read responses.
-    fn unanswered(&self, offer: &Offer) -> Vec<MemberId> {
+    fn peers_yet_to_answer(&self, offer: &OfferedTerm) -> Vec<MemberId> {
         let voters = &offer.term.voters;
         let is_other =
             |(id, peer): &(&MemberId, &Peer)| peer.presence == Presence::Alive && !voters.contains(id);
         let mut others: Vec<_> = self.peers.iter().filter(is_other).collect();
-        if !voters.contains(&self.id) && others.len() > SAMPLE_SIZE {
+        if !voters.contains(&self.id) && others.len() > QUERIED_PEERS_MAX {
             // If every member queried every other, the traffic would be quadratic. Query only the most
             // recently discovered peers, which the bootstrapping member is most likely to have missed.
-            others.select_nth_unstable_by_key(SAMPLE_SIZE, |(id, peer)| (Reverse(peer.since), **id));
-            others.truncate(SAMPLE_SIZE);
+            others.select_nth_unstable_by_key(QUERIED_PEERS_MAX, |(id, peer)| (Reverse(peer.since), **id));
+            others.truncate(QUERIED_PEERS_MAX);
         }
         let is_awaited = |(id, peer): &(&MemberId, &Peer)| {
-            let has_time =
-                offer.rounds < RESPONSE_TIMEOUT / ROUND_INTERVAL || self.now < peer.since + RESPONSE_TIMEOUT;
-            has_time && !self.bootstrap.groupless.contains(id)
+            let has_time = offer.rounds < RESPONSE_TIMEOUT / GROUP_QUERY_INTERVAL
+                || self.now < peer.since + RESPONSE_TIMEOUT;
+            has_time && !self.bootstrap.peers_without_group.contains(id)
         };
         others.into_iter().filter(is_awaited).map(|(id, _)| *id).collect()
     }
@@ -410,8 +414,8 @@ impl Locks {
     /// The peers may know an existing group that the bootstrapping member cannot see.
     pub(super) fn should_defer_term(&mut self, from: MemberId, term: &Term) -> bool {
         // If all voters of the reported group have exited, the sender effectively has no group.
-        if self.bootstrap.offered.is_some() && self.is_abandoned() && self.all_voters_exited(term) {
-            self.bootstrap.groupless.insert(from);
+        if self.bootstrap.offered.is_some() && self.is_group_abandoned() && self.all_voters_exited(term) {
+            self.bootstrap.peers_without_group.insert(from);
             return false;
         }
         let has_agreed =
@@ -420,10 +424,10 @@ impl Locks {
         if !begins || self.config.lacks(LockRule::Newcomers) {
             return false;
         }
-        self.bootstrap.groupless.insert(from);
+        self.bootstrap.peers_without_group.insert(from);
         let known = self.bootstrap.offered.take().filter(|offer| offer.term.group == term.group);
-        let offer = known.unwrap_or_else(|| Offer { term: term.clone(), queried_at: 0, rounds: 0 });
-        self.bootstrap.offered = Some(offer).filter(|offer| !self.unanswered(offer).is_empty());
+        let offer = known.unwrap_or_else(|| OfferedTerm { term: term.clone(), queried_at: 0, rounds: 0 });
+        self.bootstrap.offered = Some(offer).filter(|offer| !self.peers_yet_to_answer(offer).is_empty());
         self.bootstrap.offered.is_some()
     }
 
@@ -431,13 +435,13 @@ impl Locks {
     /// once all have responded.
     fn tick_offer(&mut self) {
         let Some(offer) = &self.bootstrap.offered else { return };
-        let unanswered = self.unanswered(offer);
+        let unanswered = self.peers_yet_to_answer(offer);
         if unanswered.is_empty() {
             let term = offer.term.clone();
             self.learn_term(term.coordinator, term.group, term, None);
             self.bootstrap.offered = None;
         } else if let Some(offer) =
-            self.bootstrap.offered.as_mut().filter(|o| self.now >= o.queried_at + ROUND_INTERVAL)
+            self.bootstrap.offered.as_mut().filter(|o| self.now >= o.queried_at + GROUP_QUERY_INTERVAL)
         {
             (offer.queried_at, offer.rounds) = (self.now, offer.rounds + 1);
             self.send_all(unanswered, &Body::Ask { urgent: false, bootstrap_at: None });
@@ -469,7 +473,7 @@ impl Locks {
     ///
     /// Once each of those addresses is known to be vacant or to have a member, only those members can hold an
     /// earlier group's locks. The coordinator then waits for their reports instead of a full session lease.
-    fn narrow_recovery(&mut self) {
+    fn shorten_recovery(&mut self) {
         let joined = &self.bootstrap.joined;
         let Some(coordinator) = &mut self.coordinator else { return };
         if let Some(recovery) = &mut coordinator.recovery
@@ -485,14 +489,17 @@ impl Locks {
     }
 
     pub(super) fn tick_bootstrap(&mut self) {
-        self.narrow_recovery();
-        self.ping_exited();
+        self.shorten_recovery();
+        self.ping_exited_members();
         self.tick_offer();
         if !self.client.is_waiting() || !self.lacks_group() || self.bootstrap.offered.is_some() {
             return;
         }
-        let ongoing = self.bootstrap.searched.filter(|(_, last)| self.now < *last + STALLED_AFTER);
-        self.bootstrap.searched = Some((ongoing.map_or(self.now, |(first, _)| first), self.now));
+        let ongoing = self
+            .bootstrap
+            .group_search_times
+            .filter(|(_, last)| self.now < *last + BOOTSTRAP_STALL_THRESHOLD);
+        self.bootstrap.group_search_times = Some((ongoing.map_or(self.now, |(first, _)| first), self.now));
         if self.awaits_operator() {
             // This member may not bootstrap, and need not ask for a group either: a new group announces
             // itself, and heartbeats carry its term.
@@ -500,7 +507,7 @@ impl Locks {
             return;
         }
         let live = self.live_peers();
-        let bound = self.bootstrap.agreed.as_ref().is_some_and(|agreement| agreement.binds(self.now));
+        let bound = self.bootstrap.agreed.as_ref().is_some_and(|agreement| agreement.is_binding(self.now));
         let first =
             self.bootstrap.preferred_initiator.filter(|(first, until)| *first < self.id && self.now < *until);
         // Before bootstrapping, allow time to discover the other members. Members that start together may
@@ -514,18 +521,18 @@ impl Locks {
         if may_bootstrap {
             self.bootstrap.agreements.retain(|_, at| self.now < *at + AGREEMENT_TTL);
             let agree = |id: &MemberId| self.bootstrap.agreements.contains_key(id);
-            if live.iter().all(agree) && self.is_majority(&live, &self.bootstrap.groupless) {
+            if live.iter().all(agree) && self.is_majority(&live, &self.bootstrap.peers_without_group) {
                 return self.create_group(live);
             }
         }
-        if self.now >= self.bootstrap.queried_at + ROUND_INTERVAL || self.bootstrap.queried_at == 0 {
+        if self.now >= self.bootstrap.queried_at + GROUP_QUERY_INTERVAL || self.bootstrap.queried_at == 0 {
             self.bootstrap.queried_at = self.now;
             self.bootstrap.rounds += 1;
             if let Some((first, _)) = first {
                 return self.send(first, Body::Ask { urgent: false, bootstrap_at: None });
             }
-            if self.bootstrap.rounds == 1 && live.len() > SAMPLE_SIZE {
-                let asked = (0..SAMPLE_SIZE).filter_map(|_| self.random_live_peer()).collect();
+            if self.bootstrap.rounds == 1 && live.len() > QUERIED_PEERS_MAX {
+                let asked = (0..QUERIED_PEERS_MAX).filter_map(|_| self.random_live_peer()).collect();
                 return self.send_all(asked, &Body::Ask { urgent: false, bootstrap_at: None });
             }
             let bootstrap_at = may_bootstrap.then_some(self.now);
@@ -539,16 +546,16 @@ impl Locks {
     /// including unknown processes at seed addresses.
     ///
     /// Exactly half is enough if that half includes the smallest member ID, and all other members are dead
-    /// and had reported knowing no group (`groupless`). A dead member without that report may have a group
-    /// already.
-    pub(super) fn is_majority(&self, here: &[MemberId], groupless: &BTreeSet<MemberId>) -> bool {
+    /// and had reported knowing no group (`peers_without_group`). A dead member without that report may have
+    /// a group already.
+    pub(super) fn is_majority(&self, here: &[MemberId], peers_without_group: &BTreeSet<MemberId>) -> bool {
         let known = self.peers.iter().filter(|(_, p)| p.presence != Presence::Exited).map(|(id, _)| *id);
         let unknown_seeds = self.bootstrap.unknown_seeds;
         let (all, count) = (known.clone().count() + 1 + unknown_seeds, here.len() + 1);
         if count * 2 != all {
             return count * 2 > all;
         }
-        let is_groupless = |id| here.contains(&id) || !self.is_alive(id) && groupless.contains(&id);
+        let is_groupless = |id| here.contains(&id) || !self.is_alive(id) && peers_without_group.contains(&id);
         let may_break_tie = unknown_seeds == 0 && known.clone().all(is_groupless);
         may_break_tie && known.min().is_none_or(|id| self.id < id || here.contains(&id))
     }
@@ -559,7 +566,8 @@ impl Locks {
         // may itself have been unreachable and exited only just now, so the wait for its leases starts now.
         let none_dead = self.peers.values().all(|p| p.presence != Presence::Dead);
         let bootstrapped_at = (self.term.is_none() && none_dead).then_some(self.now);
-        let base = self.term.as_ref().map_or(self.first_token(), |last| self.safe_token_after(last));
+        let base =
+            self.term.as_ref().map_or(self.token_from_wall_clock(), |last| self.safe_token_after(last));
         let base = base.max(self.bootstrap.token_floor).max(self.saved_votes.token_bound());
         let (holders, until) = match bootstrapped_at {
             Some(now) if self.bootstrap.joined.sees_all => (Some(Vec::new()), now),
@@ -579,18 +587,18 @@ impl Locks {
         {
             recovery.bootstrapped_at = bootstrapped_at;
         }
-        self.announce();
+        self.announce_term();
     }
 
     /// Pings the addresses of recently exited members, most recent first, if this member is the coordinator.
     /// A process that restarts there without a live seed then finds the cluster instead of bootstrapping a
     /// second group.
-    fn ping_exited(&mut self) {
+    fn ping_exited_members(&mut self) {
         let pings = self.coordinator.is_some() && self.now < self.bootstrap.ping_until;
         if pings && self.now >= self.bootstrap.pinged_at + EXITED_PING_INTERVAL {
             self.bootstrap.pinged_at = self.now;
             let is_recent =
-                |p: &Peer| p.presence != Presence::Alive && self.now < p.since + EXITED_PING_TIMEOUT;
+                |p: &Peer| p.presence != Presence::Alive && self.now < p.since + EXITED_PING_DURATION;
             let exited =
                 self.peers.iter().filter(|(_, p)| is_recent(p)).map(|(id, p)| (Reverse(p.since), *id));
             let mut exited: Vec<_> = exited.collect();
@@ -603,8 +611,8 @@ impl Locks {
         let searches = self.client.is_waiting() && self.lacks_group();
         let pings = self.coordinator.is_some() && self.now < self.bootstrap.ping_until;
         match &self.bootstrap.offered {
-            Some(offer) => offer.queried_at + ROUND_INTERVAL,
-            None if searches => self.bootstrap.queried_at + ROUND_INTERVAL,
+            Some(offer) => offer.queried_at + GROUP_QUERY_INTERVAL,
+            None if searches => self.bootstrap.queried_at + GROUP_QUERY_INTERVAL,
             None if pings => self.bootstrap.pinged_at + EXITED_PING_INTERVAL,
             None => Time::MAX,
         }

@@ -64,7 +64,7 @@ impl Locks {
             && (!self.is_alive(term.coordinator)
                 || term.coordinator == self.id
                 || self.vote.busy
-                || self.now < self.vote.wanted_until)
+                || self.now < self.vote.coordinator_needed_until)
     }
 
     pub(super) fn tick_election(&mut self) {
@@ -118,7 +118,7 @@ impl Locks {
             self.peers.get(v).is_some_and(|p| p.presence == Presence::Exited && p.is_excludable)
         };
         let lost: BTreeSet<MemberId> = term.voters.iter().copied().filter(lost).collect();
-        if term.decides(&BTreeSet::new(), |v| !lost.contains(&v)) { BTreeSet::new() } else { lost }
+        if term.is_quorum(&BTreeSet::new(), |v| !lost.contains(&v)) { BTreeSet::new() } else { lost }
     }
 
     fn send_prepare(&mut self) {
@@ -152,9 +152,11 @@ impl Locks {
         let (Some(campaign), Some(term)) = (&self.campaign, &self.term) else { return };
         let has_promised = |v: MemberId| campaign.promises.contains_key(&v);
         let half = self.config.lacks(LockRule::Majority) && campaign.promises.len() * 2 >= term.voters.len();
-        let heirs_know =
-            campaign.heirs.iter().all(|id| has_promised(*id) || self.had_no_successors(*id, term));
-        if !(heirs_know && term.decides(&campaign.gone, has_promised) || half) {
+        let heirs_know = campaign
+            .heirs
+            .iter()
+            .all(|id| has_promised(*id) || self.exited_without_electing_voters(*id, term));
+        if !(heirs_know && term.is_quorum(&campaign.gone, has_promised) || half) {
             return;
         }
         if ballot.0 == 0 {
@@ -194,10 +196,11 @@ impl Locks {
                 next
             }
         };
-        if revived && next.number < term.number + TERMS_SKIPPED {
+        if revived && next.number < term.number + TERMS_SKIPPED_ON_REVIVAL {
             // Skip far ahead in term numbers and fencing tokens. The old coordinator may have started later
             // terms with fewer voters, and exited before this voter learned of them.
-            next.number += TERMS_SKIPPED + self.rng.below(TERMS_SKIPPED as usize / 2) as u64;
+            next.number +=
+                TERMS_SKIPPED_ON_REVIVAL + self.rng.below(TERMS_SKIPPED_ON_REVIVAL as usize / 2) as u64;
             next.base = saved()
                 .map(|(_, other)| self.safe_token_after(other))
                 .fold(self.safe_token_after(&next), u64::max);
@@ -280,7 +283,7 @@ impl Locks {
         }
         proposal.accepted.insert(from);
         let half = self.config.lacks(LockRule::Majority) && proposal.accepted.len() * 2 >= term.voters.len();
-        if !term.decides(&proposal.gone, |v| proposal.accepted.contains(&v)) && !half {
+        if !term.is_quorum(&proposal.gone, |v| proposal.accepted.contains(&v)) && !half {
             return;
         }
         // If the proposal excludes exited voters, every remaining voter must accept it. Any of them may later
@@ -304,7 +307,7 @@ impl Locks {
         let listed =
             start.holders.clone().filter(|_| next.coordinator != self.id && next.merged_into.is_none());
         self.adopt_term(next, start);
-        self.announce();
+        self.announce_term();
         if let (Some(holders), Some(term)) = (listed, self.term.clone()) {
             // The decided term names another candidate as coordinator. That candidate did not see the voters'
             // promises, so send it the list of lock holders.

@@ -10,7 +10,7 @@ use hearsay_base::MemberId;
 
 use super::Locks;
 use crate::message::Body;
-use crate::requests::{Request, Requests, State};
+use crate::requests::{Request, RequestState, RequestTable};
 use crate::token_history::TokenHistory;
 use crate::types::*;
 
@@ -18,9 +18,9 @@ use crate::types::*;
 const COORDINATOR_SILENCE_TIMEOUT: Time = 400 * MS;
 /// Maximum number of members to notify that the coordinator is not responding: the voters and one random
 /// peer.
-const SILENCE_REPORTS_MAX: usize = VOTERS_MAX + 1;
+const SILENCE_REPORT_RECIPIENTS_MAX: usize = VOTERS_MAX + 1;
 /// How many times per `blocked_max` the event loop must call [`Locks::report_event_loop`].
-const EVENT_LOOP_REPORTS: Time = 8;
+const EVENT_LOOP_REPORTS_PER_TIMEOUT: Time = 8;
 /// A try-lock (a request with a timeout of zero) fails after this time if no coordinator has responded.
 const TRY_LOCK_TIMEOUT: Time = 5 * SECOND;
 
@@ -28,7 +28,7 @@ const TRY_LOCK_TIMEOUT: Time = 5 * SECOND;
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Client {
     pub next: u64,
-    pub requests: Requests,
+    pub requests: RequestTable,
     /// When this member's session lease, and with it all its locks, expires unless the coordinator extends
     /// it.
     pub held_until: Time,
@@ -39,7 +39,7 @@ pub struct Client {
     pub needs_sync: bool,
     pub synced_at: Time,
     /// Number of the first request that was made after the full list of requests (SYNC) was last sent.
-    pub synced_next: u64,
+    pub first_request_after_sync: u64,
     /// When the full list of requests (SYNC) was last sent; 0 if that list is outdated and must be sent again
     /// immediately.
     pub sync_sent_at: Time,
@@ -75,7 +75,7 @@ impl Client {
         self.requests.all.is_empty()
     }
 
-    pub fn holds(&self) -> bool {
+    pub fn holds_any_lock(&self) -> bool {
         !self.requests.held.is_empty()
     }
 
@@ -117,10 +117,10 @@ impl Locks {
         }
         let is_try_lock = timeout == 0;
         let until = self.now.saturating_add(if is_try_lock { TRY_LOCK_TIMEOUT } else { timeout });
-        let state = State::Waiting { queued: false };
+        let state = RequestState::Waiting { queued: false };
         let request = Request { key, state, until, is_try_lock, holder: None, resend_at: 0, tries: 0 };
         self.client.requests.put(id, request);
-        self.process();
+        self.run_until_idle();
         Some(id)
     }
 
@@ -128,7 +128,7 @@ impl Locks {
     pub fn release(&mut self, now: Time, request: u64) {
         self.begin_input(now);
         self.finish_request(request);
-        self.process();
+        self.run_until_idle();
     }
 
     /// Reports that the application's event loop is running (`L21`). Returns the time until the next report
@@ -136,19 +136,22 @@ impl Locks {
     pub fn report_event_loop(&mut self, now: Time) -> Time {
         self.begin_input(now);
         self.client.event_loop_seen_at = self.now;
-        self.config.blocked_max / EVENT_LOOP_REPORTS
+        self.config.blocked_max / EVENT_LOOP_REPORTS_PER_TIMEOUT
     }
 
     /// The time at which this member gives up its locks unless its event loop reports again. This is
     /// `blocked_max` plus one report interval after the last report, because the loop may have run for that
     /// interval before it blocked.
     fn event_loop_deadline(&self) -> Time {
-        let longest = self.config.blocked_max.saturating_add(self.config.blocked_max / EVENT_LOOP_REPORTS);
+        let longest =
+            self.config.blocked_max.saturating_add(self.config.blocked_max / EVENT_LOOP_REPORTS_PER_TIMEOUT);
         self.client.event_loop_seen_at.saturating_add(longest)
     }
 
     fn finish_request(&mut self, request: u64) {
-        self.client.requests.edit(request, |r| (r.state, r.resend_at, r.tries) = (State::Finished, 0, 0));
+        self.client
+            .requests
+            .edit(request, |r| (r.state, r.resend_at, r.tries) = (RequestState::Finished, 0, 0));
     }
 
     /// Whether the request still holds its lock. Checks the lease against `now`, so the result is correct
@@ -172,7 +175,7 @@ impl Locks {
     /// Drops all locks of this member if its session has expired or its event loop is blocked.
     pub(super) fn expire_own_locks(&mut self) {
         let blocked = self.now >= self.event_loop_deadline();
-        if self.client.holds() && (blocked || self.now >= self.held_until()) {
+        if self.client.holds_any_lock() && (blocked || self.now >= self.held_until()) {
             self.lose_own_locks();
         }
     }
@@ -180,7 +183,7 @@ impl Locks {
     /// Returns when the locks that the previous coordinator granted to this member expire, or 0 if it holds
     /// none. Called when this member becomes coordinator.
     pub(super) fn inherited_locks_until(&mut self) -> Time {
-        if !self.client.holds() {
+        if !self.client.holds_any_lock() {
             self.client.held_until = 0;
         }
         self.client.held_until
@@ -193,7 +196,11 @@ impl Locks {
         // from other groups cannot conflict, so they are omitted.
         let least = self.term.as_ref().filter(|t| t.number == 1).map_or(0, |t| t.base);
         let capacity = REQUESTS_MAX.saturating_sub(self.client.requests.all.len());
-        self.client.token_history.above(least).take(if self.client.must_send_history { capacity } else { 0 })
+        self.client.token_history.entries_from_token(least).take(if self.client.must_send_history {
+            capacity
+        } else {
+            0
+        })
     }
 
     pub(super) fn lose_own_locks(&mut self) {
@@ -239,11 +246,11 @@ impl Locks {
             && until <= self.now
         {
             let request = self.client.requests.all.get(&id);
-            let queued = request.is_some_and(|r| r.state == State::Waiting { queued: true });
+            let queued = request.is_some_and(|r| r.state == RequestState::Waiting { queued: true });
             let holder = request.and_then(|r| r.holder);
             let answers = queued && self.client.unanswered_since.is_none() && self.term.is_some();
             let is_held = answers && (holder.is_some() || self.can_grant());
-            self.refuse(id, if is_held { Refusal::Held(holder) } else { Refusal::NoQuorum });
+            self.refuse_request(id, if is_held { Refusal::Held(holder) } else { Refusal::NoQuorum });
         }
         let Some(coordinator) = self.term.as_ref().map(|t| t.coordinator) else { return };
         if self.client.needs_sync {
@@ -251,8 +258,8 @@ impl Locks {
                 self.send_sync(coordinator);
             }
         } else {
-            self.send_unacked(coordinator);
-            if !self.client.is_empty() && self.coordinator.is_none() && self.now >= self.next_beat() {
+            self.send_unacked_requests(coordinator);
+            if !self.client.is_empty() && self.coordinator.is_none() && self.now >= self.next_heartbeat_at() {
                 self.send_beat(coordinator);
             }
         }
@@ -265,8 +272,8 @@ impl Locks {
 
     /// Whether the coordinator can grant locks, as far as this member knows.
     fn can_grant(&self) -> bool {
-        let decides = |term: &Term| term.decides(&BTreeSet::new(), |id| self.is_alive(id));
-        if self.lacks_majority() || self.rival().is_some() {
+        let decides = |term: &Term| term.is_quorum(&BTreeSet::new(), |id| self.is_alive(id));
+        if self.lacks_majority() || self.active_rival_term().is_some() {
             false
         } else if self.coordinator.is_some() {
             self.now < self.lease_until()
@@ -275,14 +282,14 @@ impl Locks {
         }
     }
 
-    fn refuse(&mut self, request: u64, why: Refusal) {
+    fn refuse_request(&mut self, request: u64, why: Refusal) {
         self.finish_request(request);
         self.events.push_back(LockEvent::Refused { request, why });
     }
 
-    fn next_beat(&self) -> Time {
+    fn next_heartbeat_at(&self) -> Time {
         let client = &self.client;
-        let every = if client.holds() { self.config.beat } else { self.config.poll };
+        let every = if client.holds_any_lock() { self.config.beat } else { self.config.poll };
         let every = if client.is_beat_pending { self.retry_interval() } else { every };
         // Each grant extends the session lease, so a member that takes one lock after another could skip
         // heartbeats forever. It must still send one now and then, because a heartbeat carries the checksum
@@ -301,10 +308,10 @@ impl Locks {
         let mut targets = self.term.as_ref().map_or(Vec::new(), |t| t.voters.clone());
         targets.extend(self.random_live_peer());
         targets.retain(|id| *id != self.id && *id != coordinator);
-        targets.truncate(SILENCE_REPORTS_MAX);
+        targets.truncate(SILENCE_REPORT_RECIPIENTS_MAX);
         self.send_all(targets, &Body::Ask { urgent: true, bootstrap_at: None });
         if self.is_voter() {
-            self.vote.wanted_until = self.now + 2 * SECOND;
+            self.vote.coordinator_needed_until = self.now + 2 * SECOND;
         }
     }
 
@@ -312,7 +319,7 @@ impl Locks {
     fn send_sync(&mut self, coordinator: MemberId) {
         self.client.requests.drop_finished();
         let live = |(id, r): (&u64, &Request)| {
-            let token = if let State::Held { token } = r.state { token } else { 0 };
+            let token = if let RequestState::Held { token } = r.state { token } else { 0 };
             SyncEntry { request: *id, key: r.key, token }
         };
         let live = self.client.requests.all.iter().map(live).chain(self.unsent_history()).collect();
@@ -321,13 +328,13 @@ impl Locks {
         self.client.sync_sent_at = self.now;
         self.client.checksum_sent_at = self.now;
         self.client.unanswered_since.get_or_insert(self.now);
-        self.client.synced_next = self.client.next;
+        self.client.first_request_after_sync = self.client.next;
         self.send(coordinator, Body::Sync { at, next: self.client.next, live });
     }
 
     /// Sends each lock request (LOCK) and release (DONE) that the coordinator has not acknowledged, retrying
     /// with exponential backoff.
-    fn send_unacked(&mut self, coordinator: MemberId) {
+    fn send_unacked_requests(&mut self, coordinator: MemberId) {
         while let Some((due, id)) = self.client.requests.unacked.first().copied()
             && due <= self.now
         {
@@ -338,7 +345,7 @@ impl Locks {
             });
             let Some(request) = self.client.requests.all.get(&id) else { continue };
             let body = match request.state {
-                State::Finished => Body::Done { at, request: id },
+                RequestState::Finished => Body::Done { at, request: id },
                 _ => Body::Lock { at, request: id, key: request.key },
             };
             self.client.unanswered_since.get_or_insert(self.now);
@@ -370,32 +377,32 @@ impl Locks {
             Body::Queued { request, holder } => match self.client.requests.all.get(&request) {
                 Some(known) if !known.is_waiting() => {}
                 Some(known) if known.is_try_lock && holder.is_some() => {
-                    self.refuse(request, Refusal::Held(holder));
+                    self.refuse_request(request, Refusal::Held(holder));
                 }
                 _ => self.client.requests.edit(request, |r| {
-                    (r.state, r.holder) = (State::Waiting { queued: true }, holder);
+                    (r.state, r.holder) = (RequestState::Waiting { queued: true }, holder);
                 }),
             },
             Body::Ended { request } => match self.client.requests.state(request) {
-                Some(State::Held { .. }) => {
+                Some(RequestState::Held { .. }) => {
                     self.client.requests.take(request);
                     self.client.needs_sync = true;
                     self.events.push_back(LockEvent::Lost { request });
                 }
-                Some(State::Finished) => {
+                Some(RequestState::Finished) => {
                     self.client.requests.take(request);
                 }
                 // The coordinator dropped this waiting request, because this member missed a liveness check
                 // (CALL). Request the lock again.
-                Some(State::Waiting { .. }) => self.client.requests.edit(request, |r| {
-                    (r.state, r.resend_at, r.tries) = (State::Waiting { queued: false }, 0, 0);
+                Some(RequestState::Waiting { .. }) => self.client.requests.edit(request, |r| {
+                    (r.state, r.resend_at, r.tries) = (RequestState::Waiting { queued: false }, 0, 0);
                 }),
                 _ => {}
             },
             Body::Full { request }
                 if self.client.requests.all.get(&request).is_some_and(Request::is_waiting) =>
             {
-                self.refuse(request, Refusal::Full);
+                self.refuse_request(request, Refusal::Full);
             }
             Body::Call { .. } => self.send_beat(from),
             _ => {}
@@ -413,15 +420,18 @@ impl Locks {
             self.client.needs_sync = false;
             self.client.must_send_history = false;
             // The ack does not cover requests made after the SYNC was sent.
-            let synced_below =
-                if self.config.lacks(LockRule::AckOnlyListed) { u64::MAX } else { self.client.synced_next };
+            let synced_below = if self.config.lacks(LockRule::AckOnlyListed) {
+                u64::MAX
+            } else {
+                self.client.first_request_after_sync
+            };
             let open = self.client.requests.unacked.iter().map(|(_, id)| *id);
             for id in open.filter(|id| *id < synced_below).collect::<Vec<_>>() {
                 // Leave a try-lock unacknowledged, so that it is sent again as a LOCK. Only the response to a
                 // LOCK reports whether another member holds the lock.
                 self.client.requests.edit(id, |r| {
                     if r.is_waiting() && !r.is_try_lock {
-                        r.state = State::Waiting { queued: true };
+                        r.state = RequestState::Waiting { queued: true };
                     }
                 });
             }
@@ -447,7 +457,7 @@ impl Locks {
         // session, and another member may hold the lock by now (`L10`).
         let stale = at < self.client.synced_at && !self.config.lacks(LockRule::OldMessages);
         match state {
-            State::Waiting { .. } if !stale => {
+            RequestState::Waiting { .. } if !stale => {
                 if from != self.id || self.config.lacks(LockRule::OwnLocksExpireFirst) {
                     self.extend_session(at);
                 }
@@ -461,7 +471,7 @@ impl Locks {
                     }
                     return;
                 }
-                self.client.requests.edit(request, |r| r.state = State::Held { token });
+                self.client.requests.edit(request, |r| r.state = RequestState::Held { token });
                 if let Some(request) = self.client.requests.all.get(&request) {
                     self.client.token_history.record(request.key, token);
                 }
@@ -469,7 +479,7 @@ impl Locks {
                 self.client.event_loop_seen_at = self.now;
                 self.events.push_back(LockEvent::Granted { request, token });
             }
-            State::Held { .. } => {}
+            RequestState::Held { .. } => {}
             _ => return,
         }
         if confirm {
@@ -484,7 +494,7 @@ impl Locks {
             return Time::MAX;
         }
         let mut at = client.requests.waiting.first().map_or(Time::MAX, |(until, _)| *until);
-        if client.holds() {
+        if client.holds_any_lock() {
             at = at.min(self.held_until()).min(self.event_loop_deadline());
         }
         if self.term.is_none() {
@@ -495,7 +505,7 @@ impl Locks {
         } else {
             at = at.min(client.requests.unacked.first().map_or(Time::MAX, |(due, _)| *due));
             if self.coordinator.is_none() {
-                at = at.min(self.next_beat());
+                at = at.min(self.next_heartbeat_at());
             }
         }
         if let Some(since) = client.unanswered_since {

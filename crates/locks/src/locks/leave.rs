@@ -8,7 +8,7 @@ use crate::types::*;
 
 /// A leaving coordinator waits this long before it picks its successor, to learn which other members are
 /// leaving at the same time.
-pub(super) const SUCCESSOR_DELAY: Time = 20 * MS;
+pub(super) const SUCCESSOR_CHOICE_DELAY: Time = 20 * MS;
 
 /// The list of lock holders that a leaving coordinator passes to its successor. The list is resent until the
 /// successor's first lease renewal (RENEW) shows that it has taken over.
@@ -30,14 +30,14 @@ impl Locks {
             let targets = self.announce_targets();
             self.send_all(targets, &Body::Leaves);
         }
-        self.process();
+        self.run_until_idle();
     }
 
     /// Releases all locks on a best-effort basis because the process is exiting. No message is retried.
     pub fn abandon(&mut self, now: Time) {
         self.begin_input(now);
         self.release_all();
-        self.process();
+        self.run_until_idle();
     }
 
     pub(super) fn tick_leave(&mut self) {
@@ -71,7 +71,7 @@ impl Locks {
 
     pub(super) fn leave_deadline(&self) -> Time {
         let Some(until) = self.leave_by else { return Time::MAX };
-        let chosen = until - SECOND + SUCCESSOR_DELAY;
+        let chosen = until - SECOND + SUCCESSOR_CHOICE_DELAY;
         let next = if self.now < chosen { chosen } else { until };
         next.min(self.handover.as_ref().map_or(until, |h| h.retry_at))
     }

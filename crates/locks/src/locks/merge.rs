@@ -10,13 +10,13 @@ use crate::types::*;
 
 /// A voter that has had no coordinator for this long may leave its group for another group that it encounters
 /// (`L19`).
-const ORPHAN_TIMEOUT: Time = 30 * SECOND;
+const NO_COORDINATOR_TIMEOUT: Time = 30 * SECOND;
 /// After a voter without a coordinator encounters another group, it waits this long for its own group to
 /// recover before it switches. The wait doubles if the other group is younger, so that the voters of two
 /// groups do not swap places.
-const ORPHAN_GRACE_DELAY: Time = 3 * SECOND;
+const GROUP_SWITCH_DELAY: Time = 3 * SECOND;
 /// After this time without a message from another group, the next one counts as a new encounter.
-const RIVAL_TTL: Time = 10 * SECOND;
+const RIVAL_GROUP_CONTACT_TTL: Time = 10 * SECOND;
 
 impl Locks {
     /// Handles a term from a separately bootstrapped group, and starts merging the two groups. The group with
@@ -24,7 +24,7 @@ impl Locks {
     pub(super) fn handle_rival_term(&mut self, from: MemberId, group: u64, term: Term) {
         let theirs = term.merged_into.as_deref().unwrap_or(&term).clone();
         let Some(mine) = self.term.clone() else { return };
-        if let Some(last) = self.last_term(theirs.group) {
+        if let Some(last) = self.final_term_of_merged_group(theirs.group) {
             return self.send(from, Body::Term(last));
         }
         if theirs.group == mine.group {
@@ -40,16 +40,18 @@ impl Locks {
             // Meeting another group suggests that a partition has healed. Wait a little, because this group's
             // other voters may be back too, and may need this vote for a quorum.
             self.now
-                >= self.record_rival()
-                    + if theirs.group < mine.group { ORPHAN_GRACE_DELAY } else { 2 * ORPHAN_GRACE_DELAY }
+                >= self.record_rival_contact()
+                    + if theirs.group < mine.group { GROUP_SWITCH_DELAY } else { 2 * GROUP_SWITCH_DELAY }
         } else {
             !mine.voters.iter().any(|v| *v != self.id && self.is_alive(*v))
         };
         let has_lease = self.coordinator.is_some() && self.now < self.lease_until();
-        let orphan = self.is_abandoned()
-            || may_switch && self.now >= self.bootstrap.operating_at + ORPHAN_TIMEOUT && !has_lease;
+        let orphan = self.is_group_abandoned()
+            || may_switch
+                && self.now >= self.bootstrap.group_active_at + NO_COORDINATOR_TIMEOUT
+                && !has_lease;
         let left = group == theirs.group && (from == mine.coordinator || mine.voters.contains(&from));
-        if (orphan || left && !self.is_voter()) && !self.client.holds() {
+        if (orphan || left && !self.is_voter()) && !self.client.holds_any_lock() {
             let until = self.now + with_drift_margin(self.config.session);
             return self.adopt_term(
                 theirs,
@@ -63,7 +65,7 @@ impl Locks {
             return;
         }
         match &mut self.coordinator {
-            Some(coordinator) => coordinator.yield_to(self.now, theirs),
+            Some(coordinator) => coordinator.begin_merge_into(self.now, theirs),
             None if from != mine.coordinator => self.send(mine.coordinator, Body::Term(theirs)),
             None => {}
         }
@@ -71,21 +73,24 @@ impl Locks {
 
     /// Records that a message from another group arrived. Returns when the current series of such messages
     /// began.
-    fn record_rival(&mut self) -> Time {
-        let ongoing = self.bootstrap.rival_seen_at.filter(|(_, last)| self.now < *last + RIVAL_TTL);
+    fn record_rival_contact(&mut self) -> Time {
+        let ongoing =
+            self.bootstrap.rival_seen_at.filter(|(_, last)| self.now < *last + RIVAL_GROUP_CONTACT_TTL);
         let began = ongoing.map_or(self.now, |(began, _)| began);
         self.bootstrap.rival_seen_at = Some((began, self.now));
         began
     }
 
     /// The last term of a group that merged into another one, if this member remembers it.
-    pub(super) fn last_term(&self, group: u64) -> Option<Term> {
+    pub(super) fn final_term_of_merged_group(&self, group: u64) -> Option<Term> {
         self.bootstrap.merged_terms.iter().find(|t| t.group == group).cloned()
     }
 
     pub(super) fn handle_absorb(&mut self, from: MemberId, above: u64) {
         if self.coordinator.is_some() {
-            self.with_coordinator(|coordinator, context| coordinator.absorb(context, from, above));
+            self.with_coordinator(|coordinator, context| {
+                coordinator.raise_tokens_above(context, from, above)
+            });
         } else if self.bootstrap.proposed_at > 0 {
             // This member is bootstrapping a group, and the sender reports the highest fencing token in its
             // storage directory. The new group must start above that token (`L11`).

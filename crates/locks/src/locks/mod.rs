@@ -38,10 +38,10 @@ use voter::Vote;
 
 /// Maximum number of members to which a new term is announced directly. The others learn of the term from
 /// heartbeats.
-const ANNOUNCED_MAX: usize = 64;
+const ANNOUNCE_RECIPIENTS_MAX: usize = 64;
 /// Maximum number of times that one input may loop to handle the messages that this member sends to itself.
 /// Only a bug could reach this limit.
-const ROUNDS_MAX: u32 = 10_000;
+const LOOPBACK_ROUNDS_MAX: u32 = 10_000;
 
 /// The lock state machine of one member, covering its roles as client, voter and coordinator.
 #[cfg_attr(feature = "explore", derive(Clone))]
@@ -132,14 +132,14 @@ impl Locks {
     pub fn handle(&mut self, now: Time, from: MemberId, message: LockMessage) {
         self.begin_input(now);
         self.inbox.push_back((from, message));
-        self.process();
+        self.run_until_idle();
     }
 
     /// Runs the timers. Call it at [`Locks::deadline`] or later.
     pub fn handle_timeout(&mut self, now: Time) {
         self.begin_input(now);
         self.presume_dead_exited();
-        self.process();
+        self.run_until_idle();
     }
 
     /// Sets the wall clock, in Unix milliseconds. A new group derives its ID and its first fencing token from
@@ -156,7 +156,7 @@ impl Locks {
     }
 
     pub fn holds_any(&self) -> bool {
-        self.client.holds()
+        self.client.holds_any_lock()
     }
 
     /// Whether this member has no requests and knows no group, so that it has nothing to do.
@@ -190,9 +190,9 @@ impl Locks {
         }
     }
 
-    fn process(&mut self) {
+    fn run_until_idle(&mut self) {
         self.ticked_at = self.now;
-        for _ in 0..ROUNDS_MAX {
+        for _ in 0..LOOPBACK_ROUNDS_MAX {
             while let Some((from, message)) = self.inbox.pop_front() {
                 self.dispatch(from, message);
             }
@@ -223,7 +223,7 @@ impl Locks {
             self.coordinator.as_ref().map_or(Time::MAX, |coordinator| coordinator.deadline(self.ticked_at)),
             self.election_deadline(),
             self.leave_deadline(),
-            self.presume_deadline(),
+            self.presumed_exit_deadline(),
             self.saved_votes_deadline(),
             self.poll_deadline(),
         ]
@@ -284,7 +284,7 @@ impl Locks {
         let old_grant = matches!(body, Body::Grant { .. }) && self.config.lacks(LockRule::OldMessages);
         if group != mine.group || term < mine.number && !old_grant {
             // A sender with a stale term is sent the current one, and then retries its message.
-            let counts = self.last_term(group).unwrap_or_else(|| mine.clone());
+            let counts = self.final_term_of_merged_group(group).unwrap_or_else(|| mine.clone());
             return self.send(from, Body::Term(counts));
         }
         if term > mine.number {

@@ -3,21 +3,21 @@
 use hearsay_base::MemberId;
 
 use super::Locks;
-use super::bootstrap::EXITED_PING_TIMEOUT;
+use super::bootstrap::EXITED_PING_DURATION;
 use crate::eligibility::Placement;
 use crate::message::Body;
 use crate::peer::Peer;
 use crate::types::*;
 
 /// Maximum exited members to remember. Beyond this, the oldest non-voter is evicted.
-const EXITED_MAX: usize = 1_024;
+const EXITED_PEERS_MAX: usize = 1_024;
 
 impl Locks {
     /// Handles a change in a peer's liveness, reported by the gossip layer.
     pub fn handle_peer(&mut self, now: Time, id: MemberId, presence: Presence) {
         self.begin_input(now);
         if self.record_peer(id, presence) && !self.is_idle() {
-            self.process();
+            self.run_until_idle();
         }
     }
 
@@ -83,9 +83,9 @@ impl Locks {
         self.peers.insert(id, Peer { is_excludable, ..Peer::new(presence, self.now) });
         if presence == Presence::Alive {
             // The peer may have joined a group while it was unreachable.
-            self.bootstrap.groupless.remove(&id);
+            self.bootstrap.peers_without_group.remove(&id);
         } else {
-            self.bootstrap.ping_until = self.now + EXITED_PING_TIMEOUT;
+            self.bootstrap.ping_until = self.now + EXITED_PING_DURATION;
         }
         if counts_as_exited {
             if self.term.as_ref().is_some_and(|t| t.coordinator == id) {
@@ -95,7 +95,7 @@ impl Locks {
             if let Some(coordinator) = &mut self.coordinator {
                 coordinator.sessions_checked_at = 0;
             }
-            self.evict_exited();
+            self.evict_oldest_exited_peer();
         }
         true
     }
@@ -106,7 +106,7 @@ impl Locks {
         self.begin_input(now);
         if let Some(peer) = self.peers.get_mut(&id).filter(|p| p.presence == Presence::Exited) {
             peer.is_removed = true;
-            self.process();
+            self.run_until_idle();
         }
     }
 
@@ -114,7 +114,8 @@ impl Locks {
     /// kept.
     pub fn forget(&mut self, id: MemberId) {
         self.eligibility.forget(id);
-        if self.term.as_ref().is_none_or(|t| !t.voters.contains(&id)) && !self.vote.named_voters.contains(&id)
+        if self.term.as_ref().is_none_or(|t| !t.voters.contains(&id))
+            && !self.vote.invited_voters.contains(&id)
         {
             self.peers.remove(&id);
         }
@@ -131,15 +132,15 @@ impl Locks {
         }
     }
 
-    pub(super) fn presume_deadline(&self) -> Time {
+    pub(super) fn presumed_exit_deadline(&self) -> Time {
         let Some(after) = self.config.presume_dead_after else { return Time::MAX };
         let dead = self.peers.values().filter(|p| p.presence == Presence::Dead);
         dead.map(|p| p.since.saturating_add(after)).min().unwrap_or(Time::MAX)
     }
 
-    fn evict_exited(&mut self) {
+    fn evict_oldest_exited_peer(&mut self) {
         let exited = self.peers.iter().filter(|(_, p)| p.presence == Presence::Exited);
-        if exited.clone().count() > EXITED_MAX.min(self.config.tables) {
+        if exited.clone().count() > EXITED_PEERS_MAX.min(self.config.tables) {
             let voters = self.term.as_ref().map_or(&[][..], |t| &t.voters);
             let oldest = exited.filter(|(id, _)| !voters.contains(id)).min_by_key(|(_, p)| p.since);
             if let Some(id) = oldest.map(|(id, _)| *id) {
@@ -186,7 +187,7 @@ impl Locks {
             peer.is_excludable |= was_certain;
         }
         if !self.is_idle() {
-            self.process();
+            self.run_until_idle();
         }
     }
 

@@ -12,7 +12,7 @@ use crate::types::*;
 
 /// Interval at which the coordinator of a new group queries the members that do not count towards its
 /// majority yet.
-const QUERY_INTERVAL: Time = 300 * MS;
+const PROBATION_QUERY_INTERVAL: Time = 300 * MS;
 /// Number of responses, at least [`RESPONSE_INTERVAL_MIN`] apart, before a member counts towards a new
 /// group's majority. This gives the member time to find an existing group through its seeds. A timer would
 /// not do, because it also runs while either process is paused.
@@ -32,7 +32,7 @@ pub struct Probation {
     /// last one.
     pub responses: BTreeMap<MemberId, (u32, Time)>,
     /// Members that had reported having no group when this group was bootstrapped.
-    pub groupless: BTreeSet<MemberId>,
+    pub peers_without_group: BTreeSet<MemberId>,
     /// The newest known term of another group, and when this member first received it.
     pub rival: Option<(Term, Time)>,
     /// When the coordinator next queries the members that have not joined.
@@ -51,10 +51,10 @@ impl Locks {
     /// if an earlier coordinator of the group has sent a list of lock holders, which proves that the
     /// probation is over.
     pub(super) fn update_probation(&mut self, is_other_group: bool, knows_holders: bool) {
-        let groupless = std::mem::take(&mut self.bootstrap.groupless);
+        let peers_without_group = std::mem::take(&mut self.bootstrap.peers_without_group);
         let is_first = self.term.as_ref().is_some_and(|term| term.number == 1);
         if is_first && self.is_voter() && !self.config.lacks(LockRule::Probation) {
-            self.bootstrap.probation = Some(Probation { groupless, ..Probation::default() });
+            self.bootstrap.probation = Some(Probation { peers_without_group, ..Probation::default() });
         } else if is_other_group || knows_holders || !self.is_voter() {
             self.bootstrap.probation = None;
         }
@@ -85,8 +85,9 @@ impl Locks {
     /// Remembers the term of a competing group while this member's new group is on probation. The new group
     /// grants no locks as long as the competing group can.
     pub(super) fn record_probation_rival(&mut self, term: &Term) {
-        let is_newer =
-            self.rival().is_none_or(|known| known.group == term.group && known.number < term.number);
+        let is_newer = self
+            .active_rival_term()
+            .is_none_or(|known| known.group == term.group && known.number < term.number);
         if let Some(probation) = self.bootstrap.probation.as_mut().filter(|_| is_newer) {
             let known = probation
                 .rival
@@ -99,7 +100,7 @@ impl Locks {
     /// The term of a competing group that was encountered during the probation, if that group may still grant
     /// locks. It may while its voters that have not joined this group could form a quorum, not counting
     /// exited voters (`L15`).
-    pub(super) fn rival(&self) -> Option<&Term> {
+    pub(super) fn active_rival_term(&self) -> Option<&Term> {
         let probation = self.bootstrap.probation.as_ref()?;
         let (rival, seen_at) = probation.rival.as_ref()?;
         let is_presumed_exited =
@@ -107,7 +108,7 @@ impl Locks {
         let is_gone =
             |id: &MemberId| *id != self.id && (self.counts_as_exited(*id) || is_presumed_exited(id));
         let gone = rival.voters.iter().copied().filter(is_gone).collect();
-        rival.decides(&gone, |id| id != self.id && !probation.has_joined(id)).then_some(rival)
+        rival.is_quorum(&gone, |id| id != self.id && !probation.has_joined(id)).then_some(rival)
     }
 
     /// Whether this member's new group must not grant locks yet, because a majority of the members has not
@@ -115,7 +116,7 @@ impl Locks {
     pub(super) fn is_blocked_by_probation(&self) -> bool {
         let Some(probation) = &self.bootstrap.probation else { return false };
         let (counted, _) = self.partition_by_responses(probation);
-        self.rival().is_some() || !self.is_majority(&counted, &probation.groupless)
+        self.active_rival_term().is_some() || !self.is_majority(&counted, &probation.peers_without_group)
     }
 
     /// Splits the live peers into those that count towards a new group's majority and those that do not yet.
@@ -123,7 +124,9 @@ impl Locks {
     /// find that group.
     fn partition_by_responses(&self, probation: &Probation) -> (Vec<MemberId>, Vec<MemberId>) {
         let has_none = |(id, peer): (&MemberId, &Peer)| {
-            peer.presence == Presence::Exited || probation.has_joined(*id) || probation.groupless.contains(id)
+            peer.presence == Presence::Exited
+                || probation.has_joined(*id)
+                || probation.peers_without_group.contains(id)
         };
         // A seed whose name does not resolve cannot be contacted, so waiting would not reveal a group there.
         let sees_all = self.bootstrap.unknown_seeds == 0 || self.bootstrap.joined.sees_all;
@@ -136,7 +139,10 @@ impl Locks {
     /// Whether this member's group is new, and cannot start granting locks because the live members are not a
     /// majority.
     pub(super) fn lacks_majority(&self) -> bool {
-        self.bootstrap.probation.as_ref().is_some_and(|p| !self.is_majority(&self.live_peers(), &p.groupless))
+        self.bootstrap
+            .probation
+            .as_ref()
+            .is_some_and(|p| !self.is_majority(&self.live_peers(), &p.peers_without_group))
     }
 
     /// Whether [`Locks::set_joined`] needs an accurate count of the seeds at which an unknown process may be
@@ -156,13 +162,13 @@ impl Locks {
         if self.now < self.probation_deadline() {
             return;
         }
-        let (term, rival, live) = (term.clone(), self.rival().cloned(), self.live_peers());
+        let (term, rival, live) = (term.clone(), self.active_rival_term().cloned(), self.live_peers());
         let Some(probation) = &self.bootstrap.probation else { return };
         // Any voter may become the next coordinator, so all voters must know of a competing group.
         let voters = live.iter().filter(|id| term.voters.contains(id) && probation.has_joined(**id));
         let (voters, (_, uncounted)) = (voters.copied().collect(), self.partition_by_responses(probation));
         if let Some(probation) = &mut self.bootstrap.probation {
-            probation.next_query_at = self.now + QUERY_INTERVAL;
+            probation.next_query_at = self.now + PROBATION_QUERY_INTERVAL;
         }
         if let Some(rival) = rival {
             self.send_all(voters, &Body::Term(rival));

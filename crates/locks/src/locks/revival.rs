@@ -8,23 +8,23 @@ use std::collections::BTreeSet;
 
 use hearsay_base::MemberId;
 
-use super::{ANNOUNCED_MAX, Locks};
+use super::{ANNOUNCE_RECIPIENTS_MAX, Locks};
 use crate::message::Body;
 use crate::peer::Peer;
 use crate::types::*;
 
 /// Interval between the rounds in which a voter asks the live members whether they know a later term.
-const POLL_INTERVAL: Time = 150 * MS;
+const TERM_POLL_INTERVAL: Time = 150 * MS;
 /// Number of rounds after which a voter stops asking silent members whether they know a later term. By then
 /// the failure detector would have declared them dead. Rounds are counted instead of time, which also passes
 /// while this process is paused.
-const POLL_ROUNDS: u32 = 100;
+const TERM_POLL_ROUNDS_MAX: u32 = 100;
 
 /// A check that no live member knows a later term. After an operator removes voters, the remaining voters run
 /// this check before they continue without the removed ones (`L15`).
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
-pub struct Poll {
+pub struct TermPoll {
     /// Members that have shown since the poll began that they know no later term.
     pub answered: BTreeSet<MemberId>,
     /// When the last round of requests was sent.
@@ -41,20 +41,23 @@ pub struct HeirPromise {
     /// The voters that have received the promise and may still rely on it.
     pub candidates: BTreeSet<MemberId>,
     /// Until this time, the promise is released only if all voters in `candidates` abandon their attempt.
-    pub firm_until: Time,
+    pub binding_until: Time,
 }
 
 impl Locks {
     /// Marks the exited voters and proposed voters that may be excluded from the quorum, once this voter has
     /// ruled out that they elected a later term (`L15`).
     pub(super) fn tick_revival(&mut self) {
-        if !self.lacks_voters() || !self.term.as_ref().is_some_and(|term| self.is_removed_by_operator(term)) {
+        if !self.is_voter_without_quorum()
+            || !self.term.as_ref().is_some_and(|term| self.is_removed_by_operator(term))
+        {
             self.vote.poll = None;
         } else {
             self.tick_poll();
         }
         let Some(term) = self.term.as_ref().filter(|_| self.is_voter()) else { return };
-        let is_polled = self.vote.poll.as_ref().is_some_and(|poll| self.unpolled(poll).next().is_none());
+        let is_polled =
+            self.vote.poll.as_ref().is_some_and(|poll| self.peers_awaited_by_poll(poll).next().is_none());
         let is_certain = is_polled || self.is_certain_of_voters();
         if !is_certain && !self.is_proven_by_saved_votes(term) {
             return;
@@ -68,13 +71,13 @@ impl Locks {
         let exited_at =
             |id| self.peers.get(id).filter(|p| p.presence == Presence::Exited).map_or(0, |p| p.since);
         let last_active_at =
-            term.voters.iter().map(exited_at).max().unwrap_or(0).max(self.bootstrap.operating_at);
+            term.voters.iter().map(exited_at).max().unwrap_or(0).max(self.bootstrap.group_active_at);
         let alone_until = last_active_at + with_drift_margin(self.config.lease + self.config.hold);
         let is_late = self.bootstrap.joined.ready && self.now >= alone_until;
         let is_unknown = |id: &&MemberId| is_late && **id != self.id && !self.peers.contains_key(id);
         let candidates = term.voters.iter().chain(heirs.iter().filter(|_| is_polled));
         let mut unknown: Vec<MemberId> = candidates.filter(is_unknown).copied().collect();
-        if term.decides(&BTreeSet::new(), |id| unknown.contains(&id)) {
+        if term.is_quorum(&BTreeSet::new(), |id| unknown.contains(&id)) {
             unknown.clear();
         }
         let presumed = Peer { presumed: true, ..Peer::new(Presence::Exited, self.now) };
@@ -90,10 +93,10 @@ impl Locks {
     /// is known to have exited.
     pub(super) fn is_removed_by_operator(&self, term: &Term) -> bool {
         let is_removed_by_operator = |id: &MemberId| self.peers.get(id).is_some_and(|peer| peer.is_removed);
-        term.voters.iter().chain(&self.vote.heirs(term)).any(is_removed_by_operator) && !self.knows_dead()
+        term.voters.iter().chain(&self.vote.heirs(term)).any(is_removed_by_operator) && !self.has_dead_peer()
     }
 
-    fn knows_dead(&self) -> bool {
+    fn has_dead_peer(&self) -> bool {
         self.peers.values().any(|peer| peer.presence == Presence::Dead)
     }
 
@@ -101,14 +104,14 @@ impl Locks {
     /// exited, but the voter may have helped to elect a later term first.
     fn tick_poll(&mut self) {
         let mut poll = self.vote.poll.take().unwrap_or_default();
-        if self.now >= poll.sent_at + POLL_INTERVAL {
-            let mut targets: Vec<MemberId> = self.unpolled(&poll).collect();
+        if self.now >= poll.sent_at + TERM_POLL_INTERVAL {
+            let mut targets: Vec<MemberId> = self.peers_awaited_by_poll(&poll).collect();
             if !targets.is_empty() {
                 (poll.sent_at, poll.rounds) = (self.now, poll.rounds + 1);
                 // Start at a random peer, so that silent peers cannot fill every round.
                 let first = self.rng.below(targets.len());
                 targets.rotate_left(first);
-                targets.truncate(ANNOUNCED_MAX);
+                targets.truncate(ANNOUNCE_RECIPIENTS_MAX);
                 self.send_all(targets, &Body::Ask { urgent: false, bootstrap_at: None });
             }
         }
@@ -116,8 +119,8 @@ impl Locks {
     }
 
     /// The live members that have not yet confirmed that they know no later term.
-    fn unpolled<'a>(&'a self, poll: &'a Poll) -> impl Iterator<Item = MemberId> {
-        let waits = poll.rounds < POLL_ROUNDS && !self.config.lacks(LockRule::Poll);
+    fn peers_awaited_by_poll<'a>(&'a self, poll: &'a TermPoll) -> impl Iterator<Item = MemberId> {
+        let waits = poll.rounds < TERM_POLL_ROUNDS_MAX && !self.config.lacks(LockRule::Poll);
         let live = self.peers.iter().filter(move |(_, peer)| waits && peer.presence == Presence::Alive);
         live.map(|(id, _)| *id).filter(|id| !poll.answered.contains(id))
     }
@@ -134,8 +137,8 @@ impl Locks {
     }
 
     pub(super) fn poll_deadline(&self) -> Time {
-        let open = self.vote.poll.as_ref().filter(|poll| self.unpolled(poll).next().is_some());
-        open.map_or(Time::MAX, |poll| poll.sent_at + POLL_INTERVAL)
+        let open = self.vote.poll.as_ref().filter(|poll| self.peers_awaited_by_poll(poll).next().is_some());
+        open.map_or(Time::MAX, |poll| poll.sent_at + TERM_POLL_INTERVAL)
     }
 
     /// The proposed voters that must confirm that they know no later term before the group continues without
@@ -152,7 +155,7 @@ impl Locks {
     /// Whether the proposed voter `id` exited before it could help to elect further voters. That is proven if
     /// it exited while this member was certain that the voters had not changed, or if its saved vote shows no
     /// later term.
-    pub(super) fn had_no_successors(&self, id: MemberId, term: &Term) -> bool {
+    pub(super) fn exited_without_electing_voters(&self, id: MemberId, term: &Term) -> bool {
         let Some(peer) = self.peers.get(&id).filter(|peer| peer.presence == Presence::Exited) else {
             return false;
         };
@@ -167,17 +170,17 @@ impl Locks {
         let Some(term) = self.term.clone().filter(|term| term.voters.contains(&candidate)) else { return };
         let mut candidates = self.promise.take().map_or_else(BTreeSet::new, |promise| promise.candidates);
         candidates.insert(candidate);
-        self.promise = Some(HeirPromise { term, candidates, firm_until: self.now + self.config.hold });
+        self.promise = Some(HeirPromise { term, candidates, binding_until: self.now + self.config.hold });
     }
 
     /// Whether this member has promised not to adopt `term` (see [`HeirPromise`]). `from` is the member that
     /// reported the term, and `group` is that member's group. The promise has no timeout, because the voters
     /// that rely on it may have succeeded behind a partition.
-    pub(super) fn is_bound_against(&mut self, from: MemberId, group: u64, term: &Term) -> bool {
+    pub(super) fn has_promised_not_to_adopt(&mut self, from: MemberId, group: u64, term: &Term) -> bool {
         let Some(promise) = self.promise.as_mut().filter(|promise| promise.term.group == term.group) else {
             return false;
         };
-        if !(promise.term.number + 1..promise.term.number + TERMS_SKIPPED).contains(&term.number) {
+        if !(promise.term.number + 1..promise.term.number + TERMS_SKIPPED_ON_REVIVAL).contains(&term.number) {
             return false;
         }
         // A voter that received the promise, but has now adopted this term itself, does not rely on the
@@ -194,8 +197,8 @@ impl Locks {
         // The promise is also void once all voters that received it have exited. Otherwise their crash would
         // block this member forever.
         let is_orphaned =
-            promise.candidates.iter().all(|id| self.counts_as_exited(*id)) && !self.knows_dead();
-        self.now < promise.firm_until
+            promise.candidates.iter().all(|id| self.counts_as_exited(*id)) && !self.has_dead_peer();
+        self.now < promise.binding_until
             || !(has_failed || is_orphaned || self.config.lacks(LockRule::LastingPromise))
     }
 }

@@ -8,16 +8,16 @@ use std::collections::{BTreeSet, VecDeque};
 
 use hearsay_base::MemberId;
 
-use super::{ANNOUNCED_MAX, Locks};
+use super::{ANNOUNCE_RECIPIENTS_MAX, Locks};
 use crate::message::{Body, LockMessage, TOKEN_MAX};
 use crate::types::*;
 
 /// Interval at which a restarted member reports the votes of its predecessors, while other members need those
 /// votes.
-const REPORT_INTERVAL: Time = 2 * SECOND;
+const VOTE_REPORT_INTERVAL: Time = 2 * SECOND;
 
 /// Maximum number of earlier processes whose votes a storage directory keeps.
-const INSTANCES_MAX: usize = 8;
+const SAVED_VOTES_MAX: usize = 8;
 
 /// The last vote of this process, and of the earlier processes that used the same storage directory.
 #[derive(Default)]
@@ -65,13 +65,13 @@ impl SavedVotes {
         self.instances.push(saved);
     }
 
-    /// Evicts the oldest votes of earlier processes until [`INSTANCES_MAX`] remain. Never evicts the vote of
-    /// the process with ID `last`.
-    pub fn trim(&mut self, last: MemberId) {
+    /// Evicts the oldest votes of earlier processes until [`SAVED_VOTES_MAX`] remain. Never evicts the vote
+    /// of the process with ID `last`.
+    pub fn evict_oldest_votes(&mut self, last: MemberId) {
         self.instances.sort_by_key(|instance| {
             (instance.vote.id == last, token_bound(instance), instance.vote.group, instance.vote.number)
         });
-        for oldest in self.instances.drain(..self.instances.len().saturating_sub(INSTANCES_MAX)) {
+        for oldest in self.instances.drain(..self.instances.len().saturating_sub(SAVED_VOTES_MAX)) {
             self.unsaved.push(VoteRow::Remove(oldest.vote.id));
             self.changes_made += 1;
         }
@@ -115,7 +115,7 @@ impl Locks {
     /// Finishes restoring votes from storage. `last` is the member ID of the process that last used this
     /// directory, or the directory that this one was copied from.
     pub fn end_restore(&mut self, last: MemberId) {
-        self.saved_votes.trim(last);
+        self.saved_votes.evict_oldest_votes(last);
     }
 
     /// Returns whether any changes to the votes still need saving, and the total number of changes so far.
@@ -173,7 +173,7 @@ impl Locks {
         if let Some(saved) = before.mine.take() {
             let id = saved.vote.id;
             before.add(saved);
-            before.trim(id);
+            before.evict_oldest_votes(id);
         }
         self.saved_votes = before;
         if self.saved_votes.has_storage {
@@ -183,12 +183,12 @@ impl Locks {
 
     /// Whether the live voters of this term are too few for a quorum.
     fn lacks_quorum(&self, term: &Term) -> bool {
-        !term.decides(&BTreeSet::new(), |id| self.is_alive(id))
+        !term.is_quorum(&BTreeSet::new(), |id| self.is_alive(id))
     }
 
     /// Whether this member is a voter without a live quorum, and so needs the last votes of the exited
     /// voters.
-    pub(super) fn lacks_voters(&self) -> bool {
+    pub(super) fn is_voter_without_quorum(&self) -> bool {
         self.is_voter() && self.term.as_ref().is_some_and(|term| self.lacks_quorum(term))
     }
 
@@ -213,7 +213,7 @@ impl Locks {
         };
         self.learn_term(self.id, saved.group, saved.clone(), None);
         if self.term == Some(saved) {
-            self.announce();
+            self.announce_term();
         }
     }
 
@@ -233,18 +233,18 @@ impl Locks {
             )
         };
         let reports: Vec<_> = self.votes_to_report(term).map(report).collect();
-        let lacks_voters = self.lacks_voters();
+        let lacks_voters = self.is_voter_without_quorum();
         if reports.is_empty() && !lacks_voters {
             return;
         }
         let voters = term.voters.iter().copied().filter(|id| *id != self.id && self.is_alive(*id));
         let voters: Vec<MemberId> = voters.collect();
-        self.saved_votes.next_report_at = self.now + REPORT_INTERVAL;
+        self.saved_votes.next_report_at = self.now + VOTE_REPORT_INTERVAL;
         let mut others = self.live_peers();
-        if others.len() > ANNOUNCED_MAX {
+        if others.len() > ANNOUNCE_RECIPIENTS_MAX {
             let first = self.rng.below(others.len());
             others.rotate_left(first);
-            others.truncate(ANNOUNCED_MAX);
+            others.truncate(ANNOUNCE_RECIPIENTS_MAX);
         }
         if lacks_voters {
             // KNOWN tells the peers of this term. A peer that has the storage directory of an exited voter
@@ -274,7 +274,7 @@ impl Locks {
             return self.now;
         }
         let is_needed = self.term.as_ref().is_some_and(|term| self.votes_to_report(term).next().is_some());
-        if is_needed || self.lacks_voters() { self.saved_votes.next_report_at } else { Time::MAX }
+        if is_needed || self.is_voter_without_quorum() { self.saved_votes.next_report_at } else { Time::MAX }
     }
 
     /// Handles FORMER, which reports the last vote of an earlier process. The sender has opened that

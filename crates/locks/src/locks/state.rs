@@ -42,7 +42,7 @@ impl Locks {
     /// group is new and lacks a majority. While a competing group keeps this member's new group from granting
     /// locks, returns the competing group's state (`L23`).
     pub fn state(&self) -> Option<LocksState> {
-        let term = self.rival().or(self.term.as_ref().filter(|_| !self.lacks_majority()))?;
+        let term = self.active_rival_term().or(self.term.as_ref().filter(|_| !self.lacks_majority()))?;
         let voter = |&id: &MemberId| {
             let peer = self.peers.get(&id).filter(|_| id != self.id);
             let unknown = if id == self.id { Presence::Alive } else { Presence::Dead };
@@ -50,7 +50,7 @@ impl Locks {
             VoterState { id, presence: peer.map_or(unknown, |p| p.presence), since }
         };
         let voters = term.voters.iter().map(voter).collect();
-        let can_decide = term.decides(&Default::default(), |id| self.is_alive(id));
+        let can_decide = term.is_quorum(&Default::default(), |id| self.is_alive(id));
         let dead =
             self.peers.iter().filter(|(_, p)| p.presence == Presence::Dead).map(|(id, _)| *id).collect();
         Some(LocksState { group: term.group, coordinator: term.coordinator, voters, can_decide, dead })

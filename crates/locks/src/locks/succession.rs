@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use hearsay_base::MemberId;
 
 use super::Locks;
-use super::leave::SUCCESSOR_DELAY;
+use super::leave::SUCCESSOR_CHOICE_DELAY;
 use super::terms::TermStart;
 use crate::placement::{VoterCandidate, next_voters};
 use crate::types::*;
@@ -47,7 +47,7 @@ impl Locks {
             next = coordinator.next_term(context);
             if coordinator.change.as_ref().is_some_and(|change| change.since == context.now) {
                 // The change is sent to the voters immediately, because another voter may exit soon.
-                coordinator.renew(context);
+                coordinator.send_lease_renewals(context);
             }
             should_step_down =
                 coordinator.no_lease_since.is_some_and(|since| context.now >= since + STEP_DOWN_TIMEOUT);
@@ -55,16 +55,16 @@ impl Locks {
         if should_step_down || self.can_revive() {
             self.step_down();
             self.proposal = None;
-            self.vote.wanted_until = self.now + 5 * SECOND;
+            self.vote.coordinator_needed_until = self.now + 5 * SECOND;
             return;
         }
         if let Some(until) = self.leave_by.filter(|_| self.proposal.is_none())
-            && self.now + SECOND >= until + SUCCESSOR_DELAY
+            && self.now + SECOND >= until + SUCCESSOR_CHOICE_DELAY
         {
-            next = self.successor();
+            next = self.handover_term();
         }
         if self.now < self.lease_until() {
-            self.bootstrap.operating_at = self.now;
+            self.bootstrap.group_active_at = self.now;
         }
         if self.vote.promised.0 > 0 {
             return;
@@ -82,7 +82,7 @@ impl Locks {
     fn can_revive(&self) -> bool {
         let gone = self.lost_voters();
         let Some(term) = self.term.as_ref().filter(|_| !gone.is_empty()) else { return false };
-        self.now >= self.lease_until() && term.decides(&gone, |id| self.is_alive(id))
+        self.now >= self.lease_until() && term.is_quorum(&gone, |id| self.is_alive(id))
     }
 
     /// If so many voters have exited that a quorum is impossible, returns a next term without them, and their
@@ -93,7 +93,8 @@ impl Locks {
         if gone.is_empty() || self.proposal.as_ref().is_some_and(|p| p.gone == gone) {
             return None;
         }
-        let mut next = Term { number: term.number + 1 + TERMS_SKIPPED, merged_into: None, ..term.clone() };
+        let mut next =
+            Term { number: term.number + 1 + TERMS_SKIPPED_ON_REVIVAL, merged_into: None, ..term.clone() };
         // No fencing tokens need to be skipped: the valid lease proves that no other coordinator has granted
         // locks since this term began.
         next.base =
@@ -104,7 +105,7 @@ impl Locks {
 
     /// The term in which a successor replaces this leaving coordinator (`L16`). The successor is a live voter
     /// if possible, then preferably a member with the full cluster state, then the longest-known member.
-    fn successor(&self) -> Option<Term> {
+    fn handover_term(&self) -> Option<Term> {
         let term = self.term.as_ref()?;
         let others = self.peers.iter().filter(|(_, p)| p.presence == Presence::Alive && !p.is_leaving);
         let is_non_voter = |id: &MemberId| !term.voters.contains(id);
@@ -114,7 +115,7 @@ impl Locks {
         // A non-voter can become coordinator only if no other voter is left. It also cannot while a new group
         // must still confirm its majority, because only voters know of that check (`L23`).
         let is_last = term.voters.iter().all(|id| *id == self.id || self.counts_as_exited(*id));
-        let decides = term.decides(&BTreeSet::new(), |id| id == self.id);
+        let decides = term.is_quorum(&BTreeSet::new(), |id| id == self.id);
         if is_non_voter && !(is_last && decides && !self.is_blocked_by_probation()) {
             return None;
         }

@@ -2,8 +2,8 @@
 
 use hearsay_base::MemberId;
 
-use super::bootstrap::GROUPS_MAX;
-use super::{ANNOUNCED_MAX, Locks};
+use super::bootstrap::REMEMBERED_GROUPS_MAX;
+use super::{ANNOUNCE_RECIPIENTS_MAX, Locks};
 use crate::coordinator::{Coordinator, Recovery};
 use crate::message::{Body, Holders};
 use crate::types::*;
@@ -26,7 +26,7 @@ pub struct TermStart {
 impl Locks {
     /// Handles a term that another member has sent. `group` is the sender's group.
     pub(super) fn learn_term(&mut self, from: MemberId, group: u64, term: Term, holders: Option<Holders>) {
-        if self.should_defer_term(from, &term) || self.is_bound_against(from, group, &term) {
+        if self.should_defer_term(from, &term) || self.has_promised_not_to_adopt(from, group, &term) {
             return;
         }
         if from != self.id {
@@ -74,17 +74,17 @@ impl Locks {
         }
         self.campaign = None;
         self.proposal = None;
-        self.bootstrap.finish();
-        self.bootstrap.operating_at = self.now;
+        self.bootstrap.clear_attempt();
+        self.bootstrap.group_active_at = self.now;
         if let Some(left) = self.term.as_ref().filter(|t| t.group != term.group) {
             self.bootstrap.left_groups.insert(0, (left.group, left.number));
-            self.bootstrap.left_groups.truncate(GROUPS_MAX.min(self.config.tables));
+            self.bootstrap.left_groups.truncate(REMEMBERED_GROUPS_MAX.min(self.config.tables));
         }
         let survivor = term.merged_into.clone();
         let before = self.term.as_ref().map(|t| t.group);
         if survivor.is_some() {
             self.bootstrap.merged_terms.insert(0, term.clone());
-            self.bootstrap.merged_terms.truncate(GROUPS_MAX.min(self.config.tables));
+            self.bootstrap.merged_terms.truncate(REMEMBERED_GROUPS_MAX.min(self.config.tables));
         }
         let begun = survivor.as_deref().unwrap_or(&term).clone();
         let is_other_group = before.is_some_and(|group| group != begun.group);
@@ -92,7 +92,7 @@ impl Locks {
             self.client.must_send_history = !self.config.lacks(LockRule::NewTokens);
         }
         self.bootstrap.first_term_at.get_or_insert(self.now);
-        self.bootstrap.early_voters.retain(|id| begun.voters.contains(id));
+        self.bootstrap.voters_at_join.retain(|id| begun.voters.contains(id));
         self.promise = None;
         self.term = Some(begun);
         self.update_probation(is_other_group, start.holders.is_some());
@@ -106,7 +106,7 @@ impl Locks {
                 if start.proposed_at > 0 { start.proposed_at + self.config.lease } else { 0 };
             match &mut self.coordinator {
                 Some(coordinator) if keeps_state => {
-                    coordinator.continue_in(self.now, &term, first_lease_until)
+                    coordinator.continue_in_term(self.now, &term, first_lease_until)
                 }
                 _ => {
                     let missing = start.holders.map(|holders| holders.into_iter().collect());
@@ -142,10 +142,10 @@ impl Locks {
     /// and a random sample.
     pub(super) fn announce_targets(&mut self) -> Vec<MemberId> {
         let mut targets = self.live_peers();
-        if targets.len() > ANNOUNCED_MAX {
+        if targets.len() > ANNOUNCE_RECIPIENTS_MAX {
             let first = self.rng.below(targets.len());
             targets.rotate_left(first);
-            targets.truncate(ANNOUNCED_MAX);
+            targets.truncate(ANNOUNCE_RECIPIENTS_MAX);
             let voters = self.term.as_ref().map_or(&[][..], |term| &term.voters);
             targets.retain(|id| !voters.contains(id));
             targets.extend(voters.iter().filter(|id| **id != self.id));
@@ -154,7 +154,7 @@ impl Locks {
     }
 
     /// Sends the current term to the other members.
-    pub(super) fn announce(&mut self) {
+    pub(super) fn announce_term(&mut self) {
         let Some(term) = self.term.clone() else { return };
         let targets = self.announce_targets();
         // If the new coordinator has already exited, its successor needs the holder list (`L9`).

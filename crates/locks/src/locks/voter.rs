@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hearsay_base::MemberId;
 
 use super::Locks;
-use super::revival::Poll;
+use super::revival::TermPoll;
 use crate::message::{Body, Holders};
 use crate::types::*;
 
@@ -31,7 +31,7 @@ pub struct Vote {
     pub certain_until: Time,
     /// Members that the coordinator has proposed as future voters. They may have replaced the current voters
     /// since (`L13`).
-    pub named_voters: Vec<MemberId>,
+    pub invited_voters: Vec<MemberId>,
     /// When the coordinator last proposed a change of voters, on the coordinator's clock. Lease renewals that
     /// were sent before that time do not extend `certain_until`.
     pub change_requested_at: Time,
@@ -41,7 +41,7 @@ pub struct Vote {
     /// The coordinator has reported that locks are in use.
     pub busy: bool,
     /// Until this time, a member is waiting for a coordinator, so this voter campaigns if there is none.
-    pub wanted_until: Time,
+    pub coordinator_needed_until: Time,
     /// The last holder list from the coordinator, with its version.
     pub holders: Option<(u64, Holders)>,
     /// The list of lock holders from the start of this term. Set if this voter completed the election of
@@ -54,7 +54,7 @@ pub struct Vote {
     pub campaign_at: Option<Time>,
     /// The proposals that exited voters had accepted, from their storage directories (`L22`).
     pub saved: BTreeMap<MemberId, (Ballot, Term)>,
-    pub poll: Option<Poll>,
+    pub poll: Option<TermPoll>,
 }
 
 impl Vote {
@@ -65,7 +65,7 @@ impl Vote {
 
     /// The members outside `term` that may have become voters of the next term (`L15`).
     pub fn heirs(&self, term: &Term) -> BTreeSet<MemberId> {
-        self.named_voters
+        self.invited_voters
             .iter()
             .copied()
             .chain(self.proposed_voters())
@@ -95,8 +95,10 @@ impl Vote {
         let first_until = proposed_at.unwrap_or(now) + with_drift_margin(config.lease);
         // A live coordinator gets time to request its next lease.
         let lease_until = first_until.max(self.lease_until).max(now + 2 * config.retry);
-        let (is_bound, busy, wanted_until) = (proposed_at.is_some(), self.busy, self.wanted_until);
-        *self = Vote { lease_until, is_bound, certain_until, busy, wanted_until, ..Vote::default() };
+        let (is_bound, busy, coordinator_needed_until) =
+            (proposed_at.is_some(), self.busy, self.coordinator_needed_until);
+        *self =
+            Vote { lease_until, is_bound, certain_until, busy, coordinator_needed_until, ..Vote::default() };
     }
 }
 
@@ -198,7 +200,7 @@ impl Locks {
         if self.vote.promised.0 > 0 {
             return self.send(from, Body::Refuse { ballot: self.vote.promised, wait: 0 });
         }
-        self.bootstrap.operating_at = self.now;
+        self.bootstrap.group_active_at = self.now;
         self.vote.lease_until = self.now + with_drift_margin(self.config.lease);
         self.vote.is_bound = true;
         self.vote.campaign_at = None;
@@ -228,7 +230,7 @@ impl Locks {
         if heard > 0 && sent > self.vote.change_requested_at {
             self.vote.certain_until = heard.min(self.now) + self.config.hold;
             if steady {
-                self.vote.named_voters.clear();
+                self.vote.invited_voters.clear();
                 self.vote.retiring_until = None;
             }
         }
@@ -237,9 +239,9 @@ impl Locks {
             if !next.contains(&self.id) {
                 self.vote.certain_until = 0;
             }
-            self.vote.named_voters.extend(next);
-            self.vote.named_voters.sort_unstable();
-            self.vote.named_voters.dedup();
+            self.vote.invited_voters.extend(next);
+            self.vote.invited_voters.sort_unstable();
+            self.vote.invited_voters.dedup();
         }
         let list = self.vote.holders.as_ref().map_or(0, |(list, _)| *list);
         self.send(from, Body::Renewed { sent, at: self.now, steady, list });

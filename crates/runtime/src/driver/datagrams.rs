@@ -12,22 +12,22 @@ use super::Driver;
 use crate::messages::Messages;
 use crate::metrics::Count;
 use crate::net::faults::{Direction, FaultAction};
-use crate::net::socket::{DATAGRAM_MAX, Udp};
+use crate::net::socket::{DATAGRAM_BYTES_MAX, Udp};
 
 /// Received datagrams are passed to the engine in batches of about this many bytes.
-const ARRIVED_BYTES: usize = 8 * 1024;
+const RECEIVE_BATCH_BYTES: usize = 8 * 1024;
 /// If the driver has been reading datagrams for this long without emptying the socket, the member is
 /// overloaded. It then drops incoming state entries until it catches up (`D17`).
-const BEHIND_AFTER: Duration = Duration::from_millis(250);
+const READ_OVERLOAD_THRESHOLD: Duration = Duration::from_millis(250);
 /// Maximum outgoing datagrams queued while the kernel's send buffer is full.
-const QUEUE_MAX: usize = 1_024;
+const SEND_QUEUE_MAX: usize = 1_024;
 /// Maximum datagrams delayed by injected faults.
-const DELAYED_MAX: usize = 16_384;
+const DELAYED_DATAGRAMS_MAX: usize = 16_384;
 
 /// A datagram that is held back by an injected network delay. An outgoing datagram is stored before
 /// encryption, and an incoming one before decryption.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Delayed {
+pub(super) struct DelayedDatagram {
     pub(super) due: Instant,
     order: u64,
     is_out: bool,
@@ -58,14 +58,14 @@ impl Driver {
                 Err(_) => return self.shared.counters.send_errors.one(),
             }
         }
-        if self.send_queue.len() < QUEUE_MAX {
+        if self.send_queue.len() < SEND_QUEUE_MAX {
             self.send_queue.push_back((to, self.buffers.sealed.clone()));
         } else {
             self.shared.counters.dropped_send_queue.one();
         }
     }
 
-    pub(super) fn flush_queue(&mut self) {
+    pub(super) fn flush_send_queue(&mut self) {
         while let Some((to, sealed)) = self.send_queue.front() {
             match self.udp.send(sealed, *to) {
                 Ok(bytes) => self.count_sent(bytes),
@@ -86,16 +86,16 @@ impl Driver {
     pub(super) fn receive(&mut self, limit: usize, next: fn(&Udp, &mut [u8]) -> Received) -> bool {
         let mut buf = take(&mut self.buffers.datagram);
         if buf.is_empty() {
-            buf = vec![0; DATAGRAM_MAX];
+            buf = vec![0; DATAGRAM_BYTES_MAX];
         }
         let now = Instant::now();
         self.reading_since.get_or_insert(now);
-        let mut left = if self.socket_errors.until(now).is_some() { 0 } else { limit };
+        let mut left = if self.socket_errors.paused_until(now).is_some() { 0 } else { limit };
         let mut is_empty = left == 0;
         while left > 0 && !is_empty {
             let received = next(&self.udp, &mut buf);
-            is_empty = !self.received(received, &mut buf);
-            if self.buffers.arrived_bytes.len() >= ARRIVED_BYTES {
+            is_empty = !self.handle_read_result(received, &mut buf);
+            if self.buffers.arrived_bytes.len() >= RECEIVE_BATCH_BYTES {
                 self.deliver_received();
             }
             left -= 1;
@@ -116,7 +116,7 @@ impl Driver {
         }
         let (mut arrived, mut bytes) =
             (take(&mut self.buffers.arrived), take(&mut self.buffers.arrived_bytes));
-        let is_behind = self.reading_since.is_some_and(|since| since.elapsed() >= BEHIND_AFTER);
+        let is_behind = self.reading_since.is_some_and(|since| since.elapsed() >= READ_OVERLOAD_THRESHOLD);
         let handle = if is_behind { Gossip::handle_late_datagram } else { Gossip::handle_datagram };
         self.turn(|gossip, now| {
             for (from, plain) in arrived.drain(..) {
@@ -129,7 +129,7 @@ impl Driver {
     }
 
     /// Handles the result of one read. Returns false if reading should stop.
-    fn received(&mut self, received: Received, buf: &mut [u8]) -> bool {
+    fn handle_read_result(&mut self, received: Received, buf: &mut [u8]) -> bool {
         match received {
             Ok((bytes, from)) => {
                 self.socket_errors.record_success();
@@ -156,7 +156,7 @@ impl Driver {
                 if self.socket_errors.record_error(now, error.kind()) {
                     self.shared.fail(format!("the UDP socket failed: {error}"));
                 }
-                self.socket_errors.until(now).is_none()
+                self.socket_errors.paused_until(now).is_none()
             }
         }
     }
@@ -179,15 +179,15 @@ impl Driver {
     }
 
     fn delay(&mut self, by: Duration, is_out: bool, peer: SocketAddr, bytes: &[u8]) {
-        if self.delayed.len() >= DELAYED_MAX {
+        if self.delayed.len() >= DELAYED_DATAGRAMS_MAX {
             return self.shared.counters.dropped_fault.one();
         }
         self.delayed_seq = self.delayed_seq.wrapping_add(1);
         let (due, order) = (Instant::now() + by, self.delayed_seq);
-        self.delayed.push(Reverse(Delayed { due, order, is_out, peer, bytes: bytes.to_vec() }));
+        self.delayed.push(Reverse(DelayedDatagram { due, order, is_out, peer, bytes: bytes.to_vec() }));
     }
 
-    pub(super) fn release_delayed(&mut self) {
+    pub(super) fn release_delayed_datagrams(&mut self) {
         let now = Instant::now();
         while self.delayed.peek().is_some_and(|Reverse(delayed)| delayed.due <= now) {
             let Some(Reverse(mut delayed)) = self.delayed.pop() else { return };

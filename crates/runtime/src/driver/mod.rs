@@ -36,13 +36,13 @@ use crate::net::socket_errors::SocketErrors;
 use crate::os::poll::DeadlineTimer;
 use crate::shared::{Phase, Shared};
 use crate::storage::Writer;
-use crate::stream::{EVENTS_MAX, StreamEvent, Streams};
+use crate::stream::{EVENT_QUEUE_MAX, StreamContext, StreamEvent};
 use crate::sync::lock::{lock, panic_text};
 use crate::tasks::accept::Acceptor;
 use crate::tasks::liveness::LivenessConnections;
 use crate::tasks::seeds::{SeedLookup, run as look_up_seeds};
-use datagrams::Delayed;
-use outputs::gather;
+use datagrams::DelayedDatagram;
+use outputs::collect_outputs;
 
 /// Maximum datagrams to read before running timers.
 const DATAGRAMS_PER_TURN: usize = 256;
@@ -60,16 +60,16 @@ const BUSY_EXIT_RATE: f64 = 150.0;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long the once-a-second housekeeping may wait for another event to wake the driver, which saves a
 /// wakeup. With default settings, a heartbeat arrives within this time.
-const SECOND_SLACK: Duration = Duration::from_millis(1_100);
+const HOUSEKEEPING_DELAY_MAX: Duration = Duration::from_millis(1_100);
 /// Retry delay when the kernel's send buffer is full.
 const SEND_RETRY_DELAY: Duration = Duration::from_millis(1);
 
 /// Why the driver woke. Datagrams and deadlines are not recorded, because the driver checks them each time.
 #[derive(Default)]
-struct Woken {
+struct WakeReason {
     stream: Option<Box<StreamEvent>>,
     /// Whether a handle or another task has set [`Shared::wake`].
-    is_called: bool,
+    is_signaled: bool,
 }
 
 /// Drives one member until it is stopped.
@@ -80,7 +80,7 @@ pub(crate) struct Driver {
     udp: Udp,
     socket_errors: SocketErrors,
     streams: HashMap<StreamId, mpsc::Sender<Vec<u8>>>,
-    stream_context: Streams,
+    stream_context: StreamContext,
     /// Saves state changes to disk; `None` if the member has no storage.
     writer: Option<Writer>,
     stream_events: mpsc::Receiver<Box<StreamEvent>>,
@@ -90,14 +90,14 @@ pub(crate) struct Driver {
     accepting: JoinHandle<()>,
     stop_accepting: watch::Sender<bool>,
     /// Number of outgoing gossip streams that are still open.
-    opened: usize,
+    outgoing_stream_count: usize,
     /// Streams that failed to open or to queue a frame. The engine has yet to be told that they are closed.
-    broken: Vec<StreamId>,
+    broken_streams: Vec<StreamId>,
     /// The engine's next timer deadline.
     deadline: Mono,
     deadline_timer: DeadlineTimer,
     /// When [`Shared::each_second`] is due.
-    next_second: Instant,
+    next_housekeeping_at: Instant,
     /// When to poll the socket next. `None` unless the member is busy.
     poll_at: Option<Instant>,
     /// When the driver started reading, if it has not drained the socket since.
@@ -106,7 +106,7 @@ pub(crate) struct Driver {
     records_per_second: f64,
     /// Datagrams that are ready to send, and wait for space in the kernel's send buffer.
     send_queue: VecDeque<(SocketAddr, Vec<u8>)>,
-    delayed: BinaryHeap<Reverse<Delayed>>,
+    delayed: BinaryHeap<Reverse<DelayedDatagram>>,
     /// Sequence counter that preserves the order of delayed datagrams with equal deadlines.
     delayed_seq: u64,
     /// Borrowed from the thread by [`Driver::with_buffers`]; empty while the driver waits.
@@ -167,8 +167,8 @@ impl Driver {
         seed_lookup: SeedLookup,
         writer: Option<Writer>,
     ) -> Driver {
-        let (events, stream_events) = mpsc::channel(EVENTS_MAX);
-        let stream_context = Streams { shared: Arc::clone(&shared), events, frame_bytes_max };
+        let (events, stream_events) = mpsc::channel(EVENT_QUEUE_MAX);
+        let stream_context = StreamContext { shared: Arc::clone(&shared), events, frame_bytes_max };
         let acceptor = Acceptor { streams: stream_context.clone(), messages: Arc::clone(&messages) };
         let (stop_accepting, stop) = watch::channel(false);
         let accepting = tokio::spawn(acceptor.run(tcp, stop, 1));
@@ -190,11 +190,11 @@ impl Driver {
             tasks,
             accepting,
             stop_accepting,
-            opened: 0,
-            broken: Vec::new(),
+            outgoing_stream_count: 0,
+            broken_streams: Vec::new(),
             deadline: Mono::FAR,
             deadline_timer: DeadlineTimer::default(),
-            next_second: Instant::now(),
+            next_housekeeping_at: Instant::now(),
             poll_at: None,
             reading_since: None,
             records_per_second: 0.0,
@@ -223,11 +223,11 @@ impl Driver {
             // thread.
             consume_budget().await;
             let woken = self.wait().await;
-            self.with_buffers(|driver| driver.work(woken));
+            self.with_buffers(|driver| driver.run_iteration(woken));
         }
         self.with_buffers(Driver::release_locks);
         // Boxed, because the task would otherwise reserve memory for this future for its whole life.
-        Box::pin(self.end()).await;
+        Box::pin(self.shut_down()).await;
     }
 
     /// Runs `work` with this thread's buffers. A panic drops them, so no stale contents remain.
@@ -238,9 +238,9 @@ impl Driver {
     }
 
     /// Runs one iteration of the loop: streams, handle calls, datagrams, then timers.
-    fn work(&mut self, woken: Woken) {
-        let hit_frame_limit = woken.stream.is_some() && self.stream_events(woken.stream);
-        if woken.is_called {
+    fn run_iteration(&mut self, woken: WakeReason) {
+        let hit_frame_limit = woken.stream.is_some() && self.handle_stream_events(woken.stream);
+        if woken.is_signaled {
             let messages = Arc::clone(&self.messages);
             self.turn(|gossip, now| {
                 // Pass the messenger's outputs on while holding the engine's lock. `Handle::begin_leave` does
@@ -258,12 +258,12 @@ impl Driver {
         // frames that tokio does not get to update it.
         let next = if self.poll_at.is_some() || hit_frame_limit { Udp::receive_direct } else { Udp::receive };
         let mut is_empty = self.receive(DATAGRAMS_PER_TURN, next);
-        self.flush_queue();
-        self.release_delayed();
-        for stream in take(&mut self.broken) {
+        self.flush_send_queue();
+        self.release_delayed_datagrams();
+        for stream in take(&mut self.broken_streams) {
             self.turn(|gossip, now| gossip.handle_stream_closed(now, stream));
         }
-        if let Some(late) = self.late_by() {
+        if let Some(late) = self.timer_overdue_by() {
             if self.poll_at.is_none() || !is_empty {
                 let limit = if late > STALL_THRESHOLD { DATAGRAMS_AFTER_STALL } else { DATAGRAMS_PER_TURN };
                 is_empty = self.receive(limit, Udp::receive_direct);
@@ -273,8 +273,8 @@ impl Driver {
             self.turn(|_, _| ());
         }
         let now = Instant::now();
-        if now >= self.next_second {
-            self.next_second = now + crate::health::CHECK_INTERVAL;
+        if now >= self.next_housekeeping_at {
+            self.next_housekeeping_at = now + crate::health::CHECK_INTERVAL;
             while self.tasks.try_join_next().is_some() {}
             if let Some(dropped) = self.udp.dropped() {
                 self.shared.counters.dropped_kernel.store(dropped, Ordering::Relaxed);
@@ -287,20 +287,26 @@ impl Driver {
         self.update_polling(now, is_empty);
     }
 
-    async fn wait(&mut self) -> Woken {
-        if !self.broken.is_empty() || self.poll_at.is_some_and(|at| at <= Instant::now()) {
+    async fn wait(&mut self) -> WakeReason {
+        if !self.broken_streams.is_empty() || self.poll_at.is_some_and(|at| at <= Instant::now()) {
             tokio::task::yield_now().await;
-            return Woken::default();
+            return WakeReason::default();
         }
         let due = self.delayed.peek().map(|Reverse(delayed)| delayed.due);
-        let pause = self.socket_errors.until(Instant::now());
+        let pause = self.socket_errors.paused_until(Instant::now());
         let send_again_at = (!self.send_queue.is_empty()).then(|| Instant::now() + SEND_RETRY_DELAY);
-        let next_second = Some(self.next_second + SECOND_SLACK);
-        let timers =
-            [self.shared.instant(self.deadline), due, pause, send_again_at, next_second, self.liveness.due]
-                .into_iter()
-                .flatten()
-                .min();
+        let next_housekeeping_at = Some(self.next_housekeeping_at + HOUSEKEEPING_DELAY_MAX);
+        let timers = [
+            self.shared.instant(self.deadline),
+            due,
+            pause,
+            send_again_at,
+            next_housekeeping_at,
+            self.liveness.due,
+        ]
+        .into_iter()
+        .flatten()
+        .min();
         let at = self.poll_at.or(timers);
         let awaits_datagrams = pause.is_none() && self.poll_at.is_none();
         let mut deadline_timer = pin!(self.deadline_timer.sleep_until(at, self.shared.origin));
@@ -311,14 +317,14 @@ impl Driver {
                 Poll::Ready(event) => event,
                 Poll::Pending => None,
             };
-            let is_called = self.shared.wake.poll(context).is_ready();
+            let is_signaled = self.shared.wake.poll(context).is_ready();
             let is_readable = awaits_datagrams && self.udp.poll_readable(context).is_ready();
             if stream.is_some()
-                || is_called
+                || is_signaled
                 || is_readable
                 || deadline_timer.as_mut().poll(context).is_ready()
             {
-                Poll::Ready(Woken { stream, is_called })
+                Poll::Ready(WakeReason { stream, is_signaled })
             } else {
                 Poll::Pending
             }
@@ -347,7 +353,7 @@ impl Driver {
     }
 
     /// How overdue the engine's timer is, or `None` if it is not due.
-    fn late_by(&self) -> Option<Duration> {
+    fn timer_overdue_by(&self) -> Option<Duration> {
         Instant::now().checked_duration_since(self.shared.instant(self.deadline)?)
     }
 
@@ -362,7 +368,7 @@ impl Driver {
                 if let Some(input) = input.take() {
                     input(gossip, now);
                 }
-                let wait = gather(gossip, now, output, gathered, outputs);
+                let wait = collect_outputs(gossip, now, output, gathered, outputs);
                 for_messenger.extend(gossip.take_for_messenger());
                 *records_per_second = gossip.records_per_second(now);
                 wait
@@ -383,7 +389,7 @@ impl Driver {
     fn release_locks(&mut self) {
         let Buffers { output, gathered, outputs, .. } = &mut self.buffers;
         let has_output = self.shared.with_while_stopping(|gossip, now| {
-            gossip.abandon_locks(now) && gather(gossip, now, output, gathered, outputs).is_some()
+            gossip.abandon_locks(now) && collect_outputs(gossip, now, output, gathered, outputs).is_some()
         });
         if has_output == Some(true) {
             self.execute_outputs();
@@ -391,7 +397,7 @@ impl Driver {
     }
 
     /// Stops all tasks and closes the sockets. The port is free when this completes.
-    async fn end(mut self) {
+    async fn shut_down(mut self) {
         drop((self.streams, self.stream_events));
         self.stop_accepting.send_replace(true);
         self.tasks.shutdown().await;

@@ -16,9 +16,9 @@ use crate::sync::lock::panic_text;
 use crate::tasks::liveness;
 
 /// Maximum bytes of output to collect from the engine before releasing the engine's lock.
-const GATHER_BYTES: usize = 256 * 1024;
+const OUTPUT_BATCH_BYTES: usize = 256 * 1024;
 /// Maximum number of outputs to collect from the engine before releasing the engine's lock.
-const GATHER_MAX: usize = 1_024;
+const OUTPUT_BATCH_MAX: usize = 1_024;
 
 impl Driver {
     pub(super) fn execute_outputs(&mut self) {
@@ -55,7 +55,7 @@ impl Driver {
     }
 
     fn emit(&mut self, event: Event) {
-        self.messages.notice(&event);
+        self.messages.invalidate_view_on(&event);
         let (is_conflict, has_left) =
             (matches!(event, Event::NameConflict { .. }), matches!(event, Event::LeaveEnded));
         if matches!(event, Event::MemberDied(_) | Event::MemberLeft(_)) {
@@ -76,14 +76,14 @@ impl Driver {
 
 /// Collects the engine's pending outputs into `outputs`, and their payloads into `gathered`. Returns the
 /// engine's next timer deadline, or `None` if a limit was reached and more outputs remain.
-pub(super) fn gather(
+pub(super) fn collect_outputs(
     gossip: &mut Gossip,
     now: Now,
     output: &mut Vec<u8>,
     gathered: &mut Vec<u8>,
     outputs: &mut Vec<(Output, Range<usize>)>,
 ) -> Option<Mono> {
-    while gathered.len() < GATHER_BYTES && outputs.len() < GATHER_MAX {
+    while gathered.len() < OUTPUT_BATCH_BYTES && outputs.len() < OUTPUT_BATCH_MAX {
         let start = gathered.len();
         match gossip.poll_output(now, output) {
             Output::Wait(until) => return Some(until),

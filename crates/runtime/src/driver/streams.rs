@@ -7,24 +7,24 @@ use tokio::sync::mpsc;
 
 use super::Driver;
 use crate::metrics::Count;
-use crate::stream::{EVENTS_MAX, FRAMES_MAX, StreamEvent};
+use crate::stream::{EVENT_QUEUE_MAX, QUEUED_FRAMES_MAX, StreamEvent};
 
 /// Maximum concurrent outgoing streams.
-const OPENED_MAX: usize = 256;
+const OUTGOING_STREAMS_MAX: usize = 256;
 /// Frame bytes to handle before returning to datagrams and timers, so that a bulk transfer does not delay
 /// heartbeats (`D17`).
 const FRAME_BYTES_PER_TURN: usize = 16 * 1024;
 
 impl Driver {
     pub(super) fn open(&mut self, stream: StreamId, to: SocketAddr) {
-        if self.opened >= OPENED_MAX {
+        if self.outgoing_stream_count >= OUTGOING_STREAMS_MAX {
             self.shared.counters.streams_failed.one();
-            self.broken.push(stream);
+            self.broken_streams.push(stream);
             return;
         }
-        let (frames, outgoing) = mpsc::channel(FRAMES_MAX);
+        let (frames, outgoing) = mpsc::channel(QUEUED_FRAMES_MAX);
         self.streams.insert(stream, frames);
-        self.opened += 1;
+        self.outgoing_stream_count += 1;
         self.tasks.spawn(self.stream_context.clone().open(stream, to, outgoing));
     }
 
@@ -35,20 +35,20 @@ impl Driver {
         if frames.try_send(plain).is_err() {
             self.shared.counters.frames_dropped.one();
             self.streams.remove(&stream);
-            self.broken.push(stream);
+            self.broken_streams.push(stream);
         }
     }
 
     /// Handles the stream event `first` and all queued stream events. Returns true if it stopped early, after
     /// [`FRAME_BYTES_PER_TURN`] bytes of frames.
-    pub(super) fn stream_events(&mut self, first: Option<Box<StreamEvent>>) -> bool {
+    pub(super) fn handle_stream_events(&mut self, first: Option<Box<StreamEvent>>) -> bool {
         let (mut first, mut bytes) = (first, 0);
-        for _ in 0..=EVENTS_MAX {
+        for _ in 0..=EVENT_QUEUE_MAX {
             let Some(event) = first.take().or_else(|| self.stream_events.try_recv().ok()) else { break };
             if let StreamEvent::Frame(_, plain) = &*event {
                 bytes += plain.len();
             }
-            self.stream_event(*event);
+            self.handle_stream_event(*event);
             if bytes >= FRAME_BYTES_PER_TURN {
                 return true;
             }
@@ -56,7 +56,7 @@ impl Driver {
         false
     }
 
-    fn stream_event(&mut self, event: StreamEvent) {
+    fn handle_stream_event(&mut self, event: StreamEvent) {
         match event {
             StreamEvent::Opened(stream) if self.streams.contains_key(&stream) => {
                 self.turn(|gossip, now| gossip.handle_stream_opened(now, stream));
@@ -74,7 +74,7 @@ impl Driver {
             StreamEvent::Closed(stream) => {
                 // Outgoing streams have even IDs.
                 if stream.0.is_multiple_of(2) {
-                    self.opened = self.opened.saturating_sub(1);
+                    self.outgoing_stream_count = self.outgoing_stream_count.saturating_sub(1);
                 }
                 if self.streams.remove(&stream).is_some() {
                     self.turn(|gossip, now| gossip.handle_stream_closed(now, stream));

@@ -71,7 +71,7 @@ impl Handle {
         let seal = &self.messages.seal;
         // Update the member list first. A message that fills the current batch is sent immediately, and must
         // also reach members that have just joined.
-        self.messages.renew_view();
+        self.messages.refresh_view_if_stale();
         Ok(self.with_messenger(|messenger, now| messenger.publish_traced(now, topic, message, seal))??)
     }
 
@@ -80,7 +80,7 @@ impl Handle {
     /// # Errors
     /// [`Error::Stopped`].
     pub fn flush_messages(&self) -> Result<(), Error> {
-        self.messages.renew_view();
+        self.messages.refresh_view_if_stale();
         self.with_messenger(|messenger, now| messenger.flush(now, &self.messages.seal))
     }
 

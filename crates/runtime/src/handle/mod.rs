@@ -22,12 +22,12 @@ use crate::sync::lock::lock;
 
 /// Extra time to wait for a graceful leave beyond its timeout. The engine normally finishes on time, so this
 /// matters only if the member's event loop is stuck.
-const LEAVE_SLACK: Duration = Duration::from_millis(250);
+const LEAVE_GRACE_PERIOD: Duration = Duration::from_millis(250);
 
 /// Stops the member when the last handle is dropped.
-struct Guard(Arc<Shared>);
+struct StopOnDrop(Arc<Shared>);
 
-impl Drop for Guard {
+impl Drop for StopOnDrop {
     fn drop(&mut self) {
         self.0.begin_stop();
     }
@@ -41,12 +41,12 @@ impl Drop for Guard {
 pub struct Handle {
     pub(crate) shared: Arc<Shared>,
     messages: Arc<Messages>,
-    _guard: Arc<Guard>,
+    _guard: Arc<StopOnDrop>,
 }
 
 impl Handle {
     pub(crate) fn new(shared: Arc<Shared>, messages: Arc<Messages>) -> Handle {
-        Handle { _guard: Arc::new(Guard(Arc::clone(&shared))), shared, messages }
+        Handle { _guard: Arc::new(StopOnDrop(Arc::clone(&shared))), shared, messages }
     }
 
     /// Runs `f` on the engine under its lock, then wakes the driver.
@@ -149,7 +149,9 @@ impl Handle {
         if begun.is_ok() {
             let shared = Arc::clone(&self.shared);
             let wait = async move {
-                let _ = tokio::time::timeout(timeout + LEAVE_SLACK, shared.reached(Phase::Left)).await;
+                let _ =
+                    tokio::time::timeout(timeout + LEAVE_GRACE_PERIOD, shared.wait_for_phase(Phase::Left))
+                        .await;
             };
             if let Some(task) = process.and_then(|process| process.spawn(wait)) {
                 let _ = task.await;
@@ -192,7 +194,7 @@ impl Handle {
     /// Stops immediately, which peers see as a crash. Resolves when the port is free. Idempotent.
     pub async fn stop(&self) {
         self.shared.begin_stop();
-        self.shared.reached(Phase::Stopped).await;
+        self.shared.wait_for_phase(Phase::Stopped).await;
     }
 
     /// Requests a stop without waiting for it. Can be called from any thread.

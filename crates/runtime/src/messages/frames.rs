@@ -13,13 +13,13 @@ use crate::seal::{DropCause, FrameOpener, Sealer};
 /// (`H4`). Only encrypted streams use the flag.
 pub(super) const HAS_DIGEST: u8 = 0x80;
 /// Size of a frame's length prefix.
-const LENGTH_BYTES: usize = 4;
+const LENGTH_PREFIX_BYTES: usize = 4;
 /// The buffer for a partly received frame or chunk reserves at most this multiple of the bytes received so
 /// far, so that a false length cannot force a large allocation.
-const GROWTH: usize = 3;
+const BUFFER_GROWTH_FACTOR: usize = 3;
 
 /// An incremental parser for the frames and chunks of a message stream.
-pub(crate) struct Frames {
+pub(crate) struct FrameParser {
     opener: FrameOpener,
     /// Maximum plaintext length of a frame, including its header.
     frame_bytes_max: usize,
@@ -40,9 +40,16 @@ pub enum Piece<'a> {
     Chunk { announced: Announced, sealed: Cow<'a, [u8]>, needs_current_key: bool },
 }
 
-impl Frames {
-    pub(crate) fn new(opener: FrameOpener, frame_bytes_max: usize) -> Frames {
-        Frames { opener, frame_bytes_max, rest: Vec::new(), frame: Vec::new(), chunk: None, digest: None }
+impl FrameParser {
+    pub(crate) fn new(opener: FrameOpener, frame_bytes_max: usize) -> FrameParser {
+        FrameParser {
+            opener,
+            frame_bytes_max,
+            rest: Vec::new(),
+            frame: Vec::new(),
+            chunk: None,
+            digest: None,
+        }
     }
 
     /// Parses received bytes, and calls `each` for every complete frame or chunk. If a frame announces a
@@ -64,7 +71,7 @@ impl Frames {
                 left = behind;
                 Cow::Borrowed(piece)
             } else {
-                let length = self.length(sealer, &self.rest)?.unwrap_or(LENGTH_BYTES);
+                let length = self.length(sealer, &self.rest)?.unwrap_or(LENGTH_PREFIX_BYTES);
                 let missing = length.saturating_sub(self.rest.len());
                 let Some((more, behind)) = left.split_at_checked(missing) else { break };
                 self.rest.extend_from_slice(more);
@@ -82,7 +89,7 @@ impl Frames {
                 let needs_current_key = digest.is_none() && self.opener.is_encrypted();
                 each(Piece::Chunk { announced, sealed: piece, needs_current_key })
             } else {
-                each(Piece::Frame(self.open(sealer, piece.get(LENGTH_BYTES..).unwrap_or_default())?))
+                each(Piece::Frame(self.open(sealer, piece.get(LENGTH_PREFIX_BYTES..).unwrap_or_default())?))
             };
             self.chunk = handled.map_err(|Malformed| None)?;
         }
@@ -90,7 +97,7 @@ impl Frames {
             let length = self.length(sealer, if self.rest.is_empty() { left } else { &self.rest })?;
             let received = self.rest.len() + left.len();
             // Memory grows with the bytes received, not with the announced length.
-            let extra = length.unwrap_or(0).saturating_sub(received).min(received * GROWTH);
+            let extra = length.unwrap_or(0).saturating_sub(received).min(received * BUFFER_GROWTH_FACTOR);
             self.rest.reserve_exact(left.len() + extra);
             self.rest.extend_from_slice(left);
         }
@@ -120,11 +127,11 @@ impl Frames {
         if let Some(announced) = self.chunk {
             return Ok(Some(announced.bytes));
         }
-        let Some(length) = bytes.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
+        let Some(length) = bytes.first_chunk::<LENGTH_PREFIX_BYTES>() else { return Ok(None) };
         let length = u32::from_le_bytes(*length) as usize;
         if length > self.frame_bytes_max + sealer.frame_overhead() {
             return Err(DropCause::Size);
         }
-        Ok(Some(LENGTH_BYTES + length))
+        Ok(Some(LENGTH_PREFIX_BYTES + length))
     }
 }

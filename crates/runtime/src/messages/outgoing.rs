@@ -16,12 +16,12 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::Messages;
-use super::frames::{Frames, HAS_DIGEST, Piece as Received};
+use super::frames::{FrameParser, HAS_DIGEST, Piece as Received};
 use crate::metrics::Count;
 use crate::net::faults::Direction;
 use crate::net::socket::{self, tune_stream};
 use crate::seal::{FrameSealer, Purpose, StreamKeys};
-use crate::stream::OpenStream;
+use crate::stream::OpenStreamGuard;
 use crate::stream::handshake::{self, Opened};
 use crate::sync::lock::lock;
 
@@ -31,24 +31,24 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of encrypted batches that wait to be written to a stream, and maximum number of frames
 /// taken from the messenger at a time.
-const READY_MAX: usize = 32;
-const FRAMES_MAX: usize = 1_024;
+const READY_BATCHES_MAX: usize = 32;
+const FRAMES_PER_FILL_MAX: usize = 1_024;
 /// Maximum encrypted bytes that wait to be written to a stream. A single frame with its chunk of broadcasts
 /// may exceed this.
-const READY_BYTES: usize = 1 << 20;
+const READY_BYTES_MAX: usize = 1 << 20;
 /// Consecutive frames are encrypted into the same buffer until it has this many bytes.
-const PIECE_BYTES: usize = 64 << 10;
+const FRAME_BATCH_BYTES: usize = 64 << 10;
 
 /// Consecutive encrypted frames that are written together, followed by the chunk of broadcasts that the last
 /// frame announces, if any.
 #[derive(Default)]
-struct Piece {
+struct FrameBatch {
     frames: Vec<u8>,
     count: usize,
     chunk: Option<Arc<Chunk>>,
 }
 
-impl Piece {
+impl FrameBatch {
     fn parts(&self) -> [&[u8]; 2] {
         [&self.frames, self.chunk.as_ref().map_or(&[], |chunk| &chunk.sealed)]
     }
@@ -60,7 +60,7 @@ impl Piece {
 
 struct Writer {
     sealer: FrameSealer,
-    ready: VecDeque<Piece>,
+    ready: VecDeque<FrameBatch>,
     /// How many bytes of the first batch in `ready` have already been written to the socket.
     written_bytes: usize,
     /// Whether the last write would have blocked.
@@ -68,7 +68,7 @@ struct Writer {
 }
 
 /// A message stream that this member opened to a peer.
-pub(super) struct Outgoing {
+pub(super) struct OutgoingStream {
     to: MemberId,
     me: MemberId,
     pub(super) stream: u64,
@@ -76,25 +76,26 @@ pub(super) struct Outgoing {
     keys: StreamKeys,
     writer: Mutex<Writer>,
     /// Wakes the stream's task to write or to close.
-    kick: Notify,
+    wake_task: Notify,
     closing: AtomicBool,
 }
 
 impl Writer {
     /// Takes queued frames from the messenger and seals (encrypts) them.
-    fn fill(&mut self, messages: &Messages, out: &Outgoing) -> io::Result<()> {
-        let mut bytes: usize = self.ready.iter().map(Piece::len).sum();
+    fn seal_queued_frames(&mut self, messages: &Messages, out: &OutgoingStream) -> io::Result<()> {
+        let mut bytes: usize = self.ready.iter().map(FrameBatch::len).sum();
         let mut pieces = self.ready.len();
         // After a key rotation, take no more frames. They stay queued for the new stream that replaces this
         // one.
-        if pieces >= READY_MAX || bytes >= READY_BYTES || out.keys.is_outdated() {
+        if pieces >= READY_BATCHES_MAX || bytes >= READY_BYTES_MAX || out.keys.is_outdated() {
             return Ok(());
         }
         let mut frames = Vec::new();
         {
             let mut messenger = lock(&messages.messenger);
             let now = messages.shared.mono();
-            while pieces < READY_MAX && bytes < READY_BYTES && frames.len() < FRAMES_MAX {
+            while pieces < READY_BATCHES_MAX && bytes < READY_BYTES_MAX && frames.len() < FRAMES_PER_FILL_MAX
+            {
                 let Some(frame) = messenger.next_frame(now, out.to, out.stream) else { break };
                 bytes += frame.len();
                 pieces += usize::from(frame.chunk.is_some());
@@ -108,9 +109,9 @@ impl Writer {
         let has_chunks = frames.iter().any(|frame| frame.chunk.is_some());
         let needs_digests = has_chunks && self.sealer.is_encrypted() && messages.seal.needs_digests();
         for frame in frames {
-            let fits = |last: &Piece| last.chunk.is_none() && last.frames.len() < PIECE_BYTES;
+            let fits = |last: &FrameBatch| last.chunk.is_none() && last.frames.len() < FRAME_BATCH_BYTES;
             if !self.ready.back().is_some_and(fits) {
-                self.ready.push_back(Piece::default());
+                self.ready.push_back(FrameBatch::default());
             }
             let Some(piece) = self.ready.back_mut() else { continue };
             let sealer = &messages.shared.sealer;
@@ -134,15 +135,15 @@ impl Writer {
     }
 
     /// Writes until the queue is empty or the socket would block.
-    fn push(&mut self, messages: &Messages, out: &Outgoing) -> io::Result<()> {
+    fn write_until_blocked(&mut self, messages: &Messages, out: &OutgoingStream) -> io::Result<()> {
         loop {
-            self.fill(messages, out)?;
+            self.seal_queued_frames(messages, out)?;
             if self.ready.is_empty() {
                 return Ok(());
             }
-            let mut slices = [IoSlice::new(&[]); 2 * READY_MAX];
+            let mut slices = [IoSlice::new(&[]); 2 * READY_BATCHES_MAX];
             let (mut used, mut skip) = (0, self.written_bytes);
-            for part in self.ready.iter().flat_map(Piece::parts) {
+            for part in self.ready.iter().flat_map(FrameBatch::parts) {
                 let rest = part.get(skip..).unwrap_or_default();
                 skip = skip.saturating_sub(part.len());
                 if let Some(slice) = slices.get_mut(used).filter(|_| !rest.is_empty()) {
@@ -173,7 +174,7 @@ impl Writer {
     }
 }
 
-impl Outgoing {
+impl OutgoingStream {
     /// Writes queued frames on the calling thread. If the socket would block, the stream's task writes the
     /// rest.
     pub(super) fn write(&self, messages: &Messages) {
@@ -181,28 +182,28 @@ impl Outgoing {
         if writer.is_full {
             return;
         }
-        let done = writer.push(messages, self);
+        let done = writer.write_until_blocked(messages, self);
         if done.is_err() {
             self.closing.store(true, Ordering::Release);
         }
         if done.is_err() || writer.is_full {
-            self.kick.notify_one();
+            self.wake_task.notify_one();
         }
     }
 
     /// Wakes the stream's task to write the queued frames.
     pub(super) fn wake(&self) {
-        self.kick.notify_one();
+        self.wake_task.notify_one();
     }
 
     /// Closes the stream after writing its pending frames.
     pub(super) fn close(&self) {
         self.closing.store(true, Ordering::Release);
-        self.kick.notify_one();
+        self.wake_task.notify_one();
     }
 
     /// Writes and reads until either side closes the stream.
-    async fn serve(&self, messages: &Messages, mut frames: Frames) -> io::Result<()> {
+    async fn serve(&self, messages: &Messages, mut frames: FrameParser) -> io::Result<()> {
         let mut bytes = vec![0; 4_096];
         let mut rotations = messages.shared.sealer.rotations();
         loop {
@@ -213,7 +214,7 @@ impl Outgoing {
             let is_full = {
                 let mut writer = lock(&self.writer);
                 writer.is_full = false;
-                writer.push(messages, self)?;
+                writer.write_until_blocked(messages, self)?;
                 writer.is_full
             };
             if !is_full && (self.closing.load(Ordering::Acquire) || self.keys.is_outdated()) {
@@ -227,7 +228,7 @@ impl Outgoing {
                 }
             };
             tokio::select! {
-                () = self.kick.notified() => {}
+                () = self.wake_task.notified() => {}
                 _ = rotations.changed() => {}
                 done = writable => done?,
                 done = self.socket.readable() => {
@@ -237,7 +238,7 @@ impl Outgoing {
                         Ok(length) => {
                             let read = bytes.get(..length).unwrap_or_default();
                             let taken = messages.with_messenger(|messenger, now| {
-                                messages.split(&mut frames, read, |piece| match piece {
+                                messages.parse_stream_bytes(&mut frames, read, |piece| match piece {
                                     Received::Frame(frame) => {
                                         messenger.handle_reverse_frame(now, self.to, self.stream, frame).map(|()| None)
                                     }
@@ -269,18 +270,18 @@ pub(super) async fn open(messages: Arc<Messages>, peer: Peer, stream: u64) {
         let _ = messages.with_messenger(|messenger, now| messenger.handle_closed(now, peer.id, stream));
         return;
     };
-    let _open = OpenStream::new(&messages.shared);
+    let _open = OpenStreamGuard::new(&messages.shared);
     let me = MemberId(sealer.id);
     let writer = Writer { sealer, ready: VecDeque::new(), written_bytes: 0, is_full: false };
-    let (kick, closing) = (Notify::new(), AtomicBool::new(false));
-    let out = Arc::new(Outgoing {
+    let (wake_task, closing) = (Notify::new(), AtomicBool::new(false));
+    let out = Arc::new(OutgoingStream {
         to: peer.id,
         me,
         stream,
         socket,
         keys,
         writer: Mutex::new(writer),
-        kick,
+        wake_task,
         closing,
     });
     let opened = messages.with_messenger(|messenger, now| {
@@ -293,7 +294,7 @@ pub(super) async fn open(messages: Arc<Messages>, peer: Peer, stream: u64) {
     if matches!(opened, Ok(Ok(()))) {
         tokio::select! {
             _ = out.serve(&messages, frames) => {}
-            () = messages.shared.faults.partitioned(peer.address) => {}
+            () = messages.shared.faults.wait_until_partitioned(peer.address) => {}
         }
     }
     {
@@ -310,7 +311,7 @@ struct Connected {
     socket: TcpStream,
     sealer: FrameSealer,
     keys: StreamKeys,
-    frames: Frames,
+    frames: FrameParser,
     /// The peer's response to the handshake (a WELCOME frame), without its header.
     answer: Vec<u8>,
 }
@@ -333,7 +334,7 @@ async fn connect(messages: &Messages, to: &Peer) -> Option<Connected> {
         socket,
         keys: StreamKeys::new(&sealer, Some(&opener)),
         sealer,
-        frames: Frames::new(opener, messages.frame_bytes_max),
+        frames: FrameParser::new(opener, messages.frame_bytes_max),
         answer: frame.split_off(HEADER_BYTES.min(frame.len())),
     })
 }

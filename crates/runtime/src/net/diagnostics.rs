@@ -13,19 +13,19 @@ use crate::sync::lock::lock;
 const MISMATCHES_MIN: u64 = 3;
 const MISMATCH_TTL: Duration = Duration::from_secs(60);
 /// Maximum number of sender addresses to keep as examples for each kind of key or label mismatch.
-const EXAMPLES_MAX: usize = 4;
+const EXAMPLE_ADDRESSES_MAX: usize = 4;
 /// Maximum number of addresses for which connection failures and probe results are kept. The least recently
 /// updated address is evicted.
-const PEERS_MAX: usize = 64;
+const PEER_RECORDS_MAX: usize = 64;
 /// How long streams to an address must fail before that is reported.
-const FAILING_TIMEOUT: Duration = Duration::from_secs(4);
+const STREAM_FAILURE_THRESHOLD: Duration = Duration::from_secs(4);
 /// The recorded failures and probe result of an address expire after this long without an update.
-const PEERS_TTL: Duration = Duration::from_secs(120);
+const PEER_RECORD_TTL: Duration = Duration::from_secs(120);
 /// Overload detection considers this many recent samples of the dropped-packet count.
-const SAMPLES: u32 = 12;
-/// A member is overloaded if it dropped packets in at least this many of the last [`SAMPLES`] sampling
-/// intervals.
-const OVERLOADED_MIN: u32 = 3;
+const OVERLOAD_WINDOW_SAMPLES: u32 = 12;
+/// A member is overloaded if it dropped packets in at least this many of the last [`OVERLOAD_WINDOW_SAMPLES`]
+/// sampling intervals.
+const OVERLOADED_SAMPLES_MIN: u32 = 3;
 /// Time between two samples of the dropped-packet count.
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -74,7 +74,7 @@ pub(crate) struct FailingPeer {
 }
 
 #[derive(Default)]
-struct Load {
+struct DropHistory {
     /// Total dropped packets at the last sample.
     dropped: Option<u64>,
     /// One bit per recent sample, set if packets were dropped in that sample's interval.
@@ -87,7 +87,7 @@ struct Load {
 struct Inner {
     mismatches: BTreeMap<Mismatch, MismatchStats>,
     peers: BTreeMap<SocketAddr, Peer>,
-    load: Load,
+    load: DropHistory,
 }
 
 /// The recent socket problems of one member.
@@ -96,7 +96,7 @@ pub(crate) struct SocketDiagnostics(Mutex<Inner>);
 
 impl Inner {
     fn peer(&mut self, address: SocketAddr, now: Instant) -> &mut Peer {
-        if self.peers.len() >= PEERS_MAX && !self.peers.contains_key(&address) {
+        if self.peers.len() >= PEER_RECORDS_MAX && !self.peers.contains_key(&address) {
             let oldest =
                 self.peers.iter().min_by_key(|(_, peer)| peer.updated_at).map(|(address, _)| *address);
             oldest.and_then(|address| self.peers.remove(&address));
@@ -123,7 +123,7 @@ impl SocketDiagnostics {
         }
         mismatches.last_at = now;
         mismatches.count += 1;
-        if mismatches.examples.len() < EXAMPLES_MAX && !mismatches.examples.contains(&from) {
+        if mismatches.examples.len() < EXAMPLE_ADDRESSES_MAX && !mismatches.examples.contains(&from) {
             mismatches.examples.push(from);
         }
     }
@@ -151,7 +151,7 @@ impl SocketDiagnostics {
     }
 
     /// Addresses to which the latest stream failed.
-    pub(crate) fn failing(&self) -> Vec<SocketAddr> {
+    pub(crate) fn failing_addresses(&self) -> Vec<SocketAddr> {
         let inner = lock(&self.0);
         inner.peers.iter().filter(|(_, peer)| peer.failing_since.is_some()).map(|(at, _)| *at).collect()
     }
@@ -167,13 +167,14 @@ impl SocketDiagnostics {
         }
     }
 
-    /// Returns the addresses whose streams have failed repeatedly for at least [`FAILING_TIMEOUT`].
+    /// Returns the addresses whose streams have failed repeatedly for at least [`STREAM_FAILURE_THRESHOLD`].
     pub(crate) fn failing_peers(&self, now: Instant) -> Vec<FailingPeer> {
         let inner = lock(&self.0);
         let failing = inner.peers.iter().filter_map(|(address, peer)| {
             let lasting = now.saturating_duration_since(peer.failing_since?);
-            let is_reported =
-                peer.failures > 1 && lasting >= FAILING_TIMEOUT && peer.updated_at + PEERS_TTL >= now;
+            let is_reported = peer.failures > 1
+                && lasting >= STREAM_FAILURE_THRESHOLD
+                && peer.updated_at + PEER_RECORD_TTL >= now;
             is_reported.then_some(FailingPeer { address: *address, failures: peer.failures, lasting })
         });
         failing.collect()
@@ -196,7 +197,7 @@ impl SocketDiagnostics {
     /// there is no recent result.
     pub(crate) fn diagnosis(&self, now: Instant, address: SocketAddr) -> Option<(Duration, Diagnosis)> {
         let inner = lock(&self.0);
-        let peer = inner.peers.get(&address).filter(|peer| peer.updated_at + PEERS_TTL >= now)?;
+        let peer = inner.peers.get(&address).filter(|peer| peer.updated_at + PEER_RECORD_TTL >= now)?;
         peer.diagnosis.clone().map(|(since, diagnosis)| (now.saturating_duration_since(since), diagnosis))
     }
 
@@ -210,14 +211,14 @@ impl SocketDiagnostics {
     pub(crate) fn sample(&self, dropped: u64) {
         let load = &mut lock(&self.0).load;
         let grew = dropped.saturating_sub(load.dropped.replace(dropped).unwrap_or(dropped));
-        load.grew = (load.grew << 1 | u32::from(grew > 0)) & ((1 << SAMPLES) - 1);
+        load.grew = (load.grew << 1 | u32::from(grew > 0)) & ((1 << OVERLOAD_WINDOW_SAMPLES) - 1);
         load.dropped_in_overload = if load.grew == 0 { 0 } else { load.dropped_in_overload + grew };
     }
 
     /// Packets dropped since the current overload began, or `None` if the member is not overloaded.
-    pub(crate) fn overload(&self) -> Option<u64> {
+    pub(crate) fn drops_during_overload(&self) -> Option<u64> {
         let load = &lock(&self.0).load;
-        (load.grew.count_ones() >= OVERLOADED_MIN).then_some(load.dropped_in_overload)
+        (load.grew.count_ones() >= OVERLOADED_SAMPLES_MIN).then_some(load.dropped_in_overload)
     }
 }
 
@@ -239,9 +240,8 @@ mod tests {
             diagnostics.record_mismatch(start, address(port), Mismatch::Key);
         }
         let reported = diagnostics.mismatches(start);
-        assert!(
-            matches!(&reported[..], [(Mismatch::Key, s)] if s.count == 10_002 && s.examples.len() == EXAMPLES_MAX)
-        );
+        assert!(matches!(&reported[..], [(Mismatch::Key, s)]
+                if s.count == 10_002 && s.examples.len() == EXAMPLE_ADDRESSES_MAX));
         let later = start + MISMATCH_TTL + Duration::from_millis(1);
         assert!(diagnostics.mismatches(later).is_empty());
         diagnostics.record_mismatch(later, address(7), Mismatch::Key);
@@ -252,25 +252,28 @@ mod tests {
     fn failing_peers_are_reported_until_a_stream_connects() {
         let (diagnostics, start) = (SocketDiagnostics::default(), Instant::now());
         diagnostics.record_connect(start, address(1), false);
-        assert!(diagnostics.failing_peers(start + FAILING_TIMEOUT).is_empty(), "below the threshold");
-        diagnostics.record_connect(start + FAILING_TIMEOUT, address(1), false);
-        let reported = diagnostics.failing_peers(start + FAILING_TIMEOUT);
-        assert!(matches!(&reported[..], [n] if n.address == address(1) && n.failures == 2));
-        diagnostics.record_connect(start + FAILING_TIMEOUT, address(1), true);
-        assert!(diagnostics.failing_peers(start + FAILING_TIMEOUT).is_empty());
-        diagnostics.record_connect(start, address(2), false);
-        diagnostics.record_connect(start, address(2), false);
-        assert_eq!(diagnostics.failing(), [address(2)]);
-        diagnostics.forget_failures(&[address(2)]);
-        diagnostics.record_connect(start + FAILING_TIMEOUT, address(2), false);
         assert!(
-            diagnostics.failing_peers(start + FAILING_TIMEOUT).is_empty(),
+            diagnostics.failing_peers(start + STREAM_FAILURE_THRESHOLD).is_empty(),
+            "below the threshold"
+        );
+        diagnostics.record_connect(start + STREAM_FAILURE_THRESHOLD, address(1), false);
+        let reported = diagnostics.failing_peers(start + STREAM_FAILURE_THRESHOLD);
+        assert!(matches!(&reported[..], [n] if n.address == address(1) && n.failures == 2));
+        diagnostics.record_connect(start + STREAM_FAILURE_THRESHOLD, address(1), true);
+        assert!(diagnostics.failing_peers(start + STREAM_FAILURE_THRESHOLD).is_empty());
+        diagnostics.record_connect(start, address(2), false);
+        diagnostics.record_connect(start, address(2), false);
+        assert_eq!(diagnostics.failing_addresses(), [address(2)]);
+        diagnostics.forget_failures(&[address(2)]);
+        diagnostics.record_connect(start + STREAM_FAILURE_THRESHOLD, address(2), false);
+        assert!(
+            diagnostics.failing_peers(start + STREAM_FAILURE_THRESHOLD).is_empty(),
             "the earlier failures were cleared"
         );
         for port in 0..1_000 {
             diagnostics.record_connect(start, address(port), false);
         }
-        assert_eq!(lock(&diagnostics.0).peers.len(), PEERS_MAX);
+        assert_eq!(lock(&diagnostics.0).peers.len(), PEER_RECORDS_MAX);
     }
 
     #[test]
@@ -279,14 +282,14 @@ mod tests {
         for dropped in [0, 0, 50, 50] {
             diagnostics.sample(dropped);
         }
-        assert_eq!(diagnostics.overload(), None, "a single burst is not overload");
+        assert_eq!(diagnostics.drops_during_overload(), None, "a single burst is not overload");
         for dropped in [60, 70, 80] {
             diagnostics.sample(dropped);
         }
-        assert_eq!(diagnostics.overload(), Some(80));
-        for _ in 0..SAMPLES {
+        assert_eq!(diagnostics.drops_during_overload(), Some(80));
+        for _ in 0..OVERLOAD_WINDOW_SAMPLES {
             diagnostics.sample(80);
         }
-        assert_eq!(diagnostics.overload(), None);
+        assert_eq!(diagnostics.drops_during_overload(), None);
     }
 }

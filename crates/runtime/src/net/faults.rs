@@ -15,9 +15,9 @@ use crate::sync::lock::lock;
 /// Maximum injected delay.
 pub const DELAY_MAX: Duration = Duration::from_secs(60);
 /// Simulated TCP retransmission timeout for a lost segment.
-const RESEND: Backoff = Backoff::new(Duration::from_millis(200), RESEND_MAX);
+const RETRANSMIT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), RETRANSMIT_DELAY_MAX);
 /// Maximum total delay that simulated losses add to a frame.
-const RESEND_MAX: Duration = Duration::from_secs(6);
+const RETRANSMIT_DELAY_MAX: Duration = Duration::from_secs(6);
 
 /// The direction of a packet, relative to this member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -144,12 +144,12 @@ impl Faults {
             return Duration::ZERO;
         }
         let mut state = self.lock();
-        let (loss, mut held, mut wait) = (state.loss(direction), Duration::ZERO, RESEND.first());
-        while held < RESEND_MAX && loss > 0.0 && state.next_f64() < loss {
+        let (loss, mut held, mut wait) = (state.loss(direction), Duration::ZERO, RETRANSMIT_BACKOFF.first());
+        while held < RETRANSMIT_DELAY_MAX && loss > 0.0 && state.next_f64() < loss {
             held += wait;
-            wait = RESEND.next(wait);
+            wait = RETRANSMIT_BACKOFF.next(wait);
         }
-        state.delay(direction) + held.min(RESEND_MAX)
+        state.delay(direction) + held.min(RETRANSMIT_DELAY_MAX)
     }
 
     /// Subscribes to changes of the faults.
@@ -158,7 +158,7 @@ impl Faults {
     }
 
     /// Waits until this member is partitioned from `peer`.
-    pub(crate) async fn partitioned(&self, peer: SocketAddr) {
+    pub(crate) async fn wait_until_partitioned(&self, peer: SocketAddr) {
         let mut changes = self.watch();
         while !self.is_cut(peer) {
             if changes.changed().await.is_err() {
@@ -252,7 +252,7 @@ mod tests {
         assert_eq!(faults.frame_delay(Direction::Out), Duration::from_millis(30));
         assert_eq!(faults.frame_delay(Direction::In), Duration::ZERO);
         faults.loss(1.0, f64::NAN);
-        assert_eq!(faults.frame_delay(Direction::Out), Duration::from_millis(30) + RESEND_MAX);
+        assert_eq!(faults.frame_delay(Direction::Out), Duration::from_millis(30) + RETRANSMIT_DELAY_MAX);
         assert_eq!(faults.frame_delay(Direction::In), Duration::ZERO);
     }
 }

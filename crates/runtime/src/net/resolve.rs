@@ -18,27 +18,27 @@ pub(crate) const ADDRESSES_MAX: usize = 64;
 /// Maximum seeds per member. Seeds are only entry points, so they need not list the whole cluster.
 const SEEDS_MAX: usize = 1_024;
 /// Maximum concurrent DNS lookups in the process. Further lookups are queued.
-const LOOKUPS_MAX: usize = 16;
+const CONCURRENT_LOOKUPS_MAX: usize = 16;
 /// Stack size of a lookup thread. The system resolver needs little, but its plug-ins may need more.
-const STACK_BYTES: usize = 512 << 10;
+const LOOKUP_STACK_BYTES: usize = 512 << 10;
 /// Whether a socket on a loopback address can send to another interface of the same machine.
 const LOOPBACK_REACHES_INTERFACES: bool = !cfg!(windows);
 
-static LOOKUPS: Semaphore = Semaphore::const_new(LOOKUPS_MAX);
+static LOOKUP_PERMITS: Semaphore = Semaphore::const_new(CONCURRENT_LOOKUPS_MAX);
 
 /// A parsed `host:port`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Target {
+pub(crate) struct HostPort {
     host: String,
     pub(crate) port: u16,
 }
 
-impl Target {
+impl HostPort {
     /// Parses `host:port`, with IPv6 addresses in brackets.
     ///
     /// # Errors
     /// The expected format, which completes the sentence "... must be".
-    pub(crate) fn parse(text: &str) -> Result<Target, String> {
+    pub(crate) fn parse(text: &str) -> Result<HostPort, String> {
         let wrong = || format!("host:port, IPv6 in brackets; got '{text}'");
         let (host, port) = text.rsplit_once(':').ok_or_else(wrong)?;
         let port =
@@ -54,7 +54,7 @@ impl Target {
         if inner.is_empty() || inner.len() > 253 || !(is_bracketed || inner.bytes().all(name)) {
             return Err(wrong());
         }
-        Ok(Target { host: inner.to_owned(), port })
+        Ok(HostPort { host: inner.to_owned(), port })
     }
 
     /// The address, if the host is an IP literal.
@@ -89,14 +89,14 @@ impl Target {
 /// Calls the system resolver on a new thread, so that an unresponsive DNS server can delay only other
 /// lookups.
 async fn look_up(host: String, port: u16) -> io::Result<Vec<SocketAddr>> {
-    let permit = LOOKUPS.acquire().await.map_err(io::Error::other)?;
+    let permit = LOOKUP_PERMITS.acquire().await.map_err(io::Error::other)?;
     let (done, found) = oneshot::channel();
     let work = move || {
         let _permit = permit;
         // The receiver is gone if the lookup timed out.
         let _ = done.send(query_resolver(&host, port));
     };
-    thread::Builder::new().name("hearsay-names".to_owned()).stack_size(STACK_BYTES).spawn(work)?;
+    thread::Builder::new().name("hearsay-names".to_owned()).stack_size(LOOKUP_STACK_BYTES).spawn(work)?;
     found.await.map_err(io::Error::other)?
 }
 
@@ -122,7 +122,7 @@ fn is_negative_response(error: &LookupError) -> bool {
     matches!(error.kind(), LookupErrorKind::NoName | LookupErrorKind::NoData)
 }
 
-impl fmt::Display for Target {
+impl fmt::Display for HostPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.host.contains(':') {
             write!(f, "[{}]:{}", self.host, self.port)
@@ -139,7 +139,7 @@ pub(crate) fn check_seeds(seeds: &[String]) -> Result<(), Error> {
         return Err(wrong(format!("at most {SEEDS_MAX}")));
     }
     for seed in seeds {
-        let target = Target::parse(seed).map_err(wrong)?;
+        let target = HostPort::parse(seed).map_err(wrong)?;
         if target.port == 0 {
             return Err(wrong(format!("host:port with a port that is not 0; got '{seed}'")));
         }
@@ -159,8 +159,8 @@ pub(crate) async fn resolve_seeds(seeds: &[String], timeout: Duration, local: So
     for (i, name) in seeds.iter().enumerate() {
         let name = name.clone();
         tasks.spawn(async move {
-            let addresses = match Target::parse(&name) {
-                Ok(target) => target.resolve(timeout).await.and_then(|found| reachable(found, local)),
+            let addresses = match HostPort::parse(&name) {
+                Ok(target) => target.resolve(timeout).await.and_then(|found| filter_reachable(found, local)),
                 Err(must) => Err(format!("must be {must}")),
             };
             (i, Seed { name, addresses })
@@ -195,7 +195,7 @@ fn own_as_loopback(addresses: Vec<SocketAddr>, own: &[IpAddr], local: SocketAddr
     kept
 }
 
-fn reachable(mut addresses: Vec<SocketAddr>, local: SocketAddr) -> Result<Vec<SocketAddr>, String> {
+fn filter_reachable(mut addresses: Vec<SocketAddr>, local: SocketAddr) -> Result<Vec<SocketAddr>, String> {
     if addresses.is_empty() {
         return Ok(addresses);
     }
@@ -245,14 +245,14 @@ mod tests {
     #[test]
     fn parse_accepts_names_and_addresses_and_quotes_invalid_input() {
         for good in ["a:1", "hearsay.default.svc:7946", "10.0.0.5:65535", "[::1]:7946", "a_b-c.d:0"] {
-            assert_eq!(Target::parse(good).unwrap().to_string(), good);
+            assert_eq!(HostPort::parse(good).unwrap().to_string(), good);
         }
         for bad in
             ["", "a", ":1", "a:", "a:65536", "a:-1", "a:+1", "::1:7946", "[::1]", "[a]:1", "a b:1", "[::1:1"]
         {
-            assert!(Target::parse(bad).unwrap_err().contains(bad), "{bad}");
+            assert!(HostPort::parse(bad).unwrap_err().contains(bad), "{bad}");
         }
-        assert!(Target::parse(&format!("{}:1", "a".repeat(254))).is_err());
+        assert!(HostPort::parse(&format!("{}:1", "a".repeat(254))).is_err());
     }
 
     #[tokio::test]
@@ -278,18 +278,18 @@ mod tests {
                 && !is_negative_response(libc::EAI_FAIL)
                 && !is_negative_response(libc::EAI_SYSTEM)
         );
-        assert_eq!(reachable(Vec::new(), local()), Ok(Vec::new()));
+        assert_eq!(filter_reachable(Vec::new(), local()), Ok(Vec::new()));
     }
 
     #[test]
     fn a_loopback_address_reaches_this_machine_only() {
         let remote: SocketAddr = "192.0.2.1:7".parse().unwrap();
-        assert!(reachable(vec![remote], local()).unwrap_err().contains("set `bind`"));
-        assert_eq!(reachable(vec![remote], "0.0.0.0:9".parse().unwrap()), Ok(vec![remote]));
+        assert!(filter_reachable(vec![remote], local()).unwrap_err().contains("set `bind`"));
+        assert_eq!(filter_reachable(vec![remote], "0.0.0.0:9".parse().unwrap()), Ok(vec![remote]));
         let own_addresses =
             interfaces::all().into_iter().map(|(_, interface)| SocketAddr::new(interface.ip, 7));
         let own_addresses: Vec<SocketAddr> = own_addresses.filter(SocketAddr::is_ipv4).collect();
-        let found = reachable([&own_addresses[..], &[remote]].concat(), local()).unwrap();
+        let found = filter_reachable([&own_addresses[..], &[remote]].concat(), local()).unwrap();
         if LOOPBACK_REACHES_INTERFACES {
             assert_eq!(found, own_addresses);
         } else {
@@ -314,8 +314,8 @@ mod tests {
 
     #[tokio::test]
     async fn hanging_lookups_block_only_other_lookups() {
-        let all = LOOKUPS.acquire_many(LOOKUPS_MAX as u32).await.unwrap();
-        let name = Target::parse("localhost:1").unwrap();
+        let all = LOOKUP_PERMITS.acquire_many(CONCURRENT_LOOKUPS_MAX as u32).await.unwrap();
+        let name = HostPort::parse("localhost:1").unwrap();
         let error = name.resolve(Duration::from_millis(20)).await.unwrap_err();
         assert!(error.contains("within 20 ms"), "{error}");
         assert_eq!(tokio::task::spawn_blocking(|| 1).await.unwrap(), 1);

@@ -16,22 +16,22 @@ use crate::os::poll::ReadInterest;
 
 /// Requested buffer size for each direction of the UDP socket. The default buffer of Linux holds 256 small
 /// datagrams, which is too few when a partition of 100 members heals.
-const BUFFER_BYTES: usize = 4 << 20;
+const UDP_BUFFER_BYTES: usize = 4 << 20;
 /// Number of ports to try when binding port 0. A port that is free for UDP may be in use for TCP.
-const TRIES: usize = 32;
+const BIND_TRIES: usize = 32;
 /// Start of the dynamic port range (RFC 6335).
 const DYNAMIC_PORT_MIN: u16 = 49_152;
-const BACKLOG: i32 = 256;
+const LISTEN_BACKLOG: i32 = 256;
 /// Timeout for a local listener to accept or refuse a connection.
 const LISTENER_TIMEOUT: Duration = Duration::from_millis(100);
 /// The packet size that every path should support: the minimum MTU of IPv6.
 #[cfg(unix)]
-const PACKET_BYTES: u32 = 1_280;
+const SAFE_MTU_BYTES: u32 = 1_280;
 
 /// Time that a connection has to complete its handshake.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of an incoming datagram.
-pub(crate) const DATAGRAM_MAX: usize = 65_536;
+pub(crate) const DATAGRAM_BYTES_MAX: usize = 65_536;
 
 /// Bound, non-blocking sockets.
 pub(crate) struct Sockets {
@@ -47,7 +47,7 @@ pub(crate) struct Sockets {
 /// # Errors
 /// [`Error::Bind`], or [`Error::System`] if the system cannot create more sockets.
 pub(crate) fn bind(address: SocketAddr) -> Result<Sockets, Error> {
-    bind_free(address, bind_once).map_err(|source| {
+    bind_with_port_retries(address, bind_once).map_err(|source| {
         if is_out_of_sockets(&source) {
             Error::System(source)
         } else {
@@ -59,8 +59,11 @@ pub(crate) fn bind(address: SocketAddr) -> Result<Sockets, Error> {
 /// Calls `bind`. If any port will do (port 0) and the system's choice is taken, retries with random ports.
 /// The system's next choice would probably fail too: Windows assigns ports sequentially, and Hyper-V, WSL and
 /// Docker reserve whole ranges for one protocol.
-fn bind_free<T>(mut address: SocketAddr, bind: impl Fn(SocketAddr) -> io::Result<T>) -> io::Result<T> {
-    let retries = if address.port() == 0 { TRIES - 1 } else { 0 };
+fn bind_with_port_retries<T>(
+    mut address: SocketAddr,
+    bind: impl Fn(SocketAddr) -> io::Result<T>,
+) -> io::Result<T> {
+    let retries = if address.port() == 0 { BIND_TRIES - 1 } else { 0 };
     for _ in 0..retries {
         match bind(address) {
             Err(error) if is_port_taken(error.kind()) => {}
@@ -95,10 +98,10 @@ fn is_out_of_sockets(error: &io::Error) -> bool {
 
 fn bind_once(address: SocketAddr) -> io::Result<Sockets> {
     let udp = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
-    prepare(&udp, address)?;
+    configure_socket(&udp, address)?;
     // The system may grant less. The real sizes are read below.
-    let _ = udp.set_recv_buffer_size(BUFFER_BYTES);
-    let _ = udp.set_send_buffer_size(BUFFER_BYTES);
+    let _ = udp.set_recv_buffer_size(UDP_BUFFER_BYTES);
+    let _ = udp.set_send_buffer_size(UDP_BUFFER_BYTES);
     #[cfg(windows)]
     {
         winsock::bind_exclusively(&udp)?;
@@ -115,21 +118,21 @@ fn bind_once(address: SocketAddr) -> io::Result<Sockets> {
         return Err(ErrorKind::AddrInUse.into());
     }
     let tcp = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-    prepare(&tcp, address)?;
+    configure_socket(&tcp, address)?;
     // On Unix, `SO_REUSEADDR` only allows binding despite closed connections in TIME_WAIT. On Windows it
     // would let two sockets share the port.
     #[cfg(unix)]
     tcp.set_reuse_address(true)?;
-    limit_segments(&tcp, local);
+    limit_segment_size(&tcp, local);
     tcp.bind(&local.into())?;
-    tcp.listen(BACKLOG)?;
+    tcp.listen(LISTEN_BACKLOG)?;
     Ok(Sockets { udp, tcp: tcp.into(), local, receive_buffer_bytes, send_buffer_bytes })
 }
 
 /// Whether a listener on this machine already accepts the connections that a socket bound to `address` would
 /// get.
 fn has_listener(address: SocketAddr) -> io::Result<bool> {
-    let to = reachable(address);
+    let to = local_connect_address(address);
     let probe = Socket::new(Domain::for_address(to), Type::STREAM, Some(Protocol::TCP))?;
     #[cfg(windows)]
     winsock::send_syn_once(&probe);
@@ -137,7 +140,7 @@ fn has_listener(address: SocketAddr) -> io::Result<bool> {
 }
 
 /// The address at which local clients reach a socket bound to `bound`.
-pub(crate) fn reachable(bound: SocketAddr) -> SocketAddr {
+pub(crate) fn local_connect_address(bound: SocketAddr) -> SocketAddr {
     match bound.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => SocketAddr::new(Ipv4Addr::LOCALHOST.into(), bound.port()),
         IpAddr::V6(ip) if ip.is_unspecified() => SocketAddr::new(Ipv6Addr::LOCALHOST.into(), bound.port()),
@@ -145,7 +148,7 @@ pub(crate) fn reachable(bound: SocketAddr) -> SocketAddr {
     }
 }
 
-fn prepare(socket: &Socket, address: SocketAddr) -> io::Result<()> {
+fn configure_socket(socket: &Socket, address: SocketAddr) -> io::Result<()> {
     socket.set_nonblocking(true)?;
     if address.is_ipv6() {
         socket.set_only_v6(!address.ip().is_unspecified())?;
@@ -176,11 +179,11 @@ impl Udp {
         Ok(Udp { watched: tokio::net::UdpSocket::from_std(socket)?, is_v6 })
     }
 
-    fn directly<T>(&self, act: impl FnOnce(&std::net::UdpSocket) -> T) -> T {
+    fn with_std_socket<T>(&self, act: impl FnOnce(&std::net::UdpSocket) -> T) -> T {
         #[cfg(unix)]
         return act(&self.direct);
         #[cfg(not(unix))]
-        winsock::directly(&self.watched, act)
+        winsock::with_std_socket(&self.watched, act)
     }
 
     /// Stops datagrams from waking the thread until [`Udp::watch`] is called. On Windows they still wake it,
@@ -223,11 +226,11 @@ impl Udp {
     /// Receives a datagram, even if tokio does not consider the socket readable. After the process has
     /// stalled, tokio's readiness state is out of date (`D4`).
     pub(crate) fn receive_direct(&self, buf: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
-        self.directly(|socket| socket.recv_from(buf)).map(canonical)
+        self.with_std_socket(|socket| socket.recv_from(buf)).map(canonical)
     }
 
     pub(crate) fn send(&self, datagram: &[u8], to: SocketAddr) -> io::Result<usize> {
-        self.directly(|socket| socket.send_to(datagram, self.to_socket_family(to)))
+        self.with_std_socket(|socket| socket.send_to(datagram, self.to_socket_family(to)))
     }
 
     /// Datagrams that the kernel dropped because the receive buffer was full. `None` if the system does not
@@ -281,11 +284,11 @@ mod drops {
 
 /// Limits TCP segments to fit an MTU of 1,280 bytes. On a path that drops ICMP, larger segments would be
 /// retransmitted forever. Does nothing on loopback, or on systems without this option.
-fn limit_segments(socket: &Socket, to: SocketAddr) {
+fn limit_segment_size(socket: &Socket, to: SocketAddr) {
     let headers = if to.is_ipv4() { 40 } else { 60 };
     if !to.ip().is_loopback() {
         #[cfg(unix)]
-        let _ = socket.set_tcp_mss(PACKET_BYTES - headers);
+        let _ = socket.set_tcp_mss(SAFE_MTU_BYTES - headers);
         #[cfg(not(unix))]
         let _ = (socket, headers);
     }
@@ -307,7 +310,7 @@ pub(crate) async fn connect_once(to: SocketAddr) -> io::Result<TcpStream> {
 fn stream_socket(to: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(to), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_nonblocking(true)?;
-    limit_segments(&socket, to);
+    limit_segment_size(&socket, to);
     Ok(socket)
 }
 
@@ -349,8 +352,11 @@ mod tests {
             let port = if address.port() == 0 { next.replace(next.get() + 1) } else { address.port() };
             if reserved.contains(&port) { Err(ErrorKind::PermissionDenied.into()) } else { Ok(port) }
         };
-        assert!(bind_free(loopback(0), like_windows).unwrap() >= DYNAMIC_PORT_MIN);
-        assert!(bind_free(loopback(50_001), like_windows).is_err(), "a fixed port is never replaced");
+        assert!(bind_with_port_retries(loopback(0), like_windows).unwrap() >= DYNAMIC_PORT_MIN);
+        assert!(
+            bind_with_port_retries(loopback(50_001), like_windows).is_err(),
+            "a fixed port is never replaced"
+        );
     }
 
     #[test]

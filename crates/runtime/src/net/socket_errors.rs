@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use hearsay_base::Backoff;
 
 /// After this many consecutive errors, reads from the socket are paused.
-const ERRORS_MAX: u32 = 64;
+const ERRORS_BEFORE_PAUSE: u32 = 64;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
 /// After this many consecutive pauses without a successful read (about four seconds), the socket is declared
 /// broken.
-const TRIES_MAX: u32 = 11;
+const PAUSES_MAX: u32 = 11;
 
 /// A socket's errors since its last successful read.
 #[derive(Default)]
@@ -33,18 +33,18 @@ impl SocketErrors {
             return false;
         }
         self.errors += 1;
-        if self.errors < ERRORS_MAX {
+        if self.errors < ERRORS_BEFORE_PAUSE {
             return false;
         }
         let pause = BACKOFF.delay(self.tries);
         self.errors = 0;
         self.tries += 1;
         self.until = Some(now + pause);
-        self.tries >= TRIES_MAX
+        self.tries >= PAUSES_MAX
     }
 
     /// When the current pause expires, if reads are paused.
-    pub(crate) fn until(&self, now: Instant) -> Option<Instant> {
+    pub(crate) fn paused_until(&self, now: Instant) -> Option<Instant> {
         self.until.filter(|until| *until > now)
     }
 }
@@ -56,16 +56,16 @@ mod tests {
     /// Records errors until a pause starts. Returns its length, and whether the socket is declared broken.
     fn fail_until_paused(pause: &mut SocketErrors, now: Instant) -> (Duration, bool) {
         let mut is_broken = false;
-        while pause.until(now).is_none() {
+        while pause.paused_until(now).is_none() {
             is_broken = pause.record_error(now, ErrorKind::Other);
         }
-        (pause.until(now).unwrap() - now, is_broken)
+        (pause.paused_until(now).unwrap() - now, is_broken)
     }
 
     #[test]
     fn pauses_double_up_to_a_second_until_the_socket_is_declared_broken() {
         let (mut pause, mut now, mut pauses) = (SocketErrors::default(), Instant::now(), Vec::new());
-        for _ in 0..TRIES_MAX - 1 {
+        for _ in 0..PAUSES_MAX - 1 {
             let (length, is_broken) = fail_until_paused(&mut pause, now);
             assert!(!is_broken);
             now += length;
@@ -79,21 +79,22 @@ mod tests {
     fn datagrams_to_a_closed_port_never_stop_the_socket() {
         let (mut pause, now) = (SocketErrors::default(), Instant::now());
         assert!(
-            !(0..10 * ERRORS_MAX * TRIES_MAX).any(|_| pause.record_error(now, ErrorKind::ConnectionReset))
+            !(0..10 * ERRORS_BEFORE_PAUSE * PAUSES_MAX)
+                .any(|_| pause.record_error(now, ErrorKind::ConnectionReset))
         );
-        assert_eq!(pause.until(now), None);
+        assert_eq!(pause.paused_until(now), None);
     }
 
     #[test]
     fn a_successful_read_resets_the_backoff() {
         let (mut pause, now) = (SocketErrors::default(), Instant::now());
-        for _ in 0..3 * TRIES_MAX {
+        for _ in 0..3 * PAUSES_MAX {
             assert_eq!(fail_until_paused(&mut pause, now), (BACKOFF.first(), false));
             pause.record_success();
         }
-        for _ in 0..ERRORS_MAX - 1 {
+        for _ in 0..ERRORS_BEFORE_PAUSE - 1 {
             assert!(!pause.record_error(now, ErrorKind::Other));
         }
-        assert_eq!(pause.until(now), None, "occasional ICMP errors cause no pause");
+        assert_eq!(pause.paused_until(now), None, "occasional ICMP errors cause no pause");
     }
 }

@@ -13,13 +13,13 @@ use crate::sync::lock::lock;
 
 /// Maximum unauthenticated connections, in total and per address. A member authenticates with its first
 /// bytes, so even a thousand members behind one address need few slots.
-const TOTAL_MAX: usize = 256;
-pub(crate) const PER_ADDRESS_MAX: usize = 128;
+const CONNECTIONS_MAX: usize = 256;
+pub(crate) const CONNECTIONS_PER_ADDRESS_MAX: usize = 128;
 /// A connection counts as idle when it has not authenticated for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Number of idle or evicted unauthenticated connections at which a health problem is reported. The count
 /// resets after [`REPORT_TTL`] without an eviction.
-const REPORTED_MIN: u64 = 32;
+const REPORT_THRESHOLD: u64 = 32;
 const REPORT_TTL: Duration = Duration::from_secs(60);
 
 struct Connection {
@@ -31,7 +31,7 @@ struct Connection {
 
 /// Statistics of the unauthenticated connections that were evicted or timed out.
 #[derive(Clone, Copy)]
-struct Closed {
+struct ClosedStats {
     count: u64,
     first_at: Instant,
     last_at: Instant,
@@ -42,7 +42,7 @@ struct Closed {
 struct Table {
     oldest_first: VecDeque<Connection>,
     next: u64,
-    closed: Option<Closed>,
+    closed: Option<ClosedStats>,
 }
 
 /// The unauthenticated connections of one member.
@@ -58,7 +58,7 @@ pub(crate) struct Slot {
 
 /// The address under which a connection from `ip` counts towards the per-address limit. IPv6 addresses are
 /// grouped by /64, because one host usually has a whole /64.
-fn source(ip: IpAddr) -> IpAddr {
+fn address_group(ip: IpAddr) -> IpAddr {
     match ip {
         IpAddr::V6(v6) if !v6.is_loopback() => Ipv6Addr::from_bits(v6.to_bits() >> 64 << 64).into(),
         _ => ip,
@@ -67,12 +67,12 @@ fn source(ip: IpAddr) -> IpAddr {
 
 impl Table {
     /// Index of the connection to evict for a new one from `source`, or `None` if a slot is free.
-    fn victim(&self, source: IpAddr) -> Option<usize> {
+    fn index_to_evict(&self, source: IpAddr) -> Option<usize> {
         let all = &self.oldest_first;
-        if all.iter().filter(|c| c.source == source).count() >= PER_ADDRESS_MAX {
+        if all.iter().filter(|c| c.source == source).count() >= CONNECTIONS_PER_ADDRESS_MAX {
             return all.iter().position(|c| c.source == source);
         }
-        if all.len() < TOTAL_MAX {
+        if all.len() < CONNECTIONS_MAX {
             return None;
         }
         let mut counts = HashMap::<IpAddr, usize>::new();
@@ -83,15 +83,16 @@ impl Table {
 
     /// The recently closed connections. A count that stays below the threshold for a minute expires, so that
     /// rare timeouts do not accumulate.
-    fn recently_closed(&self, now: Instant) -> Option<Closed> {
-        let since =
-            |closed: &Closed| if closed.count < REPORTED_MIN { closed.first_at } else { closed.last_at };
+    fn recently_closed(&self, now: Instant) -> Option<ClosedStats> {
+        let since = |closed: &ClosedStats| {
+            if closed.count < REPORT_THRESHOLD { closed.first_at } else { closed.last_at }
+        };
         self.closed.filter(|closed| now <= since(closed) + REPORT_TTL)
     }
 
     fn record_closed(&mut self, now: Instant, last_source: IpAddr) {
         let (count, first_at) = self.recently_closed(now).map_or((0, now), |c| (c.count, c.first_at));
-        self.closed = Some(Closed { count: count + 1, first_at, last_at: now, last_source });
+        self.closed = Some(ClosedStats { count: count + 1, first_at, last_at: now, last_source });
     }
 }
 
@@ -102,13 +103,13 @@ impl Unauthenticated {
 
     /// Whether a connection from this address would evict another one.
     pub(crate) fn is_full_for(&self, ip: IpAddr) -> bool {
-        lock(&self.0).victim(source(ip)).is_some()
+        lock(&self.0).index_to_evict(address_group(ip)).is_some()
     }
 
     /// Adds a connection. The receiver yields `Ok` if the connection is evicted.
     pub(crate) fn add(&self, now: Instant, ip: IpAddr) -> (Slot, oneshot::Receiver<()>) {
-        let (mut table, source) = (lock(&self.0), source(ip));
-        if let Some(victim) = table.victim(source).and_then(|at| table.oldest_first.remove(at)) {
+        let (mut table, source) = (lock(&self.0), address_group(ip));
+        if let Some(victim) = table.index_to_evict(source).and_then(|at| table.oldest_first.remove(at)) {
             table.record_closed(now, victim.source);
             let _ = victim.evict.send(());
         }
@@ -127,7 +128,7 @@ impl Unauthenticated {
         let count = idle.count() as u64 + closed.map_or(0, |closed| closed.count);
         let source =
             closed.map(|closed| closed.last_source).or(table.oldest_first.front().map(|c| c.source))?;
-        (count >= REPORTED_MIN).then_some((count, source))
+        (count >= REPORT_THRESHOLD).then_some((count, source))
     }
 }
 
@@ -162,9 +163,9 @@ mod tests {
     fn an_address_at_its_limit_loses_its_own_oldest_connection() {
         let (table, now) = (Unauthenticated::default(), Instant::now());
         let mut all = vec![table.add(now, ip(1))];
-        all.extend((0..PER_ADDRESS_MAX + 2).map(|_| table.add(now, ip(2))));
+        all.extend((0..CONNECTIONS_PER_ADDRESS_MAX + 2).map(|_| table.add(now, ip(2))));
         assert_eq!(evicted(&mut all), [1, 2]);
-        assert_eq!(table.len(), PER_ADDRESS_MAX + 1);
+        assert_eq!(table.len(), CONNECTIONS_PER_ADDRESS_MAX + 1);
         drop(all);
         assert_eq!(table.len(), 0);
     }
@@ -173,16 +174,16 @@ mod tests {
     fn a_full_table_evicts_from_the_address_with_the_most_connections() {
         let (table, now) = (Unauthenticated::default(), Instant::now());
         let mut all = vec![table.add(now, ip(1))];
-        all.extend((0..TOTAL_MAX).map(|n| table.add(now, ip(2 + (n % 3) as u8))));
+        all.extend((0..CONNECTIONS_MAX).map(|n| table.add(now, ip(2 + (n % 3) as u8))));
         assert_eq!(evicted(&mut all), [1]);
-        assert_eq!(table.len(), TOTAL_MAX);
+        assert_eq!(table.len(), CONNECTIONS_MAX);
     }
 
     #[test]
     fn an_ipv6_prefix_counts_as_one_address() {
         let (table, now) = (Unauthenticated::default(), Instant::now());
         let host = |n: usize| IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, 0, n as u16]);
-        let mut all: Vec<_> = (0..=PER_ADDRESS_MAX).map(|n| table.add(now, host(n))).collect();
+        let mut all: Vec<_> = (0..=CONNECTIONS_PER_ADDRESS_MAX).map(|n| table.add(now, host(n))).collect();
         assert_eq!(evicted(&mut all), [0]);
     }
 
@@ -192,7 +193,7 @@ mod tests {
         let mut all: Vec<_> = (0..64).map(|_| table.add(now, ip(1))).collect();
         assert_eq!(table.problem(now), None, "a burst of members is no problem");
         assert_eq!(table.problem(now + IDLE_TIMEOUT), Some((64, ip(1))));
-        all.extend((0..PER_ADDRESS_MAX).map(|_| table.add(now, ip(1))));
+        all.extend((0..CONNECTIONS_PER_ADDRESS_MAX).map(|_| table.add(now, ip(1))));
         lock(&table.0).oldest_first.clear();
         assert_eq!(table.problem(now + REPORT_TTL), Some((64, ip(1))));
         assert_eq!(table.problem(now + REPORT_TTL + IDLE_TIMEOUT), None);

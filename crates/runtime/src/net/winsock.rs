@@ -37,20 +37,20 @@ pub(crate) fn bind_exclusively(socket: &Socket) -> io::Result<()> {
 
 /// Stops Windows from reporting each ICMP error as a failed read of this UDP socket.
 pub(crate) fn ignore_icmp_errors(socket: &Socket) {
-    control(socket, SIO_UDP_CONNRESET, &0_u32);
-    control(socket, SIO_UDP_NETRESET, &0_u32);
+    set_ioctl_option(socket, SIO_UDP_CONNRESET, &0_u32);
+    set_ioctl_option(socket, SIO_UDP_NETRESET, &0_u32);
 }
 
 /// Makes a refused connection fail immediately. By default, Windows retransmits the SYN for two seconds.
 pub(crate) fn send_syn_once(socket: &Socket) {
     let once =
         TCP_INITIAL_RTO_PARAMETERS { Rtt: UNSPECIFIED_RTT, MaxSynRetransmissions: NO_SYN_RETRANSMISSIONS };
-    control(socket, SIO_TCP_INITIAL_RTO, &once);
+    set_ioctl_option(socket, SIO_TCP_INITIAL_RTO, &once);
 }
 
 /// Runs `act` on a tokio socket as a standard socket, bypassing tokio's readiness tracking. The socket is
 /// borrowed rather than cloned, because child processes would inherit a cloned handle and keep the port open.
-pub(crate) fn directly<T>(socket: &tokio::net::UdpSocket, act: impl FnOnce(&UdpSocket) -> T) -> T {
+pub(crate) fn with_std_socket<T>(socket: &tokio::net::UdpSocket, act: impl FnOnce(&UdpSocket) -> T) -> T {
     // SAFETY: the socket stays open while it is borrowed, and `ManuallyDrop` never closes it.
     let borrowed = ManuallyDrop::new(unsafe { UdpSocket::from_raw_socket(socket.as_raw_socket()) });
     act(&borrowed)
@@ -58,7 +58,7 @@ pub(crate) fn directly<T>(socket: &tokio::net::UdpSocket, act: impl FnOnce(&UdpS
 
 /// Sets a socket option with `WSAIoctl`. Errors are ignored: without these options, crash detection is merely
 /// slower.
-fn control<T: Copy>(socket: &Socket, code: u32, input: &T) {
+fn set_ioctl_option<T: Copy>(socket: &Socket, code: u32, input: &T) {
     let (input, bytes, mut returned) = ((&raw const *input).cast(), size_of::<T>() as u32, 0);
     // SAFETY: the socket is open, the call reads `bytes` bytes of `input`, and it completes before it
     // returns.

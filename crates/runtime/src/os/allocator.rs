@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 /// Sizes of the allocations whose pages may be returned to the system when they are freed. A smaller
 /// allocation may contain no whole page, and musl maps a larger one separately.
-const BLOCK_BYTES: Range<usize> = 8 << 10..128 << 10;
+const DISCARDABLE_BLOCK_BYTES: Range<usize> = 8 << 10..128 << 10;
 /// Up to this many bytes of freed allocations keep their pages, so that a steady workload reuses them without
 /// system calls and page faults.
 const SPARE_BYTES_MAX: usize = 4 << 20;
@@ -31,7 +31,7 @@ impl Discarding {
     }
 
     fn record_allocation(&self, bytes: usize) {
-        if BLOCK_BYTES.contains(&bytes) {
+        if DISCARDABLE_BLOCK_BYTES.contains(&bytes) {
             let _ =
                 self.spare_bytes.fetch_update(Relaxed, Relaxed, |spare| Some(spare.saturating_sub(bytes)));
         }
@@ -40,7 +40,8 @@ impl Discarding {
     /// Records that a block is freed, and returns whether to discard its pages.
     fn record_free(&self, bytes: usize) -> bool {
         let added = |spare| Some(spare + bytes).filter(|spare| *spare <= SPARE_BYTES_MAX);
-        BLOCK_BYTES.contains(&bytes) && self.spare_bytes.fetch_update(Relaxed, Relaxed, added).is_err()
+        DISCARDABLE_BLOCK_BYTES.contains(&bytes)
+            && self.spare_bytes.fetch_update(Relaxed, Relaxed, added).is_err()
     }
 }
 

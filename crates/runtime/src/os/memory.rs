@@ -14,20 +14,20 @@ use crate::os::reclaim::trim;
 use crate::sync::lock::lock;
 
 /// The container's memory usage is checked again each time that this many bytes were written to the state.
-const CHECK_BYTES: u64 = 512 << 10;
+const BYTES_PER_MEMORY_CHECK: u64 = 512 << 10;
 /// Approximate memory overhead of a state entry, besides its key and value.
-const ENTRY_BYTES: u64 = 200;
+const ENTRY_OVERHEAD_BYTES: u64 = 200;
 /// The memory that should stay free (the headroom) is the container's limit divided by this, clamped to
 /// [`HEADROOM_MIN`] and [`HEADROOM_MAX`].
 const HEADROOM_DIVISOR: u64 = 10;
 const HEADROOM_MIN: u64 = 16 << 20;
 const HEADROOM_MAX: u64 = 512 << 20;
 /// How long health checks cache the container's memory usage: if it has a memory limit, and if it has none.
-const READ_INTERVAL: Duration = Duration::from_secs(2);
-const LIMIT_READ_INTERVAL: Duration = Duration::from_secs(10);
+const USAGE_CACHE_TTL: Duration = Duration::from_secs(2);
+const UNLIMITED_CACHE_TTL: Duration = Duration::from_secs(10);
 /// The memory usage is cached this many times longer while the state's size is constant and at least half of
 /// the memory is free. Reading the usage costs as much CPU as an idle member uses in a second.
-const IDLE_FACTOR: u32 = 6;
+const IDLE_CACHE_TTL_FACTOR: u32 = 6;
 /// cgroup v1 reports "unlimited" as a number above this.
 const NO_LIMIT: u64 = 1 << 60;
 
@@ -87,15 +87,15 @@ const V2: CgroupVersion = CgroupVersion {
     cache: &["inactive_file", "active_file", "slab_reclaimable"],
 };
 
-fn number(path: &Path) -> Option<u64> {
+fn read_number(path: &Path) -> Option<u64> {
     fs::read_to_string(path).ok()?.trim().parse().ok()
 }
 
 impl CgroupVersion {
     /// Reads the cgroup in the directory `group`. Returns `None` if it has no limit.
     fn memory_of(&self, group: &Path) -> Option<Memory> {
-        let limit = number(&group.join(self.limit)).filter(|limit| *limit < NO_LIMIT)?;
-        let usage = number(&group.join(self.usage))?;
+        let limit = read_number(&group.join(self.limit)).filter(|limit| *limit < NO_LIMIT)?;
+        let usage = read_number(&group.join(self.usage))?;
         let stat = fs::read_to_string(group.join("memory.stat")).unwrap_or_default();
         let fields = stat.lines().filter_map(|line| line.split_once(' '));
         let cache = fields.filter(|(name, _)| self.cache.contains(name));
@@ -106,7 +106,7 @@ impl CgroupVersion {
 
 /// Of this process's cgroup and its ancestors, returns the one with the least free memory. `groups` is the
 /// content of `/proc/self/cgroup`.
-fn tightest(root: &Path, groups: &str) -> Option<Memory> {
+fn tightest_cgroup_memory(root: &Path, groups: &str) -> Option<Memory> {
     let lines = groups.lines().filter_map(|line| {
         let (_, rest) = line.split_once(':')?;
         rest.split_once(':')
@@ -132,7 +132,9 @@ static LAST_READING: Mutex<Option<(Instant, Option<Memory>)>> = Mutex::new(None)
 
 /// Reads the container's memory. Returns `None` if it has no limit. The limit can change at run time.
 fn read() -> Option<Memory> {
-    let read = || tightest(Path::new("/sys/fs/cgroup"), &fs::read_to_string("/proc/self/cgroup").ok()?);
+    let read = || {
+        tightest_cgroup_memory(Path::new("/sys/fs/cgroup"), &fs::read_to_string("/proc/self/cgroup").ok()?)
+    };
     let memory = if cfg!(target_os = "linux") { read() } else { None };
     *lock(&LAST_READING) = Some((Instant::now(), memory));
     memory
@@ -144,9 +146,9 @@ static STORE_BYTES: AtomicUsize = AtomicUsize::new(0);
 /// How long to cache the container's memory usage. `is_idle` means that the size of the state has not changed
 /// since the usage was read.
 fn cache_ttl(memory: Option<Memory>, is_idle: bool) -> Duration {
-    let time = if memory.is_some() { READ_INTERVAL } else { LIMIT_READ_INTERVAL };
+    let time = if memory.is_some() { USAGE_CACHE_TTL } else { UNLIMITED_CACHE_TTL };
     if is_idle && memory.is_none_or(|memory| memory.used <= memory.left()) {
-        time * IDLE_FACTOR
+        time * IDLE_CACHE_TTL_FACTOR
     } else {
         time
     }
@@ -154,7 +156,7 @@ fn cache_ttl(memory: Option<Memory>, is_idle: bool) -> Duration {
 
 /// Returns the container's recent memory usage, from a cache that all members of the process share.
 /// `store_bytes` is the size of the calling member's state.
-pub(crate) fn recent(store_bytes: usize) -> Option<Memory> {
+pub(crate) fn cached_usage(store_bytes: usize) -> Option<Memory> {
     let before = *lock(&LAST_READING);
     let is_idle = STORE_BYTES.load(Ordering::Relaxed) == store_bytes;
     let fresh = before.filter(|(at, memory)| at.elapsed() < cache_ttl(*memory, is_idle));
@@ -166,20 +168,20 @@ pub(crate) fn recent(store_bytes: usize) -> Option<Memory> {
 
 /// Bytes that all members of the process have stored since the last memory check that found enough free
 /// memory.
-static WRITTEN: AtomicU64 = AtomicU64::new(0);
+static BYTES_SINCE_CHECK: AtomicU64 = AtomicU64::new(0);
 
-/// Counts newly stored entries, and checks the container's memory after every [`CHECK_BYTES`]. Fails if
-/// memory is exhausted, in which case the next call checks again.
-fn account(entries: usize, bytes: usize) -> Result<(), Memory> {
-    let bytes = bytes as u64 + entries as u64 * ENTRY_BYTES;
-    let written = WRITTEN.fetch_add(bytes, Ordering::Relaxed) + bytes;
-    if written < CHECK_BYTES {
+/// Counts newly stored entries, and checks the container's memory after every [`BYTES_PER_MEMORY_CHECK`].
+/// Fails if memory is exhausted, in which case the next call checks again.
+fn record_stored_entries(entries: usize, bytes: usize) -> Result<(), Memory> {
+    let bytes = bytes as u64 + entries as u64 * ENTRY_OVERHEAD_BYTES;
+    let written = BYTES_SINCE_CHECK.fetch_add(bytes, Ordering::Relaxed) + bytes;
+    if written < BYTES_PER_MEMORY_CHECK {
         return Ok(());
     }
     if let Some(memory) = read().filter(Memory::is_out) {
         return Err(memory);
     }
-    WRITTEN.store(0, Ordering::Relaxed);
+    BYTES_SINCE_CHECK.store(0, Ordering::Relaxed);
     Ok(())
 }
 
@@ -189,21 +191,22 @@ fn account(entries: usize, bytes: usize) -> Result<(), Memory> {
 /// # Errors
 /// The container's memory limit and usage, if memory is exhausted.
 pub fn check_capacity(bytes: usize) -> Result<(), Memory> {
-    account(1, bytes).or_else(|memory| if trim() { account(0, 0) } else { Err(memory) })
+    record_stored_entries(1, bytes)
+        .or_else(|memory| if trim() { record_stored_entries(0, 0) } else { Err(memory) })
 }
 
 /// Accounts for entries replicated from peers, and makes the engine reject further ones if memory is
 /// exhausted.
-pub(crate) fn check_intake(gossip: &mut Gossip) {
+pub(crate) fn record_replicated_entries(gossip: &mut Gossip) {
     let intake = gossip.take_intake();
     if intake.entries > 0 {
-        gossip.set_memory_exhausted(account(intake.entries, intake.bytes).is_err());
+        gossip.set_memory_exhausted(record_stored_entries(intake.entries, intake.bytes).is_err());
     }
 }
 
 /// Whether the container is too short of memory to store further entries.
 pub(crate) fn is_exhausted() -> bool {
-    account(0, 0).is_err()
+    record_stored_entries(0, 0).is_err()
 }
 
 #[cfg(test)]
@@ -235,18 +238,18 @@ mod tests {
             &[("memory.max", "1000\n"), ("memory.current", "600\n"), ("memory.stat", stat)],
         );
         group(&root, "pod", &[("memory.max", "max\n"), ("memory.current", "900\n"), ("memory.stat", stat)]);
-        assert_eq!(tightest(&root, "0::/pod/app\n"), Some(Memory { limit: 1000, used: 450 }));
-        assert_eq!(tightest(&root, "0::/pod\n"), None, "no limit");
+        assert_eq!(tightest_cgroup_memory(&root, "0::/pod/app\n"), Some(Memory { limit: 1000, used: 450 }));
+        assert_eq!(tightest_cgroup_memory(&root, "0::/pod\n"), None, "no limit");
         let v1 = |limit, usage| {
             [("memory.limit_in_bytes", limit), ("memory.usage_in_bytes", usage), ("memory.stat", stat)]
         };
         group(&root, "memory/app", &v1("9223372036854771712", "600"));
         group(&root, "memory", &v1("2000", "900"));
         let groups = "4:cpu,memory:/app\n3:cpuset:/app\n0::/\n";
-        assert_eq!(tightest(&root, groups), Some(Memory { limit: 2000, used: 750 }));
+        assert_eq!(tightest_cgroup_memory(&root, groups), Some(Memory { limit: 2000, used: 750 }));
         let outside = "4:memory:/docker/0123\n";
         assert_eq!(
-            tightest(&root, outside),
+            tightest_cgroup_memory(&root, outside),
             Some(Memory { limit: 2000, used: 750 }),
             "only the root cgroup exists"
         );
@@ -258,7 +261,7 @@ mod tests {
         let root = std::env::temp_dir().join(format!("hearsay-slab-{}", std::process::id()));
         let stat = "inactive_file 100\nslab_reclaimable 700\nslab_unreclaimable 20\nslab 720\n";
         group(&root, "app", &[("memory.max", "1000\n"), ("memory.current", "990\n"), ("memory.stat", stat)]);
-        let memory = tightest(&root, "0::/app\n");
+        let memory = tightest_cgroup_memory(&root, "0::/app\n");
         fs::remove_dir_all(&root).unwrap();
         assert_eq!(memory, Some(Memory { limit: 1000, used: 190 }));
     }
@@ -266,7 +269,7 @@ mod tests {
     #[test]
     fn small_entries_trigger_a_check_through_their_overhead() {
         *lock(&LAST_READING) = None;
-        for _ in 0..=CHECK_BYTES / ENTRY_BYTES {
+        for _ in 0..=BYTES_PER_MEMORY_CHECK / ENTRY_OVERHEAD_BYTES {
             // The result is irrelevant: the test machine itself may be low on memory.
             let _ = check_capacity(3);
         }

@@ -10,7 +10,7 @@ pub(crate) use unix::ReadInterest;
 
 /// Deadlines are rounded up to a multiple of this, so that tasks due at almost the same time share one
 /// wake-up.
-const STEP: Duration = Duration::from_millis(1);
+const DEADLINE_GRANULARITY: Duration = Duration::from_millis(1);
 
 #[cfg(unix)]
 #[allow(unsafe_code)]
@@ -77,8 +77,10 @@ impl DeadlineTimer {
     pub(crate) async fn sleep_until(&mut self, at: Option<Instant>, origin: Instant) {
         let Some(at) = at else { return std::future::pending().await };
         let since_origin = at.saturating_duration_since(origin);
-        let past_step = Duration::from_nanos(u64::from(since_origin.subsec_nanos()) % STEP.as_nanos() as u64);
-        let at = if past_step.is_zero() { at } else { at + (STEP - past_step) };
+        let past_step = Duration::from_nanos(
+            u64::from(since_origin.subsec_nanos()) % DEADLINE_GRANULARITY.as_nanos() as u64,
+        );
+        let at = if past_step.is_zero() { at } else { at + (DEADLINE_GRANULARITY - past_step) };
         #[cfg(target_os = "linux")]
         if self.timer.sleep_until(at).await.is_ok() {
             return;

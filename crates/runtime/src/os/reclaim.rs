@@ -13,19 +13,19 @@ use hearsay_proto::store::HeapUse;
 use crate::sync::lock::lock;
 
 /// The store's size must change by at least this much before free memory is returned to the system.
-const CHANGE_BYTES_MIN: usize = 1 << 20;
+const SIZE_CHANGE_BYTES_MIN: usize = 1 << 20;
 /// Free memory is returned to the system once the store has shrunk by its peak size divided by this.
-const SHRUNK_SHARE: usize = 64;
+const SHRINK_THRESHOLD_DIVISOR: usize = 64;
 /// Free memory is also returned once the store has grown by its previous size divided by this, because
 /// growing frees the smaller indexes and queues.
-const GROWN_SHARE: usize = 4;
+const GROWTH_THRESHOLD_DIVISOR: usize = 4;
 /// A store that grew by at least this much between two samples is still growing, so returning free memory is
 /// postponed.
 const GROWING_BYTES_MIN: usize = 256 << 10;
 /// `malloc_trim` blocks other threads' allocations. The pause before the next call is therefore this multiple
-/// of the last call's duration, and at least [`PAUSE_MIN`].
-const PAUSE_FACTOR: u32 = 50;
-const PAUSE_MIN: Duration = Duration::from_millis(500);
+/// of the last call's duration, and at least [`TRIM_PAUSE_MIN`].
+const TRIM_PAUSE_FACTOR: u32 = 50;
+const TRIM_PAUSE_MIN: Duration = Duration::from_millis(500);
 
 /// Earliest time at which the process may return free memory to the system again.
 static NEXT_TRIM: Mutex<Option<Instant>> = Mutex::new(None);
@@ -44,7 +44,7 @@ pub(crate) fn trim() -> bool {
     unsafe {
         libc::malloc_trim(0);
     }
-    *next = Some(Instant::now() + (began.elapsed() * PAUSE_FACTOR).max(PAUSE_MIN));
+    *next = Some(Instant::now() + (began.elapsed() * TRIM_PAUSE_FACTOR).max(TRIM_PAUSE_MIN));
     true
 }
 
@@ -68,8 +68,10 @@ impl TrimSchedule {
     pub(crate) fn is_due(&mut self, heap: HeapUse) -> bool {
         let is_growing = heap.bytes >= std::mem::replace(&mut self.latest, heap.bytes) + GROWING_BYTES_MIN;
         self.peak = self.peak.max(heap.peak_bytes);
-        let has_shrunk = self.peak - heap.bytes >= CHANGE_BYTES_MIN.max(self.peak / SHRUNK_SHARE);
-        let has_grown = heap.bytes >= self.trimmed + CHANGE_BYTES_MIN.max(self.trimmed / GROWN_SHARE);
+        let has_shrunk =
+            self.peak - heap.bytes >= SIZE_CHANGE_BYTES_MIN.max(self.peak / SHRINK_THRESHOLD_DIVISOR);
+        let has_grown =
+            heap.bytes >= self.trimmed + SIZE_CHANGE_BYTES_MIN.max(self.trimmed / GROWTH_THRESHOLD_DIVISOR);
         !is_growing && (has_shrunk || has_grown)
     }
 
@@ -77,7 +79,7 @@ impl TrimSchedule {
     /// its peak. Copying the remaining entries then costs less than the deletes did.
     pub(crate) fn plan_defragmentation(&mut self, heap: HeapUse) {
         self.fragmented_peak = self.fragmented_peak.max(heap.peak_bytes);
-        if self.fragmented_peak - heap.bytes >= CHANGE_BYTES_MIN.max(heap.bytes) {
+        if self.fragmented_peak - heap.bytes >= SIZE_CHANGE_BYTES_MIN.max(heap.bytes) {
             (self.fragmented_peak, self.defragment_from) = (heap.bytes, Some(0));
         }
     }

@@ -23,9 +23,9 @@ use super::{CHECKSUM_BYTES, KEYS_MAX};
 use crate::sync::lock::lock;
 
 /// Maximum senders with a cached cipher. The cache is cleared when it is full.
-const CIPHERS_MAX: usize = 1_024;
+const CACHED_CIPHERS_MAX: usize = 1_024;
 /// Bytes of an encoded [`ChunkName`].
-const NAME_BYTES: usize = 20;
+const CHUNK_NAME_BYTES: usize = 20;
 
 /// Encrypts this member's chunks and decrypts those of its peers.
 pub(crate) struct ChunkSealer {
@@ -43,7 +43,7 @@ struct ChunkKeys {
     /// Cached ciphers by sender ID. Only ciphers of the primary key are cached.
     peer_ciphers: HashMap<u64, Cipher>,
     /// When this member last changed its primary key, or received a chunk encrypted under another key.
-    mixed_at: Option<Instant>,
+    keys_differed_at: Option<Instant>,
 }
 
 fn cipher(key: &[u8; 32], sender: u64) -> Cipher {
@@ -61,7 +61,7 @@ impl ChunkSealer {
             removed_keys: Vec::new(),
             own: None,
             peer_ciphers: HashMap::new(),
-            mixed_at: None,
+            keys_differed_at: None,
         };
         ChunkSealer {
             label: blake3::derive_key("hearsay v1 message log label", label.as_bytes()),
@@ -82,7 +82,7 @@ impl ChunkSealer {
         let excess = ring.removed_keys.len().saturating_sub(KEYS_MAX);
         ring.removed_keys.drain(..excess);
         if ring.keys.first() != keys.first() {
-            ring.mixed_at = Some(now);
+            ring.keys_differed_at = Some(now);
         }
         ring.keys = keys.to_vec();
         ring.own = None;
@@ -93,18 +93,18 @@ impl ChunkSealer {
     /// the receiver has removed. This holds for twice `retention` after different keys were last in use,
     /// because a chunk can stay in a send queue after its retention expires.
     pub(crate) fn needs_digests(&self) -> bool {
-        let mixed_at = self.ring.as_ref().and_then(|ring| lock(ring).mixed_at);
-        mixed_at.is_some_and(|at| at.elapsed() < self.retention.saturating_mul(2))
+        let keys_differed_at = self.ring.as_ref().and_then(|ring| lock(ring).keys_differed_at);
+        keys_differed_at.is_some_and(|at| at.elapsed() < self.retention.saturating_mul(2))
     }
 
     /// Returns a sealer that does not accept removed keys for the chunk named `unverified`, which arrived
     /// without a digest. Other chunks were verified on arrival, so removed keys may still decrypt them.
-    pub(crate) fn strict_for(&self, unverified: Option<ChunkName>) -> impl Seal {
+    pub(crate) fn requiring_current_key_for(&self, unverified: Option<ChunkName>) -> impl Seal {
         StrictSealer { sealer: self, unverified }
     }
 
-    fn aad(&self, name: &ChunkName) -> [u8; 32 + NAME_BYTES] {
-        let mut aad = [0; 32 + NAME_BYTES];
+    fn aad(&self, name: &ChunkName) -> [u8; 32 + CHUNK_NAME_BYTES] {
+        let mut aad = [0; 32 + CHUNK_NAME_BYTES];
         let fields =
             self.label.into_iter().chain(name.sender.0.to_le_bytes()).chain(name.first.to_le_bytes());
         aad.iter_mut().zip(fields.chain(name.count.to_le_bytes())).for_each(|(to, from)| *to = from);
@@ -144,7 +144,7 @@ impl Seal for ChunkSealer {
     }
 
     fn open<'a>(&self, name: &ChunkName, sealed: &'a [u8], buffer: &'a mut Vec<u8>) -> Option<&'a [u8]> {
-        self.open_within(self.retention, name, sealed, buffer)
+        self.open_with_grace_period(self.retention, name, sealed, buffer)
     }
 }
 
@@ -160,13 +160,13 @@ impl Seal for StrictSealer<'_> {
 
     fn open<'a>(&self, name: &ChunkName, sealed: &'a [u8], buffer: &'a mut Vec<u8>) -> Option<&'a [u8]> {
         let grace = if self.unverified == Some(*name) { Duration::ZERO } else { self.sealer.retention };
-        self.sealer.open_within(grace, name, sealed, buffer)
+        self.sealer.open_with_grace_period(grace, name, sealed, buffer)
     }
 }
 
 impl ChunkSealer {
     /// Decrypts a chunk with a current key, or with one that was removed less than `grace` ago.
-    fn open_within<'a>(
+    fn open_with_grace_period<'a>(
         &self,
         grace: Duration,
         name: &ChunkName,
@@ -198,12 +198,12 @@ impl ChunkSealer {
             keys.iter().map(|key| (key, cipher(key, name.sender.0))).find(|(_, cipher)| open(cipher))?;
         let mut ring = lock(ring);
         if ring.keys.first() == Some(key) {
-            if ring.peer_ciphers.len() >= CIPHERS_MAX {
+            if ring.peer_ciphers.len() >= CACHED_CIPHERS_MAX {
                 ring.peer_ciphers.clear();
             }
             ring.peer_ciphers.insert(name.sender.0, found);
         } else {
-            ring.mixed_at = Some(Instant::now());
+            ring.keys_differed_at = Some(Instant::now());
         }
         drop(ring);
         Some(buffer)

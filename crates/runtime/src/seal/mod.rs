@@ -38,12 +38,12 @@ pub(crate) use handshake::{OFFER_BYTES, REPLY, REPLY_BYTES};
 pub(crate) use key::Key;
 pub(crate) use preamble::{PREAMBLE_BYTES, Preamble, Purpose};
 pub(crate) use stream::{FrameOpener, FrameSealer, Session, StreamKeys};
-use window::Window;
+use window::ReplayWindow;
 
 /// Maximum number of cluster keys that can be installed at once. A key rotation needs at most three.
 pub const KEYS_MAX: usize = 16;
 /// Bytes that encryption adds to a datagram.
-pub(crate) const SEALED_BYTES: usize = COUNTER_BYTES + TAG_BYTES;
+pub(crate) const ENCRYPTION_OVERHEAD_BYTES: usize = COUNTER_BYTES + TAG_BYTES;
 /// Bytes that the checksum adds to a packet in a cluster without keys.
 pub(crate) const CHECKSUM_BYTES: usize = 8;
 
@@ -120,7 +120,7 @@ impl Sealer {
         let ring = if keys.is_empty() {
             None
         } else {
-            check(keys)?;
+            validate_keys(keys)?;
             Some(Mutex::new(KeyRing {
                 keys: key::replace(&[], keys),
                 counter,
@@ -143,13 +143,13 @@ impl Sealer {
 
     /// Bytes added to each plain datagram.
     pub(crate) fn overhead(&self) -> usize {
-        if self.ring.is_some() { SEALED_BYTES } else { CHECKSUM_BYTES }
+        if self.ring.is_some() { ENCRYPTION_OVERHEAD_BYTES } else { CHECKSUM_BYTES }
     }
 
     /// Replaces the keys, and keeps the replay windows. After this returns, no frame is sealed or opened with
     /// a removed key.
     pub(crate) fn set_keys(&self, keys: &[[u8; 32]]) -> Result<(), Error> {
-        check(keys)?;
+        validate_keys(keys)?;
         let Some(ring) = &self.ring else {
             return Err(Error::Keys("the cluster was started without keys"));
         };
@@ -167,7 +167,7 @@ impl Sealer {
     }
 
     /// Waits until `holds` returns true. It is checked immediately and after each key rotation.
-    pub(crate) async fn until(&self, holds: impl Fn() -> bool) {
+    pub(crate) async fn wait_for_key_condition(&self, holds: impl Fn() -> bool) {
         let _ = self.rotations().wait_for(|()| holds()).await;
     }
 
@@ -175,7 +175,7 @@ impl Sealer {
     pub(crate) fn seal(&self, plain: &[u8], out: &mut Vec<u8>) -> Result<(), Unsealable> {
         let (header, body) = plain.split_at_checked(HEADER_BYTES).ok_or(Unsealable)?;
         out.clear();
-        out.reserve(plain.len() + SEALED_BYTES);
+        out.reserve(plain.len() + ENCRYPTION_OVERHEAD_BYTES);
         out.extend_from_slice(header);
         let Some(ring) = &self.ring else {
             out.extend_from_slice(body);
@@ -187,7 +187,7 @@ impl Sealer {
             return Err(Unsealable);
         }
         let (body, receiver) = match body.split_last_chunk() {
-            Some((body, receiver)) if is_bound(header) => (body, u64::from_le_bytes(*receiver)),
+            Some((body, receiver)) if is_bound_to_receiver(header) => (body, u64::from_le_bytes(*receiver)),
             _ => (body, 0),
         };
         let (aad, aad_bytes) = self.aad(header, receiver);
@@ -245,7 +245,7 @@ impl Sealer {
             // After a restart, datagrams that were authenticated for the previous process still arrive. Count
             // them as replays, because they do not indicate a wrong key.
             return Err(match self.rejection_cause_of(header) {
-                DropCause::Unauthentic if is_bound(header) => DropCause::Replay,
+                DropCause::Unauthentic if is_bound_to_receiver(header) => DropCause::Replay,
                 cause => cause,
             });
         }
@@ -289,7 +289,7 @@ impl Sealer {
         label.copy_from_slice(&self.label);
         own_header.copy_from_slice(header);
         id.copy_from_slice(&receiver.to_le_bytes());
-        (aad, if is_bound(header) { AAD_BYTES + 8 } else { AAD_BYTES })
+        (aad, if is_bound_to_receiver(header) { AAD_BYTES + 8 } else { AAD_BYTES })
     }
 }
 
@@ -339,7 +339,7 @@ impl KeyRing {
 #[derive(Default)]
 struct SenderState {
     cipher: Option<(Arc<Key>, Cipher)>,
-    window: Window,
+    window: ReplayWindow,
 }
 
 /// An approximate LRU cache of senders, in two generations. A lookup moves a sender to `young`. When `young`
@@ -382,7 +382,7 @@ impl SenderCache {
     }
 }
 
-fn check(keys: &[[u8; 32]]) -> Result<(), Error> {
+fn validate_keys(keys: &[[u8; 32]]) -> Result<(), Error> {
     if keys.is_empty() {
         return Err(Error::Keys("at least one key is needed"));
     }
@@ -401,7 +401,7 @@ fn subkey(key: &[u8; 32], id: u64) -> Cipher {
     Cipher::new(hasher.finalize().as_bytes())
 }
 
-fn is_bound(header: &[u8]) -> bool {
+fn is_bound_to_receiver(header: &[u8]) -> bool {
     header.get(1).is_some_and(|flags| flags & HEADER_BOUND != 0)
 }
 

@@ -29,20 +29,20 @@ pub(super) struct Transport {
 
 /// The initiator, after it has written the first message.
 pub(super) struct Initiator {
-    state: Symmetric,
+    state: SymmetricState,
     ephemeral: EphemeralPrivateKey,
 }
 
 /// The responder, after it has authenticated the first message.
 pub(super) struct Responder {
-    state: Symmetric,
+    state: SymmetricState,
     remote: [u8; PUBLIC_KEY_BYTES],
 }
 
 impl Initiator {
     /// Appends the first message, which has no payload, to `out`. Returns `None` if the system RNG fails.
     pub(super) fn start(prologue: &[u8], psk: &[u8; 32], out: &mut Vec<u8>) -> Option<Initiator> {
-        let mut state = Symmetric::new(prologue, psk);
+        let mut state = SymmetricState::new(prologue, psk);
         let ephemeral = state.write_ephemeral(out)?;
         state.encrypt_and_hash(&[], out)?;
         Some(Initiator { state, ephemeral })
@@ -64,7 +64,7 @@ impl Responder {
     /// Reads the first message. Returns `None` if authentication fails. This needs no public-key operation,
     /// so rejecting a sender without the key is cheap.
     pub(super) fn start(prologue: &[u8], psk: &[u8; 32], message: &[u8; MESSAGE_BYTES]) -> Option<Responder> {
-        let mut state = Symmetric::new(prologue, psk);
+        let mut state = SymmetricState::new(prologue, psk);
         let (remote, rest) = message.split_first_chunk()?;
         state.mix_ephemeral(remote);
         state.decrypt_and_hash(rest)?;
@@ -85,19 +85,19 @@ impl Responder {
 
 /// The `SymmetricState` of the Noise specification. It needs no nonce, because in this handshake pattern each
 /// key encrypts only one payload.
-struct Symmetric {
+struct SymmetricState {
     chaining_key: Hash,
     hash: Hash,
     key: Hash,
 }
 
-impl Symmetric {
+impl SymmetricState {
     /// The state after the prologue and the `psk` token.
-    fn new(prologue: &[u8], psk: &[u8; 32]) -> Symmetric {
+    fn new(prologue: &[u8], psk: &[u8; 32]) -> SymmetricState {
         // The name is longer than a hash, so it is hashed rather than padded.
         let name = sha256(&[PROTOCOL]);
         let [chaining_key, to_hash, key] = hkdf(&name, psk);
-        let mut state = Symmetric { chaining_key, hash: name, key };
+        let mut state = SymmetricState { chaining_key, hash: name, key };
         state.mix_hash(prologue);
         state.mix_hash(&to_hash);
         state
@@ -229,7 +229,7 @@ mod tests {
 
     #[test]
     fn a_public_key_of_low_order_is_rejected() {
-        let (mut state, mut message) = (Symmetric::new(&[], &PSK), vec![0; PUBLIC_KEY_BYTES]);
+        let (mut state, mut message) = (SymmetricState::new(&[], &PSK), vec![0; PUBLIC_KEY_BYTES]);
         state.mix_ephemeral(&[0; PUBLIC_KEY_BYTES]);
         state.encrypt_and_hash(&[], &mut message).unwrap();
         let responder = Responder::start(&[], &PSK, message[..].try_into().unwrap()).unwrap();

@@ -12,7 +12,7 @@ use super::{CHECKSUM_BYTES, DropCause, Sealer, Unsealable, sender};
 
 /// The cluster key that authenticated one direction of a stream, and that direction's cipher. `None` in a
 /// cluster without keys.
-type Keyed = Option<(Arc<Key>, Cipher)>;
+type StreamCipher = Option<(Arc<Key>, Cipher)>;
 
 /// Both directions of a stream after its handshake.
 pub(crate) struct Session {
@@ -24,7 +24,7 @@ pub(crate) struct Session {
 pub(crate) struct FrameSealer {
     /// This member's ID, which the header of every frame must contain.
     pub(crate) id: u64,
-    keyed: Keyed,
+    keyed: StreamCipher,
     counter: u64,
 }
 
@@ -32,7 +32,7 @@ pub(crate) struct FrameSealer {
 pub(crate) struct FrameOpener {
     /// The peer's ID, which the header of every frame must contain.
     pub(crate) id: u64,
-    keyed: Keyed,
+    keyed: StreamCipher,
     counter: u64,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct StreamKeys {
 
 impl StreamKeys {
     pub(crate) fn new(sealer: &FrameSealer, opener: Option<&FrameOpener>) -> StreamKeys {
-        let key = |keyed: &Keyed| keyed.as_ref().map(|(key, _)| Arc::clone(key));
+        let key = |keyed: &StreamCipher| keyed.as_ref().map(|(key, _)| Arc::clone(key));
         StreamKeys { send: key(&sealer.keyed), receive: opener.and_then(|opener| key(&opener.keyed)) }
     }
 
@@ -62,7 +62,7 @@ impl StreamKeys {
 }
 
 impl FrameSealer {
-    pub(super) fn new(id: u64, keyed: Keyed) -> FrameSealer {
+    pub(super) fn new(id: u64, keyed: StreamCipher) -> FrameSealer {
         FrameSealer { id, keyed, counter: 0 }
     }
 
@@ -73,7 +73,7 @@ impl FrameSealer {
 }
 
 impl FrameOpener {
-    pub(super) fn new(id: u64, keyed: Keyed) -> FrameOpener {
+    pub(super) fn new(id: u64, keyed: StreamCipher) -> FrameOpener {
         FrameOpener { id, keyed, counter: 0 }
     }
 

@@ -54,7 +54,7 @@ fn open_detects_every_flipped_bit() {
             bad[bit / 8] ^= 1 << (bit % 8);
             let cause = match bit {
                 16..32 => DropCause::Label,
-                _ if is_bound(&bad) && !keys.is_empty() => DropCause::Replay,
+                _ if is_bound_to_receiver(&bad) && !keys.is_empty() => DropCause::Replay,
                 _ => DropCause::Unauthentic,
             };
             assert_eq!(opened(&b, &bad), Err(cause), "bit {bit}");
@@ -126,7 +126,7 @@ fn a_bound_datagram_opens_only_at_its_receiver() {
     let mut message = plain(1, b"grant");
     message[1] = HEADER_BOUND;
     let wire = sealed(&a, &[&message[..], &2u64.to_le_bytes()].concat());
-    assert_eq!(wire.len(), message.len() + SEALED_BYTES, "the id is not sent");
+    assert_eq!(wire.len(), message.len() + ENCRYPTION_OVERHEAD_BYTES, "the id is not sent");
     assert_eq!(opened(&c, &wire), Err(DropCause::Replay));
     assert_eq!(opened(&c, &[&[1, 0], &wire[2..]].concat()), Err(DropCause::Unauthentic), "without the flag");
     b.set_keys(&[OTHER, KEY]).unwrap();

@@ -21,13 +21,13 @@ use crate::listener::Listener;
 use crate::messages::Messages;
 use crate::metrics::Count;
 use crate::net::interfaces;
-use crate::net::resolve::{Target, check_seeds, resolve_seeds};
+use crate::net::resolve::{HostPort, check_seeds, resolve_seeds};
 use crate::net::socket::{Sockets, Udp};
 use crate::options::Options;
 use crate::os::host::host_hash;
 use crate::os::process::Process;
 use crate::seal::Sealer;
-use crate::shared::{Parts, SeedNames, Shared, now_since};
+use crate::shared::{SeedNames, Shared, SharedParts, now_since};
 use crate::storage::{self, DiskStore, Writer};
 use crate::tasks::address::{self, Advertise};
 use crate::tasks::seeds::SeedLookup;
@@ -71,12 +71,13 @@ async fn start_with(
     test_parts: TestParts,
 ) -> Result<Handle, Error> {
     let process = Process::acquire()?;
-    let begun =
-        process.spawn(begin(Arc::clone(&process), options, listener, test_parts)).ok_or(Error::Stopped)?;
+    let begun = process
+        .spawn(start_on_runtime(Arc::clone(&process), options, listener, test_parts))
+        .ok_or(Error::Stopped)?;
     begun.await.map_err(|error| Error::Failed(error.to_string()))?
 }
 
-async fn begin(
+async fn start_on_runtime(
     process: Arc<Process>,
     options: Options,
     listener: Arc<dyn Listener>,
@@ -131,7 +132,7 @@ async fn begin(
         None => test_parts.store,
         Some(directory) => {
             let (label, lifetime) = (config.label.clone(), config.tombstone_lifetime);
-            let opened = blocking(move || {
+            let opened = run_blocking(move || {
                 let mut store = storage::open(&directory, &label, port_owner.is_some(), lifetime)?;
                 let own = store.own()?;
                 Ok((store, own, storage::identity(&directory)))
@@ -154,7 +155,7 @@ async fn begin(
         gossip.handle_local(now_since(origin), found);
     }
     if let Some(opened) = store {
-        let (restored, opened) = blocking(move || restore(gossip, opened, directory_id, origin)).await?;
+        let (restored, opened) = run_blocking(move || restore(gossip, opened, directory_id, origin)).await?;
         (gossip, store) = (restored, Some(opened));
     }
     // Until the seeds are looked up, this member cannot know that it is alone.
@@ -177,7 +178,8 @@ async fn begin(
     let has_storage = store.is_some();
     let process_of = Arc::clone(&process);
     let seeds = SeedNames { requested: seeds.len(), names: seeds };
-    let parts = Parts { gossip: *gossip, origin, seeds, sealer, local, process: process_of, has_storage };
+    let parts =
+        SharedParts { gossip: *gossip, origin, seeds, sealer, local, process: process_of, has_storage };
     let shared = Arc::new(Shared::new(parts));
     let messages = Arc::new(Messages::new(Arc::clone(&shared), &message_config, &keys, seed)?);
     shared.counters.receive_buffer_bytes.add(receive_buffer_bytes);
@@ -208,7 +210,7 @@ async fn begin(
 }
 
 /// Runs disk I/O on a blocking thread, so that it does not stall the other members of this process.
-async fn blocking<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     act: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
     tokio::task::spawn_blocking(act).await.map_err(|error| Error::Failed(error.to_string()))?
@@ -235,11 +237,11 @@ fn restore(
 
 /// Resolves the `host:port` in `text`. `path` names the option in errors.
 async fn resolve_option(text: &str, path: &'static str) -> Result<SocketAddr, Error> {
-    let target = Target::parse(text).map_err(|must| Error::Option { path, must })?;
+    let target = HostPort::parse(text).map_err(|must| Error::Option { path, must })?;
     address_of(&target, text).await
 }
 
-async fn address_of(target: &Target, text: &str) -> Result<SocketAddr, Error> {
+async fn address_of(target: &HostPort, text: &str) -> Result<SocketAddr, Error> {
     let found = target.resolve(RESOLVE_TIMEOUT).await;
     let found = found.map_err(|reason| Error::Resolve { name: text.to_owned(), reason })?;
     // Prefer IPv4, which most hosts and clusters use.
@@ -282,7 +284,7 @@ mod tests {
         let test_parts = TestParts { store: None, udp: Some(OwnedFd::from(broken).into()) };
         let handle =
             start_with(Options::new("a"), Arc::new(FailureReasons(sender)), test_parts).await.unwrap();
-        let reason = blocking(move || Ok(receiver.recv().unwrap())).await.unwrap();
+        let reason = run_blocking(move || Ok(receiver.recv().unwrap())).await.unwrap();
         assert!(reason.contains("UDP socket"), "{reason}");
         let errors = handle.metrics().host.receive_errors;
         assert!((64..=11 * 64).contains(&errors), "{errors} errors: it did not spin");

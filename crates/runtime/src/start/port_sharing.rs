@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::messages::Messages;
 use crate::metrics::Count;
 use crate::net::faults::{Direction, FaultAction};
-use crate::net::socket::{DATAGRAM_MAX, Sockets, bind, canonical_address, reachable};
+use crate::net::socket::{DATAGRAM_BYTES_MAX, Sockets, bind, canonical_address, local_connect_address};
 use crate::seal::Sealer;
 use crate::shared::Shared;
 use crate::tasks::accept::Acceptor;
@@ -24,23 +24,23 @@ use crate::tasks::liveness;
 
 /// How long to wait for a response from the process that owns the configured port. That process may still be
 /// starting, or may be leaving and about to free the port.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+const OWNER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval between the HELLO datagrams that test whether a member owns the configured port.
 const HELLO_INTERVAL: Duration = Duration::from_millis(100);
 /// How often to retry binding a port that is in use but refuses datagrams. The port's owner may have just
 /// exited.
-const TRIES: u32 = 6;
-const TRY_INTERVAL: Duration = Duration::from_millis(50);
+const BIND_RETRIES: u32 = 6;
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval between attempts to bind the configured port while another member owns it. Used only if no
 /// liveness connection can report that member's exit.
 const TAKE_OVER_INTERVAL: Duration = Duration::from_secs(2);
 
 /// First ID for streams that are accepted on the configured port, after this member has taken it over. The ID
 /// is large so that it cannot collide with IDs on this member's original port, which start at 1.
-const FIRST_STREAM: u64 = (1 << 62) + 1;
+const FIRST_STREAM_ID: u64 = (1 << 62) + 1;
 
 /// What listens on the configured port.
-enum Owner {
+enum PortOwner {
     /// A member of the same cluster.
     Member,
     /// The port refuses datagrams.
@@ -59,7 +59,7 @@ pub(crate) async fn bind_or_share(
     label: &str,
     sealer: &Sealer,
 ) -> Result<(Sockets, Option<SocketAddr>), Error> {
-    let mut tries = TRIES;
+    let mut tries = BIND_RETRIES;
     loop {
         let error = match bind(at) {
             Ok(sockets) => return Ok((sockets, None)),
@@ -69,14 +69,14 @@ pub(crate) async fn bind_or_share(
         if !is_taken || at.port() == 0 {
             return Err(error);
         }
-        let owner = reachable(at);
-        match send_hello(owner, label, sealer).await {
-            Owner::Member => return Ok((bind(SocketAddr::new(at.ip(), 0))?, Some(owner))),
-            Owner::Closed if tries > 0 => {
+        let owner = local_connect_address(at);
+        match identify_port_owner(owner, label, sealer).await {
+            PortOwner::Member => return Ok((bind(SocketAddr::new(at.ip(), 0))?, Some(owner))),
+            PortOwner::Closed if tries > 0 => {
                 tries -= 1;
-                sleep(TRY_INTERVAL).await;
+                sleep(RETRY_INTERVAL).await;
             }
-            Owner::Closed | Owner::Foreign => return Err(error),
+            PortOwner::Closed | PortOwner::Foreign => return Err(error),
         }
     }
 }
@@ -93,21 +93,21 @@ fn may_have_owner(kind: ErrorKind) -> bool {
 ///
 /// The HELLO is sent from a connected socket, which receives ICMP errors. A second, unconnected socket
 /// receives the reply, which may come from another port (see [`take_over_port`]).
-async fn send_hello(owner: SocketAddr, label: &str, sealer: &Sealer) -> Owner {
+async fn identify_port_owner(owner: SocketAddr, label: &str, sealer: &Sealer) -> PortOwner {
     let free = SocketAddr::new(owner.ip(), 0);
     let (Ok(to), Ok(from)) = (UdpSocket::bind(free).await, UdpSocket::bind(free).await) else {
-        return Owner::Foreign;
+        return PortOwner::Foreign;
     };
-    let (Ok(()), Ok(own)) = (to.connect(owner).await, from.local_addr()) else { return Owner::Foreign };
-    let Some(hello) = hello(own, label) else { return Owner::Foreign };
-    let (mut sealed, mut answer) = (Vec::new(), vec![0; DATAGRAM_MAX]);
-    let end = Instant::now() + ANSWER_TIMEOUT;
+    let (Ok(()), Ok(own)) = (to.connect(owner).await, from.local_addr()) else { return PortOwner::Foreign };
+    let Some(hello) = hello(own, label) else { return PortOwner::Foreign };
+    let (mut sealed, mut answer) = (Vec::new(), vec![0; DATAGRAM_BYTES_MAX]);
+    let end = Instant::now() + OWNER_RESPONSE_TIMEOUT;
     while Instant::now() < end {
         if sealer.seal(&hello, &mut sealed).is_err() {
-            return Owner::Foreign;
+            return PortOwner::Foreign;
         }
         if to.send(&sealed).await.is_err_and(|error| means_no_listener(error.kind())) {
-            return Owner::Closed;
+            return PortOwner::Closed;
         }
         let next = sleep_until(end.min(Instant::now() + HELLO_INTERVAL));
         tokio::pin!(next);
@@ -116,19 +116,19 @@ async fn send_hello(owner: SocketAddr, label: &str, sealer: &Sealer) -> Owner {
                 () = &mut next => break,
                 received = liveness::recv_or_error(&to) => {
                     if received.is_err_and(|error| means_no_listener(error.kind())) {
-                        return Owner::Closed;
+                        return PortOwner::Closed;
                     }
                 }
                 answered = from.recv(&mut answer) => {
                     let datagram = answered.ok().and_then(|bytes| answer.get_mut(..bytes));
                     if datagram.is_some_and(|datagram| is_challenge(datagram, sealer)) {
-                        return Owner::Member;
+                        return PortOwner::Member;
                     }
                 }
             }
         }
     }
-    Owner::Foreign
+    PortOwner::Foreign
 }
 
 fn means_no_listener(kind: ErrorKind) -> bool {
@@ -170,8 +170,8 @@ fn is_challenge(datagram: &mut [u8], sealer: &Sealer) -> bool {
 pub(crate) async fn take_over_port(acceptor: Acceptor, port: SocketAddr, has_liveness_connections: bool) {
     let sockets = 'free: loop {
         let shared = &acceptor.streams.shared;
-        let has_exited =
-            has_liveness_connections && liveness::until_closed(shared, reachable(port)).await.is_some();
+        let has_exited = has_liveness_connections
+            && liveness::connect_and_wait_for_close(shared, local_connect_address(port)).await.is_some();
         let pauses = if has_exited {
             &liveness::PORT_CHECK_DELAYS[..]
         } else {
@@ -190,16 +190,16 @@ pub(crate) async fn take_over_port(acceptor: Acceptor, port: SocketAddr, has_liv
     let (_running, stop) = watch::channel(false);
     tokio::select! {
         () = receive(&acceptor.streams.shared, &acceptor.messages, &udp, port.port()) => {}
-        () = acceptor.clone().run(tcp, stop, FIRST_STREAM) => {}
+        () = acceptor.clone().run(tcp, stop, FIRST_STREAM_ID) => {}
     }
 }
 
 async fn receive(shared: &Shared, messages: &Messages, udp: &UdpSocket, port: u16) {
-    let mut buf = vec![0; DATAGRAM_MAX];
+    let mut buf = vec![0; DATAGRAM_BYTES_MAX];
     loop {
         let Ok((bytes, from)) = udp.recv_from(&mut buf).await else {
             shared.counters.receive_errors.one();
-            sleep(TRY_INTERVAL).await;
+            sleep(RETRY_INTERVAL).await;
             continue;
         };
         let from = canonical_address(from);

@@ -13,7 +13,7 @@ use crate::shared::now_since;
 use crate::storage::DiskStore;
 
 /// Maximum number of batches of rows that the reading thread may buffer ahead of the inserting thread.
-const CHUNKS_AHEAD: usize = 2;
+const BUFFERED_BATCHES_MAX: usize = 2;
 
 /// Reads all rows into the engine. Blocks.
 ///
@@ -21,7 +21,7 @@ const CHUNKS_AHEAD: usize = 2;
 /// [`Error::Storage`]; [`Error::System`] if no thread can be started.
 pub(crate) fn restore_rows(gossip: &mut Gossip, store: &mut DiskStore, origin: Instant) -> Result<(), Error> {
     let hasher = gossip.hasher().clone();
-    let (to_insert, hashed) = sync_channel(CHUNKS_AHEAD);
+    let (to_insert, hashed) = sync_channel(BUFFERED_BATCHES_MAX);
     // Inserted rows are sent back to the reading thread, because memory is cheapest to free on the thread
     // that allocated it.
     let (to_free, inserted) = channel();

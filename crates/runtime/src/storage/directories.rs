@@ -14,7 +14,7 @@ use super::{DiskStore, FILE, Failure};
 use crate::error::Error;
 
 /// Maximum processes that can share a storage path.
-const SHARED_MAX: u32 = 1_024;
+const DIRECTORIES_MAX: u32 = 1_024;
 /// How long to wait for a storage directory that another process has locked. A process that was just killed
 /// may release its port before it releases the directory.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -47,7 +47,7 @@ impl Directories for PathDirectories<'_> {
         for found in fs::read_dir(self.0)? {
             let name = found?.file_name();
             let number = name.to_str().and_then(|name| name.parse::<u32>().ok()).unwrap_or(0);
-            if (2..=SHARED_MAX).contains(&number) && self.path(number).join(FILE).exists() {
+            if (2..=DIRECTORIES_MAX).contains(&number) && self.path(number).join(FILE).exists() {
                 with_stores.push(number);
             }
         }
@@ -82,7 +82,7 @@ pub(super) fn open_in(
     is_shared: bool,
     tombstone_lifetime: Duration,
 ) -> Result<DiskStore, Error> {
-    let (own, files) = lock_own(directories, is_shared)?;
+    let (own, files) = lock_first_free(directories, is_shared)?;
     let mut store = DiskStore::open(directories.path(own).join(FILE), label, files)?;
     let with_stores =
         directories.with_stores().map_err(|error| Failure::from(error).at(&directories.path(1)))?;
@@ -106,14 +106,14 @@ pub(super) fn open_in(
 }
 
 /// Locks the first free directory.
-fn lock_own(directories: &dyn Directories, is_shared: bool) -> Result<(u32, Box<dyn Files>), Error> {
+fn lock_first_free(directories: &dyn Directories, is_shared: bool) -> Result<(u32, Box<dyn Files>), Error> {
     let end = Instant::now() + LOCK_TIMEOUT;
     let mut number = 1;
     loop {
         match directories.lock(number) {
             Ok(files) => return Ok((number, files)),
             Err(failure) if failure.0 != IN_USE => return Err(failure.at(&directories.path(number))),
-            Err(_) if is_shared && number < SHARED_MAX => number += 1,
+            Err(_) if is_shared && number < DIRECTORIES_MAX => number += 1,
             Err(_) if !is_shared && Instant::now() < end => std::thread::sleep(LOCK_RETRY_INTERVAL),
             Err(failure) => return Err(failure.at(&directories.path(number))),
         }

@@ -52,22 +52,26 @@ impl OpenFile for File {
         self.write_all(bytes)
     }
     fn sync(&mut self) -> io::Result<()> {
-        full_or_plain(self.sync_data(), || plain_sync(self))
+        fall_back_to_plain_sync(self.sync_data(), || plain_sync(self))
     }
 }
 
 /// Falls back to a plain `fsync` if a full sync is unsupported. On macOS, Rust uses `F_FULLFSYNC`, which
 /// network and FUSE volumes reject.
-fn full_or_plain(full: io::Result<()>, plain: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+fn fall_back_to_plain_sync(full: io::Result<()>, plain: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     match full {
-        Err(error) if error.raw_os_error().is_some_and(|code| FULL_SYNC_REFUSED.contains(&code)) => plain(),
+        Err(error)
+            if error.raw_os_error().is_some_and(|code| FULL_SYNC_UNSUPPORTED_CODES.contains(&code)) =>
+        {
+            plain()
+        }
         done => done,
     }
 }
 
 /// The error codes with which macOS rejects `F_FULLFSYNC`: `ENODEV`, `EINVAL`, `ENOTTY`, `ENOTSUP`, `ENOSYS`
 /// and `EOPNOTSUPP`.
-const FULL_SYNC_REFUSED: [i32; 6] = [19, 22, 25, 45, 78, 102];
+const FULL_SYNC_UNSUPPORTED_CODES: [i32; 6] = [19, 22, 25, 45, 78, 102];
 
 #[cfg(target_vendor = "apple")]
 fn plain_sync(file: &File) -> io::Result<()> {
@@ -127,14 +131,14 @@ fn copy_access(_replaced: &Path, _file: &File) -> io::Result<()> {
 
 /// Whether `path` still refers to the open `file`.
 #[cfg(unix)]
-fn is_at(file: &File, path: &Path) -> io::Result<bool> {
+fn is_same_file(file: &File, path: &Path) -> io::Result<bool> {
     use std::os::unix::fs::MetadataExt as _;
     let (found, open) = (fs::metadata(path)?, file.metadata()?);
     Ok((found.dev(), found.ino()) == (open.dev(), open.ino()))
 }
 
 #[cfg(windows)]
-fn is_at(file: &File, path: &Path) -> io::Result<bool> {
+fn is_same_file(file: &File, path: &Path) -> io::Result<bool> {
     Ok(file_id(&File::open(path)?)? == file_id(file)?)
 }
 
@@ -211,7 +215,7 @@ impl Files for Directory {
     fn has(&self, name: &str) -> io::Result<bool> {
         // Check the lock file first: if the directory was deleted, another process may have created a new one
         // at this path.
-        match is_at(&self.lock, &self.path.join(LOCK)) {
+        match is_same_file(&self.lock, &self.path.join(LOCK)) {
             Ok(true) => self.path.join(name).try_exists(),
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
             _ => Ok(false),
@@ -226,7 +230,7 @@ impl Files for Directory {
             return Ok(());
         }
         let directory = File::open(&self.path)?;
-        match full_or_plain(directory.sync_all(), || plain_sync(&directory)) {
+        match fall_back_to_plain_sync(directory.sync_all(), || plain_sync(&directory)) {
             // Some file systems cannot sync directories.
             Err(error) if error.kind() == ErrorKind::InvalidInput => Ok(()),
             done => done,
@@ -257,14 +261,14 @@ mod tests {
         let error = |code| Err(io::Error::from_raw_os_error(code));
         let done = |full| {
             let mut plain = false;
-            let result = full_or_plain(full, || {
+            let result = fall_back_to_plain_sync(full, || {
                 plain = true;
                 Ok(())
             });
             (result.is_ok(), plain)
         };
         assert_eq!(done(Ok(())), (true, false));
-        for code in FULL_SYNC_REFUSED {
+        for code in FULL_SYNC_UNSUPPORTED_CODES {
             assert_eq!(done(error(code)), (true, true), "{code}");
         }
         // `EIO` and `ENOSPC`.

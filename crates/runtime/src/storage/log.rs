@@ -24,19 +24,19 @@ const MAGIC: &[u8; 8] = b"hearsay\n";
 /// Format version of the file and its rows.
 const VERSION: u32 = 1;
 /// Length of the header that the first checksum covers.
-const HEAD_BYTES: usize = 512;
+const FILE_HEADER_BYTES: usize = 512;
 /// File offsets of the two commit marks, which record how much of the file is durable.
-const MARKS_AT: [u64; 2] = [4_096, 8_192];
+const COMMIT_MARK_OFFSETS: [u64; 2] = [4_096, 8_192];
 /// Offset of the first batch.
 pub(super) const FIRST_BATCH_AT: u64 = 12_288;
 /// Size of the length and checksum fields that precede each batch.
-const FRAME_BYTES: usize = 12;
+const BATCH_HEADER_BYTES: usize = 12;
 /// Prefix of the failure text for another cluster's store.
 pub(super) const OTHER_CLUSTER: &str = "belongs to cluster";
 /// Size of the read buffer.
 const BUFFER_BYTES: usize = 256 << 10;
 
-fn check(before: u64, bytes: &[u8]) -> u64 {
+fn chain_checksum(before: u64, bytes: &[u8]) -> u64 {
     let mut hasher = blake3::Hasher::new();
     hasher.update(&before.to_le_bytes()).update(bytes);
     u64_at(hasher.finalize().as_bytes(), 0)
@@ -69,10 +69,10 @@ pub(super) struct Log {
     /// Offset of the next batch. Everything before it is durable, and any garbage after it is overwritten.
     pub(super) end: u64,
     /// Checksum of the last batch, from which the next batch's checksum is chained.
-    last_check: u64,
+    last_checksum: u64,
     /// Checksum of the file header, from which the checksums of the first batch and of the commit marks are
     /// chained.
-    head_check: u64,
+    header_checksum: u64,
     /// Which of the two alternating commit marks to overwrite next.
     next_mark: usize,
     /// End of the allocated disk space, which can be beyond `end`.
@@ -80,18 +80,25 @@ pub(super) struct Log {
 }
 
 impl Log {
-    /// Creates an empty log. It is durable only after [`Log::settle`].
+    /// Creates an empty log. It is durable only after [`Log::commit`].
     pub(super) fn create(mut bytes: Box<dyn OpenFile>, label: &str) -> Result<Log, Failure> {
         let nonce = getrandom::u64().map_err(io::Error::other)?;
         let short = u8::try_from(label.len())
             .map_err(|_| Failure::new("cannot store a cluster label over 255 bytes"))?;
         let (version, nonce) = (VERSION.to_le_bytes(), nonce.to_le_bytes());
         let mut head = [&MAGIC[..], &version, &nonce, &[short], label.as_bytes()].concat();
-        head.resize(HEAD_BYTES, 0);
-        let sum = check(0, &head);
+        head.resize(FILE_HEADER_BYTES, 0);
+        let sum = chain_checksum(0, &head);
         head.resize(FIRST_BATCH_AT as usize, 0);
         bytes.write(0, &head)?;
-        Ok(Log { bytes, end: FIRST_BATCH_AT, last_check: sum, head_check: sum, next_mark: 0, allocated: 0 })
+        Ok(Log {
+            bytes,
+            end: FIRST_BATCH_AT,
+            last_checksum: sum,
+            header_checksum: sum,
+            next_mark: 0,
+            allocated: 0,
+        })
     }
 
     /// Opens and scans a log. On success, all of it is durable. An invalid log is left unchanged.
@@ -110,21 +117,22 @@ impl Log {
             let text = format!("was written by another version (format {version}, this one has {VERSION})");
             return Err(Failure(text));
         }
-        let head_check = check(0, &start[..HEAD_BYTES]);
+        let header_checksum = chain_checksum(0, &start[..FILE_HEADER_BYTES]);
         let found = &start[21..21 + usize::from(start[20])];
         if found != label.as_bytes() {
             let found = String::from_utf8_lossy(found);
             return Err(Failure(format!("{OTHER_CLUSTER} '{found}', not '{label}'")));
         }
-        let marks = MARKS_AT.map(|at| {
+        let marks = COMMIT_MARK_OFFSETS.map(|at| {
             let mark = u64_at(&start, at as usize);
-            (u64_at(&start, at as usize + 8) == check(head_check, &mark.to_le_bytes())).then_some(mark)
+            (u64_at(&start, at as usize + 8) == chain_checksum(header_checksum, &mark.to_le_bytes()))
+                .then_some(mark)
         });
         let Some(mark) = marks.into_iter().flatten().max() else {
             return Err(Failure::damaged("its header, or both of its commit marks"));
         };
         let len = bytes.len()?;
-        let (end, last_check) = scan(&mut *bytes, head_check, len, each)?;
+        let (end, last_checksum) = scan(&mut *bytes, header_checksum, len, each)?;
         if end < mark {
             return Err(damaged_batch(end));
         }
@@ -135,32 +143,32 @@ impl Log {
         ReadFrom { bytes: &mut *bytes, at: mark }.take(end - mark).read_to_end(&mut tail)?;
         bytes.write(mark, &tail)?;
         let next_mark = usize::from(marks[1] == Some(mark));
-        let mut log = Log { bytes, end: mark, last_check, head_check, next_mark, allocated: 0 };
-        log.settle()?;
+        let mut log = Log { bytes, end: mark, last_checksum, header_checksum, next_mark, allocated: 0 };
+        log.commit()?;
         log.end = end;
         Ok(log)
     }
 
     /// Reads all batches again.
     pub(super) fn read(&mut self, each: BatchVisitor<'_>) -> Result<(), Failure> {
-        let (end, _) = scan(&mut *self.bytes, self.head_check, self.end, each)?;
+        let (end, _) = scan(&mut *self.bytes, self.header_checksum, self.end, each)?;
         if end < self.end { Err(damaged_batch(end)) } else { Ok(()) }
     }
 
     /// Appends a batch durably. After an error, the log does not contain the batch, and the call can be
     /// retried.
     pub(super) fn append(&mut self, body: &[u8]) -> io::Result<()> {
-        self.mark()?;
-        let (end, last_check) = self.put(body)?;
+        self.write_commit_mark()?;
+        let (end, last_checksum) = self.put(body)?;
         self.sync()?;
-        (self.end, self.last_check) = (end, last_check);
+        (self.end, self.last_checksum) = (end, last_checksum);
         Ok(())
     }
 
     /// Like [`Log::append`], but also preallocates `spare` bytes of disk space after the batch, or fails. The
     /// space is filled with zeros, which never parse as a batch.
     pub(super) fn append_with_spare(&mut self, body: &[u8], spare: u64) -> io::Result<()> {
-        let end = self.end + (FRAME_BYTES + body.len()) as u64;
+        let end = self.end + (BATCH_HEADER_BYTES + body.len()) as u64;
         let mut allocated = self.allocated;
         if spare > 0 && allocated < end + spare {
             // Allocate 50% extra, so that most small batches need no further allocation.
@@ -173,22 +181,24 @@ impl Log {
         Ok(())
     }
 
-    /// Appends a batch that is durable only after [`Log::settle`]. For files that are not in use yet.
-    pub(super) fn append_lazily(&mut self, body: &[u8]) -> io::Result<()> {
-        (self.end, self.last_check) = self.put(body)?;
+    /// Appends a batch that is durable only after [`Log::commit`]. For files that are not in use yet.
+    pub(super) fn append_unsynced(&mut self, body: &[u8]) -> io::Result<()> {
+        (self.end, self.last_checksum) = self.put(body)?;
         Ok(())
     }
 
     /// Makes the whole file durable, with a commit mark that covers all its batches.
-    pub(super) fn settle(&mut self) -> io::Result<()> {
-        self.mark()?;
+    pub(super) fn commit(&mut self) -> io::Result<()> {
+        self.write_commit_mark()?;
         self.sync()
     }
 
-    fn mark(&mut self) -> io::Result<()> {
+    fn write_commit_mark(&mut self) -> io::Result<()> {
         let mark = self.end.to_le_bytes();
-        self.bytes
-            .write(MARKS_AT[self.next_mark], &[mark, check(self.head_check, &mark).to_le_bytes()].concat())
+        self.bytes.write(
+            COMMIT_MARK_OFFSETS[self.next_mark],
+            &[mark, chain_checksum(self.header_checksum, &mark).to_le_bytes()].concat(),
+        )
     }
 
     /// Syncs the file, and switches to the other commit mark. A mark may be overwritten only when the other
@@ -202,7 +212,7 @@ impl Log {
     /// Writes a batch at the end of the file, without syncing. Returns the new end and the batch's checksum.
     fn put(&mut self, body: &[u8]) -> io::Result<(u64, u64)> {
         let length = u32::try_from(body.len()).map_err(|_| io::Error::from(io::ErrorKind::FileTooLarge))?;
-        let sum = check(self.last_check, body);
+        let sum = chain_checksum(self.last_checksum, body);
         let frame = [&length.to_le_bytes(), &sum.to_le_bytes()[..], body].concat();
         self.bytes.write(self.end, &frame)?;
         Ok((self.end + frame.len() as u64, sum))
@@ -217,14 +227,14 @@ fn damaged_batch(at: u64) -> Failure {
 /// the last one.
 fn scan(
     bytes: &mut dyn OpenFile,
-    head_check: u64,
+    header_checksum: u64,
     len: u64,
     each: BatchVisitor<'_>,
 ) -> Result<(u64, u64), Failure> {
     let mut reader = BufReader::with_capacity(BUFFER_BYTES, ReadFrom { bytes, at: FIRST_BATCH_AT });
-    let (mut at, mut last_check, mut body) = (FIRST_BATCH_AT, head_check, Vec::new());
-    while let Some(rest) = len.checked_sub(at + FRAME_BYTES as u64) {
-        let mut frame = [0; FRAME_BYTES];
+    let (mut at, mut last_checksum, mut body) = (FIRST_BATCH_AT, header_checksum, Vec::new());
+    while let Some(rest) = len.checked_sub(at + BATCH_HEADER_BYTES as u64) {
+        let mut frame = [0; BATCH_HEADER_BYTES];
         reader.read_exact(&mut frame)?;
         let (length, sum) = (u64_at(&frame, 0) as u32, u64_at(&frame, 4));
         if u64::from(length) > rest {
@@ -232,12 +242,12 @@ fn scan(
         }
         body.resize(length as usize, 0);
         reader.read_exact(&mut body)?;
-        if sum != check(last_check, &body) {
+        if sum != chain_checksum(last_checksum, &body) {
             break;
         }
-        each(at + FRAME_BYTES as u64, &body)?;
-        at += FRAME_BYTES as u64 + u64::from(length);
-        last_check = sum;
+        each(at + BATCH_HEADER_BYTES as u64, &body)?;
+        at += BATCH_HEADER_BYTES as u64 + u64::from(length);
+        last_checksum = sum;
     }
-    Ok((at, last_check))
+    Ok((at, last_checksum))
 }

@@ -33,17 +33,19 @@ impl StoreSummary {
     fn index_row(&mut self, row: &Write) {
         match row {
             Write::Own(own) => {
-                self.raise(own.id, own.seen.second());
+                self.raise_synced_second(own.id, own.seen.second());
                 self.own = Some(own.clone());
             }
-            Write::History(table) => table.iter().for_each(|(id, second)| self.raise(*id, *second)),
+            Write::History(table) => {
+                table.iter().for_each(|(id, second)| self.raise_synced_second(*id, *second))
+            }
             Write::Member(member) => drop(self.members.insert(Arc::clone(&member.name), member.clone())),
             Write::Entry { key_hash, entry } => drop(self.entries.insert(*key_hash, entry.version)),
             Write::NoMember(_) | Write::NoEntry { .. } => {}
         }
     }
 
-    fn raise(&mut self, id: MemberId, second: Second) {
+    fn raise_synced_second(&mut self, id: MemberId, second: Second) {
         let synced = self.synced.entry(id).or_insert(second);
         *synced = second.max(*synced);
     }
@@ -122,7 +124,7 @@ impl DiskStore {
 /// Merges the rows of two stores that are not state entries, and appends them to `body`: the description of
 /// this member, the sync history and the saved peers.
 fn put_members(mut mine: StoreSummary, theirs: &StoreSummary, their_own: &Own, body: &mut Vec<u8>) {
-    theirs.synced.iter().for_each(|(id, second)| mine.raise(*id, *second));
+    theirs.synced.iter().for_each(|(id, second)| mine.raise_synced_second(*id, *second));
     let my_own = mine.own.as_ref().unwrap_or(their_own);
     let newer = if their_own.seen > my_own.seen { their_own } else { my_own };
     let own = Own {

@@ -30,7 +30,7 @@ use hearsay_proto::persistence::rows::{Own, Write};
 use crate::error::Error;
 use files::Files;
 use log::Log;
-use reserve::Reserve;
+use reserve::CompactionReserve;
 use rows::{Index, Row};
 
 pub(crate) use directories::open;
@@ -40,14 +40,14 @@ pub(crate) use writer::Writer;
 /// Name of the log file.
 const FILE: &str = "hearsay.log";
 /// Name of the new file during a compaction, until it replaces [`FILE`].
-const NEXT: &str = "hearsay.next";
+const COMPACTION_FILE: &str = "hearsay.next";
 /// Number of rows that are passed to the caller at a time when the store is read.
 const ROWS_PER_READ: usize = 1_024;
 /// Size of the batches in which a compaction copies rows to the new file.
-const COPY_BYTES: usize = 256 << 10;
+const COMPACTION_BATCH_BYTES: usize = 256 << 10;
 /// The file is compacted when it exceeds twice the size of its current rows by this many bytes. The current
 /// rows are measured at each full read and compaction.
-const SLACK_BYTES: u64 = 1 << 20;
+const COMPACTION_SLACK_BYTES: u64 = 1 << 20;
 
 /// A callback that appends further rows to a compacted file before that file replaces the old one.
 type Append<'a> = &'a dyn Fn(&mut Log) -> Result<(), Failure>;
@@ -89,7 +89,7 @@ pub(crate) struct DiskStore {
     index: Option<Index>,
     /// File size that triggers the next compaction.
     compact_at: u64,
-    reserve: Reserve,
+    reserve: CompactionReserve,
     /// Whether this member is a lock voter, so that the file must reserve space for further votes.
     has_voted: bool,
     /// Whether the directory must be synced before the next write, because the file's name in the directory
@@ -105,7 +105,7 @@ impl DiskStore {
     /// cluster. The file is unchanged then.
     fn open(path: PathBuf, label: &str, files: Box<dyn Files>) -> Result<DiskStore, Error> {
         let label = label.to_owned();
-        let reserve = Reserve::default();
+        let reserve = CompactionReserve::default();
         let mut store = DiskStore {
             path,
             label,
@@ -129,24 +129,24 @@ impl DiskStore {
         let log = Log::open(bytes, &self.label, &mut |at, body| index_row(&mut index, at, body))?;
         self.index = Some(index);
         // A crash may have interrupted a compaction.
-        drop(self.files.remove(NEXT));
+        drop(self.files.remove(COMPACTION_FILE));
         self.adopt_log(&log);
         Ok(Some(log))
     }
 
     /// Creates a new file without rows.
     fn create_file(&mut self) -> Result<Log, Failure> {
-        let mut log = Log::create(self.files.create(NEXT)?, &self.label)?;
-        log.settle()?;
-        self.files.rename(NEXT, FILE)?;
+        let mut log = Log::create(self.files.create(COMPACTION_FILE)?, &self.label)?;
+        log.commit()?;
+        self.files.rename(COMPACTION_FILE, FILE)?;
         self.adopt_log(&log);
         Ok(log)
     }
 
     /// Resets the bookkeeping for a newly opened or compacted log.
     fn adopt_log(&mut self, log: &Log) {
-        self.compact_at = log.end * 2 + SLACK_BYTES;
-        self.reserve = Reserve::default();
+        self.compact_at = log.end * 2 + COMPACTION_SLACK_BYTES;
+        self.reserve = CompactionReserve::default();
         // Sync the directory even for an existing file, because the process that renamed the file may have
         // been killed before it synced.
         self.needs_directory_sync = true;
@@ -223,7 +223,7 @@ impl DiskStore {
         })?;
         chunk(&rows);
         self.has_voted |= has_voted;
-        self.compact_at = valid_bytes * 2 + SLACK_BYTES;
+        self.compact_at = valid_bytes * 2 + COMPACTION_SLACK_BYTES;
         Ok(())
     }
 
@@ -295,7 +295,7 @@ impl DiskStore {
         let index = self.take_index()?;
         let is_done = self.compact(&index, replaced, append).is_ok();
         if !is_done {
-            drop(self.files.remove(NEXT));
+            drop(self.files.remove(COMPACTION_FILE));
             self.log()?;
         }
         Ok(is_done)
@@ -303,24 +303,24 @@ impl DiskStore {
 
     /// Copies the rows that are still current to a new file, which then replaces the old one.
     fn compact(&mut self, index: &Index, replaced: &HashSet<u64>, append: Append<'_>) -> Result<(), Failure> {
-        let mut next = Log::create(self.files.create(NEXT)?, &self.label)?;
+        let mut next = Log::create(self.files.create(COMPACTION_FILE)?, &self.label)?;
         let mut body = Vec::new();
         self.read_valid(index, &mut |row| {
             if !row.is_entry_of(replaced) {
                 body.extend_from_slice(row.bytes);
             }
-            if body.len() >= COPY_BYTES {
-                next.append_lazily(&body).ok()?;
+            if body.len() >= COMPACTION_BATCH_BYTES {
+                next.append_unsynced(&body).ok()?;
                 body.clear();
             }
             Some(())
         })?;
-        next.append_lazily(&body)?;
+        next.append_unsynced(&body)?;
         append(&mut next)?;
-        next.settle()?;
+        next.commit()?;
         // Some systems cannot replace an open file.
         self.log = None;
-        self.files.rename(NEXT, FILE)?;
+        self.files.rename(COMPACTION_FILE, FILE)?;
         self.adopt_log(&next);
         self.log = Some(next);
         Ok(())
@@ -332,7 +332,7 @@ impl Drop for DiskStore {
         if let Some(log) = &mut self.log {
             // Write a final commit mark, so that later damage to the last batch is detected as corruption and
             // not taken for a torn write. An error is harmless, because all batches are already durable.
-            drop(log.settle());
+            drop(log.commit());
         }
     }
 }

@@ -23,9 +23,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// because an attempt on a full disk can read the whole file.
 const RETRY_FACTOR: u32 = 4;
 /// While a batch cannot be saved, new lock votes are polled at this interval and saved separately.
-const VOTES_INTERVAL: Duration = Duration::from_millis(10);
+const VOTE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum time to save the remaining changes when a member stops.
-const SAVE_REST_MAX: Duration = Duration::from_secs(30);
+const FINAL_SAVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time that a stopping member waits for the writer thread, in case a disk write hangs.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(33);
 
@@ -62,8 +62,8 @@ impl Writer {
         let _ = self.commands.send(Command::Write(batch));
     }
 
-    /// Saves the remaining changes for up to [`SAVE_REST_MAX`], unless the disk fails, and closes the file.
-    /// Always returns within [`CLOSE_TIMEOUT`].
+    /// Saves the remaining changes for up to [`FINAL_SAVE_TIMEOUT`], unless the disk fails, and closes the
+    /// file. Always returns within [`CLOSE_TIMEOUT`].
     pub(crate) async fn close(self) {
         let (closed, done) = oneshot::channel();
         if self.commands.send(Command::Close(closed)).is_ok() {
@@ -87,14 +87,14 @@ impl WriterThread {
                     if let Err(closing) = self.save(&mut batch) {
                         // The disk may have recovered since the last attempt.
                         if closing.is_some() && self.write(&batch).is_ok() {
-                            self.saved(&batch);
-                            self.save_rest();
+                            self.report_saved(&batch);
+                            self.save_remaining_changes();
                         }
                         break closing;
                     }
                 }
                 Ok(Command::Close(closed)) => {
-                    self.save_rest();
+                    self.save_remaining_changes();
                     break Some(closed);
                 }
                 Err(_) => break None,
@@ -117,7 +117,7 @@ impl WriterThread {
             self.take_votes(batch);
             self.save_votes(batch);
             while Instant::now() < retry_at {
-                match self.commands.recv_timeout(VOTES_INTERVAL) {
+                match self.commands.recv_timeout(VOTE_POLL_INTERVAL) {
                     Ok(Command::Close(closed)) => return Err(Some(closed)),
                     // The engine sends no further batch until this one is saved.
                     Ok(Command::Write(_)) | Err(RecvTimeoutError::Timeout) => {}
@@ -131,7 +131,7 @@ impl WriterThread {
             written = self.write(batch);
         }
         self.shared.counters.storage_batches.one();
-        self.saved(batch);
+        self.report_saved(batch);
         if failed {
             self.listener.storage(None);
         }
@@ -173,7 +173,7 @@ impl WriterThread {
     }
 
     /// Notifies the engine and pending flushes that a batch is durable.
-    fn saved(&self, batch: &Batch) {
+    fn report_saved(&self, batch: &Batch) {
         let through = self.shared.with_while_stopping(|gossip, _| {
             gossip.handle_persisted(batch.seq);
             gossip.persisted()
@@ -194,8 +194,8 @@ impl WriterThread {
         self.shared.saved.send_modify(|saved| saved.failure = Some(text));
     }
 
-    fn save_rest(&mut self) {
-        let end = Instant::now() + SAVE_REST_MAX;
+    fn save_remaining_changes(&mut self) {
+        let end = Instant::now() + FINAL_SAVE_TIMEOUT;
         while self.shared.failure().is_none() && Instant::now() < end {
             let Some(batch) =
                 self.shared.with_while_stopping(|gossip, now| gossip.persist_rest(now)).flatten()
@@ -205,7 +205,7 @@ impl WriterThread {
             if let Err(failure) = self.write(&batch) {
                 return self.report_failure(failure);
             }
-            self.saved(&batch);
+            self.report_saved(&batch);
         }
     }
 }

@@ -10,30 +10,30 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::handshake::{self, Failure, Opened};
-use super::{Streams, Writer};
+use super::{StreamContext, Writer};
 use crate::net::diagnostics::Diagnosis;
 use crate::net::socket::connect;
 use crate::seal::{PREAMBLE_BYTES, Purpose};
 
 /// Timeout of a diagnostic probe for connecting, and separately for the response.
-const TIMEOUT: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Response timeout for an address that did not respond in time to the previous probe. It is long enough for
 /// a proxy to try its backends and then close the connection.
-const LATE_TIMEOUT: Duration = Duration::from_secs(11);
+const SLOW_PEER_PROBE_TIMEOUT: Duration = Duration::from_secs(11);
 /// How long a probe waits before it sends its handshake. A member neither writes nor closes before it
 /// receives a handshake, so a peer that does either is not a member.
-const UNSOLICITED_TIMEOUT: Duration = Duration::from_millis(100);
+const PRE_HANDSHAKE_WAIT: Duration = Duration::from_millis(100);
 /// To tell a member from a proxy, [`explain_close`] opens a second connection. It waits twice as long as the
 /// first connection lasted, plus this margin, for the peer to close it.
-const HOLD_MARGIN: Duration = Duration::from_millis(500);
+const CLOSE_WAIT_MARGIN: Duration = Duration::from_millis(500);
 /// Maximum time that [`explain_close`] waits for the peer to close the connection. This must be less than
 /// [`crate::net::socket::HANDSHAKE_TIMEOUT`], after which a member closes it too.
-const HOLD_MAX: Duration = Duration::from_secs(4);
+const CLOSE_WAIT_MAX: Duration = Duration::from_secs(4);
 const OTHER_PROGRAM: &str = "another program or an incompatible version answers there";
 
-impl Streams {
+impl StreamContext {
     /// Connects to `to` and classifies what listens there.
-    pub(crate) async fn inquire(&self, to: SocketAddr) -> Diagnosis {
+    pub(crate) async fn probe_address(&self, to: SocketAddr) -> Diagnosis {
         if self.shared.faults.is_cut(to) {
             return Diagnosis::Unreachable("partitioned by an injected test fault".to_owned());
         }
@@ -42,14 +42,19 @@ impl Streams {
             Err(unreachable) => return unreachable,
         };
         let connected_at = Instant::now();
-        if let Some(other) = detect_non_member(&socket, UNSOLICITED_TIMEOUT).await {
+        if let Some(other) = detect_non_member(&socket, PRE_HANDSHAKE_WAIT).await {
             return other;
         }
         // The first probe of an address has a short timeout, so that a paused seed is detected before this
         // member gives up on joining and becomes ready alone.
         let before = self.shared.diagnostics.diagnosis(connected_at, to);
         let was_late = matches!(before, Some((_, Diagnosis::Unresponsive | Diagnosis::EmptyProxy)));
-        match timeout(if was_late { LATE_TIMEOUT } else { TIMEOUT }, self.send_inquiry(socket)).await {
+        match timeout(
+            if was_late { SLOW_PEER_PROBE_TIMEOUT } else { PROBE_TIMEOUT },
+            self.send_inquiry(socket),
+        )
+        .await
+        {
             Ok(Ok(())) => Diagnosis::Member,
             Ok(Err(Failure::Refused)) => explain_close(to, connected_at.elapsed()).await,
             Ok(Err(Failure::Mismatch(mismatch))) => Diagnosis::Mismatch(mismatch),
@@ -78,7 +83,7 @@ impl Streams {
 }
 
 async fn connect_to(to: SocketAddr) -> Result<TcpStream, Diagnosis> {
-    let why = match timeout(TIMEOUT, connect(to)).await {
+    let why = match timeout(PROBE_TIMEOUT, connect(to)).await {
         Ok(Ok(socket)) => return Ok(socket),
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
             "connection refused: no process listens there".to_owned()
@@ -103,7 +108,7 @@ async fn detect_non_member(socket: &TcpStream, within: Duration) -> Option<Diagn
 /// because only a member keeps it open during an incomplete handshake.
 async fn explain_close(to: SocketAddr, lasted: Duration) -> Diagnosis {
     // A member rejects a handshake immediately, so a slow close indicates a proxy.
-    if lasted > UNSOLICITED_TIMEOUT + TIMEOUT {
+    if lasted > PRE_HANDSHAKE_WAIT + PROBE_TIMEOUT {
         return Diagnosis::EmptyProxy;
     }
     let mut socket = match connect_to(to).await {
@@ -114,5 +119,7 @@ async fn explain_close(to: SocketAddr, lasted: Duration) -> Diagnosis {
     if socket.write_all(&[1; PREAMBLE_BYTES - 1]).await.is_err() {
         return Diagnosis::EmptyProxy;
     }
-    detect_non_member(&socket, HOLD_MAX.min(2 * lasted + HOLD_MARGIN)).await.unwrap_or(Diagnosis::Rejected)
+    detect_non_member(&socket, CLOSE_WAIT_MAX.min(2 * lasted + CLOSE_WAIT_MARGIN))
+        .await
+        .unwrap_or(Diagnosis::Rejected)
 }

@@ -30,7 +30,7 @@ use crate::seal::{FrameOpener, FrameSealer, Purpose, Session, StreamKeys};
 use crate::shared::Shared;
 use crate::sync::lock::lock;
 use handshake::{Accepted, Inbound, Opened};
-use read::{PIECE_BYTES, STALL_TIMEOUT, read_sealed};
+use read::{IO_CHUNK_BYTES, STALL_TIMEOUT, read_sealed};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A stream is closed after this long without a frame in either direction.
@@ -38,10 +38,10 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait for the peer to close its half, after shutting down the local half.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Capacity of the event channel to the driver.
-pub(crate) const EVENTS_MAX: usize = 16;
+pub(crate) const EVENT_QUEUE_MAX: usize = 16;
 
 /// Maximum outgoing frames per stream: the one being written and the next.
-pub(crate) const FRAMES_MAX: usize = 2;
+pub(crate) const QUEUED_FRAMES_MAX: usize = 2;
 
 /// An event that a stream task sends to the driver.
 pub(crate) enum StreamEvent {
@@ -54,7 +54,7 @@ pub(crate) enum StreamEvent {
 
 /// The context that all stream tasks share.
 #[derive(Clone)]
-pub(crate) struct Streams {
+pub(crate) struct StreamContext {
     pub(crate) shared: Arc<Shared>,
     /// Events are boxed because a tokio channel preallocates 32 slots.
     pub(crate) events: mpsc::Sender<Box<StreamEvent>>,
@@ -74,23 +74,23 @@ struct Writer {
 type LastActivity = Mutex<tokio::time::Instant>;
 
 /// Counts a stream in the `streams_open` gauge until it is dropped.
-pub(crate) struct OpenStream<'a>(&'a Shared);
+pub(crate) struct OpenStreamGuard<'a>(&'a Shared);
 
-impl<'a> OpenStream<'a> {
-    pub(crate) fn new(shared: &'a Shared) -> OpenStream<'a> {
+impl<'a> OpenStreamGuard<'a> {
+    pub(crate) fn new(shared: &'a Shared) -> OpenStreamGuard<'a> {
         shared.counters.streams_open.one();
         shared.counters.streams_total.one();
-        OpenStream(shared)
+        OpenStreamGuard(shared)
     }
 }
 
-impl Drop for OpenStream<'_> {
+impl Drop for OpenStreamGuard<'_> {
     fn drop(&mut self) {
         self.0.counters.streams_open.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-impl Streams {
+impl StreamContext {
     /// Connects, then serves the stream until it closes.
     pub(crate) async fn open(self, stream: StreamId, to: SocketAddr, outgoing: mpsc::Receiver<Vec<u8>>) {
         let faults = &self.shared.faults;
@@ -104,7 +104,7 @@ impl Streams {
         match connected {
             None => self.shared.counters.streams_failed.one(),
             Some(socket) => {
-                let _open = OpenStream::new(&self.shared);
+                let _open = OpenStreamGuard::new(&self.shared);
                 tune_stream(&socket);
                 if self.emit(StreamEvent::Opened(stream)).await {
                     self.serve_opened(stream, to, socket, outgoing).await;
@@ -131,7 +131,7 @@ impl Streams {
         let (read, half) = socket.into_split();
         tokio::select! {
             () = self.serve(stream, to, (read, inbound), Writer { half, sealer, unsent }, outgoing) => {}
-            () = self.shared.sealer.until(|| keys.is_outdated()) => {}
+            () = self.shared.sealer.wait_for_key_condition(|| keys.is_outdated()) => {}
         }
     }
 
@@ -165,15 +165,15 @@ impl Streams {
         };
         let Ok(Some(frame)) = timeout(STALL_TIMEOUT, first).await else { return reject() };
         self.count_received(&frame);
-        let _open = OpenStream::new(&self.shared);
-        let (frames, outgoing) = mpsc::channel(FRAMES_MAX);
+        let _open = OpenStreamGuard::new(&self.shared);
+        let (frames, outgoing) = mpsc::channel(QUEUED_FRAMES_MAX);
         if self.emit(StreamEvent::Accepted { stream, from, frames }).await
             && self.deliver(stream, frame).await
         {
             let (reader, writer) = ((read, Inbound::Ready(opener)), Writer { half, sealer, unsent });
             tokio::select! {
                 () = self.serve(stream, from, reader, writer, outgoing) => {}
-                () = self.shared.sealer.until(|| keys.is_removed()) => {}
+                () = self.shared.sealer.wait_for_key_condition(|| keys.is_removed()) => {}
             }
         }
         self.emit(StreamEvent::Closed(stream)).await;
@@ -192,7 +192,7 @@ impl Streams {
         let closed_by_us = tokio::select! {
             () = self.read_all(stream, &mut read, inbound, &last_use) => false,
             done = self.write_all(stream, &mut writer, outgoing, &last_use) => done,
-            () = self.shared.faults.partitioned(peer) => false,
+            () = self.shared.faults.wait_until_partitioned(peer) => false,
             () = idle_timeout(&last_use) => false,
         };
         if closed_by_us && writer.half.shutdown().await.is_ok() {
@@ -270,7 +270,7 @@ impl Streams {
         let start = bytes.len();
         let sealed = self.shared.sealer.append_frame(&mut writer.sealer, &[plain], &mut bytes);
         sealed.map_err(|_| io::Error::other("a frame cannot be sealed"))?;
-        for piece in bytes.chunks(PIECE_BYTES) {
+        for piece in bytes.chunks(IO_CHUNK_BYTES) {
             timeout(STALL_TIMEOUT, writer.half.write_all(piece)).await??;
         }
         self.shared.counters.frames_sent.one();

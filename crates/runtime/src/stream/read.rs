@@ -12,7 +12,7 @@ use crate::shared::Shared;
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum bytes per read or write. Buffers therefore grow with the bytes received, not with the announced
 /// length.
-pub(super) const PIECE_BYTES: usize = 64 * 1024;
+pub(super) const IO_CHUNK_BYTES: usize = 64 * 1024;
 
 /// Reads the next sealed frame, without its length prefix. Returns `None` at EOF, or if the plaintext would
 /// exceed `frame_bytes_max`.
@@ -26,9 +26,9 @@ pub(super) async fn read_sealed(
         shared.counters.dropped(DropCause::Size);
         return None;
     }
-    let mut frame = Vec::with_capacity(length.min(PIECE_BYTES));
+    let mut frame = Vec::with_capacity(length.min(IO_CHUNK_BYTES));
     while frame.len() < length {
-        let missing = (length - frame.len()).min(PIECE_BYTES);
+        let missing = (length - frame.len()).min(IO_CHUNK_BYTES);
         frame.reserve(missing);
         let mut piece = (&mut *socket).take(missing as u64);
         match timeout(STALL_TIMEOUT, piece.read_buf(&mut frame)).await {

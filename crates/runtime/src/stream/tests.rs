@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use super::*;
 use crate::messages::Messages;
 use crate::net::socket::bind;
-use crate::net::unauthenticated::PER_ADDRESS_MAX;
+use crate::net::unauthenticated::CONNECTIONS_PER_ADDRESS_MAX;
 use crate::tasks::accept::Acceptor;
 
 const KEY: [u8; 32] = [7; 32];
@@ -20,7 +20,7 @@ const FRAME_MAX: usize = 1 << 20;
 
 /// A member without a driver. The test consumes its stream events.
 struct Endpoint {
-    streams: Streams,
+    streams: StreamContext,
     events: mpsc::Receiver<Box<StreamEvent>>,
     accepting: JoinHandle<()>,
     stop: watch::Sender<bool>,
@@ -29,9 +29,9 @@ struct Endpoint {
 fn endpoint(keys: &[[u8; 32]]) -> Endpoint {
     let sockets = bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
     let shared = crate::shared::without_driver(&sockets, keys);
-    let (events_tx, events) = mpsc::channel(EVENTS_MAX);
+    let (events_tx, events) = mpsc::channel(EVENT_QUEUE_MAX);
     let messages = Messages::new(Arc::clone(&shared), &Config::lan(), keys, [2; 32]).unwrap();
-    let streams = Streams { shared, events: events_tx, frame_bytes_max: FRAME_MAX };
+    let streams = StreamContext { shared, events: events_tx, frame_bytes_max: FRAME_MAX };
     let acceptor = Acceptor { streams: streams.clone(), messages: Arc::new(messages) };
     let (stop, stopped) = watch::channel(false);
     let tcp = TcpListener::from_std(sockets.tcp).unwrap();
@@ -66,7 +66,7 @@ impl Endpoint {
     }
 
     fn open(&self, id: u64, to: SocketAddr) -> mpsc::Sender<Vec<u8>> {
-        let (frames, outgoing) = mpsc::channel(FRAMES_MAX);
+        let (frames, outgoing) = mpsc::channel(QUEUED_FRAMES_MAX);
         tokio::spawn(self.streams.clone().open(StreamId(id), to, outgoing));
         frames
     }
@@ -264,7 +264,7 @@ async fn idle_connections_are_evicted_to_admit_a_member_at_the_same_address() {
     common::raise_descriptor_limit();
     let (mut a, mut b) = (endpoint(&[KEY]), endpoint(&[KEY]));
     let mut idle = Vec::new();
-    for _ in 0..PER_ADDRESS_MAX + 40 {
+    for _ in 0..CONNECTIONS_PER_ADDRESS_MAX + 40 {
         idle.push(TcpStream::connect(b.address()).await.unwrap());
     }
     let frames = a.open(2, b.address());

@@ -10,9 +10,9 @@ use crate::sync::lock::lock;
 
 /// Once another thread has waited this long for the mutex, the driver pauses to let it in. This is also the
 /// minimum time between two such pauses.
-const WAIT_MAX: Duration = Duration::from_millis(2);
+const STARVATION_THRESHOLD: Duration = Duration::from_millis(2);
 /// How long the driver pauses for a waiting thread. That thread can make a few hundred calls in this time.
-const PAUSE: Duration = Duration::from_millis(1);
+const YIELD_DURATION: Duration = Duration::from_millis(1);
 const NO_WAITER: u64 = u64::MAX;
 
 pub(crate) struct FairMutex<T> {
@@ -49,13 +49,13 @@ impl<T> FairMutex<T> {
 
     fn is_starving(&self) -> bool {
         let since = self.waiting_since.load(Ordering::Relaxed).max(self.paused_until.load(Ordering::Relaxed));
-        since != NO_WAITER && Duration::from_nanos(self.nanos().saturating_sub(since)) >= WAIT_MAX
+        since != NO_WAITER && Duration::from_nanos(self.nanos().saturating_sub(since)) >= STARVATION_THRESHOLD
     }
 
     /// Sleeps briefly if another thread is starving. The caller must not hold the mutex.
     pub(crate) fn yield_if_starved(&self) {
         if self.is_starving() {
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(YIELD_DURATION);
             self.paused_until.store(self.nanos(), Ordering::Relaxed);
         }
     }
@@ -70,13 +70,13 @@ mod tests {
         let mutex = FairMutex::new(0);
         std::thread::scope(|scope| {
             let guard = mutex.lock();
-            std::thread::sleep(WAIT_MAX);
+            std::thread::sleep(STARVATION_THRESHOLD);
             assert!(!mutex.is_starving());
             scope.spawn(|| *mutex.lock() += 1);
             let end = Instant::now() + Duration::from_secs(60);
             while !mutex.is_starving() {
                 assert!(Instant::now() < end, "the waiting thread was not noticed");
-                std::thread::sleep(PAUSE);
+                std::thread::sleep(YIELD_DURATION);
             }
             drop(guard);
         });

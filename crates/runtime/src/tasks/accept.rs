@@ -15,18 +15,18 @@ use crate::metrics::Count;
 use crate::net::socket::{HANDSHAKE_TIMEOUT, canonical_address, tune_stream};
 use crate::net::unauthenticated::Slot;
 use crate::seal::Purpose;
-use crate::stream::Streams;
+use crate::stream::StreamContext;
 use crate::tasks::liveness;
 
 /// Maximum authenticated incoming streams, excluding liveness connections. Further connections are rejected.
-const ACCEPTED_MAX: usize = 256;
+const INCOMING_STREAMS_MAX: usize = 256;
 /// Delay after a failed `accept`. The usual cause is descriptor exhaustion, so an immediate retry would spin.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Serves a member's incoming connections.
 #[derive(Clone)]
 pub(crate) struct Acceptor {
-    pub(crate) streams: Streams,
+    pub(crate) streams: StreamContext,
     pub(crate) messages: Arc<Messages>,
 }
 
@@ -37,7 +37,7 @@ impl Acceptor {
         let counters = &self.streams.shared.counters;
         let mut tasks = JoinSet::new();
         let unauthenticated = &self.streams.shared.unauthenticated;
-        let liveness_slots = Arc::new(Semaphore::new(liveness::ACCEPTED_MAX));
+        let liveness_slots = Arc::new(Semaphore::new(liveness::INCOMING_CONNECTIONS_MAX));
         let mut next = first;
         loop {
             let accepted = tokio::select! {
@@ -60,8 +60,8 @@ impl Acceptor {
             // Reap finished tasks, so that they do not count towards the limit.
             while tasks.try_join_next().is_some() {}
             // Liveness connections are idle, so they do not count towards the limit.
-            let idle = liveness::ACCEPTED_MAX - liveness_slots.available_permits();
-            if tasks.len() >= ACCEPTED_MAX + idle + unauthenticated.len() {
+            let idle = liveness::INCOMING_CONNECTIONS_MAX - liveness_slots.available_permits();
+            if tasks.len() >= INCOMING_STREAMS_MAX + idle + unauthenticated.len() {
                 counters.streams_refused.one();
                 continue;
             }
@@ -87,7 +87,7 @@ impl Acceptor {
         pending: Slot,
         liveness_slots: Arc<Semaphore>,
     ) {
-        let first = messages::first_byte(&socket, HANDSHAKE_TIMEOUT).await;
+        let first = messages::peek_first_byte(&socket, HANDSHAKE_TIMEOUT).await;
         // A liveness connection gets no TCP keepalive, because a keepalive packet could provoke a reset from
         // a firewall.
         if !matches!(first, Some(liveness::MAGIC | liveness::IDENTIFY)) {

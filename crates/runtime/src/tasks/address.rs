@@ -10,7 +10,7 @@ use hearsay_proto::gossip::Seed;
 
 use crate::error::Error;
 use crate::net::interfaces;
-use crate::net::resolve::Target;
+use crate::net::resolve::HostPort;
 use crate::shared::Shared;
 
 /// Interval between checks of the network interfaces.
@@ -22,7 +22,7 @@ pub(crate) enum Advertise {
     /// Not set. Uses the bound address, or the best interface if that is a wildcard.
     Any,
     /// An address or DNS name. Port 0, or an IP address without a port, stands for the bound port.
-    Fixed(Target),
+    Fixed(HostPort),
     /// The address of the network interface with this name.
     Named(String),
     /// The address of the network interface that is in this subnet.
@@ -43,12 +43,12 @@ impl Advertise {
             return network.map(|(ip, prefix)| Advertise::Within(Interface { ip, prefix })).ok_or_else(wrong);
         }
         if let Ok(ip) = text.trim_matches(['[', ']']).parse::<IpAddr>() {
-            return Target::parse(&SocketAddr::new(ip, 0).to_string()).map(Advertise::Fixed);
+            return HostPort::parse(&SocketAddr::new(ip, 0).to_string()).map(Advertise::Fixed);
         }
         if !text.contains(':') && !text.is_empty() {
             return Ok(Advertise::Named(text.to_owned()));
         }
-        Target::parse(text).map(Advertise::Fixed).map_err(|_| {
+        HostPort::parse(text).map(Advertise::Fixed).map_err(|_| {
             format!("host:port (IPv6 in brackets), the name of an interface or a network like 10.0.0.0/8; got '{text}'")
         })
     }
@@ -118,7 +118,7 @@ fn find_local(advertise: &Advertise, local: SocketAddr, seeds: &[Seed]) -> Local
         .map(|(_, i)| i)
         .collect();
     let routed = |to: SocketAddr| {
-        let ip = route(to).filter(|ip| !ip.is_loopback())?;
+        let ip = source_address_for(to).filter(|ip| !ip.is_loopback())?;
         (!only || interfaces.iter().any(|i| i.ip == ip)).then_some(ip)
     };
     let to_seed = |is_ipv4: bool| {
@@ -128,7 +128,8 @@ fn find_local(advertise: &Advertise, local: SocketAddr, seeds: &[Seed]) -> Local
     };
     // Prefer IPv4, which members without IPv6 can reach too.
     let by_seed = to_seed(true).or_else(|| to_seed(false));
-    let by_route = || OUTSIDE.into_iter().filter(|to| is_usable(to.ip(), local)).find_map(routed);
+    let by_route =
+        || ROUTE_PROBE_ADDRESSES.into_iter().filter(|to| is_usable(to.ip(), local)).find_map(routed);
     let (ip, why) = if let Some((ip, seed)) = by_seed {
         (ip, format!("it is on the way to the seed {seed}"))
     } else if let Some(ip) = by_route() {
@@ -146,7 +147,7 @@ fn find_local(advertise: &Advertise, local: SocketAddr, seeds: &[Seed]) -> Local
 }
 
 /// Private and global addresses whose routes reveal the outbound interface. No packet is sent to them.
-const OUTSIDE: [SocketAddr; 3] = [
+const ROUTE_PROBE_ADDRESSES: [SocketAddr; 3] = [
     SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 255, 255, 255)), 9),
     SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 9),
     SocketAddr::new(IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)), 9),
@@ -173,7 +174,7 @@ fn rank(ip: IpAddr) -> u8 {
 
 /// The source address of datagrams to `to`. Connecting a UDP socket sends nothing: the system only chooses a
 /// route.
-fn route(to: SocketAddr) -> Option<IpAddr> {
+fn source_address_for(to: SocketAddr) -> Option<IpAddr> {
     let any: IpAddr = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).ok()?;
     socket.connect(to).ok()?;
@@ -190,7 +191,7 @@ mod tests {
 
     #[test]
     fn parse_accepts_an_address_an_interface_or_a_network() {
-        let fixed = |text: &str| Target::parse(text).map(Advertise::Fixed);
+        let fixed = |text: &str| HostPort::parse(text).map(Advertise::Fixed);
         for (text, same) in
             [("me:1", "me:1"), ("10.0.0.1", "10.0.0.1:0"), ("[::1]", "[::1]:0"), ("::1", "[::1]:0")]
         {

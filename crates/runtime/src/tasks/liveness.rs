@@ -36,23 +36,23 @@ const BYE: u8 = 0;
 /// encryption.
 const IDENTITY_BYTES_MAX: usize = 256;
 /// Maximum incoming liveness connections. Further ones are closed gracefully.
-pub(crate) const ACCEPTED_MAX: usize = 128;
+pub(crate) const INCOMING_CONNECTIONS_MAX: usize = 128;
 /// Delay before opening liveness connections to newly chosen peers, so that a burst of joins is handled in
 /// one pass.
 const OPEN_DELAY: Duration = Duration::from_millis(10);
 /// Backoff for reconnecting. The first retries are quick, because the peer may not know a joining member yet.
-const RECONNECT: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(300));
+const RECONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(300));
 /// The connecting side replaces a liveness connection at this interval, because gateways drop idle flows
 /// after a few minutes.
-const RENEW_INTERVAL: Duration = Duration::from_secs(180);
+const CONNECTION_REPLACE_INTERVAL: Duration = Duration::from_secs(180);
 /// The listening side closes a liveness connection at this age. A working peer would have replaced the
 /// connection earlier.
-const ACCEPTED_TTL: Duration = Duration::from_secs(600);
+const INCOMING_CONNECTION_TTL: Duration = Duration::from_secs(600);
 /// Delays in ms before successive checks of whether a peer's ports have closed. Checks are repeated because
 /// the kernel closes an exiting process's sockets one by one, and packets can be lost.
 pub(crate) const PORT_CHECK_DELAYS: [u64; 8] = [0, 2, 10, 30, 100, 200, 400, 800];
 /// Timeout of one TCP port check.
-const PORT_TIMEOUT: Duration = Duration::from_millis(250);
+const PORT_CHECK_TIMEOUT: Duration = Duration::from_millis(250);
 /// Timeouts in ms for successive UDP probes, each of which waits for the ICMP error that shows a closed port.
 /// An exiting process may still have the port open during the first probes.
 const UDP_PROBE_TIMEOUTS: [u64; 4] = [4, 16, 50, 80];
@@ -90,22 +90,24 @@ impl LivenessConnections {
             stays && !task.is_finished()
         });
         for id in partners {
-            self.by_partner.entry(id).or_insert_with(|| tasks.spawn(maintain(Arc::clone(shared), id)));
+            self.by_partner
+                .entry(id)
+                .or_insert_with(|| tasks.spawn(maintain_connection(Arc::clone(shared), id)));
         }
     }
 }
 
 /// Maintains a liveness connection to the peer `id` until this member leaves.
-async fn maintain(shared: Arc<Shared>, id: MemberId) {
+async fn maintain_connection(shared: Arc<Shared>, id: MemberId) {
     tokio::select! {
         () = reconnect_forever(&shared, id) => {}
-        () = shared.reached(Phase::Left) => {}
+        () = shared.wait_for_phase(Phase::Left) => {}
     }
 }
 
 async fn reconnect_forever(shared: &Shared, id: MemberId) {
     let mut liveness: Option<LivenessConnection<'_>> = None;
-    let mut pause = RECONNECT.first();
+    let mut pause = RECONNECT_BACKOFF.first();
     loop {
         if let Some(to) = address_of(shared, id)
             && let Some(((end, key), connection)) = Box::pin(open(shared, to)).await
@@ -115,9 +117,9 @@ async fn reconnect_forever(shared: &Shared, id: MemberId) {
             liveness = Some(LivenessConnection::new(end, connection).with_key(key));
         }
         if let Some(held) = &mut liveness {
-            match held.closed_within(RENEW_INTERVAL).await {
+            match held.closed_within(CONNECTION_REPLACE_INTERVAL).await {
                 None => {
-                    pause = RECONNECT.first();
+                    pause = RECONNECT_BACKOFF.first();
                     continue;
                 }
                 Some(reason) => {
@@ -127,7 +129,7 @@ async fn reconnect_forever(shared: &Shared, id: MemberId) {
             }
         }
         sleep(pause).await;
-        pause = RECONNECT.next(pause);
+        pause = RECONNECT_BACKOFF.next(pause);
     }
 }
 
@@ -143,9 +145,9 @@ async fn open(shared: &Shared, to: SocketAddr) -> Option<(PeerIdentity, ByeOnDro
 
 /// Connects to the member at `port`, and waits until the connection closes. Returns `None` if no member
 /// responds.
-pub(crate) async fn until_closed(shared: &Shared, port: SocketAddr) -> Option<()> {
+pub(crate) async fn connect_and_wait_for_close(shared: &Shared, port: SocketAddr) -> Option<()> {
     let ((end, key), connection) = open(shared, port).await?;
-    LivenessConnection::new(end, connection).with_key(key).closed_within(ACCEPTED_TTL).await;
+    LivenessConnection::new(end, connection).with_key(key).closed_within(INCOMING_CONNECTION_TTL).await;
     Some(())
 }
 
@@ -185,8 +187,8 @@ pub(crate) async fn accept(
     }
     let mut liveness = LivenessConnection::new(end, connection).with_key(key);
     let reason = tokio::select! {
-        reason = liveness.closed_within(ACCEPTED_TTL) => reason,
-        () = shared.reached(Phase::Left) => None,
+        reason = liveness.closed_within(INCOMING_CONNECTION_TTL) => reason,
+        () = shared.wait_for_phase(Phase::Left) => None,
     };
     drop(liveness);
     if let Some(reason) = reason {
@@ -286,7 +288,7 @@ impl<'a> LivenessConnection<'a> {
         let is_removed = || self.key.as_ref().is_some_and(|key| key.is_removed());
         let ended = tokio::select! {
             biased;
-            () = self.shared.sealer.until(is_removed) => return Some(CloseReason::Graceful),
+            () = self.shared.sealer.wait_for_key_condition(is_removed) => return Some(CloseReason::Graceful),
             ended = timeout(time, self.connection.socket.read_u8()) => ended.ok()?,
         };
         Some(match ended.map_err(|error| error.kind()) {
@@ -376,7 +378,7 @@ pub(crate) async fn check_seed(shared: Arc<Shared>, check: SeedCheck) {
     if shared.faults.is_cut(check.at) {
         return;
     }
-    match timeout(PORT_TIMEOUT, connect_once(check.at)).await {
+    match timeout(PORT_CHECK_TIMEOUT, connect_once(check.at)).await {
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
             if matches!(is_datagram_refused(check.at).await, Ok(true)) {
                 let _ = shared.with(|gossip, now| gossip.handle_seed_refused(now, check));
@@ -386,7 +388,7 @@ pub(crate) async fn check_seed(shared: Arc<Shared>, check: SeedCheck) {
         // A member waits for the first byte, whereas a proxy without a backend closes the connection.
         Ok(Ok(socket)) => {
             let is_empty_proxy = shared.diagnostics.is_empty_proxy(Instant::now(), check.at)
-                || matches!(timeout(PORT_TIMEOUT, socket.peek(&mut [0])).await, Ok(Ok(0) | Err(_)));
+                || matches!(timeout(PORT_CHECK_TIMEOUT, socket.peek(&mut [0])).await, Ok(Ok(0) | Err(_)));
             if is_empty_proxy {
                 let _ = shared.with(|gossip, _| gossip.handle_empty_proxy(check));
                 shared.wake.set();
@@ -397,7 +399,7 @@ pub(crate) async fn check_seed(shared: Arc<Shared>, check: SeedCheck) {
 }
 
 async fn check_ports_once(shared: &Shared, id: MemberId, at: SocketAddr) -> PortStatus {
-    match timeout(PORT_TIMEOUT, connect_once(at)).await {
+    match timeout(PORT_CHECK_TIMEOUT, connect_once(at)).await {
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
             if matches!(is_datagram_refused(at).await, Ok(true)) {
                 PortStatus::Exited
@@ -405,11 +407,13 @@ async fn check_ports_once(shared: &Shared, id: MemberId, at: SocketAddr) -> Port
                 PortStatus::Unknown
             }
         }
-        Ok(Ok(mut socket)) => match timeout(PORT_TIMEOUT, identify(shared, &mut socket, IDENTIFY)).await {
-            Ok(Some((end, _))) if end.id == id => PortStatus::Running,
-            Ok(Some(_)) => PortStatus::Exited,
-            _ => PortStatus::Unknown,
-        },
+        Ok(Ok(mut socket)) => {
+            match timeout(PORT_CHECK_TIMEOUT, identify(shared, &mut socket, IDENTIFY)).await {
+                Ok(Some((end, _))) if end.id == id => PortStatus::Running,
+                Ok(Some(_)) => PortStatus::Exited,
+                _ => PortStatus::Unknown,
+            }
+        }
         _ => PortStatus::Unknown,
     }
 }
@@ -438,12 +442,12 @@ async fn is_datagram_refused(at: SocketAddr) -> io::Result<bool> {
 pub(crate) async fn recv_or_error(socket: &UdpSocket) -> io::Result<usize> {
     // On Linux a refusal does not make the socket readable.
     let ready = || async { socket.ready(Interest::READABLE | Interest::ERROR).await.map(drop) };
-    once_ready(ready, || socket.take_error()?.map_or_else(|| socket.try_recv(&mut [0]), Err)).await
+    read_when_ready(ready, || socket.take_error()?.map_or_else(|| socket.try_recv(&mut [0]), Err)).await
 }
 
 /// Reads from a socket when it is ready, and sleeps after a spurious wakeup. Under Wine, a socket can stay
 /// ready without data. tokio's `recv` would then spin without yielding, so no timeout could cancel it.
-async fn once_ready<T, R>(ready: impl Fn() -> R, read: impl Fn() -> io::Result<T>) -> io::Result<T>
+async fn read_when_ready<T, R>(ready: impl Fn() -> R, read: impl Fn() -> io::Result<T>) -> io::Result<T>
 where
     R: Future<Output = io::Result<()>>,
 {
@@ -499,7 +503,7 @@ mod tests {
     #[tokio::test]
     async fn spurious_readiness_does_not_block_the_thread() {
         let nothing = || Err::<usize, _>(ErrorKind::WouldBlock.into());
-        let waiting = once_ready(|| std::future::ready(Ok(())), nothing);
+        let waiting = read_when_ready(|| std::future::ready(Ok(())), nothing);
         assert!(timeout(Duration::from_millis(20), waiting).await.is_err());
     }
 
@@ -530,7 +534,7 @@ mod tests {
     /// Serves liveness connections and identity requests, like [`crate::tasks::accept`].
     async fn listening(shared: &Arc<Shared>, tcp: std::net::TcpListener) {
         let listener = TcpListener::from_std(tcp).unwrap();
-        let free = Arc::new(Semaphore::new(ACCEPTED_MAX));
+        let free = Arc::new(Semaphore::new(INCOMING_CONNECTIONS_MAX));
         while let Ok((socket, _)) = listener.accept().await {
             tokio::spawn(accept(Arc::clone(shared), socket, (), Arc::clone(&free)));
         }
@@ -657,14 +661,14 @@ mod tests {
             assert_eq!(liveness.closed_within(Duration::from_millis(1)).await, None);
             SockRef::from(&accepted).set_linger(Some(Duration::ZERO)).unwrap();
             drop(accepted);
-            assert_eq!(liveness.closed_within(PORT_TIMEOUT).await, Some(reason), "reset");
+            assert_eq!(liveness.closed_within(PORT_CHECK_TIMEOUT).await, Some(reason), "reset");
         }
         let (socket, accepted) = (connect(at).await.unwrap(), listener.accept().await.unwrap().0);
         let end = ConnectionPeer { id: OTHER, resets: false };
         let (mut liveness, other) =
             (liveness_over(&shared, end, socket), liveness_over(&shared, end, accepted));
         drop(other);
-        assert_eq!(liveness.closed_within(PORT_TIMEOUT).await, Some(CloseReason::Graceful), "BYE");
-        assert_eq!(liveness.closed_within(PORT_TIMEOUT).await, Some(CloseReason::Closed), "EOF");
+        assert_eq!(liveness.closed_within(PORT_CHECK_TIMEOUT).await, Some(CloseReason::Graceful), "BYE");
+        assert_eq!(liveness.closed_within(PORT_CHECK_TIMEOUT).await, Some(CloseReason::Closed), "EOF");
     }
 }

@@ -18,16 +18,16 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// half each time.
 const ALONE_RESOLVE_DELAY: Duration = Duration::from_secs(5);
 /// Maximum interval between DNS lookups of the seeds while this member has no peers.
-const ALONE_INTERVAL_MAX: Duration = Duration::from_secs(10);
+const ALONE_RESOLVE_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// Interval between DNS lookups while this member has no peers and a seed's name has no address yet. It is
 /// short because DNS may list this member as soon as its readiness probe passes.
-const UNLISTED_RESOLVE_INTERVAL: Duration = Duration::from_secs(2);
+const NO_ADDRESS_RESOLVE_INTERVAL: Duration = Duration::from_secs(2);
 /// Minimum interval between DNS lookups of the seeds while this member has peers. Lookups continue in order
 /// to find seeds that have moved (`J4`).
 const RESOLVE_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// The interval between a member's DNS lookups grows by this much per live member, which limits the whole
 /// cluster to four lookups a second.
-const PER_MEMBER_DELAY: Duration = Duration::from_millis(250);
+const RESOLVE_INTERVAL_PER_MEMBER: Duration = Duration::from_millis(250);
 /// After a member dies or leaves, the seeds are resolved again after this delay. Up to a quarter of the usual
 /// interval is added as jitter.
 const DEPARTURE_RESOLVE_DELAY: Duration = Duration::from_secs(1);
@@ -55,10 +55,14 @@ pub(crate) struct SeedLookup {
 /// tracked from this call on, so that none is missed before the task first runs.
 pub(crate) fn run(shared: Arc<Shared>, lookup: SeedLookup) -> impl Future<Output = ()> + Send {
     let seeds = shared.seeds.subscribe();
-    follow(shared, lookup, seeds)
+    resolve_periodically(shared, lookup, seeds)
 }
 
-async fn follow(shared: Arc<Shared>, lookup: SeedLookup, mut seeds: watch::Receiver<SeedNames>) {
+async fn resolve_periodically(
+    shared: Arc<Shared>,
+    lookup: SeedLookup,
+    mut seeds: watch::Receiver<SeedNames>,
+) {
     let SeedLookup { port_owner, mut resolved, first_timeout, seeds_follow } = lookup;
     if let Some(address) = port_owner {
         join_through(&shared, address).await;
@@ -95,7 +99,10 @@ async fn follow(shared: Arc<Shared>, lookup: SeedLookup, mut seeds: watch::Recei
                     gossip.locks_term().is_some_and(|t| t.coordinator == gossip.id())
                 };
                 let share = if shared.with(is_coordinator).unwrap_or(false) { 0.0 } else { jitter() };
-                sleep(PER_MEMBER_DELAY.max((PER_MEMBER_DELAY * members).mul_f64(share))).await;
+                sleep(
+                    RESOLVE_INTERVAL_PER_MEMBER.max((RESOLVE_INTERVAL_PER_MEMBER * members).mul_f64(share)),
+                )
+                .await;
             } else {
                 wait_until(&shared, seeds_at).await;
             }
@@ -109,7 +116,8 @@ async fn follow(shared: Arc<Shared>, lookup: SeedLookup, mut seeds: watch::Recei
                 let found = look_up(&names, first_timeout).await;
                 // Retry a failed name immediately with the longer timeout. DNS may be slow, or the record may
                 // have just appeared.
-                let is_missing = found.iter().any(|seed| seed.addresses.is_err()) || is_unlisted(&found);
+                let is_missing =
+                    found.iter().any(|seed| seed.addresses.is_err()) || has_name_without_address(&found);
                 update_engine(&shared, |gossip, now| gossip.join_with_requested(now, found, requested));
                 pause = ALONE_RESOLVE_DELAY;
                 seeds_at = if is_missing { Instant::now() } else { Instant::now() + pause };
@@ -120,11 +128,11 @@ async fn follow(shared: Arc<Shared>, lookup: SeedLookup, mut seeds: watch::Recei
             }
             () = due => {
                 let SeedNames { names, .. } = seeds.borrow().clone();
-                let mut max_pause = ALONE_INTERVAL_MAX;
+                let mut max_pause = ALONE_RESOLVE_INTERVAL_MAX;
                 if !names.is_empty() || port_owner.is_some() {
                     let found = look_up(&names, RESOLVE_TIMEOUT).await;
-                    if is_unlisted(&found) {
-                        max_pause = UNLISTED_RESOLVE_INTERVAL;
+                    if has_name_without_address(&found) {
+                        max_pause = NO_ADDRESS_RESOLVE_INTERVAL;
                     }
                     update_engine(&shared, |gossip, now| gossip.refresh_seeds(now, found));
                 }
@@ -157,7 +165,7 @@ async fn join_through(shared: &Shared, port_owner: SocketAddr) {
 }
 
 /// Whether any seed's name resolved to no address.
-fn is_unlisted(seeds: &[Seed]) -> bool {
+fn has_name_without_address(seeds: &[Seed]) -> bool {
     seeds.iter().any(|seed| seed.addresses.as_ref().is_ok_and(Vec::is_empty))
 }
 
@@ -177,7 +185,7 @@ fn live_members(shared: &Shared) -> usize {
 
 /// Interval between one member's lookups, given the number of live members.
 fn resolve_interval(live_members: usize) -> Duration {
-    RESOLVE_INTERVAL_MIN.max(PER_MEMBER_DELAY * u32::try_from(live_members).unwrap_or(u32::MAX))
+    RESOLVE_INTERVAL_MIN.max(RESOLVE_INTERVAL_PER_MEMBER * u32::try_from(live_members).unwrap_or(u32::MAX))
 }
 
 /// A random number in `0..1`, so that members that started together spread their lookups.

@@ -128,7 +128,7 @@ fn slow_intermittent_io_errors_lose_no_data() {
                     store = store_on(&disk);
                 }
             }
-            assert_eq!(disk.len(NEXT), None);
+            assert_eq!(disk.len(COMPACTION_FILE), None);
             apply(&mut expected, &rows);
             // Every successful write is durable, even if an earlier error left garbage in the file.
             if random.below(20) == 0 {
@@ -155,7 +155,7 @@ fn compaction_bounds_the_file_size_and_leaves_no_temporary_file() {
     // The upper bound is twice the valid rows, plus 1 MiB, plus the last batch before the compaction.
     assert!((1 << 20..(1 << 20) + 2 * 130_000 + 20_000).contains(&longest), "{longest}");
     assert_eq!(rows(&mut store).len(), 100);
-    assert_eq!(disk.len(NEXT), None);
+    assert_eq!(disk.len(COMPACTION_FILE), None);
 }
 
 #[test]

@@ -357,14 +357,14 @@ fn write_reports_corruption_found_during_compaction() {
 fn open_discards_the_file_of_an_interrupted_compaction() {
     let directory = TempDir::new("next");
     fs::create_dir_all(&directory.0).unwrap();
-    fs::write(directory.0.join(NEXT), vec![7; 100_000]).unwrap();
+    fs::write(directory.0.join(COMPACTION_FILE), vec![7; 100_000]).unwrap();
     let mut store = open(&directory.0, "test").unwrap();
     store.write(&[own(1)]).unwrap();
     assert_eq!(fs::metadata(directory.file()).unwrap().len() as usize, FIRST_BATCH_AT + 12 + 7 + 40 + 1);
     drop(store);
-    fs::write(directory.0.join(NEXT), vec![7; 100_000]).unwrap();
+    fs::write(directory.0.join(COMPACTION_FILE), vec![7; 100_000]).unwrap();
     assert_eq!(rows(&mut open(&directory.0, "test").unwrap()), [own(1)]);
-    assert!(!directory.0.join(NEXT).exists());
+    assert!(!directory.0.join(COMPACTION_FILE).exists());
 }
 
 #[test]
