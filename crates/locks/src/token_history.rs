@@ -7,17 +7,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::types::*;
 
-/// Maximum keys in a member's history. When it is full, the key with the smallest token is evicted.
-const HISTORY_MAX: usize = 1_024;
-/// Maximum keys that a coordinator records from the histories of other groups' members.
-const FOREIGN_MAX: usize = 65_536;
+/// Maximum number of locks for which a member remembers its fencing token. Beyond this, the lock with the
+/// smallest token is forgotten.
+const HISTORY_KEYS_MAX: usize = 1_024;
+/// Maximum number of locks for which a coordinator records the fencing tokens that other groups issued before
+/// a merge.
+const FOREIGN_TOKENS_MAX: usize = 65_536;
 
-/// The keys that this member has held, each with its largest token.
+/// The locks that this member has held, each with its largest fencing token.
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct TokenHistory {
     tokens: BTreeMap<LockKey, u64>,
-    /// Index by token. It includes the key, because separate groups may have issued the same token.
+    /// The entries of `tokens`, ordered by token. The lock's key is included because separate groups may have
+    /// issued the same token.
     order: BTreeSet<(u64, LockKey)>,
 }
 
@@ -32,29 +35,29 @@ impl TokenHistory {
         }
         self.tokens.insert(key, token);
         self.order.insert((token, key));
-        if self.order.len() > HISTORY_MAX
+        if self.order.len() > HISTORY_KEYS_MAX
             && let Some((_, oldest)) = self.order.pop_first()
         {
             self.tokens.remove(&oldest);
         }
     }
 
-    /// Returns the tokens of at least `least` as SYNC entries. Request number 0, which no real request uses,
-    /// marks them as history.
-    pub fn above(&self, least: u64) -> impl Iterator<Item = SyncEntry> {
+    /// Returns the remembered tokens that are at least `least`, as entries for a SYNC message to the
+    /// coordinator. Request number 0, which no real request uses, marks the entries as history.
+    pub fn entries_from_token(&self, least: u64) -> impl Iterator<Item = SyncEntry> {
         self.order.range((least, 0)..).map(|(token, key)| SyncEntry { request: 0, key: *key, token: *token })
     }
 }
 
-/// The largest token that other groups issued for each key. Buffered until the coordinator knows its own
-/// group's holders.
+/// For each lock, the largest fencing token that another group issued before a merge. The coordinator buffers
+/// these tokens until it knows which locks are held in its own group.
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct ForeignTokens(BTreeMap<LockKey, u64>);
 
 impl ForeignTokens {
     pub fn record(&mut self, key: LockKey, token: u64) {
-        if self.0.len() < FOREIGN_MAX || self.0.contains_key(&key) {
+        if self.0.len() < FOREIGN_TOKENS_MAX || self.0.contains_key(&key) {
             let largest = self.0.entry(key).or_default();
             *largest = token.max(*largest);
         }
@@ -70,7 +73,7 @@ mod tests {
     use super::*;
 
     fn entries(history: &TokenHistory, least: u64) -> Vec<(LockKey, u64)> {
-        history.above(least).map(|live| (live.key, live.token)).collect()
+        history.entries_from_token(least).map(|live| (live.key, live.token)).collect()
     }
 
     #[test]
@@ -87,8 +90,8 @@ mod tests {
     #[test]
     fn full_history_evicts_the_smallest_tokens() {
         let mut history = TokenHistory::default();
-        (0..HISTORY_MAX as u64 + 5).for_each(|n| history.record(n.into(), 100 + n / 2));
-        assert_eq!((history.tokens.len(), history.order.len()), (HISTORY_MAX, HISTORY_MAX));
+        (0..HISTORY_KEYS_MAX as u64 + 5).for_each(|n| history.record(n.into(), 100 + n / 2));
+        assert_eq!((history.tokens.len(), history.order.len()), (HISTORY_KEYS_MAX, HISTORY_KEYS_MAX));
         assert_eq!(entries(&history, 0).first(), Some(&(5, 102)));
     }
 }

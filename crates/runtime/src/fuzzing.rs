@@ -13,7 +13,7 @@ use hearsay_proto::member::MemberId;
 use hearsay_proto::wire::{Header, begin, label_hash};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex, join};
 
-use crate::messages::frames::Frames;
+use crate::messages::frames::FrameParser;
 pub use crate::messages::frames::Piece;
 use crate::net::socket::{Sockets, bind};
 use crate::seal::{FrameSealer, Preamble, Purpose, Sealer};
@@ -24,7 +24,7 @@ use crate::stream::handshake::{Accepted, Opened, accept, open};
 const LABEL: &str = "x";
 const KEYS: &[[u8; 32]] = &[[1; 32], [2; 32]];
 const OPENER: MemberId = MemberId(1);
-/// Maximum plaintext length of a frame in these targets.
+/// Maximum plaintext length of a frame in the fuzz targets.
 pub const FRAME_BYTES_MAX: usize = 2_048;
 
 /// How a stream is protected.
@@ -32,8 +32,8 @@ pub const FRAME_BYTES_MAX: usize = 2_048;
 pub enum Protection {
     /// A cluster without keys.
     Checksum,
-    /// A downgrade attempt: the salted handshake against an acceptor with keys. A [`MessageStream`] treats it
-    /// as `Checksum`.
+    /// A downgrade attempt: the unencrypted handshake against a member that has keys. A [`MessageStream`]
+    /// treats this case as `Checksum`.
     Salted,
     Noise,
 }
@@ -59,7 +59,7 @@ fn plain(sender: MemberId, flags: u8, body: &[u8]) -> Vec<u8> {
 pub struct MessageStream {
     sealer: Sealer,
     writer: FrameSealer,
-    frames: Frames,
+    frames: FrameParser,
 }
 
 impl MessageStream {
@@ -77,7 +77,7 @@ impl MessageStream {
             let mut first = sealer.seal_frame(&mut writer, &plain(OPENER, 0, &[])).unwrap().split_off(4);
             (writer, sealer.open_salted(&Preamble::decode(&preamble).unwrap(), &mut first).unwrap())
         };
-        MessageStream { sealer, writer, frames: Frames::new(opener, FRAME_BYTES_MAX) }
+        MessageStream { sealer, writer, frames: FrameParser::new(opener, FRAME_BYTES_MAX) }
     }
 
     /// Returns the next sealed frame, with `flags` in its header.
@@ -98,16 +98,16 @@ impl MessageStream {
 /// The outcome of a handshake.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Handshaken {
-    /// The acceptor accepted the stream.
+    /// The listening side accepted the stream.
     pub is_accepted: bool,
-    /// The acceptor wrote something.
+    /// The listening side wrote a response.
     pub is_answered: bool,
-    /// The opener read the acceptor's first frame.
+    /// The connecting side read the first frame from the listening side.
     pub is_open: bool,
 }
 
-/// Fixtures for all handshakes. A member needs a bound address and the shared thread, and timeouts need a
-/// runtime.
+/// Fixtures that all handshakes share: bound sockets and a running `hearsay` thread, which creating a member
+/// requires, and a tokio runtime for the timeouts.
 static HOST: LazyLock<(Sockets, Arc<Shared>, tokio::runtime::Runtime)> = LazyLock::new(|| {
     let sockets = bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
     let shared = without_driver(&sockets, &[]);
@@ -122,8 +122,8 @@ fn poll_once<T>(future: Pin<&mut impl Future<Output = T>>) -> Option<T> {
     }
 }
 
-/// Runs both sides of a handshake. `on_offer` and `on_answer` may corrupt the bytes of each direction, which
-/// is then closed.
+/// Runs both sides of a handshake in memory. `on_offer` may corrupt the connecting side's bytes, and
+/// `on_answer` the listening side's. Each direction is closed after those bytes.
 pub fn handshake(
     protection: Protection,
     is_for_messages: bool,

@@ -32,8 +32,8 @@ pub(crate) enum Phase {
 
 /// Progress of the store on disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Saved {
-    /// Changes up to this number are durable. Mirrors `Gossip::persisted`.
+pub(crate) struct SaveProgress {
+    /// All state changes up to this sequence number are on disk. Mirrors `Gossip::persisted`.
     pub(crate) through: u64,
     /// The error message, while the disk is failing.
     pub(crate) failure: Option<Arc<str>>,
@@ -68,7 +68,7 @@ pub(crate) struct Shared {
     pub(crate) local: SocketAddr,
     /// Keeps the `hearsay` thread running until the member has stopped.
     pub(crate) process: Mutex<Option<Arc<Process>>>,
-    pub(crate) saved: watch::Sender<Saved>,
+    pub(crate) saved: watch::Sender<SaveProgress>,
     pub(crate) has_storage: bool,
 }
 
@@ -76,12 +76,13 @@ pub(crate) struct Shared {
 #[derive(Clone, Default)]
 pub(crate) struct SeedNames {
     pub(crate) names: Vec<String>,
-    /// Number of leading `names` that the latest call provided. The rest were kept from earlier calls.
+    /// How many of the first `names` came from the latest `set_seeds` call. The remaining names were kept
+    /// from earlier calls.
     pub(crate) requested: usize,
 }
 
 /// The arguments of [`Shared::new`].
-pub(crate) struct Parts {
+pub(crate) struct SharedParts {
     pub(crate) gossip: Gossip,
     pub(crate) origin: Instant,
     pub(crate) seeds: SeedNames,
@@ -102,9 +103,10 @@ fn mono_since(origin: Instant) -> Mono {
 }
 
 impl Shared {
-    pub(crate) fn new(parts: Parts) -> Shared {
-        // Entries that expired during the downtime count as changes, but a flush need not wait for them.
-        let saved = Saved { through: parts.gossip.persisted(), failure: None };
+    pub(crate) fn new(parts: SharedParts) -> Shared {
+        // Entries that expired while the member was down count as unsaved changes, but a flush need not wait
+        // for them.
+        let saved = SaveProgress { through: parts.gossip.persisted(), failure: None };
         Shared {
             gossip: FairMutex::new(parts.gossip),
             origin: parts.origin,
@@ -134,7 +136,7 @@ impl Shared {
         self.locked(|gossip, now| {
             gossip.set_slept(suspended_time());
             let value = f(gossip, now);
-            crate::os::memory::check_intake(gossip);
+            crate::os::memory::record_replicated_entries(gossip);
             value
         })
     }
@@ -156,7 +158,8 @@ impl Shared {
         }
     }
 
-    /// Yields the engine's lock to a starved caller. The driver calls this between inputs.
+    /// Pauses briefly if another thread has waited too long for the engine's lock. The driver calls this
+    /// between inputs.
     pub(crate) fn yield_if_starved(&self) {
         self.gossip.yield_if_starved();
     }
@@ -201,7 +204,7 @@ impl Shared {
     }
 
     /// Waits until the member reaches `phase` or a later one.
-    pub(crate) async fn reached(&self, phase: Phase) {
+    pub(crate) async fn wait_for_phase(&self, phase: Phase) {
         let _ = self.phase.subscribe().wait_for(|now| *now >= phase).await;
     }
 }
@@ -216,7 +219,7 @@ pub(crate) fn without_driver(sockets: &crate::net::socket::Sockets, keys: &[[u8;
     let identity =
         Identity { name: "m".to_owned(), generation_stored: None, address: sockets.local, tags: Tags::new() };
     let gossip = Gossip::new(Config::lan(), identity, [1; 32], now_since(origin)).unwrap();
-    Arc::new(Shared::new(Parts {
+    Arc::new(Shared::new(SharedParts {
         gossip,
         origin,
         seeds: SeedNames::default(),

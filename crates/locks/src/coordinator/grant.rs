@@ -1,4 +1,4 @@
-//! Grants: a FIFO queue for each key, and a new fencing token for each grant.
+//! Grants locks. Each lock has a FIFO queue of waiting requests, and each grant gets a new fencing token.
 
 use std::collections::VecDeque;
 
@@ -9,27 +9,30 @@ use super::{Context, Coordinator};
 use crate::message::Body;
 use crate::types::*;
 
-/// A waiter that sent a message within this time is granted the lock immediately. Any other may have crashed,
-/// and must first answer a CALL (`L5`).
-const LIVENESS_TTL: Time = 500 * MS;
+/// A waiting member that sent a message within this time is assumed to be running, and gets its lock
+/// immediately. A member that was silent for longer may have crashed, so it must first answer a CALL message
+/// (`L5`).
+const WAITER_SILENCE_MAX: Time = 500 * MS;
 
-/// Time for a waiter to answer a CALL before it is dropped from the queue (`L5`).
-const CALL_TIMEOUT: Time = 400 * MS;
+/// Time that a waiting member has to answer a liveness check (CALL) before its request is dropped from the
+/// lock's queue (`L5`).
+const WAITER_RESPONSE_TIMEOUT: Time = 400 * MS;
 
-/// Up to this many keys are scanned on every input. Above it, the interval between scans grows with the
-/// number of keys: a burst of thousands of requests arrives as thousands of inputs, and scanning on each
-/// would be quadratic.
-const SCAN_ALWAYS_MAX: usize = 64;
+/// While at most this many locks have a pending grant, all of them are scanned on every input. With more,
+/// scans are rate-limited: a burst of thousands of requests arrives as thousands of inputs, and a scan for
+/// each would take quadratic time.
+const UNTHROTTLED_SCAN_KEYS_MAX: usize = 64;
 
-/// The scan interval per key in microseconds, and the cap on the total interval.
-const SCAN_INTERVAL: (Time, Time) = (20, 100 * MS);
+/// How the interval between scans of pending grants grows: microseconds per lock, and the maximum interval.
+const GRANT_SCAN_INTERVAL: (Time, Time) = (20, 100 * MS);
 
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Holder {
     pub member: MemberId,
     pub request: u64,
     pub token: u64,
-    /// When the GRANT was last sent, and the number of resends; `None` if no confirmation (GOT) is expected.
+    /// While the holder has yet to confirm the grant: when the GRANT was last sent, and the number of
+    /// resends. `None` if no confirmation is expected.
     pub(super) unconfirmed: Option<(Time, u32)>,
 }
 
@@ -44,7 +47,7 @@ impl Holder {
 pub struct Lock {
     pub holder: Option<Holder>,
     pub(super) queue: VecDeque<(MemberId, u64)>,
-    /// When the head of the queue was sent its first CALL, and its latest.
+    /// When the first and the latest liveness check (CALL) were sent to the member at the head of the queue.
     pub(super) called_at: Option<(Time, Time)>,
 }
 
@@ -53,7 +56,7 @@ impl Coordinator {
         self.locks.get(key)?.holder.as_ref()
     }
 
-    /// Sets or clears the holder of a lock, and updates the checksums of the sessions involved.
+    /// Sets or clears the holder of a lock, and updates the request checksums of the old and the new holder.
     pub(super) fn set_holder(&mut self, key: LockKey, holder: Option<Holder>) {
         let Some(lock) = self.locks.get_mut(&key) else { return };
         let (before, after) = (lock.holder.take(), holder);
@@ -80,9 +83,10 @@ impl Coordinator {
             && self.next_token < context.term.base + context.config.tokens
     }
 
-    /// Scans the keys that may be grantable, unless nothing has changed since a recent scan.
+    /// Grants the free locks that members are waiting for. Skips the scan if the last one was recent, and
+    /// neither the coordinator's lease nor the committed holder list has changed since.
     pub(super) fn grant_pending(&mut self, context: &mut Context<'_>) {
-        if self.grantable.is_empty() {
+        if self.grantable_keys.is_empty() {
             return;
         }
         let lease_until = self.lease_until(context.me, context.term, context.config);
@@ -91,18 +95,19 @@ impl Coordinator {
         }
         let (last_scan, committed) = (self.last_scan, self.committed_list_version(context));
         if (lease_until, committed) == (last_scan.1, last_scan.2)
-            && context.now < last_scan.0 + scan_interval(self.grantable.len())
+            && context.now < last_scan.0 + scan_interval(self.grantable_keys.len())
         {
             return;
         }
         self.last_scan = (context.now, lease_until, committed);
-        for key in self.grantable.clone() {
+        for key in self.grantable_keys.clone() {
             self.grant_next(context, key, None);
         }
     }
 
-    /// Grants a free lock to the head of its queue. `requester` is the request that triggered this call: its
-    /// member retries until it gets a response, so it need not confirm the grant.
+    /// Grants a free lock to the first request in its queue. `requester` is the member and request that
+    /// triggered this call, if any. That member retries until it gets a response, so it need not confirm a
+    /// grant.
     pub(super) fn grant_next(
         &mut self,
         context: &mut Context<'_>,
@@ -114,14 +119,14 @@ impl Coordinator {
         if let Some((next, _)) = free.and_then(|l| l.queue.front()).copied()
             && next != context.me
         {
-            self.list_holder(next);
+            self.add_to_holder_list(next);
         }
         let lease_until = self.lease_until(context.me, context.term, context.config);
         if !self.may_grant(context, lease_until) {
             return;
         }
-        let (committed, covers_own_lock) =
-            (self.committed_list_version(context), Coordinator::covers_own_lock(context, lease_until));
+        let (committed, lease_covers_own_lock) =
+            (self.committed_list_version(context), Coordinator::lease_covers_own_lock(context, lease_until));
         while let Some(lock) = self.locks.get_mut(&key).filter(|l| l.holder.is_none())
             && let Some((member, request)) = lock.queue.front().copied()
         {
@@ -130,9 +135,9 @@ impl Coordinator {
                 continue;
             };
             if member != context.me {
-                if context.now > session.received_at + LIVENESS_TTL {
+                if context.now > session.received_at + WAITER_SILENCE_MAX {
                     let (since, last) = lock.called_at.unwrap_or((context.now, 0));
-                    if context.now >= since + CALL_TIMEOUT {
+                    if context.now >= since + WAITER_RESPONSE_TIMEOUT {
                         lock.queue.pop_front();
                         lock.called_at = None;
                         self.forget_request(member, request);
@@ -145,12 +150,12 @@ impl Coordinator {
                     }
                     return;
                 }
-                if session.listed_in.is_none_or(|list| list > committed)
+                if session.listed_since_version.is_none_or(|list| list > committed)
                     && !context.config.lacks(LockRule::HolderList)
                 {
-                    return self.list_holder(member);
+                    return self.add_to_holder_list(member);
                 }
-            } else if !covers_own_lock {
+            } else if !lease_covers_own_lock {
                 return;
             }
             lock.queue.pop_front();
@@ -167,7 +172,7 @@ impl Coordinator {
             }
             context.send(member, Body::Grant { at, request, token, confirm });
         }
-        self.grantable.remove(&key);
+        self.grantable_keys.remove(&key);
         if self.locks.get(&key).is_some_and(|l| l.holder.is_none() && l.queue.is_empty()) {
             self.locks.remove(&key);
         }
@@ -211,7 +216,11 @@ impl Coordinator {
     }
 }
 
-/// Minimum interval between two scans of `keys` keys.
+/// Minimum interval between two scans for pending grants, given the number of locks to scan.
 fn scan_interval(keys: usize) -> Time {
-    if keys <= SCAN_ALWAYS_MAX { 0 } else { (keys as Time * SCAN_INTERVAL.0).min(SCAN_INTERVAL.1) }
+    if keys <= UNTHROTTLED_SCAN_KEYS_MAX {
+        0
+    } else {
+        (keys as Time * GRANT_SCAN_INTERVAL.0).min(GRANT_SCAN_INTERVAL.1)
+    }
 }

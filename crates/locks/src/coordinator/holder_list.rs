@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use hearsay_base::MemberId;
 
-use super::lease::Progress;
+use super::lease::VoterProgress;
 use super::recovery::Recovery;
 use super::{Context, Coordinator};
 use crate::message::Holders;
@@ -17,17 +17,19 @@ impl Coordinator {
         !matches!(self.recovery, Some(Recovery { missing: None, .. } | Recovery { is_probation: true, .. }))
     }
 
-    /// The members that may hold locks. That includes members that have not reported to this coordinator yet,
-    /// and the coordinator itself while it holds locks from its session with the previous coordinator (`L7`).
-    /// `None` if the list is incomplete: it must not be sent then, because the next coordinator would trust
-    /// it.
+    /// Returns the members that may hold locks. Returns `None` if the list is incomplete, because the next
+    /// coordinator would trust a partial list.
+    ///
+    /// The list includes earlier holders that have not reported their locks to this coordinator yet. It also
+    /// includes the coordinator itself while it holds locks that the previous coordinator granted (`L7`).
     pub fn holders(&self, me: MemberId) -> Option<Holders> {
         let missing = match &self.recovery {
             Some(Recovery { missing: None, .. } | Recovery { is_probation: true, .. }) => return None,
             Some(Recovery { missing: Some(missing), .. }) => missing.clone(),
             None => BTreeSet::new(),
         };
-        let listed = self.sessions.iter().filter(|(_, s)| s.listed_in.is_some()).map(|(id, _)| *id);
+        let listed =
+            self.sessions.iter().filter(|(_, s)| s.listed_since_version.is_some()).map(|(id, _)| *id);
         let own = (self.own_locks_until > 0).then_some(me);
         let all: BTreeSet<MemberId> = listed.chain(missing).filter(|id| *id != me).chain(own).collect();
         Some(if all.len() > self.holders_max {
@@ -41,11 +43,11 @@ impl Coordinator {
     pub fn committed_list_version(&self, context: &Context<'_>) -> u64 {
         let none_gone = BTreeSet::new();
         let hold = with_drift_margin(context.config.hold);
-        // With two voters the coordinator is a quorum by itself. If it exits, the other voter continues with
-        // its own copy of the list. That copy must therefore be complete for as long as that voter may
-        // believe that it is still a voter (`L8`).
+        // With two voters, the coordinator is a quorum by itself, but the list must still reach the other
+        // voter. If the coordinator exits, the other voter takes over with its own copy of the list. That
+        // copy must be complete for as long as the other voter may believe that it is still a voter (`L8`).
         let may_lack =
-            |s: &Progress| context.term.voters.len() == 2 && context.now < s.ack_received_at + hold;
+            |s: &VoterProgress| context.term.voters.len() == 2 && context.now < s.ack_received_at + hold;
         let has = |list: u64| {
             let knows = |v: MemberId| {
                 v == context.me || self.progress.get(&v).is_some_and(|s| s.list_version >= list)
@@ -53,19 +55,19 @@ impl Coordinator {
             let lacks = |v: &MemberId| {
                 !knows(*v) && !context.has_exited(*v) && self.progress.get(v).is_some_and(may_lack)
             };
-            context.term.decides(&none_gone, knows) && !context.term.voters.iter().any(lacks)
+            context.term.is_quorum(&none_gone, knows) && !context.term.voters.iter().any(lacks)
         };
         let lists: BTreeSet<u64> =
             self.progress.values().map(|s| s.list_version).chain([self.list_version]).collect();
         lists.into_iter().rev().find(|list| has(*list)).unwrap_or(0)
     }
 
-    /// Adds a member to the holder list. That version must be committed before the member gets its first lock
-    /// (`L8`).
-    pub(super) fn list_holder(&mut self, id: MemberId) {
-        if let Some(session) = self.sessions.get_mut(&id).filter(|s| s.listed_in.is_none()) {
+    /// Adds a member to the list of possible lock holders. A quorum of voters must store the new list before
+    /// the member gets its first lock (`L8`).
+    pub(super) fn add_to_holder_list(&mut self, id: MemberId) {
+        if let Some(session) = self.sessions.get_mut(&id).filter(|s| s.listed_since_version.is_none()) {
             self.list_version += 1;
-            session.listed_in = Some(self.list_version);
+            session.listed_since_version = Some(self.list_version);
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Bootstraps a new group (`L17`).
+//! Bootstraps a group of voters when the cluster has none (`L17`).
 //!
-//! The first member that needs a lock becomes the *initiator*. It creates a group if all live members that it
-//! knows agree, they are a majority of all known members, and none of them knows a group that could still
-//! reach a quorum.
+//! The first member that needs a lock becomes the *initiator*, and asks all live members for their agreement.
+//! It creates the group if they all agree, if they are a majority of the known members, and if none of them
+//! knows a working group.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,73 +16,86 @@ use crate::message::{Body, LockMessage};
 use crate::peer::Peer;
 use crate::types::*;
 
-const ROUND_INTERVAL: Time = 150 * MS;
+const GROUP_QUERY_INTERVAL: Time = 150 * MS;
 /// How long a member waits for its seeds to respond before it bootstraps without them.
 const SEED_TIMEOUT: Time = SECOND;
-/// How long a member waits for another member's response before it joins a new group.
+/// Before a member joins a new group, it asks its peers whether they know another group. It waits this long
+/// for each answer.
 const RESPONSE_TIMEOUT: Time = 5 * SECOND;
-/// Maximum exited members pinged in one round.
+/// Maximum number of exited members whose addresses the coordinator pings at a time, to find processes that
+/// restarted there.
 const EXITED_PINGS_MAX: usize = 8;
-/// Interval at which the term is piggybacked on a heartbeat.
-const PIGGYBACK_INTERVAL: Time = 2 * SECOND;
-/// In a cluster larger than this, an initiator first queries a sample of this size for an existing group, and
-/// only then all members. It also limits how many peers a non-voter queries before joining a new group.
-const SAMPLE_SIZE: usize = 8;
-/// A lock request that has waited this long for a first group is reported as a problem.
-const STALLED_AFTER: Time = 10 * SECOND;
-/// Maximum wait for the wall clock to catch up with a term's first token. If the token is further ahead, the
-/// coordinator does not wait at all.
+/// Interval at which a member attaches its group ID and term number to a heartbeat, so that peers discover
+/// newer terms.
+const TERM_PIGGYBACK_INTERVAL: Time = 2 * SECOND;
+/// Number of peers to ask whether a group of voters exists, where asking all would be too costly. A member
+/// that wants to bootstrap a group asks this many first, and only then all members. A non-voter asks this
+/// many before it joins a new group.
+const QUERIED_PEERS_MAX: usize = 8;
+/// If a lock request has waited this long for a group of voters to be bootstrapped, the delay is reported as
+/// a health problem.
+const BOOTSTRAP_STALL_THRESHOLD: Time = 10 * SECOND;
+/// Maximum time that a new coordinator delays its grants for the wall clock to catch up with its first
+/// fencing token (`L11`). If the token is even further ahead of the clock, the coordinator does not wait at
+/// all.
 const TOKEN_DELAY_MAX: Time = 20 * SECOND;
-/// The epoch of clock-derived tokens: 2025-01-01T00:00:00Z, in Unix milliseconds (`L11`).
+/// A new group derives its first fencing token from the time since this epoch: 2025-01-01T00:00:00Z, in Unix
+/// milliseconds (`L11`).
 const TOKEN_EPOCH_MS: u64 = 1_735_689_600_000;
 
-/// How long an agreement to a bootstrap stays valid. The initiator counts from when it sent the request.
+/// How long a member's agreement to the bootstrap of a group stays valid. The bootstrapping member counts
+/// from when it sent its request.
 pub const AGREEMENT_TTL: Time = 600 * MS;
 
-/// The coordinator pings exited members at this interval, for [`EXITED_PING_TIMEOUT`].
+/// Interval at which the coordinator pings the address of an exited member, so that a process that restarts
+/// there finds the group. The pings stop after [`EXITED_PING_DURATION`].
 pub const EXITED_PING_INTERVAL: Time = 250 * MS;
 
-pub const EXITED_PING_TIMEOUT: Time = 60 * SECOND;
+pub const EXITED_PING_DURATION: Time = 60 * SECOND;
 
-/// How long to wait after all voters have exited, in case some member knows a newer term.
+/// After all known voters have exited, a member waits this long before it gives up on their group, in case a
+/// peer reports a newer term.
 pub const NEWER_TERM_TIMEOUT: Time = 2 * SECOND;
 
 /// Maximum entries in each of the lists of merged groups and of groups that this member has left.
-pub const GROUPS_MAX: usize = 8;
+pub const REMEMBERED_GROUPS_MAX: usize = 8;
 
-/// The progress of this member's join, and what it knows about the processes at its seeds.
+/// How far this member has got in joining the cluster, and what it knows about the processes at its seed
+/// addresses.
 #[derive(Clone, Default, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Joined {
-    /// The join has finished, so this member would know of any others. Required for a bootstrap (`L17`).
+    /// This member has finished joining the cluster, so it would know of any other members. Until then it
+    /// must not bootstrap a group of voters (`L17`).
     pub ready: bool,
     /// When this member had first contacted all its seeds.
     pub at: Time,
     /// Members of an existing group may not have had time to contact this member, so a bootstrap must wait
     /// (`L17`).
     pub awaits_calls: bool,
-    /// Every seed was a live member the last time that this member had no group.
+    /// Every seed address had a live member, as of the last time that this member had no group of voters.
     pub sees_all: bool,
-    /// Members that have since appeared at seeds that had no live member at that time.
+    /// Members that have appeared at seed addresses that had no live member when `sees_all` was computed.
     pub joining_members: Vec<MemberId>,
-    /// A time at which all remaining seeds were known to have no process. 0 if unknown; [`Time::MAX`] if
-    /// there are no remaining seeds.
+    /// A time at which no process was running at any seed address that still has no known member. 0 if that
+    /// was never confirmed; [`Time::MAX`] if there are no such addresses.
     pub vacant_at: Time,
 }
 
 /// This member's agreement to let another member bootstrap the group.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
-pub struct Agreement {
+pub struct BootstrapAgreement {
     pub to: MemberId,
     /// When this member agreed.
     pub at: Time,
-    /// The timestamp of the initiator's request.
+    /// When the bootstrapping member sent its request, on its own clock.
     pub requested_at: Time,
 }
 
-impl Agreement {
-    /// Whether the agreement still prevents this member from agreeing to another initiator.
-    pub fn binds(&self, now: Time) -> bool {
+impl BootstrapAgreement {
+    /// Whether the agreement is still valid, so that this member must not agree to another member's
+    /// bootstrap.
+    pub fn is_binding(&self, now: Time) -> bool {
         now < self.at + with_drift_margin(AGREEMENT_TTL)
     }
 }
@@ -90,7 +103,7 @@ impl Agreement {
 /// The first term of a new group. This member adopts it once its peers have confirmed that they know no other
 /// group.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
-pub struct Offer {
+pub struct OfferedTerm {
     pub term: Term,
     /// When the peers were last queried.
     pub queried_at: Time,
@@ -106,52 +119,56 @@ pub struct Bootstrap {
     pub unknown_seeds: usize,
     pub queried_at: Time,
     pub rounds: u32,
-    /// The members that agreed to this member's bootstrap, each with the timestamp of the request it
-    /// answered.
+    /// The members that agreed to let this member bootstrap a group, each with the send time of the request
+    /// that it answered.
     pub agreements: BTreeMap<MemberId, Time>,
     /// Members that have reported having no group, since this member last adopted a term.
-    pub groupless: BTreeSet<MemberId>,
+    pub peers_without_group: BTreeSet<MemberId>,
     /// The last terms of groups that merged into another one, for members that missed the merge.
     pub merged_terms: Vec<Term>,
-    /// Groups that this member has left, each with its term number at the time. The member has forgotten its
-    /// Paxos promises there, so it may vote only in later terms.
+    /// The groups that this member has left, as pairs of group ID and last term number. Leaving discards the
+    /// member's Paxos promises, so it may vote in such a group again only in a later term.
     pub left_groups: Vec<(u64, u64)>,
-    /// When this member last requested agreements; 0 if it has since yielded to another initiator.
+    /// When this member last asked its peers to agree to its bootstrap; 0 if it has since withdrawn in favor
+    /// of another member.
     pub proposed_at: Time,
-    /// Agreements to requests sent at or before this time are void.
+    /// Send time of the last bootstrap request that this member withdrew. Agreements to that request or
+    /// earlier ones are ignored.
     pub withdrawn_at: Time,
-    pub agreed: Option<Agreement>,
-    pub offered: Option<Offer>,
+    pub agreed: Option<BootstrapAgreement>,
+    pub offered: Option<OfferedTerm>,
     pub probation: Option<Probation>,
     /// When this voter first and last encountered another group (`L19`).
     pub rival_seen_at: Option<(Time, Time)>,
-    /// The competing initiator with the smallest ID, and when this entry expires. All members agree only to
-    /// that initiator, so competing bootstraps converge quickly.
+    /// Of the members that want to bootstrap a group, the one with the smallest ID, and when this preference
+    /// expires. All members agree only to that member, so competing bootstraps converge quickly.
     pub preferred_initiator: Option<(MemberId, Time)>,
     /// When this member adopted its first term.
     pub first_term_at: Option<Time>,
-    /// The group's voters at the time this member joined. Those without a peer record had already exited
-    /// (`L17`).
-    pub early_voters: BTreeSet<MemberId>,
-    /// Lower bound for the first token of a new group, reported by members from their storage directories
-    /// (`L11`).
+    /// The voters that the group had when this member joined the cluster. If this member never hears of one
+    /// of them, that voter must have exited before the join (`L17`).
+    pub voters_at_join: BTreeSet<MemberId>,
+    /// Lower bound for the first fencing token of a new group. Members report it from the votes in their
+    /// storage directories, so that tokens keep increasing after a full restart (`L11`).
     pub token_floor: u64,
     /// The coordinator's invitation to become a voter: the term number, the proposed voters, and when this
     /// member first acknowledged it.
     pub invitation: Option<(u64, Vec<MemberId>, Time)>,
     pub next_piggyback_at: Time,
     pub pinged_at: Time,
-    /// Seed checks stay enabled until this time, because a job may be waiting for peer discovery.
+    /// Until this time, keep checking the seed addresses for running processes, because a job may be waiting
+    /// for this member to discover its peers.
     pub seed_checks_until: Time,
-    /// When to stop pinging exited members: [`EXITED_PING_TIMEOUT`] after the latest exit.
+    /// When to stop pinging exited members: [`EXITED_PING_DURATION`] after the latest exit.
     pub ping_until: Time,
     pub term_queried_at: Time,
-    /// When this member last saw evidence that its group was operating.
-    pub operating_at: Time,
+    /// When this member last saw a sign that its group works: a new term, or a valid coordinator lease.
+    pub group_active_at: Time,
     /// When the operator's permission for a manual bootstrap expires.
     pub permitted_until: Time,
-    /// When this member first and last searched for a group. A gap of [`STALLED_AFTER`] starts a new search.
-    pub searched: Option<(Time, Time)>,
+    /// When this member first and last searched for a group. A gap of [`BOOTSTRAP_STALL_THRESHOLD`] starts a
+    /// new search.
+    pub group_search_times: Option<(Time, Time)>,
 }
 
 impl Bootstrap {
@@ -161,27 +178,28 @@ impl Bootstrap {
         self.agreed.as_ref().filter(|agreement| agreement.to == initiator).map(|agreement| agreement.at)
     }
 
-    /// Records the voters of a term reported by a peer. Only terms received shortly after the first one are
-    /// assumed to predate this member's join.
+    /// Adds the voters of a term that a peer reported to `voters_at_join`. This applies only shortly after
+    /// this member's first term, because a term that arrives later may have begun after this member joined.
     pub fn record_early_voters(&mut self, now: Time, term: &Term) {
         if now < *self.first_term_at.get_or_insert(now) + NEWER_TERM_TIMEOUT {
-            self.early_voters.extend(&term.merged_into.as_deref().unwrap_or(term).voters);
+            self.voters_at_join.extend(&term.merged_into.as_deref().unwrap_or(term).voters);
         }
     }
 
-    /// Handles WITHDRAW: an initiator has yielded, so this member is free to agree to another.
+    /// Handles WITHDRAW: the sender has given up its bootstrap, so this member is free to agree to another
+    /// member's.
     pub fn handle_withdraw(&mut self, from: MemberId, asked: Time) {
         self.agreed.take_if(|agreement| agreement.to == from && agreement.requested_at <= asked);
         self.preferred_initiator.take_if(|(first, _)| *first == from);
     }
 
-    pub fn finish(&mut self) {
+    pub fn clear_attempt(&mut self) {
         self.agreements.clear();
         self.agreed = None;
         self.offered = None;
         self.proposed_at = 0;
         self.rounds = 0;
-        self.searched = None;
+        self.group_search_times = None;
     }
 }
 
@@ -189,18 +207,19 @@ impl Locks {
     /// The message to piggyback on a heartbeat, if one is due: the term that this member knows.
     pub fn heartbeat_piggyback(&mut self, now: Time) -> Option<LockMessage> {
         let term = self.term.as_ref().filter(|_| now >= self.bootstrap.next_piggyback_at)?;
-        self.bootstrap.next_piggyback_at = now + PIGGYBACK_INTERVAL;
+        self.bootstrap.next_piggyback_at = now + TERM_PIGGYBACK_INTERVAL;
         Some(LockMessage { group: term.group, term: term.number, body: Body::Known })
     }
 
-    /// The current term, to piggyback on a WELCOME. A joining member that is partitioned right afterwards
-    /// then knows not to bootstrap a second group (`L17`).
+    /// Returns a message with the current term, to attach to the WELCOME that admits a joining member. Even
+    /// if that member is partitioned right afterwards, it then knows not to bootstrap a second group (`L17`).
     pub fn welcome_piggyback(&self) -> Option<LockMessage> {
         let term = self.term.clone()?;
         Some(LockMessage { group: term.group, term: term.number, body: Body::Term(term) })
     }
 
-    /// Handles KNOWN, which names the sender's term.
+    /// Handles KNOWN, which carries the sender's group ID and term number. Sends this member's term to a
+    /// sender that is behind, and requests the sender's term if it is newer or of another group.
     pub(super) fn handle_known(&mut self, from: MemberId, group: u64, number: u64) {
         match &self.term {
             Some(mine) if (mine.group, mine.number) == (group, number) => {}
@@ -208,7 +227,7 @@ impl Locks {
                 let mine = mine.clone();
                 self.send(from, Body::Term(mine));
             }
-            _ if self.now < self.bootstrap.term_queried_at + ROUND_INTERVAL => {}
+            _ if self.now < self.bootstrap.term_queried_at + GROUP_QUERY_INTERVAL => {}
             _ => {
                 self.bootstrap.term_queried_at = self.now;
                 self.send(from, Body::Ask { urgent: false, bootstrap_at: None });
@@ -216,42 +235,43 @@ impl Locks {
         }
     }
 
-    /// Whether every voter of this term has exited, so that it can never reach a quorum. A voter that this
-    /// member does not know is assumed to have exited before it joined.
+    /// Whether every voter of `term` has exited, so that the term can never reach a quorum. A voter that this
+    /// member does not know is assumed to have exited before this member joined.
     pub(super) fn all_voters_exited(&self, term: &Term) -> bool {
         term.voters.iter().all(|id| match self.peers.get(id) {
             Some(peer) => peer.presence == Presence::Exited && self.now >= peer.since + NEWER_TERM_TIMEOUT,
             None if *id == self.id => !self.is_voter_in(term),
             None => {
-                self.bootstrap.joined.ready && self.now >= self.bootstrap.operating_at + NEWER_TERM_TIMEOUT
+                self.bootstrap.joined.ready && self.now >= self.bootstrap.group_active_at + NEWER_TERM_TIMEOUT
             }
         })
     }
 
-    /// Whether every voter of the current term has exited. Stricter than `all_voters_exited`: an unknown
-    /// voter elected after this member joined may be running behind a partition, so only an operator can
-    /// declare it exited.
-    pub(super) fn is_abandoned(&self) -> bool {
+    /// Whether every voter of the current term has exited, so that a new group may replace this one.
+    ///
+    /// This is stricter than `all_voters_exited` about unknown voters. One that was elected after this member
+    /// joined may be running behind a partition, so only an operator can declare it exited.
+    pub(super) fn is_group_abandoned(&self) -> bool {
         let Some(term) = self.term.as_ref().filter(|term| self.all_voters_exited(term)) else { return false };
         let is_accounted_for = |id: &MemberId| {
-            *id == self.id || self.peers.contains_key(id) || self.bootstrap.early_voters.contains(id)
+            *id == self.id || self.peers.contains_key(id) || self.bootstrap.voters_at_join.contains(id)
         };
-        let is_presumed = |after: Time| self.now >= self.bootstrap.operating_at.saturating_add(after);
+        let is_presumed = |after: Time| self.now >= self.bootstrap.group_active_at.saturating_add(after);
         term.voters.iter().all(is_accounted_for)
             || self.config.presume_dead_after.is_some_and(is_presumed)
             || self.is_removed_by_operator(term)
             || self.config.lacks(LockRule::UnknownVoters)
     }
 
-    /// Whether, at time `now`, this member knows no group that can still reach a quorum. It may then
-    /// bootstrap one.
+    /// Whether, at time `now`, this member knows no group of voters that can still reach a quorum. Only then
+    /// may the member bootstrap a new group.
     pub fn lacks_group_at(&mut self, now: Time) -> bool {
         self.now = self.now.max(now);
         self.lacks_group()
     }
 
     fn lacks_group(&self) -> bool {
-        self.term.is_none() || self.is_abandoned()
+        self.term.is_none() || self.is_group_abandoned()
     }
 
     /// Permits one bootstrap before `until`, for a cluster that is configured for manual bootstrap.
@@ -264,32 +284,37 @@ impl Locks {
         self.config.is_bootstrap_manual && self.now >= self.bootstrap.permitted_until && self.lacks_group()
     }
 
-    /// Whether lock requests are stuck waiting for a group: for [`STALLED_AFTER`], or because a new group
-    /// lacks a majority.
+    /// Whether lock requests are stuck for lack of a group of voters. Either they have waited for
+    /// [`BOOTSTRAP_STALL_THRESHOLD`], or a new group has too few live members to start granting.
     pub fn is_bootstrap_stalled(&self) -> bool {
-        let is_stalled = |(first, last)| last >= first + STALLED_AFTER && self.now < last + STALLED_AFTER;
-        self.bootstrap.searched.is_some_and(is_stalled) || self.client.is_waiting() && self.lacks_majority()
+        let is_stalled = |(first, last)| {
+            last >= first + BOOTSTRAP_STALL_THRESHOLD && self.now < last + BOOTSTRAP_STALL_THRESHOLD
+        };
+        self.bootstrap.group_search_times.is_some_and(is_stalled)
+            || self.client.is_waiting() && self.lacks_majority()
     }
 
-    /// Whether this member is the coordinator and has finished its recovery.
+    /// Whether this member is the coordinator and has finished collecting the locks that earlier coordinators
+    /// granted.
     pub fn is_granting(&self) -> bool {
         self.coordinator.as_ref().is_some_and(|coordinator| coordinator.recovery.is_none())
     }
 
-    /// A first token that is safe even if unknown terms followed `last` (`L11`).
+    /// Returns a first fencing token that exceeds all earlier tokens, even if `last` was followed by terms
+    /// that this member never saw (`L11`).
     pub(super) fn safe_token_after(&self, last: &Term) -> u64 {
-        (last.base + TOKENS_SKIPPED).max(self.first_token())
+        (last.base + TOKENS_SKIPPED_ON_REVIVAL).max(self.token_from_wall_clock())
     }
 
-    /// Time until the clock-derived token catches up with `token`. From then on, any new group starts with
-    /// larger tokens, even if all members have forgotten this one (`L11`). Returns 0 if the gap is so large
-    /// that the clock must have been set back.
+    /// Time until a token derived from the wall clock would reach `token`. From then on, a new group starts
+    /// with larger fencing tokens even if no member remembers the current group (`L11`). Returns 0 if `token`
+    /// is so far ahead that the clock must have been set back.
     pub(super) fn time_until_token(&self, token: u64) -> Time {
-        let ahead = (token.saturating_sub(self.first_token()) * MS) >> 12;
+        let ahead = (token.saturating_sub(self.token_from_wall_clock()) * MS) >> 12;
         if ahead <= TOKEN_DELAY_MAX { ahead } else { 0 }
     }
 
-    fn first_token(&self) -> u64 {
+    fn token_from_wall_clock(&self) -> u64 {
         (self.wall_ms.saturating_sub(TOKEN_EPOCH_MS) << 12).max(1)
     }
 
@@ -302,24 +327,24 @@ impl Locks {
         bootstrap_at: Option<Time>,
     ) {
         let is_behind = |term: &Term| {
-            // Report even an abandoned group to a member that has none, because that group's locks may still
-            // be held.
+            // Send the term to a member that has no group even if all its voters have exited, because locks
+            // granted in that term may still be held.
             let is_older = term.number > number && (term.group == group || group == 0);
-            is_older || !self.is_abandoned() || bootstrap_at.is_none()
+            is_older || !self.is_group_abandoned() || bootstrap_at.is_none()
         };
         if let Some(term) = self.term.clone().filter(is_behind) {
             if urgent && self.is_voter() && self.coordinator.is_none() {
-                self.vote.wanted_until = self.now + 2 * SECOND;
+                self.vote.coordinator_needed_until = self.now + 2 * SECOND;
             }
             return self.send(from, Body::Term(term));
         }
-        let bound = self.bootstrap.agreed.as_ref().is_some_and(|a| a.to != from && a.binds(self.now));
+        let bound = self.bootstrap.agreed.as_ref().is_some_and(|a| a.to != from && a.is_binding(self.now));
         let has_priority = self.bootstrap.joined.ready
             && self.client.is_waiting()
             && self.id < from
             && !self.awaits_operator();
-        // With manual bootstrap, accept only an operator's (urgent) request, so that a differently configured
-        // member cannot bootstrap the cluster.
+        // With manual bootstrap, agree only to a bootstrap that an operator started, which `urgent` marks. A
+        // member that is configured for automatic bootstrap then cannot create a group.
         let bootstrap_at =
             bootstrap_at.filter(|_| self.is_alive(from) && (urgent || !self.config.is_bootstrap_manual));
         let is_first = self
@@ -331,8 +356,8 @@ impl Locks {
         }
         let agrees = bootstrap_at.filter(|_| !bound && !has_priority && is_first);
         if let Some(asked) = agrees {
-            self.bootstrap.agreed = Some(Agreement { to: from, at: self.now, requested_at: asked });
-            self.withdraw();
+            self.bootstrap.agreed = Some(BootstrapAgreement { to: from, at: self.now, requested_at: asked });
+            self.withdraw_bootstrap();
             let above = self.saved_votes.token_bound();
             if above > 0 {
                 self.send(from, Body::Absorb { above });
@@ -342,7 +367,7 @@ impl Locks {
     }
 
     /// Cancels this member's bootstrap, and releases the members that agreed to it.
-    fn withdraw(&mut self) {
+    fn withdraw_bootstrap(&mut self) {
         self.bootstrap.agreements.clear();
         let asked = std::mem::take(&mut self.bootstrap.proposed_at);
         if asked > 0 {
@@ -353,7 +378,7 @@ impl Locks {
 
     pub(super) fn handle_nothing(&mut self, from: MemberId, agrees: Option<Time>) {
         if self.peers.contains_key(&from) {
-            self.bootstrap.groupless.insert(from);
+            self.bootstrap.peers_without_group.insert(from);
         }
         if let Some(at) = agrees
             && at > self.bootstrap.withdrawn_at
@@ -363,33 +388,34 @@ impl Locks {
         }
     }
 
-    /// The live peers that have yet to report whether they know another group. The timeout counts rounds as
-    /// well as time, because time also passes while this process is paused with their responses unread.
-    fn unanswered(&self, offer: &Offer) -> Vec<MemberId> {
+    /// The live peers that have not yet reported whether they know a group other than the offered one. The
+    /// timeout counts query rounds as well as time, because time also passes while this process is paused and
+    /// cannot read responses.
+    fn peers_yet_to_answer(&self, offer: &OfferedTerm) -> Vec<MemberId> {
         let voters = &offer.term.voters;
         let is_other =
             |(id, peer): &(&MemberId, &Peer)| peer.presence == Presence::Alive && !voters.contains(id);
         let mut others: Vec<_> = self.peers.iter().filter(is_other).collect();
-        if !voters.contains(&self.id) && others.len() > SAMPLE_SIZE {
-            // All-to-all queries would be quadratic. Query the most recently discovered peers, which the
-            // initiator is most likely to have missed.
-            others.select_nth_unstable_by_key(SAMPLE_SIZE, |(id, peer)| (Reverse(peer.since), **id));
-            others.truncate(SAMPLE_SIZE);
+        if !voters.contains(&self.id) && others.len() > QUERIED_PEERS_MAX {
+            // If every member queried every other, the traffic would be quadratic. Query only the most
+            // recently discovered peers, which the bootstrapping member is most likely to have missed.
+            others.select_nth_unstable_by_key(QUERIED_PEERS_MAX, |(id, peer)| (Reverse(peer.since), **id));
+            others.truncate(QUERIED_PEERS_MAX);
         }
         let is_awaited = |(id, peer): &(&MemberId, &Peer)| {
-            let has_time =
-                offer.rounds < RESPONSE_TIMEOUT / ROUND_INTERVAL || self.now < peer.since + RESPONSE_TIMEOUT;
-            has_time && !self.bootstrap.groupless.contains(id)
+            let has_time = offer.rounds < RESPONSE_TIMEOUT / GROUP_QUERY_INTERVAL
+                || self.now < peer.since + RESPONSE_TIMEOUT;
+            has_time && !self.bootstrap.peers_without_group.contains(id)
         };
         others.into_iter().filter(is_awaited).map(|(id, _)| *id).collect()
     }
 
-    /// Whether to postpone joining a new group until this member's peers have responded. They may know a
-    /// group that the initiator cannot see.
+    /// Whether to postpone adopting the first term of a new group until this member has queried its peers.
+    /// The peers may know an existing group that the bootstrapping member cannot see.
     pub(super) fn should_defer_term(&mut self, from: MemberId, term: &Term) -> bool {
         // If all voters of the reported group have exited, the sender effectively has no group.
-        if self.bootstrap.offered.is_some() && self.is_abandoned() && self.all_voters_exited(term) {
-            self.bootstrap.groupless.insert(from);
+        if self.bootstrap.offered.is_some() && self.is_group_abandoned() && self.all_voters_exited(term) {
+            self.bootstrap.peers_without_group.insert(from);
             return false;
         }
         let has_agreed =
@@ -398,30 +424,31 @@ impl Locks {
         if !begins || self.config.lacks(LockRule::Newcomers) {
             return false;
         }
-        self.bootstrap.groupless.insert(from);
+        self.bootstrap.peers_without_group.insert(from);
         let known = self.bootstrap.offered.take().filter(|offer| offer.term.group == term.group);
-        let offer = known.unwrap_or_else(|| Offer { term: term.clone(), queried_at: 0, rounds: 0 });
-        self.bootstrap.offered = Some(offer).filter(|offer| !self.unanswered(offer).is_empty());
+        let offer = known.unwrap_or_else(|| OfferedTerm { term: term.clone(), queried_at: 0, rounds: 0 });
+        self.bootstrap.offered = Some(offer).filter(|offer| !self.peers_yet_to_answer(offer).is_empty());
         self.bootstrap.offered.is_some()
     }
 
-    /// Queries the peers, and adopts the offered term once all have responded.
+    /// Before joining a new group, asks the peers whether they know another one. Adopts the new group's term
+    /// once all have responded.
     fn tick_offer(&mut self) {
         let Some(offer) = &self.bootstrap.offered else { return };
-        let unanswered = self.unanswered(offer);
+        let unanswered = self.peers_yet_to_answer(offer);
         if unanswered.is_empty() {
             let term = offer.term.clone();
             self.learn_term(term.coordinator, term.group, term, None);
             self.bootstrap.offered = None;
         } else if let Some(offer) =
-            self.bootstrap.offered.as_mut().filter(|o| self.now >= o.queried_at + ROUND_INTERVAL)
+            self.bootstrap.offered.as_mut().filter(|o| self.now >= o.queried_at + GROUP_QUERY_INTERVAL)
         {
             (offer.queried_at, offer.rounds) = (self.now, offer.rounds + 1);
             self.send_all(unanswered, &Body::Ask { urgent: false, bootstrap_at: None });
         }
     }
 
-    /// Whether the host should check the seeds that have no live member for running processes.
+    /// Whether the caller should check for running processes at the seed addresses that have no live member.
     pub fn needs_seed_check(&self) -> bool {
         let wants_group = self.lacks_group()
             && self.client.is_waiting()
@@ -434,16 +461,19 @@ impl Locks {
             || self.now < self.bootstrap.seed_checks_until
     }
 
-    /// Enables seed checks for one second, because a job is waiting for this member to discover its peers.
+    /// Makes [`Locks::needs_seed_check`] return true for one second. Called while a job waits for this member
+    /// to discover its peers.
     pub fn request_seed_check(&mut self, now: Time) {
         self.now = self.now.max(now);
         self.bootstrap.seed_checks_until = self.now + SECOND;
     }
 
-    /// Shortens the recovery of a group that was bootstrapped while some seeds were unaccounted for. Once the
-    /// remaining seeds are known to be vacant, only members that have since appeared at a seed can hold an
-    /// earlier group's locks, so recovery waits only for their reports.
-    fn narrow_recovery(&mut self) {
+    /// Lets a new group grant locks sooner if it was bootstrapped while unknown processes might have been
+    /// running at some seed addresses.
+    ///
+    /// Once each of those addresses is known to be vacant or to have a member, only those members can hold an
+    /// earlier group's locks. The coordinator then waits for their reports instead of a full session lease.
+    fn shorten_recovery(&mut self) {
         let joined = &self.bootstrap.joined;
         let Some(coordinator) = &mut self.coordinator else { return };
         if let Some(recovery) = &mut coordinator.recovery
@@ -459,25 +489,30 @@ impl Locks {
     }
 
     pub(super) fn tick_bootstrap(&mut self) {
-        self.narrow_recovery();
-        self.ping_exited();
+        self.shorten_recovery();
+        self.ping_exited_members();
         self.tick_offer();
         if !self.client.is_waiting() || !self.lacks_group() || self.bootstrap.offered.is_some() {
             return;
         }
-        let ongoing = self.bootstrap.searched.filter(|(_, last)| self.now < *last + STALLED_AFTER);
-        self.bootstrap.searched = Some((ongoing.map_or(self.now, |(first, _)| first), self.now));
+        let ongoing = self
+            .bootstrap
+            .group_search_times
+            .filter(|(_, last)| self.now < *last + BOOTSTRAP_STALL_THRESHOLD);
+        self.bootstrap.group_search_times = Some((ongoing.map_or(self.now, |(first, _)| first), self.now));
         if self.awaits_operator() {
-            // No query is needed: a new group announces itself, and heartbeats carry its term.
+            // This member may not bootstrap, and need not ask for a group either: a new group announces
+            // itself, and heartbeats carry its term.
             self.bootstrap.queried_at = self.now;
             return;
         }
         let live = self.live_peers();
-        let bound = self.bootstrap.agreed.as_ref().is_some_and(|agreement| agreement.binds(self.now));
+        let bound = self.bootstrap.agreed.as_ref().is_some_and(|agreement| agreement.is_binding(self.now));
         let first =
             self.bootstrap.preferred_initiator.filter(|(first, until)| *first < self.id && self.now < *until);
-        // Allow time for discovery. Members that start together may find each other before the rest, and a
-        // lone member may be the only seed of others that have not contacted it yet.
+        // Before bootstrapping, allow time to discover the other members. Members that start together may
+        // find each other before they find the rest. A lone member may be the only seed of members that have
+        // not contacted it yet.
         let joined = &self.bootstrap.joined;
         let is_vacant = joined.joining_members.is_empty() && joined.vacant_at > joined.at;
         let knows_rest =
@@ -486,18 +521,18 @@ impl Locks {
         if may_bootstrap {
             self.bootstrap.agreements.retain(|_, at| self.now < *at + AGREEMENT_TTL);
             let agree = |id: &MemberId| self.bootstrap.agreements.contains_key(id);
-            if live.iter().all(agree) && self.is_majority(&live, &self.bootstrap.groupless) {
+            if live.iter().all(agree) && self.is_majority(&live, &self.bootstrap.peers_without_group) {
                 return self.create_group(live);
             }
         }
-        if self.now >= self.bootstrap.queried_at + ROUND_INTERVAL || self.bootstrap.queried_at == 0 {
+        if self.now >= self.bootstrap.queried_at + GROUP_QUERY_INTERVAL || self.bootstrap.queried_at == 0 {
             self.bootstrap.queried_at = self.now;
             self.bootstrap.rounds += 1;
             if let Some((first, _)) = first {
                 return self.send(first, Body::Ask { urgent: false, bootstrap_at: None });
             }
-            if self.bootstrap.rounds == 1 && live.len() > SAMPLE_SIZE {
-                let asked = (0..SAMPLE_SIZE).filter_map(|_| self.random_live_peer()).collect();
+            if self.bootstrap.rounds == 1 && live.len() > QUERIED_PEERS_MAX {
+                let asked = (0..QUERIED_PEERS_MAX).filter_map(|_| self.random_live_peer()).collect();
                 return self.send_all(asked, &Body::Ask { urgent: false, bootstrap_at: None });
             }
             let bootstrap_at = may_bootstrap.then_some(self.now);
@@ -507,19 +542,20 @@ impl Locks {
         }
     }
 
-    /// Whether `here` plus this member are a majority of all processes that may be running, including unknown
-    /// ones at its seeds.
+    /// Whether this member and the peers in `here` are a majority of all processes that may be running,
+    /// including unknown processes at seed addresses.
     ///
-    /// Exactly half is enough if that half has the smallest ID, and all others are dead and in `groupless`.
-    /// Without such a report, a member that started earlier may have a group.
-    pub(super) fn is_majority(&self, here: &[MemberId], groupless: &BTreeSet<MemberId>) -> bool {
+    /// Exactly half is enough if that half includes the smallest member ID, and all other members are dead
+    /// and had reported knowing no group (`peers_without_group`). A dead member without that report may have
+    /// a group already.
+    pub(super) fn is_majority(&self, here: &[MemberId], peers_without_group: &BTreeSet<MemberId>) -> bool {
         let known = self.peers.iter().filter(|(_, p)| p.presence != Presence::Exited).map(|(id, _)| *id);
         let unknown_seeds = self.bootstrap.unknown_seeds;
         let (all, count) = (known.clone().count() + 1 + unknown_seeds, here.len() + 1);
         if count * 2 != all {
             return count * 2 > all;
         }
-        let is_groupless = |id| here.contains(&id) || !self.is_alive(id) && groupless.contains(&id);
+        let is_groupless = |id| here.contains(&id) || !self.is_alive(id) && peers_without_group.contains(&id);
         let may_break_tie = unknown_seeds == 0 && known.clone().all(is_groupless);
         may_break_tie && known.min().is_none_or(|id| self.id < id || here.contains(&id))
     }
@@ -530,7 +566,8 @@ impl Locks {
         // may itself have been unreachable and exited only just now, so the wait for its leases starts now.
         let none_dead = self.peers.values().all(|p| p.presence != Presence::Dead);
         let bootstrapped_at = (self.term.is_none() && none_dead).then_some(self.now);
-        let base = self.term.as_ref().map_or(self.first_token(), |last| self.safe_token_after(last));
+        let base =
+            self.term.as_ref().map_or(self.token_from_wall_clock(), |last| self.safe_token_after(last));
         let base = base.max(self.bootstrap.token_floor).max(self.saved_votes.token_bound());
         let (holders, until) = match bootstrapped_at {
             Some(now) if self.bootstrap.joined.sees_all => (Some(Vec::new()), now),
@@ -550,18 +587,18 @@ impl Locks {
         {
             recovery.bootstrapped_at = bootstrapped_at;
         }
-        self.announce();
+        self.announce_term();
     }
 
     /// Pings the addresses of recently exited members, most recent first, if this member is the coordinator.
     /// A process that restarts there without a live seed then finds the cluster instead of bootstrapping a
     /// second group.
-    fn ping_exited(&mut self) {
+    fn ping_exited_members(&mut self) {
         let pings = self.coordinator.is_some() && self.now < self.bootstrap.ping_until;
         if pings && self.now >= self.bootstrap.pinged_at + EXITED_PING_INTERVAL {
             self.bootstrap.pinged_at = self.now;
             let is_recent =
-                |p: &Peer| p.presence != Presence::Alive && self.now < p.since + EXITED_PING_TIMEOUT;
+                |p: &Peer| p.presence != Presence::Alive && self.now < p.since + EXITED_PING_DURATION;
             let exited =
                 self.peers.iter().filter(|(_, p)| is_recent(p)).map(|(id, p)| (Reverse(p.since), *id));
             let mut exited: Vec<_> = exited.collect();
@@ -574,8 +611,8 @@ impl Locks {
         let searches = self.client.is_waiting() && self.lacks_group();
         let pings = self.coordinator.is_some() && self.now < self.bootstrap.ping_until;
         match &self.bootstrap.offered {
-            Some(offer) => offer.queried_at + ROUND_INTERVAL,
-            None if searches => self.bootstrap.queried_at + ROUND_INTERVAL,
+            Some(offer) => offer.queried_at + GROUP_QUERY_INTERVAL,
+            None if searches => self.bootstrap.queried_at + GROUP_QUERY_INTERVAL,
             None if pings => self.bootstrap.pinged_at + EXITED_PING_INTERVAL,
             None => Time::MAX,
         }

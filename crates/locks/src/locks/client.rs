@@ -1,5 +1,5 @@
-//! The client role: the locks that this member holds or waits for. This is the only lasting record of them,
-//! so a new coordinator queries the holders (`L9`).
+//! The client role: the locks that this member holds or waits for. No other record of a lock survives a
+//! failover, so a new coordinator asks the holders for their locks (`L9`).
 //!
 //! A holder counts its session lease from the time it sent a message, not from the ack. A slow ack can
 //! therefore only expire a lock early (`L6`).
@@ -10,16 +10,17 @@ use hearsay_base::MemberId;
 
 use super::Locks;
 use crate::message::Body;
-use crate::requests::{Request, Requests, State};
+use crate::requests::{Request, RequestState, RequestTable};
 use crate::token_history::TokenHistory;
 use crate::types::*;
 
 /// A coordinator that does not respond within this time is reported to the voters.
 const COORDINATOR_SILENCE_TIMEOUT: Time = 400 * MS;
-/// Maximum recipients of such a report: the voters and one random peer.
-const SILENCE_REPORTS_MAX: usize = VOTERS_MAX + 1;
+/// Maximum number of members to notify that the coordinator is not responding: the voters and one random
+/// peer.
+const SILENCE_REPORT_RECIPIENTS_MAX: usize = VOTERS_MAX + 1;
 /// How many times per `blocked_max` the event loop must call [`Locks::report_event_loop`].
-const EVENT_LOOP_REPORTS: Time = 8;
+const EVENT_LOOP_REPORTS_PER_TIMEOUT: Time = 8;
 /// A try-lock (a request with a timeout of zero) fails after this time if no coordinator has responded.
 const TRY_LOCK_TIMEOUT: Time = 5 * SECOND;
 
@@ -27,25 +28,28 @@ const TRY_LOCK_TIMEOUT: Time = 5 * SECOND;
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Client {
     pub next: u64,
-    pub requests: Requests,
+    pub requests: RequestTable,
     /// When this member's session lease, and with it all its locks, expires unless the coordinator extends
     /// it.
     pub held_until: Time,
     /// Timestamp of the newest message to the coordinator. Timestamps increase strictly.
     pub last_timestamp: Time,
-    /// The coordinator's view of this member's requests may be stale, so a SYNC is required.
+    /// The coordinator's record of this member's requests may be stale, so the member must send the full list
+    /// (SYNC).
     pub needs_sync: bool,
     pub synced_at: Time,
-    /// Number of the first request made after the last SYNC was sent.
-    pub synced_next: u64,
-    /// When the last SYNC was sent; 0 if it is outdated and the next one is due immediately.
+    /// Number of the first request that was made after the full list of requests (SYNC) was last sent.
+    pub first_request_after_sync: u64,
+    /// When the full list of requests (SYNC) was last sent; 0 if that list is outdated and must be sent again
+    /// immediately.
     pub sync_sent_at: Time,
-    /// When the coordinator was last sent a checksum or a SYNC, or when the first of the current requests was
-    /// made.
+    /// When this member last sent the coordinator the checksum or the full list of its requests. Also reset
+    /// when a member without requests makes a new one.
     pub checksum_sent_at: Time,
-    /// When this member last sent a BEAT or was granted a lock.
+    /// When this member last renewed its session lease, by sending a heartbeat (BEAT) or by being granted a
+    /// lock.
     pub beat_at: Time,
-    /// The last BEAT has not been acknowledged yet.
+    /// The coordinator has not acknowledged the last session heartbeat (BEAT) yet.
     pub is_beat_pending: bool,
     /// Send time of the oldest message to which the coordinator has not responded; `None` if there is none.
     pub unanswered_since: Option<Time>,
@@ -71,7 +75,7 @@ impl Client {
         self.requests.all.is_empty()
     }
 
-    pub fn holds(&self) -> bool {
+    pub fn holds_any_lock(&self) -> bool {
         !self.requests.held.is_empty()
     }
 
@@ -108,15 +112,15 @@ impl Locks {
         self.client.event_loop_seen_at = self.now;
         if self.client.is_empty() {
             self.client.checksum_sent_at = self.now;
-            // The coordinator may have forgotten this member.
+            // After this long without contact, the coordinator may have dropped this member's session.
             self.client.needs_sync |= self.now >= self.client.received_at + self.config.session;
         }
         let is_try_lock = timeout == 0;
         let until = self.now.saturating_add(if is_try_lock { TRY_LOCK_TIMEOUT } else { timeout });
-        let state = State::Waiting { queued: false };
+        let state = RequestState::Waiting { queued: false };
         let request = Request { key, state, until, is_try_lock, holder: None, resend_at: 0, tries: 0 };
         self.client.requests.put(id, request);
-        self.process();
+        self.run_until_idle();
         Some(id)
     }
 
@@ -124,7 +128,7 @@ impl Locks {
     pub fn release(&mut self, now: Time, request: u64) {
         self.begin_input(now);
         self.finish_request(request);
-        self.process();
+        self.run_until_idle();
     }
 
     /// Reports that the application's event loop is running (`L21`). Returns the time until the next report
@@ -132,18 +136,22 @@ impl Locks {
     pub fn report_event_loop(&mut self, now: Time) -> Time {
         self.begin_input(now);
         self.client.event_loop_seen_at = self.now;
-        self.config.blocked_max / EVENT_LOOP_REPORTS
+        self.config.blocked_max / EVENT_LOOP_REPORTS_PER_TIMEOUT
     }
 
-    /// When the event loop counts as blocked for too long. One report interval is added, because the block
-    /// may have begun that long after the last report.
+    /// The time at which this member gives up its locks unless its event loop reports again. This is
+    /// `blocked_max` plus one report interval after the last report, because the loop may have run for that
+    /// interval before it blocked.
     fn event_loop_deadline(&self) -> Time {
-        let longest = self.config.blocked_max.saturating_add(self.config.blocked_max / EVENT_LOOP_REPORTS);
+        let longest =
+            self.config.blocked_max.saturating_add(self.config.blocked_max / EVENT_LOOP_REPORTS_PER_TIMEOUT);
         self.client.event_loop_seen_at.saturating_add(longest)
     }
 
     fn finish_request(&mut self, request: u64) {
-        self.client.requests.edit(request, |r| (r.state, r.resend_at, r.tries) = (State::Finished, 0, 0));
+        self.client
+            .requests
+            .edit(request, |r| (r.state, r.resend_at, r.tries) = (RequestState::Finished, 0, 0));
     }
 
     /// Whether the request still holds its lock. Checks the lease against `now`, so the result is correct
@@ -155,9 +163,9 @@ impl Locks {
 
     fn held_until(&self) -> Time {
         if self.coordinator.is_some() && !self.config.lacks(LockRule::OwnLocksExpireFirst) {
-            // The next coordinator does not query its predecessor, so the coordinator's own locks must expire
-            // before its lease (`L7`). They may outlast the lease only while the session with the previous
-            // coordinator runs, because this member is then on the holder list.
+            // The coordinator's own locks must expire before its lease, because the next coordinator does not
+            // ask it for them (`L7`). The exception is while its session with the previous coordinator lasts:
+            // it is then still on the list of holders, and will be asked.
             let by_session = if self.config.lacks(LockRule::KeepOwn) { 0 } else { self.client.held_until };
             return self.lease_until().saturating_sub(self.config.margin / 2).max(by_session);
         }
@@ -167,42 +175,48 @@ impl Locks {
     /// Drops all locks of this member if its session has expired or its event loop is blocked.
     pub(super) fn expire_own_locks(&mut self) {
         let blocked = self.now >= self.event_loop_deadline();
-        if self.client.holds() && (blocked || self.now >= self.held_until()) {
+        if self.client.holds_any_lock() && (blocked || self.now >= self.held_until()) {
             self.lose_own_locks();
         }
     }
 
-    /// Returns when the locks granted by the previous coordinator expire, or 0 if this member holds none.
-    /// Called when it becomes coordinator.
+    /// Returns when the locks that the previous coordinator granted to this member expire, or 0 if it holds
+    /// none. Called when this member becomes coordinator.
     pub(super) fn inherited_locks_until(&mut self) -> Time {
-        if !self.client.holds() {
+        if !self.client.holds_any_lock() {
             self.client.held_until = 0;
         }
         self.client.held_until
     }
 
-    /// The tokens that this member held in other groups, if the coordinator has not received them yet.
+    /// The fencing tokens that this member held before it switched groups, unless the new group's coordinator
+    /// has already received them.
     fn unsent_history(&self) -> impl Iterator<Item = SyncEntry> {
-        // A group in its first term has granted no token below that term's base, so smaller tokens cannot
-        // conflict.
+        // A group in its first term has granted no token below `base`, the term's first token. Smaller tokens
+        // from other groups cannot conflict, so they are omitted.
         let least = self.term.as_ref().filter(|t| t.number == 1).map_or(0, |t| t.base);
         let capacity = REQUESTS_MAX.saturating_sub(self.client.requests.all.len());
-        self.client.token_history.above(least).take(if self.client.must_send_history { capacity } else { 0 })
+        self.client.token_history.entries_from_token(least).take(if self.client.must_send_history {
+            capacity
+        } else {
+            0
+        })
     }
 
     pub(super) fn lose_own_locks(&mut self) {
         self.client.held_until = 0;
         for request in std::mem::take(&mut self.client.requests.held) {
             self.client.requests.take(request);
-            // A SYNC in flight still lists this lock, so its ack must not count.
+            // A list of requests (SYNC) in flight still includes this lock. Send a new list, and ignore the
+            // ack of the old one.
             (self.client.needs_sync, self.client.sync_sent_at) = (true, 0);
             self.events.push_back(LockEvent::Lost { request });
         }
     }
 
-    /// Called when the coordinator changes: the new one needs a SYNC.
+    /// Resets the client for a new coordinator, which must be sent the full list of this member's requests.
     pub(super) fn switch_coordinator(&mut self) {
-        // The new coordinator never knew the finished requests, so it needs no DONE for them.
+        // The new coordinator never knew the released requests, so it need not be told of their release.
         self.client.requests.drop_finished();
         let has_history = self.unsent_history().next().is_some();
         self.client.must_send_history = has_history;
@@ -232,11 +246,11 @@ impl Locks {
             && until <= self.now
         {
             let request = self.client.requests.all.get(&id);
-            let queued = request.is_some_and(|r| r.state == State::Waiting { queued: true });
+            let queued = request.is_some_and(|r| r.state == RequestState::Waiting { queued: true });
             let holder = request.and_then(|r| r.holder);
             let answers = queued && self.client.unanswered_since.is_none() && self.term.is_some();
             let is_held = answers && (holder.is_some() || self.can_grant());
-            self.refuse(id, if is_held { Refusal::Held(holder) } else { Refusal::NoQuorum });
+            self.refuse_request(id, if is_held { Refusal::Held(holder) } else { Refusal::NoQuorum });
         }
         let Some(coordinator) = self.term.as_ref().map(|t| t.coordinator) else { return };
         if self.client.needs_sync {
@@ -244,8 +258,8 @@ impl Locks {
                 self.send_sync(coordinator);
             }
         } else {
-            self.send_unacked(coordinator);
-            if !self.client.is_empty() && self.coordinator.is_none() && self.now >= self.next_beat() {
+            self.send_unacked_requests(coordinator);
+            if !self.client.is_empty() && self.coordinator.is_none() && self.now >= self.next_heartbeat_at() {
                 self.send_beat(coordinator);
             }
         }
@@ -258,8 +272,8 @@ impl Locks {
 
     /// Whether the coordinator can grant locks, as far as this member knows.
     fn can_grant(&self) -> bool {
-        let decides = |term: &Term| term.decides(&BTreeSet::new(), |id| self.is_alive(id));
-        if self.lacks_majority() || self.rival().is_some() {
+        let decides = |term: &Term| term.is_quorum(&BTreeSet::new(), |id| self.is_alive(id));
+        if self.lacks_majority() || self.active_rival_term().is_some() {
             false
         } else if self.coordinator.is_some() {
             self.now < self.lease_until()
@@ -268,36 +282,36 @@ impl Locks {
         }
     }
 
-    fn refuse(&mut self, request: u64, why: Refusal) {
+    fn refuse_request(&mut self, request: u64, why: Refusal) {
         self.finish_request(request);
         self.events.push_back(LockEvent::Refused { request, why });
     }
 
-    fn next_beat(&self) -> Time {
+    fn next_heartbeat_at(&self) -> Time {
         let client = &self.client;
-        let every = if client.holds() { self.config.beat } else { self.config.poll };
+        let every = if client.holds_any_lock() { self.config.beat } else { self.config.poll };
         let every = if client.is_beat_pending { self.retry_interval() } else { every };
-        // Each grant extends the session, so a member that takes one lock after another needs no BEAT for
-        // that. The coordinator must still compare checksums. A mismatch costs a full SYNC, so a member with
-        // many requests sends its checksum less often.
+        // Each grant extends the session lease, so a member that takes one lock after another could skip
+        // heartbeats forever. It must still send one now and then, because a heartbeat carries the checksum
+        // of its requests. A mismatch costs a full resync, so the interval grows with the number of requests.
         let compare = client.checksum_sent_at + self.config.poll + client.requests.all.len() as Time * MS;
         let next = (client.beat_at + every).min(compare.max(client.beat_at + self.config.retry));
-        // While LOCK or DONE messages are in flight, the checksum in a BEAT would differ from the
-        // coordinator's.
+        // Delay the heartbeat while a request or release is in flight, because its checksum would differ from
+        // the coordinator's.
         if client.requests.unacked.is_empty() { next } else { next + self.retry_interval() }
     }
 
-    /// Reports to the voters that the coordinator does not respond. They may elect another one, or already
-    /// know a newer term.
+    /// Reports to the voters that the coordinator does not respond. The voters may then elect another
+    /// coordinator, or reply with a newer term.
     fn report_silent_coordinator(&mut self, coordinator: MemberId) {
         self.client.silence_reported_at = self.now;
         let mut targets = self.term.as_ref().map_or(Vec::new(), |t| t.voters.clone());
         targets.extend(self.random_live_peer());
         targets.retain(|id| *id != self.id && *id != coordinator);
-        targets.truncate(SILENCE_REPORTS_MAX);
+        targets.truncate(SILENCE_REPORT_RECIPIENTS_MAX);
         self.send_all(targets, &Body::Ask { urgent: true, bootstrap_at: None });
         if self.is_voter() {
-            self.vote.wanted_until = self.now + 2 * SECOND;
+            self.vote.coordinator_needed_until = self.now + 2 * SECOND;
         }
     }
 
@@ -305,7 +319,7 @@ impl Locks {
     fn send_sync(&mut self, coordinator: MemberId) {
         self.client.requests.drop_finished();
         let live = |(id, r): (&u64, &Request)| {
-            let token = if let State::Held { token } = r.state { token } else { 0 };
+            let token = if let RequestState::Held { token } = r.state { token } else { 0 };
             SyncEntry { request: *id, key: r.key, token }
         };
         let live = self.client.requests.all.iter().map(live).chain(self.unsent_history()).collect();
@@ -314,13 +328,13 @@ impl Locks {
         self.client.sync_sent_at = self.now;
         self.client.checksum_sent_at = self.now;
         self.client.unanswered_since.get_or_insert(self.now);
-        self.client.synced_next = self.client.next;
+        self.client.first_request_after_sync = self.client.next;
         self.send(coordinator, Body::Sync { at, next: self.client.next, live });
     }
 
-    /// Sends LOCK or DONE for each request whose state the coordinator has not acknowledged, with exponential
-    /// backoff.
-    fn send_unacked(&mut self, coordinator: MemberId) {
+    /// Sends each lock request (LOCK) and release (DONE) that the coordinator has not acknowledged, retrying
+    /// with exponential backoff.
+    fn send_unacked_requests(&mut self, coordinator: MemberId) {
         while let Some((due, id)) = self.client.requests.unacked.first().copied()
             && due <= self.now
         {
@@ -331,7 +345,7 @@ impl Locks {
             });
             let Some(request) = self.client.requests.all.get(&id) else { continue };
             let body = match request.state {
-                State::Finished => Body::Done { at, request: id },
+                RequestState::Finished => Body::Done { at, request: id },
                 _ => Body::Lock { at, request: id, key: request.key },
             };
             self.client.unanswered_since.get_or_insert(self.now);
@@ -363,32 +377,32 @@ impl Locks {
             Body::Queued { request, holder } => match self.client.requests.all.get(&request) {
                 Some(known) if !known.is_waiting() => {}
                 Some(known) if known.is_try_lock && holder.is_some() => {
-                    self.refuse(request, Refusal::Held(holder));
+                    self.refuse_request(request, Refusal::Held(holder));
                 }
                 _ => self.client.requests.edit(request, |r| {
-                    (r.state, r.holder) = (State::Waiting { queued: true }, holder);
+                    (r.state, r.holder) = (RequestState::Waiting { queued: true }, holder);
                 }),
             },
             Body::Ended { request } => match self.client.requests.state(request) {
-                Some(State::Held { .. }) => {
+                Some(RequestState::Held { .. }) => {
                     self.client.requests.take(request);
                     self.client.needs_sync = true;
                     self.events.push_back(LockEvent::Lost { request });
                 }
-                Some(State::Finished) => {
+                Some(RequestState::Finished) => {
                     self.client.requests.take(request);
                 }
-                // This member missed the CALL for its request and was dropped from the queue, so it requests
-                // the lock again.
-                Some(State::Waiting { .. }) => self.client.requests.edit(request, |r| {
-                    (r.state, r.resend_at, r.tries) = (State::Waiting { queued: false }, 0, 0);
+                // The coordinator dropped this waiting request, because this member missed a liveness check
+                // (CALL). Request the lock again.
+                Some(RequestState::Waiting { .. }) => self.client.requests.edit(request, |r| {
+                    (r.state, r.resend_at, r.tries) = (RequestState::Waiting { queued: false }, 0, 0);
                 }),
                 _ => {}
             },
             Body::Full { request }
                 if self.client.requests.all.get(&request).is_some_and(Request::is_waiting) =>
             {
-                self.refuse(request, Refusal::Full);
+                self.refuse_request(request, Refusal::Full);
             }
             Body::Call { .. } => self.send_beat(from),
             _ => {}
@@ -406,14 +420,18 @@ impl Locks {
             self.client.needs_sync = false;
             self.client.must_send_history = false;
             // The ack does not cover requests made after the SYNC was sent.
-            let synced_below =
-                if self.config.lacks(LockRule::AckOnlyListed) { u64::MAX } else { self.client.synced_next };
+            let synced_below = if self.config.lacks(LockRule::AckOnlyListed) {
+                u64::MAX
+            } else {
+                self.client.first_request_after_sync
+            };
             let open = self.client.requests.unacked.iter().map(|(_, id)| *id);
             for id in open.filter(|id| *id < synced_below).collect::<Vec<_>>() {
-                // A try-lock stays unacknowledged, so that its LOCK makes the coordinator report the holder.
+                // Leave a try-lock unacknowledged, so that it is sent again as a LOCK. Only the response to a
+                // LOCK reports whether another member holds the lock.
                 self.client.requests.edit(id, |r| {
                     if r.is_waiting() && !r.is_try_lock {
-                        r.state = State::Waiting { queued: true };
+                        r.state = RequestState::Waiting { queued: true };
                     }
                 });
             }
@@ -435,25 +453,25 @@ impl Locks {
             let at = self.client.next_timestamp(self.now);
             return self.send(from, Body::Done { at, request });
         };
-        // A grant from an earlier session may arrive after the coordinator has granted the lock to another
-        // member (`L10`).
+        // Ignore a grant that predates the last full list of requests (SYNC). It may belong to an expired
+        // session, and another member may hold the lock by now (`L10`).
         let stale = at < self.client.synced_at && !self.config.lacks(LockRule::OldMessages);
         match state {
-            State::Waiting { .. } if !stale => {
+            RequestState::Waiting { .. } if !stale => {
                 if from != self.id || self.config.lacks(LockRule::OwnLocksExpireFirst) {
                     self.extend_session(at);
                 }
                 let counts = from != self.id && !self.config.lacks(LockRule::CountFromSend);
                 let late = counts && self.now >= at + self.config.session - self.config.margin;
                 if late || self.now >= self.held_until() {
-                    // The lock would expire immediately. A BEAT makes the coordinator resend the grant with a
-                    // newer timestamp.
+                    // The grant is so old that the lock would expire immediately. Send a heartbeat, so that
+                    // the coordinator resends the grant with a newer timestamp.
                     if from != self.id {
                         self.send_beat(from);
                     }
                     return;
                 }
-                self.client.requests.edit(request, |r| r.state = State::Held { token });
+                self.client.requests.edit(request, |r| r.state = RequestState::Held { token });
                 if let Some(request) = self.client.requests.all.get(&request) {
                     self.client.token_history.record(request.key, token);
                 }
@@ -461,7 +479,7 @@ impl Locks {
                 self.client.event_loop_seen_at = self.now;
                 self.events.push_back(LockEvent::Granted { request, token });
             }
-            State::Held { .. } => {}
+            RequestState::Held { .. } => {}
             _ => return,
         }
         if confirm {
@@ -476,7 +494,7 @@ impl Locks {
             return Time::MAX;
         }
         let mut at = client.requests.waiting.first().map_or(Time::MAX, |(until, _)| *until);
-        if client.holds() {
+        if client.holds_any_lock() {
             at = at.min(self.held_until()).min(self.event_loop_deadline());
         }
         if self.term.is_none() {
@@ -487,7 +505,7 @@ impl Locks {
         } else {
             at = at.min(client.requests.unacked.first().map_or(Time::MAX, |(due, _)| *due));
             if self.coordinator.is_none() {
-                at = at.min(self.next_beat());
+                at = at.min(self.next_heartbeat_at());
             }
         }
         if let Some(since) = client.unanswered_since {

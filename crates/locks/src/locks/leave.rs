@@ -8,10 +8,10 @@ use crate::types::*;
 
 /// A leaving coordinator waits this long before it picks its successor, to learn which other members are
 /// leaving at the same time.
-pub(super) const SUCCESSOR_DELAY: Time = 20 * MS;
+pub(super) const SUCCESSOR_CHOICE_DELAY: Time = 20 * MS;
 
-/// A leaving coordinator resends the holder list to its successor until it receives the successor's first
-/// RENEW.
+/// The list of lock holders that a leaving coordinator passes to its successor. The list is resent until the
+/// successor's first lease renewal (RENEW) shows that it has taken over.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Handover {
     pub to: MemberId,
@@ -30,19 +30,19 @@ impl Locks {
             let targets = self.announce_targets();
             self.send_all(targets, &Body::Leaves);
         }
-        self.process();
+        self.run_until_idle();
     }
 
     /// Releases all locks on a best-effort basis because the process is exiting. No message is retried.
     pub fn abandon(&mut self, now: Time) {
         self.begin_input(now);
         self.release_all();
-        self.process();
+        self.run_until_idle();
     }
 
     pub(super) fn tick_leave(&mut self) {
         let Some(until) = self.leave_by else { return };
-        // HANDOVER is resent until the successor acts as coordinator.
+        // Resend the list of lock holders until the successor acts as coordinator.
         if let Some(handover) = &mut self.handover {
             let known = self.term.clone().filter(|t| t.coordinator == handover.to);
             match known {
@@ -62,8 +62,8 @@ impl Locks {
         if self.now >= until || !is_coordinator && self.client.is_done() {
             self.leave_by = None;
             self.has_left = true;
-            // Step down but keep voting: this member may be the only voter in the next quorum that has the
-            // holder list.
+            // Stop being coordinator, but keep voting. This member may be the only voter in the next quorum
+            // that has the list of lock holders.
             self.step_down();
             self.events.push_back(LockEvent::Left);
         }
@@ -71,7 +71,7 @@ impl Locks {
 
     pub(super) fn leave_deadline(&self) -> Time {
         let Some(until) = self.leave_by else { return Time::MAX };
-        let chosen = until - SECOND + SUCCESSOR_DELAY;
+        let chosen = until - SECOND + SUCCESSOR_CHOICE_DELAY;
         let next = if self.now < chosen { chosen } else { until };
         next.min(self.handover.as_ref().map_or(until, |h| h.retry_at))
     }

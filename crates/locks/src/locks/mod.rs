@@ -36,10 +36,12 @@ use saved_votes::SavedVotes;
 pub use state::{LocksState, VoterState};
 use voter::Vote;
 
-/// Maximum members that receive a new term directly. The others learn it from heartbeats.
-const ANNOUNCED_MAX: usize = 64;
-/// Maximum rounds of loopback messages per input. Only a bug could reach this limit.
-const ROUNDS_MAX: u32 = 10_000;
+/// Maximum number of members to which a new term is announced directly. The others learn of the term from
+/// heartbeats.
+const ANNOUNCE_RECIPIENTS_MAX: usize = 64;
+/// Maximum number of times that one input may loop to handle the messages that this member sends to itself.
+/// Only a bug could reach this limit.
+const LOOPBACK_ROUNDS_MAX: u32 = 10_000;
 
 /// The lock state machine of one member, covering its roles as client, voter and coordinator.
 #[cfg_attr(feature = "explore", derive(Clone))]
@@ -48,8 +50,8 @@ pub struct Locks {
     config: LocksConfig,
     rng: Rng,
     now: Time,
-    /// When this member last ran its ticks. Inputs that run none, such as [`Locks::report_event_loop`], must
-    /// not postpone the next deadline.
+    /// When the timers of all roles last ran. Deadlines count from this time rather than from `now`, so that
+    /// an input that runs no timers, such as [`Locks::report_event_loop`], does not postpone them.
     ticked_at: Time,
     wall_ms: u64,
     peers: BTreeMap<MemberId, Peer>,
@@ -65,7 +67,8 @@ pub struct Locks {
     saved_votes: SavedVotes,
     /// The deadline of this member's leave; `None` if it is not leaving.
     leave_by: Option<Time>,
-    /// This member has released its locks, and never becomes coordinator again.
+    /// This member has finished its graceful leave: it has released its locks, and never becomes coordinator
+    /// again.
     has_left: bool,
     handover: Option<Handover>,
     inbox: VecDeque<(MemberId, LockMessage)>,
@@ -129,30 +132,31 @@ impl Locks {
     pub fn handle(&mut self, now: Time, from: MemberId, message: LockMessage) {
         self.begin_input(now);
         self.inbox.push_back((from, message));
-        self.process();
+        self.run_until_idle();
     }
 
     /// Runs the timers. Call it at [`Locks::deadline`] or later.
     pub fn handle_timeout(&mut self, now: Time) {
         self.begin_input(now);
         self.presume_dead_exited();
-        self.process();
+        self.run_until_idle();
     }
 
-    /// Sets the wall clock in milliseconds. Group IDs and first tokens are derived from it (`L11`).
+    /// Sets the wall clock, in Unix milliseconds. A new group derives its ID and its first fencing token from
+    /// this clock (`L11`).
     pub fn set_wall(&mut self, ms: u64) {
         self.wall_ms = ms;
     }
 
-    /// Reports the progress of the join. `unknown_seeds` is the number of seeds at which an unknown process
-    /// may be running.
+    /// Reports how far this member has got in joining the cluster. `unknown_seeds` is the number of seed
+    /// addresses at which an unknown process may be running.
     pub fn set_joined(&mut self, joined: Joined, unknown_seeds: usize) {
         self.bootstrap.joined = joined;
         self.bootstrap.unknown_seeds = unknown_seeds;
     }
 
     pub fn holds_any(&self) -> bool {
-        self.client.holds()
+        self.client.holds_any_lock()
     }
 
     /// Whether this member has no requests and knows no group, so that it has nothing to do.
@@ -168,7 +172,8 @@ impl Locks {
         self.events.pop_front()
     }
 
-    /// Number of keys that this member has examined as coordinator. Tests use it as a measure of work.
+    /// Number of times that this member, as coordinator, has examined a lock for a grant or a resend. Tests
+    /// use it as a measure of work.
     pub fn keys_visited(&self) -> u64 {
         self.keys_visited
     }
@@ -185,9 +190,9 @@ impl Locks {
         }
     }
 
-    fn process(&mut self) {
+    fn run_until_idle(&mut self) {
         self.ticked_at = self.now;
-        for _ in 0..ROUNDS_MAX {
+        for _ in 0..LOOPBACK_ROUNDS_MAX {
             while let Some((from, message)) = self.inbox.pop_front() {
                 self.dispatch(from, message);
             }
@@ -218,7 +223,7 @@ impl Locks {
             self.coordinator.as_ref().map_or(Time::MAX, |coordinator| coordinator.deadline(self.ticked_at)),
             self.election_deadline(),
             self.leave_deadline(),
-            self.presume_deadline(),
+            self.presumed_exit_deadline(),
             self.saved_votes_deadline(),
             self.poll_deadline(),
         ]
@@ -279,7 +284,7 @@ impl Locks {
         let old_grant = matches!(body, Body::Grant { .. }) && self.config.lacks(LockRule::OldMessages);
         if group != mine.group || term < mine.number && !old_grant {
             // A sender with a stale term is sent the current one, and then retries its message.
-            let counts = self.last_term(group).unwrap_or_else(|| mine.clone());
+            let counts = self.final_term_of_merged_group(group).unwrap_or_else(|| mine.clone());
             return self.send(from, Body::Term(counts));
         }
         if term > mine.number {

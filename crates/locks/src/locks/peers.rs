@@ -3,27 +3,27 @@
 use hearsay_base::MemberId;
 
 use super::Locks;
-use super::bootstrap::EXITED_PING_TIMEOUT;
+use super::bootstrap::EXITED_PING_DURATION;
 use crate::eligibility::Placement;
 use crate::message::Body;
 use crate::peer::Peer;
 use crate::types::*;
 
 /// Maximum exited members to remember. Beyond this, the oldest non-voter is evicted.
-const EXITED_MAX: usize = 1_024;
+const EXITED_PEERS_MAX: usize = 1_024;
 
 impl Locks {
     /// Handles a change in a peer's liveness, reported by the gossip layer.
     pub fn handle_peer(&mut self, now: Time, id: MemberId, presence: Presence) {
         self.begin_input(now);
         if self.record_peer(id, presence) && !self.is_idle() {
-            self.process();
+            self.run_until_idle();
         }
     }
 
-    /// Reports that the expected liveness connection to a peer is missing, or has opened. Without it the
-    /// peer's exit would go undetected, which delays its promotion to voter (`L12`). For a new peer, call
-    /// this before [`Locks::handle_peer`].
+    /// Reports that the expected liveness connection to a peer is missing, or has opened. Without that
+    /// connection the peer's exit would go undetected, so the peer must wait longer to become a voter
+    /// (`L12`). For a new peer, call this before [`Locks::handle_peer`].
     pub fn set_unwatched(&mut self, id: MemberId, is_unwatched: bool) {
         if is_unwatched {
             self.eligibility.unwatched.insert(id);
@@ -42,7 +42,8 @@ impl Locks {
     /// declines to become a voter (`L12`).
     pub fn set_synced(&mut self, is_synced: bool) {
         let had_lacked = std::mem::replace(&mut self.eligibility.lacks_state, !is_synced);
-        // The coordinator may be waiting for a voter. Any message shows it that the sender is synced.
+        // The coordinator may be waiting to make this member a voter. Any message will do, because each
+        // datagram shows whether its sender has the full state.
         if had_lacked
             && is_synced
             && let Some(coordinator) =
@@ -82,9 +83,9 @@ impl Locks {
         self.peers.insert(id, Peer { is_excludable, ..Peer::new(presence, self.now) });
         if presence == Presence::Alive {
             // The peer may have joined a group while it was unreachable.
-            self.bootstrap.groupless.remove(&id);
+            self.bootstrap.peers_without_group.remove(&id);
         } else {
-            self.bootstrap.ping_until = self.now + EXITED_PING_TIMEOUT;
+            self.bootstrap.ping_until = self.now + EXITED_PING_DURATION;
         }
         if counts_as_exited {
             if self.term.as_ref().is_some_and(|t| t.coordinator == id) {
@@ -94,7 +95,7 @@ impl Locks {
             if let Some(coordinator) = &mut self.coordinator {
                 coordinator.sessions_checked_at = 0;
             }
-            self.evict_exited();
+            self.evict_oldest_exited_peer();
         }
         true
     }
@@ -105,7 +106,7 @@ impl Locks {
         self.begin_input(now);
         if let Some(peer) = self.peers.get_mut(&id).filter(|p| p.presence == Presence::Exited) {
             peer.is_removed = true;
-            self.process();
+            self.run_until_idle();
         }
     }
 
@@ -113,7 +114,8 @@ impl Locks {
     /// kept.
     pub fn forget(&mut self, id: MemberId) {
         self.eligibility.forget(id);
-        if self.term.as_ref().is_none_or(|t| !t.voters.contains(&id)) && !self.vote.named_voters.contains(&id)
+        if self.term.as_ref().is_none_or(|t| !t.voters.contains(&id))
+            && !self.vote.invited_voters.contains(&id)
         {
             self.peers.remove(&id);
         }
@@ -130,15 +132,15 @@ impl Locks {
         }
     }
 
-    pub(super) fn presume_deadline(&self) -> Time {
+    pub(super) fn presumed_exit_deadline(&self) -> Time {
         let Some(after) = self.config.presume_dead_after else { return Time::MAX };
         let dead = self.peers.values().filter(|p| p.presence == Presence::Dead);
         dead.map(|p| p.since.saturating_add(after)).min().unwrap_or(Time::MAX)
     }
 
-    fn evict_exited(&mut self) {
+    fn evict_oldest_exited_peer(&mut self) {
         let exited = self.peers.iter().filter(|(_, p)| p.presence == Presence::Exited);
-        if exited.clone().count() > EXITED_MAX.min(self.config.tables) {
+        if exited.clone().count() > EXITED_PEERS_MAX.min(self.config.tables) {
             let voters = self.term.as_ref().map_or(&[][..], |t| &t.voters);
             let oldest = exited.filter(|(id, _)| !voters.contains(id)).min_by_key(|(_, p)| p.since);
             if let Some(id) = oldest.map(|(id, _)| *id) {
@@ -152,7 +154,7 @@ impl Locks {
         id == self.id || self.peers.get(&id).is_some_and(|p| p.presence == Presence::Alive)
     }
 
-    /// Whether member `id` counts as exited, by evidence or by presumption.
+    /// Whether member `id` has exited or is presumed to have exited. [`Locks::has_exited`] requires evidence.
     pub fn counts_as_exited(&self, id: MemberId) -> bool {
         self.peers.get(&id).is_some_and(|p| p.presence == Presence::Exited)
     }
@@ -166,22 +168,26 @@ impl Locks {
         live.get(self.rng.below(live.len())).copied()
     }
 
-    /// Presumes that member `id` has exited, because another instance responded at its address at `since` and
-    /// all leases from that time have expired. The presumption allows a revival (`L15`), but does not shorten
-    /// a lease that the member still renews.
+    /// Presumes that member `id` has exited, without direct evidence. Called when another process responded
+    /// at the member's address at time `since`, and all leases from that time have expired.
+    ///
+    /// The remaining voters may then continue without the member (`L15`). If the member still renews its
+    /// lease, it keeps its locks.
     pub fn presume_exit(&mut self, now: Time, id: MemberId, since: Time) {
         self.begin_input(now);
         if self.counts_as_exited(id) || !self.record_peer(id, Presence::Exited) {
             return;
         }
-        // Check certainty as of `since`, because waiting for the leases has used up part of it (`L13`).
+        // The member may be excluded from the quorum if this voter was certain that the voters had not
+        // changed (`L13`). Check that as of `since`, because the certainty may have lapsed during the wait
+        // for the leases.
         let was_certain = since < self.certain_until();
         if let Some(peer) = self.peers.get_mut(&id) {
             peer.presumed = true;
             peer.is_excludable |= was_certain;
         }
         if !self.is_idle() {
-            self.process();
+            self.run_until_idle();
         }
     }
 
@@ -194,7 +200,7 @@ impl Locks {
         }
     }
 
-    /// The members that count as exited, by evidence or by presumption.
+    /// The members that have exited or are presumed to have exited.
     pub fn exited(&self) -> impl Iterator<Item = MemberId> + '_ {
         self.peers.iter().filter(|(_, p)| p.presence == Presence::Exited).map(|(id, _)| *id)
     }

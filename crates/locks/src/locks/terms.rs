@@ -2,8 +2,8 @@
 
 use hearsay_base::MemberId;
 
-use super::bootstrap::GROUPS_MAX;
-use super::{ANNOUNCED_MAX, Locks};
+use super::bootstrap::REMEMBERED_GROUPS_MAX;
+use super::{ANNOUNCE_RECIPIENTS_MAX, Locks};
 use crate::coordinator::{Coordinator, Recovery};
 use crate::message::{Body, Holders};
 use crate::types::*;
@@ -11,21 +11,22 @@ use crate::types::*;
 /// What a new coordinator knows when its term begins.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct TermStart {
-    /// When this member proposed the term. If it is the new coordinator, its first lease starts then. 0 gives
-    /// no first lease, because the term may have been decided earlier.
+    /// When this member proposed the term. If this member is the new coordinator, its first lease starts at
+    /// that time. 0 means no first lease, because the term may have been decided long ago.
     pub proposed_at: Time,
     /// Members that may hold locks; `None` if that is unknown.
     pub holders: Option<Vec<MemberId>>,
     /// By this time every lock that an earlier coordinator granted has expired.
     pub old_locks_until: Time,
-    /// The previous coordinator proposed this term while it still had its lease, so it keeps its lock table.
+    /// The coordinator proposed this term for itself while its lease was valid, so it keeps its lock table
+    /// although the term number skips ahead.
     pub keeps_state: bool,
 }
 
 impl Locks {
     /// Handles a term that another member has sent. `group` is the sender's group.
     pub(super) fn learn_term(&mut self, from: MemberId, group: u64, term: Term, holders: Option<Holders>) {
-        if self.should_defer_term(from, &term) || self.is_bound_against(from, group, &term) {
+        if self.should_defer_term(from, &term) || self.has_promised_not_to_adopt(from, group, &term) {
             return;
         }
         if from != self.id {
@@ -57,8 +58,8 @@ impl Locks {
 
     /// Switches to a new term, and starts or stops acting as coordinator.
     pub(super) fn adopt_term(&mut self, term: Term, start: TermStart) {
-        // A coordinator keeps its lock table only in direct succession: in a term that it missed, another
-        // coordinator may have granted locks (`L9`).
+        // A coordinator keeps its lock table only if the new term directly follows its own. In a term that it
+        // missed, another coordinator may have granted locks (`L9`).
         let follows = |t: &Term| {
             let is_next = t.number + 1 == term.number || start.keeps_state;
             t.coordinator == self.id && t.group == term.group && is_next
@@ -66,23 +67,24 @@ impl Locks {
         let keeps_state = self.term.as_ref().is_some_and(follows);
         let certain_until = self.certain_until_in(&term);
         self.vote.begin_term(self.now, &term, &self.config, certain_until);
-        // The holders of a dissolved group are not those of the surviving group.
+        // Keep the list of lock holders for the new coordinator, unless this term merges the group into
+        // another, to which the list does not apply.
         if term.coordinator != self.id && term.merged_into.is_none() {
             self.vote.inherited.clone_from(&start.holders);
         }
         self.campaign = None;
         self.proposal = None;
-        self.bootstrap.finish();
-        self.bootstrap.operating_at = self.now;
+        self.bootstrap.clear_attempt();
+        self.bootstrap.group_active_at = self.now;
         if let Some(left) = self.term.as_ref().filter(|t| t.group != term.group) {
             self.bootstrap.left_groups.insert(0, (left.group, left.number));
-            self.bootstrap.left_groups.truncate(GROUPS_MAX.min(self.config.tables));
+            self.bootstrap.left_groups.truncate(REMEMBERED_GROUPS_MAX.min(self.config.tables));
         }
         let survivor = term.merged_into.clone();
         let before = self.term.as_ref().map(|t| t.group);
         if survivor.is_some() {
             self.bootstrap.merged_terms.insert(0, term.clone());
-            self.bootstrap.merged_terms.truncate(GROUPS_MAX.min(self.config.tables));
+            self.bootstrap.merged_terms.truncate(REMEMBERED_GROUPS_MAX.min(self.config.tables));
         }
         let begun = survivor.as_deref().unwrap_or(&term).clone();
         let is_other_group = before.is_some_and(|group| group != begun.group);
@@ -90,11 +92,11 @@ impl Locks {
             self.client.must_send_history = !self.config.lacks(LockRule::NewTokens);
         }
         self.bootstrap.first_term_at.get_or_insert(self.now);
-        self.bootstrap.early_voters.retain(|id| begun.voters.contains(id));
+        self.bootstrap.voters_at_join.retain(|id| begun.voters.contains(id));
         self.promise = None;
         self.term = Some(begun);
         self.update_probation(is_other_group, start.holders.is_some());
-        // Report earlier instances' votes again in the new term.
+        // Report the votes that earlier processes saved in this storage directory again in the new term.
         self.saved_votes.next_report_at = 0;
         if self.is_voter() {
             self.save_vote();
@@ -104,7 +106,7 @@ impl Locks {
                 if start.proposed_at > 0 { start.proposed_at + self.config.lease } else { 0 };
             match &mut self.coordinator {
                 Some(coordinator) if keeps_state => {
-                    coordinator.continue_in(self.now, &term, first_lease_until)
+                    coordinator.continue_in_term(self.now, &term, first_lease_until)
                 }
                 _ => {
                     let missing = start.holders.map(|holders| holders.into_iter().collect());
@@ -136,14 +138,14 @@ impl Locks {
         }
     }
 
-    /// The recipients of an announcement: all live members or, in a large cluster, the voters and a random
-    /// sample.
+    /// The members to notify of a new term or a leave: all live members or, in a large cluster, the voters
+    /// and a random sample.
     pub(super) fn announce_targets(&mut self) -> Vec<MemberId> {
         let mut targets = self.live_peers();
-        if targets.len() > ANNOUNCED_MAX {
+        if targets.len() > ANNOUNCE_RECIPIENTS_MAX {
             let first = self.rng.below(targets.len());
             targets.rotate_left(first);
-            targets.truncate(ANNOUNCED_MAX);
+            targets.truncate(ANNOUNCE_RECIPIENTS_MAX);
             let voters = self.term.as_ref().map_or(&[][..], |term| &term.voters);
             targets.retain(|id| !voters.contains(id));
             targets.extend(voters.iter().filter(|id| **id != self.id));
@@ -151,8 +153,8 @@ impl Locks {
         targets
     }
 
-    /// Announces the current term.
-    pub(super) fn announce(&mut self) {
+    /// Sends the current term to the other members.
+    pub(super) fn announce_term(&mut self) {
         let Some(term) = self.term.clone() else { return };
         let targets = self.announce_targets();
         // If the new coordinator has already exited, its successor needs the holder list (`L9`).

@@ -15,10 +15,10 @@ use crate::shared::Phase;
 use crate::sync::lock::panic_text;
 use crate::tasks::liveness;
 
-/// Maximum output bytes to collect before releasing the lock.
-const GATHER_BYTES: usize = 256 * 1024;
-/// Maximum outputs to collect before releasing the lock.
-const GATHER_MAX: usize = 1_024;
+/// Maximum bytes of output to collect from the engine before releasing the engine's lock.
+const OUTPUT_BATCH_BYTES: usize = 256 * 1024;
+/// Maximum number of outputs to collect from the engine before releasing the engine's lock.
+const OUTPUT_BATCH_MAX: usize = 1_024;
 
 impl Driver {
     pub(super) fn execute_outputs(&mut self) {
@@ -30,7 +30,8 @@ impl Driver {
                 Output::Transmit { to } => self.transmit(to, plain),
                 Output::Open { stream, to } => self.open(stream, to),
                 Output::Send { stream } => self.send_frame(stream, plain.to_vec()),
-                // The task writes its queued frames and then closes. Its further events are ignored.
+                // Dropping the sender makes the stream's task write its queued frames and close. Later events
+                // from that task are ignored.
                 Output::Close { stream } => drop(self.streams.remove(&stream)),
                 Output::Persist(batch) => {
                     if let Some(writer) = &self.writer {
@@ -54,7 +55,7 @@ impl Driver {
     }
 
     fn emit(&mut self, event: Event) {
-        self.messages.notice(&event);
+        self.messages.invalidate_view_on(&event);
         let (is_conflict, has_left) =
             (matches!(event, Event::NameConflict { .. }), matches!(event, Event::LeaveEnded));
         if matches!(event, Event::MemberDied(_) | Event::MemberLeft(_)) {
@@ -73,16 +74,16 @@ impl Driver {
     }
 }
 
-/// Polls the engine, appending outputs to `outputs` and their payloads to `gathered`. Returns the deadline of
-/// `Wait`, or `None` if a limit was reached first and more outputs remain.
-pub(super) fn gather(
+/// Collects the engine's pending outputs into `outputs`, and their payloads into `gathered`. Returns the
+/// engine's next timer deadline, or `None` if a limit was reached and more outputs remain.
+pub(super) fn collect_outputs(
     gossip: &mut Gossip,
     now: Now,
     output: &mut Vec<u8>,
     gathered: &mut Vec<u8>,
     outputs: &mut Vec<(Output, Range<usize>)>,
 ) -> Option<Mono> {
-    while gathered.len() < GATHER_BYTES && outputs.len() < GATHER_MAX {
+    while gathered.len() < OUTPUT_BATCH_BYTES && outputs.len() < OUTPUT_BATCH_MAX {
         let start = gathered.len();
         match gossip.poll_output(now, output) {
             Output::Wait(until) => return Some(until),

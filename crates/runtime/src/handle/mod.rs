@@ -20,14 +20,14 @@ use crate::net::resolve::check_seeds;
 use crate::shared::{Phase, SeedNames, Shared};
 use crate::sync::lock::lock;
 
-/// Grace period after a leave's timeout. The engine normally finishes on time, so this matters only if the
-/// driver is stuck.
-const LEAVE_SLACK: Duration = Duration::from_millis(250);
+/// Extra time to wait for a graceful leave beyond its timeout. The engine normally finishes on time, so this
+/// matters only if the member's event loop is stuck.
+const LEAVE_GRACE_PERIOD: Duration = Duration::from_millis(250);
 
 /// Stops the member when the last handle is dropped.
-struct Guard(Arc<Shared>);
+struct StopOnDrop(Arc<Shared>);
 
-impl Drop for Guard {
+impl Drop for StopOnDrop {
     fn drop(&mut self) {
         self.0.begin_stop();
     }
@@ -41,12 +41,12 @@ impl Drop for Guard {
 pub struct Handle {
     pub(crate) shared: Arc<Shared>,
     messages: Arc<Messages>,
-    _guard: Arc<Guard>,
+    _guard: Arc<StopOnDrop>,
 }
 
 impl Handle {
     pub(crate) fn new(shared: Arc<Shared>, messages: Arc<Messages>) -> Handle {
-        Handle { _guard: Arc::new(Guard(Arc::clone(&shared))), shared, messages }
+        Handle { _guard: Arc::new(StopOnDrop(Arc::clone(&shared))), shared, messages }
     }
 
     /// Runs `f` on the engine under its lock, then wakes the driver.
@@ -79,8 +79,8 @@ impl Handle {
         self.shared.with(|gossip, now| f(gossip, now))
     }
 
-    /// A copy of the value of a state key. Cheaper than [`Handle::read`], which also reads the clocks that
-    /// leases need.
+    /// Returns a copy of the value of a state key. Cheaper than [`Handle::read`], which also checks whether
+    /// the machine was suspended.
     ///
     /// # Errors
     /// As [`Handle::update`].
@@ -106,8 +106,8 @@ impl Handle {
         Ok(health::check(&self.shared)?.0)
     }
 
-    /// Replaces the seeds, then resolves and joins them in the background. `kept` are seeds from earlier
-    /// calls. They are contacted too, but do not affect when this join completes.
+    /// Replaces the seeds, then resolves and joins them in the background. `kept` lists seeds from earlier
+    /// calls, which are contacted too, but which this join does not wait for.
     ///
     /// # Errors
     /// [`Error::Stopped`]; [`Error::Option`] for a seed that is not `host:port`.
@@ -122,8 +122,8 @@ impl Handle {
         Ok(())
     }
 
-    /// Replaces the cluster keys: the first one encrypts, all of them decrypt. Streams of a removed key are
-    /// closed, and this member reopens its own streams under a new first key.
+    /// Replaces the cluster keys: the first one encrypts, all of them decrypt. Streams that use a removed key
+    /// are closed. If the first key changes, this member reopens its outgoing streams with the new key.
     ///
     /// # Errors
     /// [`Error::Keys`] if the keys are invalid or the member was started without keys; [`Error::Stopped`].
@@ -149,7 +149,9 @@ impl Handle {
         if begun.is_ok() {
             let shared = Arc::clone(&self.shared);
             let wait = async move {
-                let _ = tokio::time::timeout(timeout + LEAVE_SLACK, shared.reached(Phase::Left)).await;
+                let _ =
+                    tokio::time::timeout(timeout + LEAVE_GRACE_PERIOD, shared.wait_for_phase(Phase::Left))
+                        .await;
             };
             if let Some(task) = process.and_then(|process| process.spawn(wait)) {
                 let _ = task.await;
@@ -192,7 +194,7 @@ impl Handle {
     /// Stops immediately, which peers see as a crash. Resolves when the port is free. Idempotent.
     pub async fn stop(&self) {
         self.shared.begin_stop();
-        self.shared.reached(Phase::Stopped).await;
+        self.shared.wait_for_phase(Phase::Stopped).await;
     }
 
     /// Requests a stop without waiting for it. Can be called from any thread.

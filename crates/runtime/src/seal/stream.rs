@@ -12,7 +12,7 @@ use super::{CHECKSUM_BYTES, DropCause, Sealer, Unsealable, sender};
 
 /// The cluster key that authenticated one direction of a stream, and that direction's cipher. `None` in a
 /// cluster without keys.
-type Keyed = Option<(Arc<Key>, Cipher)>;
+type StreamCipher = Option<(Arc<Key>, Cipher)>;
 
 /// Both directions of a stream after its handshake.
 pub(crate) struct Session {
@@ -20,19 +20,19 @@ pub(crate) struct Session {
     pub(crate) opener: FrameOpener,
 }
 
-/// Seals the outgoing frames of a stream.
+/// The state for encrypting or checksumming the outgoing frames of one stream.
 pub(crate) struct FrameSealer {
     /// This member's ID, which the header of every frame must contain.
     pub(crate) id: u64,
-    keyed: Keyed,
+    keyed: StreamCipher,
     counter: u64,
 }
 
-/// Opens the incoming frames of a stream.
+/// The state for decrypting or verifying the incoming frames of one stream.
 pub(crate) struct FrameOpener {
     /// The peer's ID, which the header of every frame must contain.
     pub(crate) id: u64,
-    keyed: Keyed,
+    keyed: StreamCipher,
     counter: u64,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct StreamKeys {
 
 impl StreamKeys {
     pub(crate) fn new(sealer: &FrameSealer, opener: Option<&FrameOpener>) -> StreamKeys {
-        let key = |keyed: &Keyed| keyed.as_ref().map(|(key, _)| Arc::clone(key));
+        let key = |keyed: &StreamCipher| keyed.as_ref().map(|(key, _)| Arc::clone(key));
         StreamKeys { send: key(&sealer.keyed), receive: opener.and_then(|opener| key(&opener.keyed)) }
     }
 
@@ -54,14 +54,15 @@ impl StreamKeys {
         [&self.send, &self.receive].into_iter().flatten().any(|key| key.is_removed())
     }
 
-    /// Whether the opener should reconnect, because its key is not the primary key or a key was removed.
+    /// Whether the member that opened the stream should reconnect after a key rotation: it sends with a key
+    /// that is not the primary key any more, or one of the stream's keys was removed.
     pub(crate) fn is_outdated(&self) -> bool {
         self.is_removed() || self.send.as_ref().is_some_and(|key| !key.is_primary())
     }
 }
 
 impl FrameSealer {
-    pub(super) fn new(id: u64, keyed: Keyed) -> FrameSealer {
+    pub(super) fn new(id: u64, keyed: StreamCipher) -> FrameSealer {
         FrameSealer { id, keyed, counter: 0 }
     }
 
@@ -72,7 +73,7 @@ impl FrameSealer {
 }
 
 impl FrameOpener {
-    pub(super) fn new(id: u64, keyed: Keyed) -> FrameOpener {
+    pub(super) fn new(id: u64, keyed: StreamCipher) -> FrameOpener {
         FrameOpener { id, keyed, counter: 0 }
     }
 

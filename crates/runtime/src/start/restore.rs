@@ -12,8 +12,8 @@ use crate::error::Error;
 use crate::shared::now_since;
 use crate::storage::DiskStore;
 
-/// Maximum chunks buffered between the two threads.
-const CHUNKS_AHEAD: usize = 2;
+/// Maximum number of batches of rows that the reading thread may buffer ahead of the inserting thread.
+const BUFFERED_BATCHES_MAX: usize = 2;
 
 /// Reads all rows into the engine. Blocks.
 ///
@@ -21,8 +21,9 @@ const CHUNKS_AHEAD: usize = 2;
 /// [`Error::Storage`]; [`Error::System`] if no thread can be started.
 pub(crate) fn restore_rows(gossip: &mut Gossip, store: &mut DiskStore, origin: Instant) -> Result<(), Error> {
     let hasher = gossip.hasher().clone();
-    let (to_insert, hashed) = sync_channel(CHUNKS_AHEAD);
-    // Freeing memory is cheapest on the thread that allocated it.
+    let (to_insert, hashed) = sync_channel(BUFFERED_BATCHES_MAX);
+    // Inserted rows are sent back to the reading thread, because memory is cheapest to free on the thread
+    // that allocated it.
     let (to_free, inserted) = channel();
     let read = move || {
         store.read(|rows| {

@@ -30,7 +30,7 @@ use hearsay_proto::persistence::rows::{Own, Write};
 use crate::error::Error;
 use files::Files;
 use log::Log;
-use reserve::Reserve;
+use reserve::CompactionReserve;
 use rows::{Index, Row};
 
 pub(crate) use directories::open;
@@ -40,16 +40,16 @@ pub(crate) use writer::Writer;
 /// Name of the log file.
 const FILE: &str = "hearsay.log";
 /// Name of the new file during a compaction, until it replaces [`FILE`].
-const NEXT: &str = "hearsay.next";
-/// Rows per chunk when reading the store.
+const COMPACTION_FILE: &str = "hearsay.next";
+/// Number of rows that are passed to the caller at a time when the store is read.
 const ROWS_PER_READ: usize = 1_024;
-/// Batch size during a compaction.
-const COPY_BYTES: usize = 256 << 10;
-/// The file is compacted when it exceeds this plus twice the size of its valid rows at the last read or
-/// compaction.
-const SLACK_BYTES: u64 = 1 << 20;
+/// Size of the batches in which a compaction copies rows to the new file.
+const COMPACTION_BATCH_BYTES: usize = 256 << 10;
+/// The file is compacted when it exceeds twice the size of its current rows by this many bytes. The current
+/// rows are measured at each full read and compaction.
+const COMPACTION_SLACK_BYTES: u64 = 1 << 20;
 
-/// Appends rows to a compacted file before it replaces the old one.
+/// A callback that appends further rows to a compacted file before that file replaces the old one.
 type Append<'a> = &'a dyn Fn(&mut Log) -> Result<(), Failure>;
 
 /// Why the file cannot be used. The text completes a sentence that starts with its path.
@@ -84,15 +84,16 @@ pub(crate) struct DiskStore {
     files: Box<dyn Files>,
     /// `None` if an error requires the file to be reopened.
     log: Option<Log>,
-    /// Index of the valid rows. A write discards it, and it is rebuilt on demand.
+    /// The offsets of the rows that no later row replaces or removes. A write discards this index, and it is
+    /// rebuilt on demand.
     index: Option<Index>,
     /// File size that triggers the next compaction.
     compact_at: u64,
-    reserve: Reserve,
+    reserve: CompactionReserve,
     /// Whether this member is a lock voter, so that the file must reserve space for further votes.
     has_voted: bool,
-    /// Whether the directory must be synced before the next write, because the file's entry may not be
-    /// durable.
+    /// Whether the directory must be synced before the next write, because the file's name in the directory
+    /// may not be durable yet.
     needs_directory_sync: bool,
 }
 
@@ -104,7 +105,7 @@ impl DiskStore {
     /// cluster. The file is unchanged then.
     fn open(path: PathBuf, label: &str, files: Box<dyn Files>) -> Result<DiskStore, Error> {
         let label = label.to_owned();
-        let reserve = Reserve::default();
+        let reserve = CompactionReserve::default();
         let mut store = DiskStore {
             path,
             label,
@@ -128,26 +129,26 @@ impl DiskStore {
         let log = Log::open(bytes, &self.label, &mut |at, body| index_row(&mut index, at, body))?;
         self.index = Some(index);
         // A crash may have interrupted a compaction.
-        drop(self.files.remove(NEXT));
+        drop(self.files.remove(COMPACTION_FILE));
         self.adopt_log(&log);
         Ok(Some(log))
     }
 
     /// Creates a new file without rows.
     fn create_file(&mut self) -> Result<Log, Failure> {
-        let mut log = Log::create(self.files.create(NEXT)?, &self.label)?;
-        log.settle()?;
-        self.files.rename(NEXT, FILE)?;
+        let mut log = Log::create(self.files.create(COMPACTION_FILE)?, &self.label)?;
+        log.commit()?;
+        self.files.rename(COMPACTION_FILE, FILE)?;
         self.adopt_log(&log);
         Ok(log)
     }
 
     /// Resets the bookkeeping for a newly opened or compacted log.
     fn adopt_log(&mut self, log: &Log) {
-        self.compact_at = log.end * 2 + SLACK_BYTES;
-        self.reserve = Reserve::default();
-        // An existing file needs the sync too: the process that renamed it may have been killed before
-        // syncing.
+        self.compact_at = log.end * 2 + COMPACTION_SLACK_BYTES;
+        self.reserve = CompactionReserve::default();
+        // Sync the directory even for an existing file, because the process that renamed the file may have
+        // been killed before it synced.
         self.needs_directory_sync = true;
     }
 
@@ -160,7 +161,7 @@ impl DiskStore {
         Ok(self.log.insert(log))
     }
 
-    /// Takes the index of valid rows, rebuilding it from the file if necessary.
+    /// Takes the index of the current rows, rebuilding it from the file if necessary.
     fn take_index(&mut self) -> Result<Index, Failure> {
         self.log()?;
         if let Some(index) = self.index.take() {
@@ -171,7 +172,7 @@ impl DiskStore {
         Ok(index)
     }
 
-    /// Returns the row that describes this member's previous instance, if any. Blocks.
+    /// Returns the row that describes the last process that used this store, if any. Blocks.
     ///
     /// # Errors
     /// [`Error::Storage`].
@@ -182,7 +183,8 @@ impl DiskStore {
         }))
     }
 
-    /// Returns the own row and the history row, of which a store has at most one each.
+    /// Returns the two rows that a store has at most once: the description of its member, and its sync
+    /// history.
     fn singleton_rows(&mut self) -> Result<Vec<Write>, Error> {
         let index = self.take_index().map_err(|failure| failure.at(&self.path))?;
         let rows = index.singleton_rows();
@@ -190,7 +192,8 @@ impl DiskStore {
         Ok(rows)
     }
 
-    /// Passes all valid rows to `chunk` in batches, starting with the own row. Blocks.
+    /// Passes all current rows to `chunk` in batches, starting with the row that describes this member.
+    /// Blocks.
     ///
     /// # Errors
     /// [`Error::Storage`].
@@ -220,7 +223,7 @@ impl DiskStore {
         })?;
         chunk(&rows);
         self.has_voted |= has_voted;
-        self.compact_at = valid_bytes * 2 + SLACK_BYTES;
+        self.compact_at = valid_bytes * 2 + COMPACTION_SLACK_BYTES;
         Ok(())
     }
 
@@ -292,32 +295,32 @@ impl DiskStore {
         let index = self.take_index()?;
         let is_done = self.compact(&index, replaced, append).is_ok();
         if !is_done {
-            drop(self.files.remove(NEXT));
+            drop(self.files.remove(COMPACTION_FILE));
             self.log()?;
         }
         Ok(is_done)
     }
 
-    /// Copies the valid rows to a new file, which then replaces the old one.
+    /// Copies the rows that are still current to a new file, which then replaces the old one.
     fn compact(&mut self, index: &Index, replaced: &HashSet<u64>, append: Append<'_>) -> Result<(), Failure> {
-        let mut next = Log::create(self.files.create(NEXT)?, &self.label)?;
+        let mut next = Log::create(self.files.create(COMPACTION_FILE)?, &self.label)?;
         let mut body = Vec::new();
         self.read_valid(index, &mut |row| {
             if !row.is_entry_of(replaced) {
                 body.extend_from_slice(row.bytes);
             }
-            if body.len() >= COPY_BYTES {
-                next.append_lazily(&body).ok()?;
+            if body.len() >= COMPACTION_BATCH_BYTES {
+                next.append_unsynced(&body).ok()?;
                 body.clear();
             }
             Some(())
         })?;
-        next.append_lazily(&body)?;
+        next.append_unsynced(&body)?;
         append(&mut next)?;
-        next.settle()?;
+        next.commit()?;
         // Some systems cannot replace an open file.
         self.log = None;
-        self.files.rename(NEXT, FILE)?;
+        self.files.rename(COMPACTION_FILE, FILE)?;
         self.adopt_log(&next);
         self.log = Some(next);
         Ok(())
@@ -327,9 +330,9 @@ impl DiskStore {
 impl Drop for DiskStore {
     fn drop(&mut self) {
         if let Some(log) = &mut self.log {
-            // The final mark distinguishes corruption of the last batch from a torn write. An error is
-            // harmless, because all batches are already durable.
-            drop(log.settle());
+            // Write a final commit mark, so that later damage to the last batch is detected as corruption and
+            // not taken for a torn write. An error is harmless, because all batches are already durable.
+            drop(log.commit());
         }
     }
 }

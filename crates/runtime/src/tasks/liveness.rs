@@ -28,52 +28,57 @@ use crate::shared::{Phase, Shared};
 
 /// First byte of a liveness connection.
 pub(crate) const MAGIC: u8 = 0xb6;
-/// First byte of a connection that only requests the listener's identity.
+/// First byte of a connection that only asks which member is listening on the port.
 pub(crate) const IDENTIFY: u8 = 0xb7;
 /// Sent before an intentional close, so that the peer does not take it for a crash.
 const BYE: u8 = 0;
-/// Maximum length of a sealed identity message.
+/// Maximum length of the message with which a member identifies itself on a liveness connection, including
+/// encryption.
 const IDENTITY_BYTES_MAX: usize = 256;
 /// Maximum incoming liveness connections. Further ones are closed gracefully.
-pub(crate) const ACCEPTED_MAX: usize = 128;
-/// Delay before connecting to new partners, so that a burst of joins is handled in one pass.
+pub(crate) const INCOMING_CONNECTIONS_MAX: usize = 128;
+/// Delay before opening liveness connections to newly chosen peers, so that a burst of joins is handled in
+/// one pass.
 const OPEN_DELAY: Duration = Duration::from_millis(10);
 /// Backoff for reconnecting. The first retries are quick, because the peer may not know a joining member yet.
-const RECONNECT: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(300));
-/// The opener replaces a connection at this interval, because gateways drop idle flows after a few minutes.
-const RENEW_INTERVAL: Duration = Duration::from_secs(180);
-/// The acceptor closes a connection at this age. A working opener would have replaced it earlier.
-const ACCEPTED_TTL: Duration = Duration::from_secs(600);
-/// Delays in ms before successive port checks. Checks are repeated because the kernel closes a process's
-/// sockets one by one, and packets can be lost.
+const RECONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(300));
+/// The connecting side replaces a liveness connection at this interval, because gateways drop idle flows
+/// after a few minutes.
+const CONNECTION_REPLACE_INTERVAL: Duration = Duration::from_secs(180);
+/// The listening side closes a liveness connection at this age. A working peer would have replaced the
+/// connection earlier.
+const INCOMING_CONNECTION_TTL: Duration = Duration::from_secs(600);
+/// Delays in ms before successive checks of whether a peer's ports have closed. Checks are repeated because
+/// the kernel closes an exiting process's sockets one by one, and packets can be lost.
 pub(crate) const PORT_CHECK_DELAYS: [u64; 8] = [0, 2, 10, 30, 100, 200, 400, 800];
 /// Timeout of one TCP port check.
-const PORT_TIMEOUT: Duration = Duration::from_millis(250);
-/// Timeouts in ms for the ICMP error of successive UDP probes. The port may still be open for the first
-/// probes.
+const PORT_CHECK_TIMEOUT: Duration = Duration::from_millis(250);
+/// Timeouts in ms for successive UDP probes, each of which waits for the ICMP error that shows a closed port.
+/// An exiting process may still have the port open during the first probes.
 const UDP_PROBE_TIMEOUTS: [u64; 4] = [4, 16, 50, 80];
-/// Whether the OS resets a killed process's connections, as Windows does. Firewalls send resets too, so they
-/// count only between local processes.
+/// Whether the OS resets the connections of a killed process, as Windows does. Firewalls send resets too, so
+/// a reset indicates an exit only between processes on one machine.
 const RESETS_ON_KILL: bool = cfg!(windows);
 
-/// The peer's identity, and the cluster key that authenticated it.
+/// The member at the other end of a liveness connection, and the cluster key that authenticated that member.
 type PeerIdentity = (ConnectionPeer, Option<Arc<Key>>);
 
 /// This member's outgoing liveness connections.
 #[derive(Default)]
 pub(crate) struct LivenessConnections {
     by_partner: HashMap<MemberId, AbortHandle>,
-    /// Deadline for a refresh ahead of the regular one, which runs every second.
+    /// When to next open and close connections, if that is needed before the regular refresh that runs every
+    /// second.
     pub(crate) due: Option<Instant>,
 }
 
 impl LivenessConnections {
-    /// Schedules a refresh within [`OPEN_DELAY`].
+    /// Schedules a call of [`LivenessConnections::refresh`] within [`OPEN_DELAY`].
     pub(crate) fn schedule_refresh(&mut self) {
         self.due.get_or_insert_with(|| Instant::now() + OPEN_DELAY);
     }
 
-    /// Opens a connection to each partner that the engine chose, and closes all others.
+    /// Opens a liveness connection to each peer that the engine wants to monitor, and closes all others.
     pub(crate) fn refresh(&mut self, shared: &Arc<Shared>, tasks: &mut JoinSet<()>) {
         self.due = None;
         let Ok(partners) = shared.with(|gossip, _| gossip.connection_partners()) else { return };
@@ -85,22 +90,24 @@ impl LivenessConnections {
             stays && !task.is_finished()
         });
         for id in partners {
-            self.by_partner.entry(id).or_insert_with(|| tasks.spawn(maintain(Arc::clone(shared), id)));
+            self.by_partner
+                .entry(id)
+                .or_insert_with(|| tasks.spawn(maintain_connection(Arc::clone(shared), id)));
         }
     }
 }
 
-/// Maintains a connection to the partner `id` until this member leaves.
-async fn maintain(shared: Arc<Shared>, id: MemberId) {
+/// Maintains a liveness connection to the peer `id` until this member leaves.
+async fn maintain_connection(shared: Arc<Shared>, id: MemberId) {
     tokio::select! {
         () = reconnect_forever(&shared, id) => {}
-        () = shared.reached(Phase::Left) => {}
+        () = shared.wait_for_phase(Phase::Left) => {}
     }
 }
 
 async fn reconnect_forever(shared: &Shared, id: MemberId) {
     let mut liveness: Option<LivenessConnection<'_>> = None;
-    let mut pause = RECONNECT.first();
+    let mut pause = RECONNECT_BACKOFF.first();
     loop {
         if let Some(to) = address_of(shared, id)
             && let Some(((end, key), connection)) = Box::pin(open(shared, to)).await
@@ -110,9 +117,9 @@ async fn reconnect_forever(shared: &Shared, id: MemberId) {
             liveness = Some(LivenessConnection::new(end, connection).with_key(key));
         }
         if let Some(held) = &mut liveness {
-            match held.closed_within(RENEW_INTERVAL).await {
+            match held.closed_within(CONNECTION_REPLACE_INTERVAL).await {
                 None => {
-                    pause = RECONNECT.first();
+                    pause = RECONNECT_BACKOFF.first();
                     continue;
                 }
                 Some(reason) => {
@@ -122,7 +129,7 @@ async fn reconnect_forever(shared: &Shared, id: MemberId) {
             }
         }
         sleep(pause).await;
-        pause = RECONNECT.next(pause);
+        pause = RECONNECT_BACKOFF.next(pause);
     }
 }
 
@@ -138,9 +145,9 @@ async fn open(shared: &Shared, to: SocketAddr) -> Option<(PeerIdentity, ByeOnDro
 
 /// Connects to the member at `port`, and waits until the connection closes. Returns `None` if no member
 /// responds.
-pub(crate) async fn until_closed(shared: &Shared, port: SocketAddr) -> Option<()> {
+pub(crate) async fn connect_and_wait_for_close(shared: &Shared, port: SocketAddr) -> Option<()> {
     let ((end, key), connection) = open(shared, port).await?;
-    LivenessConnection::new(end, connection).with_key(key).closed_within(ACCEPTED_TTL).await;
+    LivenessConnection::new(end, connection).with_key(key).closed_within(INCOMING_CONNECTION_TTL).await;
     Some(())
 }
 
@@ -150,8 +157,9 @@ fn address_of(shared: &Shared, id: MemberId) -> Option<SocketAddr> {
     (!shared.faults.is_cut(at)).then_some(at)
 }
 
-/// Serves an incoming liveness connection or identity request, starting at its first byte. `pending` is
-/// dropped after the handshake. `free` has one permit per available connection slot.
+/// Serves an incoming liveness connection, or a request to identify this member. `pending` counts the
+/// connection as unauthenticated, and is dropped after the handshake. `free` has one permit for each further
+/// liveness connection that may be accepted.
 pub(crate) async fn accept(
     shared: Arc<Shared>,
     mut socket: TcpStream,
@@ -161,7 +169,8 @@ pub(crate) async fn accept(
     let identified = timeout(HANDSHAKE_TIMEOUT, async {
         let first = socket.read_u8().await.ok()?;
         let end = read_identity(&shared, &mut socket).await?;
-        // The opener may have timed out and closed the connection. That must not be taken for a crash.
+        // The peer may have timed out and closed the connection already. Stop here, so that this close is not
+        // taken for a crash.
         if !is_silent(&socket) {
             return None;
         }
@@ -178,8 +187,8 @@ pub(crate) async fn accept(
     }
     let mut liveness = LivenessConnection::new(end, connection).with_key(key);
     let reason = tokio::select! {
-        reason = liveness.closed_within(ACCEPTED_TTL) => reason,
-        () = shared.reached(Phase::Left) => None,
+        reason = liveness.closed_within(INCOMING_CONNECTION_TTL) => reason,
+        () = shared.wait_for_phase(Phase::Left) => None,
     };
     drop(liveness);
     if let Some(reason) = reason {
@@ -194,13 +203,14 @@ fn is_silent(socket: &TcpStream) -> bool {
     peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
 }
 
-/// Exchanges identities on a new connection, and returns the peer's.
+/// Tells the peer which member this is, and reads the peer's identification. `first` is the byte that selects
+/// the type of connection.
 async fn identify(shared: &Shared, socket: &mut TcpStream, first: u8) -> Option<PeerIdentity> {
     send_identity(shared, socket, &[first]).await?;
     read_identity(shared, socket).await
 }
 
-/// Sends `prefix` and this member's identity in one packet.
+/// Sends `prefix` and the message that identifies this member, in one packet.
 async fn send_identity(shared: &Shared, socket: &mut TcpStream, prefix: &[u8]) -> Option<()> {
     let resets = RESETS_ON_KILL && is_within_machine(socket);
     let plain = shared.with(|gossip, _| gossip.connection_preamble(resets)).ok()?;
@@ -221,8 +231,8 @@ async fn read_identity(shared: &Shared, socket: &mut TcpStream) -> Option<PeerId
     Some((shared.with(|gossip, _| gossip.connection_peer(plain)).ok()??, key))
 }
 
-/// Sends BYE when it is dropped. This also covers a failed handshake, because the peer may already consider
-/// the connection established.
+/// A socket that sends [`BYE`] when it is dropped, so that the peer does not take the close for a crash. This
+/// also covers a failed handshake, because the peer may already consider the connection established.
 struct ByeOnDrop<'a> {
     shared: &'a Shared,
     socket: TcpStream,
@@ -278,7 +288,7 @@ impl<'a> LivenessConnection<'a> {
         let is_removed = || self.key.as_ref().is_some_and(|key| key.is_removed());
         let ended = tokio::select! {
             biased;
-            () = self.shared.sealer.until(is_removed) => return Some(CloseReason::Graceful),
+            () = self.shared.sealer.wait_for_key_condition(is_removed) => return Some(CloseReason::Graceful),
             ended = timeout(time, self.connection.socket.read_u8()) => ended.ok()?,
         };
         Some(match ended.map_err(|error| error.kind()) {
@@ -303,13 +313,13 @@ impl Drop for LivenessConnection<'_> {
 enum PortStatus {
     /// Both ports refuse traffic, or another member of the cluster has taken them.
     Exited,
-    /// The member identified itself.
+    /// The member responded on its TCP port, so it is still running.
     Running,
     Unknown,
 }
 
-/// Checks whether a member has exited after its connection closed. If that is unclear, the failure detector
-/// probes the member meanwhile.
+/// Checks whether a member has exited after its liveness connection closed. If the first check is
+/// inconclusive, the failure detector starts probing the member while the checks continue.
 async fn handle_close(shared: &Shared, id: MemberId, reason: CloseReason) {
     if reason == CloseReason::Graceful {
         return;
@@ -362,12 +372,13 @@ async fn check_ports(shared: &Shared, id: MemberId, pauses: &[u64]) -> PortStatu
     PortStatus::Unknown
 }
 
-/// Checks whether any member runs at a seed's address. Locks wait until that is ruled out.
+/// Checks whether a process is running at a seed's address, and tells the engine if none is. Bootstrapping
+/// the locks may have to wait for that result.
 pub(crate) async fn check_seed(shared: Arc<Shared>, check: SeedCheck) {
     if shared.faults.is_cut(check.at) {
         return;
     }
-    match timeout(PORT_TIMEOUT, connect_once(check.at)).await {
+    match timeout(PORT_CHECK_TIMEOUT, connect_once(check.at)).await {
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
             if matches!(is_datagram_refused(check.at).await, Ok(true)) {
                 let _ = shared.with(|gossip, now| gossip.handle_seed_refused(now, check));
@@ -377,7 +388,7 @@ pub(crate) async fn check_seed(shared: Arc<Shared>, check: SeedCheck) {
         // A member waits for the first byte, whereas a proxy without a backend closes the connection.
         Ok(Ok(socket)) => {
             let is_empty_proxy = shared.diagnostics.is_empty_proxy(Instant::now(), check.at)
-                || matches!(timeout(PORT_TIMEOUT, socket.peek(&mut [0])).await, Ok(Ok(0) | Err(_)));
+                || matches!(timeout(PORT_CHECK_TIMEOUT, socket.peek(&mut [0])).await, Ok(Ok(0) | Err(_)));
             if is_empty_proxy {
                 let _ = shared.with(|gossip, _| gossip.handle_empty_proxy(check));
                 shared.wake.set();
@@ -388,7 +399,7 @@ pub(crate) async fn check_seed(shared: Arc<Shared>, check: SeedCheck) {
 }
 
 async fn check_ports_once(shared: &Shared, id: MemberId, at: SocketAddr) -> PortStatus {
-    match timeout(PORT_TIMEOUT, connect_once(at)).await {
+    match timeout(PORT_CHECK_TIMEOUT, connect_once(at)).await {
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
             if matches!(is_datagram_refused(at).await, Ok(true)) {
                 PortStatus::Exited
@@ -396,11 +407,13 @@ async fn check_ports_once(shared: &Shared, id: MemberId, at: SocketAddr) -> Port
                 PortStatus::Unknown
             }
         }
-        Ok(Ok(mut socket)) => match timeout(PORT_TIMEOUT, identify(shared, &mut socket, IDENTIFY)).await {
-            Ok(Some((end, _))) if end.id == id => PortStatus::Running,
-            Ok(Some(_)) => PortStatus::Exited,
-            _ => PortStatus::Unknown,
-        },
+        Ok(Ok(mut socket)) => {
+            match timeout(PORT_CHECK_TIMEOUT, identify(shared, &mut socket, IDENTIFY)).await {
+                Ok(Some((end, _))) if end.id == id => PortStatus::Running,
+                Ok(Some(_)) => PortStatus::Exited,
+                _ => PortStatus::Unknown,
+            }
+        }
         _ => PortStatus::Unknown,
     }
 }
@@ -429,12 +442,12 @@ async fn is_datagram_refused(at: SocketAddr) -> io::Result<bool> {
 pub(crate) async fn recv_or_error(socket: &UdpSocket) -> io::Result<usize> {
     // On Linux a refusal does not make the socket readable.
     let ready = || async { socket.ready(Interest::READABLE | Interest::ERROR).await.map(drop) };
-    once_ready(ready, || socket.take_error()?.map_or_else(|| socket.try_recv(&mut [0]), Err)).await
+    read_when_ready(ready, || socket.take_error()?.map_or_else(|| socket.try_recv(&mut [0]), Err)).await
 }
 
 /// Reads from a socket when it is ready, and sleeps after a spurious wakeup. Under Wine, a socket can stay
 /// ready without data. tokio's `recv` would then spin without yielding, so no timeout could cancel it.
-async fn once_ready<T, R>(ready: impl Fn() -> R, read: impl Fn() -> io::Result<T>) -> io::Result<T>
+async fn read_when_ready<T, R>(ready: impl Fn() -> R, read: impl Fn() -> io::Result<T>) -> io::Result<T>
 where
     R: Future<Output = io::Result<()>>,
 {
@@ -490,7 +503,7 @@ mod tests {
     #[tokio::test]
     async fn spurious_readiness_does_not_block_the_thread() {
         let nothing = || Err::<usize, _>(ErrorKind::WouldBlock.into());
-        let waiting = once_ready(|| std::future::ready(Ok(())), nothing);
+        let waiting = read_when_ready(|| std::future::ready(Ok(())), nothing);
         assert!(timeout(Duration::from_millis(20), waiting).await.is_err());
     }
 
@@ -521,7 +534,7 @@ mod tests {
     /// Serves liveness connections and identity requests, like [`crate::tasks::accept`].
     async fn listening(shared: &Arc<Shared>, tcp: std::net::TcpListener) {
         let listener = TcpListener::from_std(tcp).unwrap();
-        let free = Arc::new(Semaphore::new(ACCEPTED_MAX));
+        let free = Arc::new(Semaphore::new(INCOMING_CONNECTIONS_MAX));
         while let Ok((socket, _)) = listener.accept().await {
             tokio::spawn(accept(Arc::clone(shared), socket, (), Arc::clone(&free)));
         }
@@ -648,14 +661,14 @@ mod tests {
             assert_eq!(liveness.closed_within(Duration::from_millis(1)).await, None);
             SockRef::from(&accepted).set_linger(Some(Duration::ZERO)).unwrap();
             drop(accepted);
-            assert_eq!(liveness.closed_within(PORT_TIMEOUT).await, Some(reason), "reset");
+            assert_eq!(liveness.closed_within(PORT_CHECK_TIMEOUT).await, Some(reason), "reset");
         }
         let (socket, accepted) = (connect(at).await.unwrap(), listener.accept().await.unwrap().0);
         let end = ConnectionPeer { id: OTHER, resets: false };
         let (mut liveness, other) =
             (liveness_over(&shared, end, socket), liveness_over(&shared, end, accepted));
         drop(other);
-        assert_eq!(liveness.closed_within(PORT_TIMEOUT).await, Some(CloseReason::Graceful), "BYE");
-        assert_eq!(liveness.closed_within(PORT_TIMEOUT).await, Some(CloseReason::Closed), "EOF");
+        assert_eq!(liveness.closed_within(PORT_CHECK_TIMEOUT).await, Some(CloseReason::Graceful), "BYE");
+        assert_eq!(liveness.closed_within(PORT_CHECK_TIMEOUT).await, Some(CloseReason::Closed), "EOF");
     }
 }
